@@ -29,6 +29,11 @@ pub trait Port: Send + Sync {
     /// The number of the connection to a brick, if there is one: another one each time.
     fn connection(&self, brick: usize) -> Option<u32>;
 
+    /// Whether a brick is connected and its server is not suspected to be dead.
+    fn is_responsive(&self, brick: usize) -> bool {
+        self.connection(brick).is_some()
+    }
+
     /// Changes whenever any brick is connected or lost.
     fn epoch(&self) -> u64;
 

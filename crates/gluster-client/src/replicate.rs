@@ -236,6 +236,13 @@ impl Replicate {
         self.all().iter().filter(|place| self.port.connection(self.bricks[*place].number).is_some()).collect()
     }
 
+    /// Whether these bricks, by the port's numbers, have quorum and file contents.
+    pub fn is_served_by(&self, is_usable: impl Fn(usize) -> bool) -> bool {
+        let usable: Members =
+            self.all().iter().filter(|place| is_usable(self.bricks[*place].number)).collect();
+        self.has_quorum(usable) && !usable.and(self.with_contents()).is_empty()
+    }
+
     /// How they are connected now.
     pub fn connected(&self) -> Connected {
         // Whoever is lost in between changes the epoch once more.

@@ -5,6 +5,7 @@ mod changing;
 mod contents;
 mod directories;
 mod healing;
+mod health;
 mod listing;
 mod moving;
 mod names;

@@ -308,6 +308,9 @@ impl Handler {
                 Err(Errno::OPNOTSUPP)
             }
             Operation::Getxattr(_, name) if self.is_unseen(name.as_bytes()) => Err(Errno::NODATA),
+            Operation::Getxattr(asked, name) if name == crate::health::XATTR => {
+                sized(crate::health::of(volume).into_bytes(), asked.size)
+            }
             Operation::Getxattr(asked, name) => {
                 let found = block_on(volume.xattrs(caller, &inode, name.as_bytes())).map_err(refusal)?;
                 let value = found.into_iter().find(|(key, _)| key == name.as_bytes()).ok_or(Errno::NODATA)?.1;

@@ -8,6 +8,7 @@
 
 mod glustershd;
 mod handler;
+mod health;
 mod links;
 mod management;
 mod nodes;
@@ -16,5 +17,6 @@ mod start;
 mod timers;
 
 pub use glustershd::{command_line as glustershd_command_line, glustershd};
+pub use health::{command_line as mount_health_command_line, mount_health};
 pub use options::USAGE;
 pub use start::mount;

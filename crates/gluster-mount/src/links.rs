@@ -1,5 +1,7 @@
 //! Connections to bricks. A thread for each reads what comes, and connects again when one is lost.
 
+mod liveness;
+
 use std::io::{self, BufReader, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsFd;
@@ -26,15 +28,13 @@ use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::management::{brick_port, connect};
 use crate::timers::Timers;
+use liveness::{Liveness, Peer};
 
 /// Between two attempts to reach a brick.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Whoever has not said anything for so long, although he was asked, is asked whether he is there (`GF_DUMP`'s PING).
-const QUIET: Duration = Duration::from_secs(10);
-
-/// `ping-timeout`, unless the volume says otherwise.
-const PING_TIMEOUT: Duration = Duration::from_secs(42);
+const QUIET: Duration = Duration::from_secs(1);
 
 /// Read at once: most answers come whole.
 const AHEAD_BYTES: usize = 64 << 10;
@@ -59,6 +59,7 @@ pub struct Links {
 struct Link {
     /// `protocol/client`
     volume: Volume,
+    liveness: Liveness,
     was_tried: AtomicBool,
     /// Why there is no connection, or was none last.
     why: Mutex<String>,
@@ -86,9 +87,7 @@ impl Link {
 
     fn end(&self) {
         self.ends.store(true, Release);
-        if let Some(stream) = &*held(&self.stream) {
-            let _ = stream.shutdown(Shutdown::Both);
-        }
+        self.liveness.close();
     }
 }
 
@@ -108,7 +107,7 @@ impl Links {
     pub fn new(name: &str) -> io::Result<Arc<Self>> {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let (context, process) = (uuid::Uuid::new_v4(), std::process::id());
-        Ok(Arc::new(Self {
+        let links = Arc::new(Self {
             links: RwLock::default(),
             timers: Timers::start()?,
             tasks: ThreadPool::builder().pool_size(1).name_prefix("after").create()?,
@@ -117,7 +116,9 @@ impl Links {
             above: Mutex::default(),
             changes: AtomicU64::new(0),
             owners: AtomicU64::new(1),
-        }))
+        });
+        liveness::monitor(Arc::downgrade(&links))?;
+        Ok(links)
     }
 
     fn link(&self, brick: usize) -> Arc<Link> {
@@ -139,9 +140,12 @@ impl Links {
             let is_known = |link: &Arc<Link>| link.place() == place(brick) && !link.ends.load(Acquire);
             let number = all.iter().position(is_known);
             numbers.push(number.unwrap_or(all.len()));
-            if number.is_none() {
+            if let Some(number) = number {
+                all[number].liveness.configure(brick)?;
+            } else {
                 let link = Arc::new(Link {
                     volume: brick.clone(),
+                    liveness: Liveness::default(),
                     was_tried: AtomicBool::new(false),
                     why: Mutex::default(),
                     ends: AtomicBool::new(false),
@@ -150,6 +154,7 @@ impl Links {
                     next: AtomicU32::new(1),
                     changes: AtomicU32::new(0),
                 });
+                link.liveness.configure(brick)?;
                 self.links.write().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&link));
                 let links = Arc::clone(self);
                 let thread = std::thread::Builder::new().name(format!("brick/{}", all.len()));
@@ -195,6 +200,7 @@ impl Links {
                     }
                     let ended = reader.and_then(|reader| link.listen(reader));
                     self.change(link);
+                    link.liveness.close();
                     *held(&link.stream) = None;
                     // Whoever waits hears that there will be no answer, and finds another epoch.
                     held(&link.waiting).clear();
@@ -263,8 +269,7 @@ impl Links {
             let why = String::from_utf8_lossy(said.text("ERROR").unwrap_or(b"no reason")).into_owned();
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, format!("it is refused: {why}")));
         }
-        stream.set_read_timeout(Some(PING_TIMEOUT))?;
-        stream.set_write_timeout(Some(PING_TIMEOUT))?;
+        link.liveness.attach(&stream)?;
         Ok(stream)
     }
 }
@@ -278,7 +283,7 @@ impl Link {
             if from.buffer().is_empty() && !is_readable(from.get_ref(), QUIET)? {
                 if held(&self.waiting).is_empty() {
                     heard_at = Instant::now();
-                } else if heard_at.elapsed() > PING_TIMEOUT {
+                } else if self.liveness.ping_timeout().is_some_and(|time| heard_at.elapsed() > QUIET + time) {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "the brick does not answer"));
                 } else {
                     self.ping()?;
@@ -392,6 +397,10 @@ impl Port for Links {
 
     fn connection(&self, brick: usize) -> Option<u32> {
         self.link(brick).connection()
+    }
+
+    fn is_responsive(&self, brick: usize) -> bool {
+        self.link(brick).liveness.peer() == Some(Peer::Responsive)
     }
 
     fn epoch(&self) -> u64 {

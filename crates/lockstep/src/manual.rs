@@ -40,6 +40,11 @@ pub const PAGES: &[Page] = &[
         section: 5,
         source: Source::Help("timelines of faults for lockstep lab play", || lab::SCENARIO_MANUAL.to_owned()),
     },
+    Page {
+        name: "lockstep-mount-health",
+        section: 8,
+        source: Source::CommandLine(gluster_mount::mount_health_command_line),
+    },
     Page { name: "drbdadm", section: 8, source: Source::CommandLine(drbd_tools::drbdadm_command_line) },
     Page { name: "drbdsetup", section: 8, source: Source::CommandLine(drbd_tools::drbdsetup_command_line) },
     Page {

@@ -205,6 +205,12 @@ pub const PERSONALITIES: &[Personality] = &[
         link: None,
     },
     Personality {
+        name: "mount-health",
+        entry: gluster_mount::mount_health,
+        description: "Tell whether a GlusterFS mount can serve its volume",
+        link: None,
+    },
+    Personality {
         name: "nova",
         entry: lab::nova,
         description: "Servers, networks and volumes on this machine",

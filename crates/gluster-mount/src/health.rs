@@ -1,0 +1,126 @@
+//! `lockstep mount-health`: whether a mount can serve its volume, for monitoring and load balancers.
+
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::time::{Duration, Instant};
+
+use clap::{CommandFactory, Parser};
+use gluster_client::Volume;
+use rustix::io::Errno;
+
+/// The virtual attribute that a mount answers from its own state. For `system.` the kernel checks no permissions, so it
+/// does not first fetch the inode's attributes from the bricks.
+pub(crate) const XATTR: &str = "system.lockstep.health";
+
+const HEALTHY: &str = "healthy";
+
+/// `XATTR_SIZE_MAX`.
+const VALUE_BYTES_MAX: usize = 64 << 10;
+
+/// A mount that takes longer to answer hangs.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// After a failed accept(2), which may be out of descriptors.
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+/// Tell whether a GlusterFS mount can serve its volume
+///
+/// Prints `healthy`, or `degraded:` and the reason: the mount is gone, does not answer within a second, or has a subvolume
+/// whose reachable bricks lack quorum. A lost replica that the others make up for is healthy. No brick is called.
+#[derive(Debug, Parser)]
+#[command(
+    name = "lockstep mount-health",
+    after_help = "Exit status: 0 if healthy, 1 if degraded, 2 on any other error."
+)]
+struct Arguments {
+    /// The mount point
+    directory: PathBuf,
+    /// Keep running, and send that line to every TCP client (for HAProxy's tcp-check)
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    listen: Option<SocketAddr>,
+}
+
+/// The command line of `lockstep mount-health`, for its manual page.
+pub fn command_line() -> clap::Command {
+    Arguments::command()
+}
+
+/// The personality `mount-health`.
+pub fn mount_health(args: Vec<OsString>) -> ExitCode {
+    let arguments = Arguments::parse_from([OsString::from("lockstep mount-health")].into_iter().chain(args));
+    let mut probe = Probe::start(arguments.directory);
+    let Some(address) = arguments.listen else {
+        let verdict = probe.verdict();
+        println!("{verdict}");
+        return ExitCode::from(u8::from(verdict != HEALTHY));
+    };
+    let listener = match TcpListener::bind(address) {
+        Ok(listener) => listener,
+        Err(why) => {
+            eprintln!("lockstep mount-health: cannot listen on {address}: {why}");
+            return ExitCode::from(2);
+        }
+    };
+    loop {
+        match listener.accept() {
+            // A checker that has given up needs no answer.
+            Ok((mut client, _)) => drop(client.write_all((probe.verdict() + "\n").as_bytes())),
+            Err(_) => std::thread::sleep(ACCEPT_RETRY),
+        }
+    }
+}
+
+/// The value of [`XATTR`].
+pub(crate) fn of(volume: &Volume) -> String {
+    match volume.unavailable_subvolumes() {
+        names if names.is_empty() => HEALTHY.to_owned(),
+        names => format!("degraded: too few bricks of {}", names.join(", ")),
+    }
+}
+
+/// Asks the mount from one thread, so that a hung mount blocks that thread only, however often it is checked.
+struct Probe {
+    questions: SyncSender<()>,
+    answers: Receiver<String>,
+    /// When the unanswered question was asked.
+    pending: Option<Instant>,
+}
+
+impl Probe {
+    fn start(directory: PathBuf) -> Self {
+        let (questions, asked) = mpsc::sync_channel(1);
+        let (answer, answers) = mpsc::sync_channel(1);
+        std::thread::spawn(move || asked.iter().try_for_each(|()| answer.send(ask(&directory))));
+        Self { questions, answers, pending: None }
+    }
+
+    fn verdict(&mut self) -> String {
+        // The late answer to an earlier check may be out of date.
+        if self.answers.try_recv().is_ok() {
+            self.pending = None;
+        }
+        let asked = *self.pending.get_or_insert_with(|| {
+            let _ = self.questions.send(());
+            Instant::now()
+        });
+        let answer = self.answers.recv_timeout(ANSWER_TIME_MAX.saturating_sub(asked.elapsed()));
+        answer
+            .inspect(|_| self.pending = None)
+            .unwrap_or_else(|_| "degraded: the mount does not answer".to_owned())
+    }
+}
+
+fn ask(directory: &Path) -> String {
+    let mut value = vec![0; VALUE_BYTES_MAX];
+    match rustix::fs::getxattr(directory, XATTR, &mut value[..]) {
+        Ok(bytes) => String::from_utf8_lossy(&value[..bytes]).into_owned(),
+        Err(Errno::NODATA | Errno::OPNOTSUPP) => {
+            format!("degraded: Lockstep has no volume mounted on {}", directory.display())
+        }
+        Err(why) => format!("degraded: {}: {}", directory.display(), io::Error::from(why)),
+    }
+}

@@ -1,0 +1,137 @@
+//! Failover from a dead server long before `ping-timeout`.
+//!
+//! A slow brick and a dead server look alike to RPC, but not to TCP: the kernel of a live server acknowledges segments
+//! however busy the brick is. A connection whose segments go unacknowledged is closed early, provided that the other
+//! replicas can serve. Otherwise closing it would only turn a pause into errors, so it gets the full `ping-timeout`.
+//! (`TCP_USER_TIMEOUT` cannot make that exception, and also fires on the zero window of a slow brick.)
+
+use std::io;
+use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsRawFd;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, Weak};
+use std::time::Duration;
+
+use gluster_format::volfile::Volume;
+use rustix::net::sockopt;
+
+use super::{Links, held};
+
+/// `network.ping-timeout`, unless the volfile has one.
+const PING_TIMEOUT_S: u32 = 42;
+
+/// Between keepalive probes of an idle connection; the kernel's minimum.
+const KEEPALIVE: Duration = Duration::from_secs(1);
+
+/// `MAX_TCP_KEEPCNT`.
+const PROBES_MAX: u32 = 127;
+
+/// Retransmissions or probes in a row after which a server is dead. Retransmissions back off from the round-trip time,
+/// so distant servers get longer; on a LAN the third is sent after 1.4 s.
+const DEAD_ATTEMPTS: u8 = 3;
+
+/// Silence after which an unacknowledged attempt is suspect: longer than `KEEPALIVE`, shorter than `DEAD_ATTEMPTS` take.
+/// When the client's own network fails, all servers are therefore suspect before the first is dead.
+const SUSPECT_MS: u32 = 1250;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// What TCP knows about a brick's server.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Peer {
+    Responsive,
+    Suspect,
+    Dead,
+}
+
+/// The timeouts of one link.
+#[derive(Default)]
+pub(super) struct Liveness {
+    /// A duplicate of the link's socket: a sender that is blocked on a dead server holds the lock of the original.
+    socket: Mutex<Option<TcpStream>>,
+    ping_timeout_s: AtomicU32,
+}
+
+impl Liveness {
+    /// Takes `ping-timeout` from a `protocol/client`, also for the current connection.
+    pub fn configure(&self, brick: &Volume) -> io::Result<()> {
+        let seconds = brick.get("ping-timeout").and_then(|seconds| seconds.parse().ok());
+        self.ping_timeout_s.store(seconds.unwrap_or(PING_TIMEOUT_S), Relaxed);
+        held(&self.socket).as_ref().map_or(Ok(()), |socket| self.set_timeouts(socket))
+    }
+
+    /// None if it is 0: the brick is waited for without limit.
+    pub fn ping_timeout(&self) -> Option<Duration> {
+        Some(Duration::from_secs(self.ping_timeout_s.load(Relaxed).into())).filter(|time| !time.is_zero())
+    }
+
+    /// Monitors a new connection.
+    pub fn attach(&self, stream: &TcpStream) -> io::Result<()> {
+        self.set_timeouts(held(&self.socket).insert(stream.try_clone()?))
+    }
+
+    /// Closes the connection, which wakes its reader and blocked senders.
+    pub fn close(&self) {
+        if let Some(socket) = held(&self.socket).take() {
+            let _ = socket.shutdown(Shutdown::Both);
+        }
+    }
+
+    fn set_timeouts(&self, socket: &TcpStream) -> io::Result<()> {
+        let seconds = self.ping_timeout_s.load(Relaxed);
+        sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
+        sockopt::set_tcp_keepintvl(socket, KEEPALIVE)?;
+        sockopt::set_tcp_keepcnt(socket, seconds.clamp(DEAD_ATTEMPTS.into(), PROBES_MAX))?;
+        sockopt::set_socket_keepalive(socket, seconds != 0)?;
+        socket.set_read_timeout(self.ping_timeout())?;
+        socket.set_write_timeout(self.ping_timeout())
+    }
+
+    /// None without a connection.
+    pub fn peer(&self) -> Option<Peer> {
+        let info = tcp_info(held(&self.socket).as_ref()?)?;
+        let attempts = info.tcpi_retransmits.max(info.tcpi_probes);
+        let silence_ms = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);
+        Some(if attempts == 0 || silence_ms < SUSPECT_MS {
+            Peer::Responsive
+        } else if attempts < DEAD_ATTEMPTS {
+            Peer::Suspect
+        } else {
+            Peer::Dead
+        })
+    }
+}
+
+fn tcp_info(socket: &TcpStream) -> Option<libc::tcp_info> {
+    let mut bytes = size_of::<libc::tcp_info>() as libc::socklen_t;
+    // SAFETY: `tcp_info` consists of integers, so zero is valid; the kernel writes at most `bytes` of it.
+    unsafe {
+        let mut info: libc::tcp_info = std::mem::zeroed();
+        let to = (&raw mut info).cast();
+        (libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, to, &raw mut bytes) == 0)
+            .then_some(info)
+    }
+}
+
+/// Starts the thread that closes connections to dead servers. It ends with `links`.
+pub(super) fn monitor(links: Weak<Links>) -> io::Result<()> {
+    let run = move || {
+        while links.upgrade().inspect(|links| fail_over(links)).is_some() {
+            std::thread::sleep(CHECK_INTERVAL);
+        }
+    };
+    std::thread::Builder::new().name("liveness".into()).spawn(run).map(drop)
+}
+
+fn fail_over(links: &Links) {
+    let Some(volume) = held(&links.above).upgrade() else { return };
+    for (brick, link) in links.all().iter().enumerate() {
+        let liveness = &link.liveness;
+        if liveness.ping_timeout().is_some() && liveness.peer() == Some(Peer::Dead) && volume.can_spare(brick)
+        {
+            tracing::warn!("the server of {} acknowledges nothing: failing over", link.volume.name);
+            liveness.close();
+        }
+    }
+}
