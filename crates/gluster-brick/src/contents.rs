@@ -17,6 +17,7 @@ use crate::acting::Acting;
 use crate::answer::{Done, Outcome};
 use crate::attributes::{self, Whose};
 use crate::copying;
+use crate::disk::{Fd, Flush};
 use crate::interest::WRITTEN;
 use crate::object::Object;
 use crate::{Brick, Call};
@@ -46,10 +47,11 @@ impl Brick {
 
     /// READLINK.
     pub(crate) fn read_link(&self, call: &Call<'_>, request: &ReadLink<'_>) -> Outcome<Target<'static>> {
-        let Object::At(path) = self.inode(&request.gfid)? else { return Err(Errno::INVAL.into()) };
-        let mut target = rustix::fs::readlink(path.as_c_str(), Vec::new())?.into_bytes();
+        let object = self.inode(&request.gfid)?;
+        let Object::At(directory, path) = &object else { return Err(Errno::INVAL.into()) };
+        let mut target = directory.read_link(path)?;
         target.truncate(request.size as usize);
-        let attributes = self.touched(call, &Object::At(path), request.gfid, Whose::Inode)?;
+        let attributes = self.touched(call, &object, request.gfid, Whose::Inode)?;
         let length = target.len();
         Ok(Done::from(Target { attributes, path: target.into() }).counting(length))
     }
@@ -59,7 +61,7 @@ impl Brick {
         let inode = self.inode(&request.gfid)?.pin()?;
         let access = rustix::fs::Access::from_bits_truncate(request.mask);
         let _acting = Acting::begin(call.caller);
-        rustix::fs::accessat(rustix::fs::CWD, inode.path(), access, rustix::fs::AtFlags::EACCESS)?;
+        inode.fd().access(access)?;
         Ok(().into())
     }
 
@@ -105,15 +107,9 @@ impl Brick {
     }
 
     /// What an open file is, or the inode opened for this one call.
-    fn descriptor(
-        &self,
-        call: &Call<'_>,
-        fd: i64,
-        gfid: &Gfid,
-        flags: OFlags,
-    ) -> rustix::io::Result<Arc<std::os::fd::OwnedFd>> {
+    fn descriptor(&self, call: &Call<'_>, fd: i64, gfid: &Gfid, flags: OFlags) -> rustix::io::Result<Fd> {
         if fd == fop::ANONYMOUS_FD {
-            return self.inode(gfid)?.pin()?.open(flags).map(Arc::new);
+            return self.inode(gfid)?.pin()?.open(flags);
         }
         call.client.files.get(fd).map(|file| Arc::clone(&file.fd))
     }
@@ -126,14 +122,7 @@ impl Brick {
     ) -> rustix::io::Result<(ReadReply<'static>, Vec<u8>)> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
         let size = request.size.min(READ_BYTES_MAX) as usize;
-        // Nobody reads into no room at all, which is what a client may ask for.
-        let mut bytes = Vec::with_capacity(size.max(1));
-        match rustix::io::pread(&*fd, rustix::buffer::spare_capacity(&mut bytes), request.offset) {
-            Err(Errno::INVAL) => aligned_read(&fd, &mut bytes, request.offset)?,
-            other => other.map(drop)?,
-        }
-        // There may be room for more than was asked for.
-        bytes.truncate(size);
+        let bytes = fd.read(request.offset, size)?;
         let length = bytes.len();
         let attributes = self.touched(call, &Object::Open(fd), request.gfid, Whose::Inode)?;
         let is_end = request.offset + length as u64 >= attributes.size;
@@ -157,9 +146,8 @@ impl Brick {
         let mut written = 0;
         while written < bytes.len() {
             let (rest, offset) = (&bytes[written..], request.offset + written as u64);
-            written += match rustix::io::pwrite(&*fd, rest, offset) {
+            written += match fd.write(offset, rest) {
                 Ok(0) => return Err(Errno::IO.into()),
-                Err(Errno::INVAL) => aligned_write(&fd, rest, offset)?,
                 Err(error) if written == 0 => return Err(error.into()),
                 Err(_) => break,
                 Ok(length) => length,
@@ -215,16 +203,14 @@ impl Brick {
         let inode = object.pin()?;
         self.changed(call, &object, request.gfid, || {
             let _acting = Acting::begin(call.caller);
-            rustix::fs::ftruncate(inode.open(OFlags::WRONLY)?, request.offset)
+            inode.open(OFlags::WRONLY)?.truncate(request.offset)
         })
     }
 
     /// FTRUNCATE.
     pub(crate) fn ftruncate(&self, call: &Call<'_>, request: &FTruncate<'_>) -> Outcome<PrePost> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::WRONLY)?;
-        self.changed(call, &Object::Open(Arc::clone(&fd)), request.gfid, || {
-            rustix::fs::ftruncate(&*fd, request.offset)
-        })
+        self.changed(call, &Object::Open(Arc::clone(&fd)), request.gfid, || fd.truncate(request.offset))
     }
 
     /// FSYNC and FSYNCDIR.
@@ -232,8 +218,8 @@ impl Brick {
         let Fsync { gfid, fd, data_only, .. } = request;
         let fd = self.descriptor(call, *fd, gfid, OFlags::RDONLY)?;
         self.changed(call, &Object::Open(Arc::clone(&fd)), *gfid, || match data_only {
-            0 => rustix::fs::fsync(&*fd),
-            _ => rustix::fs::fdatasync(&*fd),
+            0 => fd.sync(Flush::Inode),
+            _ => fd.sync(Flush::Data),
         })
     }
 
@@ -269,7 +255,7 @@ impl Brick {
         let fd = self.descriptor(call, fd, &gfid, OFlags::RDWR)?;
         let object = Object::Open(Arc::clone(&fd));
         let _alone = self.alone(&gfid, wishes);
-        self.changed(call, &object, gfid, || rustix::fs::fallocate(&*fd, flags, offset, size))
+        self.changed(call, &object, gfid, || fd.allocate(flags, offset, size))
     }
 
     /// COPY_FILE_RANGE: the attributes are those of the source, and of the target before and after.
@@ -278,10 +264,7 @@ impl Brick {
         let to = self.descriptor(call, request.to_fd, &request.to_gfid, OFlags::WRONLY)?;
         let object = Object::Open(Arc::clone(&to));
         let pre = self.attributes(&object, request.to_gfid)?;
-        let (mut offset, mut to_offset) = (request.offset, request.to_offset);
-        let size = request.size as usize;
-        let length =
-            rustix::fs::copy_file_range(&*from.fd, Some(&mut offset), &*to, Some(&mut to_offset), size)?;
+        let length = from.fd.copy(request.offset, &*to, request.to_offset, request.size as usize)?;
         // Only the source was read, only the target was written.
         let touched = |object: &Object, gfid, changes: u32| {
             let time = call.caller.time.map(|time| CallTime { changes: time.changes & changes, ..time });
@@ -304,15 +287,13 @@ impl Brick {
             1 => SeekFrom::Hole(request.offset),
             _ => return Err(Errno::INVAL.into()),
         };
-        Ok(SeekOffset { offset: rustix::fs::seek(&*fd, whence)? }.into())
+        Ok(SeekOffset { offset: fd.seek(whence)? }.into())
     }
 
     /// RCHECKSUM: what tells a self-heal whether two bricks have the same there.
     pub(crate) fn checksum(&self, call: &Call<'_>, request: &RChecksum<'_>) -> Outcome<Checksum<'static>> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
-        let mut bytes = vec![0; request.size.min(READ_BYTES_MAX) as usize];
-        let length = rustix::io::pread(&*fd, &mut bytes, request.offset)?;
-        bytes.truncate(length);
+        let bytes = fd.read(request.offset, request.size.min(READ_BYTES_MAX) as usize)?;
         let mut xdata = Dict::default();
         if request.xdata.contains("check-zero-filled") {
             let is_zero = bytes.iter().all(|&byte| byte == 0);
@@ -338,23 +319,4 @@ fn weak_checksum(bytes: &[u8]) -> u32 {
         b %= MODULO;
     }
     b << 16 | a
-}
-
-/// A file opened with `O_DIRECT` wants its memory aligned.
-fn aligned_read(fd: &std::os::fd::OwnedFd, bytes: &mut Vec<u8>, offset: u64) -> rustix::io::Result<()> {
-    if !rustix::fs::fcntl_getfl(fd)?.contains(OFlags::DIRECT) {
-        return Err(Errno::INVAL);
-    }
-    let mut buffer = block::Buffer::new(bytes.capacity());
-    let length = rustix::io::pread(fd, &mut buffer[..], offset)?;
-    bytes.extend_from_slice(&buffer[..length]);
-    Ok(())
-}
-
-/// The same for writing.
-fn aligned_write(fd: &std::os::fd::OwnedFd, bytes: &[u8], offset: u64) -> rustix::io::Result<usize> {
-    if !rustix::fs::fcntl_getfl(fd)?.contains(OFlags::DIRECT) {
-        return Err(Errno::INVAL);
-    }
-    rustix::io::pwrite(fd, &block::Buffer::copy_of(bytes)[..], offset)
 }

@@ -1,6 +1,5 @@
 //! New inodes. A regular file gets its name when everything else is in place, so that nobody ever finds half of one.
 
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
@@ -12,9 +11,10 @@ use rustix::io::{Errno, Result};
 use crate::acting::Acting;
 use crate::answer::{Failed, Outcome};
 use crate::attributes::{self, Whose};
+use crate::disk::Fd;
 use crate::interest::ENTERED;
 use crate::naming::gfid_request;
-use crate::object::{Object, Pinned, within};
+use crate::object::{Object, Pinned};
 use crate::tree::Directory;
 use crate::{Brick, Call, Opening};
 
@@ -35,7 +35,7 @@ impl Brick {
         let directory = self.parent(&request.parent, &request.name)?;
         let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
         let flags = OFlags::from_bits_retain(request.flags);
-        let is_there = rustix::fs::statat(&directory.fd, &*request.name, AtFlags::SYMLINK_NOFOLLOW).is_ok();
+        let is_there = directory.fd.stat(&request.name).is_ok();
         let opening = if is_there {
             self.open_existing(call, &directory, request, flags)?
         } else {
@@ -51,11 +51,9 @@ impl Brick {
             }
         };
         let Opening { fd, gfid } = opening;
-        let fd = Arc::new(fd);
         let attributes = self.touched(call, &Object::Open(Arc::clone(&fd)), gfid, Whose::Inode)?;
         let parent_post = self.touched(call, &directory.object(), directory.gfid, Whose::Parent)?;
         self.changed_by(call.client.id, directory.gfid, ENTERED, &parent_post, &[]);
-        let fd = Arc::into_inner(fd).expect("nobody else has it yet");
         let fd = call.client.files.add(gfid, fd, false, &self.opened)?;
         Ok(Created { attributes, fd, parent_pre, parent_post }.into())
     }
@@ -89,20 +87,18 @@ impl Brick {
         gfid: Gfid,
         xdata: &Dict<'_>,
         name: &[u8],
-    ) -> Result<Option<OwnedFd>> {
+    ) -> Result<Option<Fd>> {
         let fd = {
             let _acting = Acting::begin(call.caller);
-            let flags = flags | OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
-            Arc::new(rustix::fs::openat(&directory.fd, ".", flags, mode)?)
+            let flags = flags | OFlags::TMPFILE | OFlags::RDWR;
+            directory.fd.open(b".", flags, mode)?
         };
         let object = Object::Open(Arc::clone(&fd));
         self.furnish(call, &object, directory, name, gfid, xdata)?;
         let file = object.pin()?;
         self.tree.add_file(&gfid, &file)?;
-        let named = file.link(&directory.fd, name);
-        drop((file, object));
-        match named {
-            Ok(()) => Ok(Arc::into_inner(fd)),
+        match file.link(&directory.fd, name) {
+            Ok(()) => Ok(Some(fd)),
             Err(error) => {
                 self.tree.remove(&gfid)?;
                 if error == Errno::EXIST { Ok(None) } else { Err(error) }
@@ -169,7 +165,7 @@ impl Brick {
             let _making = self.tree.making(&directory, &request.name);
             {
                 let _acting = Acting::begin(call.caller);
-                rustix::fs::mknodat(&directory.fd, &*request.name, kind, mode, request.dev)?;
+                directory.fd.mknod(&request.name, kind, mode, request.dev)?;
             }
             self.settle(call, &directory, &request.name, gfid, &request.xdata)?;
             Ok(true)
@@ -188,7 +184,7 @@ impl Brick {
         let _making = self.tree.making(&directory, &request.name);
         {
             let _acting = Acting::begin(call.caller);
-            rustix::fs::symlinkat(&*request.target, &directory.fd, &*request.name)?;
+            directory.fd.symlink(&request.name, &request.target)?;
         }
         self.settle(call, &directory, &request.name, gfid, &request.xdata)?;
         self.made(call, &directory, parent_pre, gfid)
@@ -204,7 +200,7 @@ impl Brick {
         let _making = self.tree.making(&directory, &request.name);
         {
             let _acting = Acting::begin(call.caller);
-            rustix::fs::mkdirat(&directory.fd, &*request.name, mode)?;
+            directory.fd.mkdir(&request.name, mode)?;
         }
         self.settle(call, &directory, &request.name, gfid, &request.xdata)?;
         self.made(call, &directory, parent_pre, gfid)
@@ -219,7 +215,7 @@ impl Brick {
         gfid: Gfid,
         xdata: &Dict<'_>,
     ) -> Result<()> {
-        let object = Object::At(within(&*directory.fd, name)?);
+        let object = Object::within(&directory.fd, name);
         let is_directory = FileType::from_raw_mode(object.stat()?.st_mode).is_dir();
         let settled = self.furnish(call, &object, directory, name, gfid, xdata).and_then(|()| {
             if is_directory {
@@ -233,7 +229,7 @@ impl Brick {
         settled.inspect_err(|_| {
             let flags = if is_directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
             // The first error is the one to tell.
-            let _ = rustix::fs::unlinkat(&directory.fd, name, flags);
+            let _ = directory.fd.unlink(name, flags);
         })
     }
 

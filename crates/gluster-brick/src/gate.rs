@@ -61,7 +61,7 @@ impl Brick {
 
     /// Whether an open file has no holes, and goes so far.
     fn has_blocks(&self, call: &Call<'_>, fd: i64, offset: u64, size: u64) -> bool {
-        let stat = call.client.files.get(fd).and_then(|file| rustix::fs::fstat(&file.fd));
+        let stat = call.client.files.get(fd).and_then(|file| file.object().stat());
         stat.is_ok_and(|stat| {
             offset.saturating_add(size) <= stat.st_size as u64 && stat.st_blocks * 512 >= stat.st_size
         })

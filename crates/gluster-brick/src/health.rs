@@ -1,20 +1,22 @@
 //! Whether the disk works, and what is left to be cleared away on it.
 
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
-
 use gluster_format::{Gfid, brick};
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::{Errno, Result};
 
 use crate::Brick;
+use crate::disk::Fd;
 use crate::naming::LINKS_OF_ONE_NAME;
+use crate::object::Object;
 
 /// Written and read again.
-const PROOF: &str = ".glusterfs/health_check";
+const PROOF: &[u8] = b".glusterfs/health_check";
 
 /// Where directories go that are removed with everything in them.
-const LANDFILL: &str = ".glusterfs/landfill";
+const LANDFILL: &[u8] = b".glusterfs/landfill";
+
+/// Names of one directory that are held in memory while it is cleared.
+const BATCH: usize = 4096;
 
 impl Brick {
     /// Writes something to the disk and reads it again, as upstream does.
@@ -22,56 +24,52 @@ impl Brick {
     /// # Errors
     /// If one of both fails, or something else comes back.
     pub fn try_disk(&self, proof: &[u8]) -> Result<()> {
-        let flags = OFlags::CREATE | OFlags::TRUNC | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let file = rustix::fs::openat(&self.tree.root.fd, PROOF, flags, Mode::from_raw_mode(0o644))?;
-        let mut found = vec![0; proof.len()];
-        let written = rustix::io::pwrite(&file, proof, 0)?;
-        let read = rustix::io::pread(&file, &mut found, 0)?;
-        if written == proof.len() && read == proof.len() && found == proof { Ok(()) } else { Err(Errno::IO) }
+        let flags = OFlags::CREATE | OFlags::TRUNC | OFlags::RDWR;
+        let file = self.tree.root.fd.open(PROOF, flags, Mode::from_raw_mode(0o644))?;
+        if file.write(0, proof)? == proof.len() && file.read(0, proof.len())? == proof {
+            Ok(())
+        } else {
+            Err(Errno::IO)
+        }
     }
 
     /// Removes what was removed with everything in it, and the handles of all that.
     ///
     /// # Errors
     /// If something cannot be removed.
-    pub fn clear_landfill(&self) -> std::io::Result<()> {
-        self.clear(&self.options.directory.join(LANDFILL), None)
+    pub fn clear_landfill(&self) -> Result<()> {
+        self.clear(&self.tree.root.fd.open_directory(LANDFILL)?, None)
     }
 
     /// `parent` is the gfid of the folder, if its entries have handles that lead there.
-    fn clear(&self, folder: &Path, parent: Option<Gfid>) -> std::io::Result<()> {
-        for entry in std::fs::read_dir(folder)? {
-            let entry = entry?;
-            let path = entry.path();
-            let gfid = self.gfid_at(&path)?;
-            // A heal may have made the same again elsewhere: then the handle is not this one's.
-            let has_handle = if entry.file_type()?.is_dir() {
-                self.clear(&path, gfid)?;
-                std::fs::remove_dir(&path)?;
-                let name = entry.file_name();
-                gfid.zip(parent).is_some_and(|(own, parent)| self.tree.is_at(&own, &parent, name.as_bytes()))
-            } else {
-                let links = rustix::fs::lstat(&path)?.st_nlink;
-                std::fs::remove_file(&path)?;
-                links == LINKS_OF_ONE_NAME
-            };
-            if let Some(gfid) = gfid.filter(|_| has_handle) {
-                self.tree.forget(&gfid);
-                match self.tree.remove(&gfid) {
-                    Ok(()) | Err(Errno::NOENT) => {}
-                    Err(error) => return Err(error.into()),
-                }
+    fn clear(&self, folder: &Fd, parent: Option<Gfid>) -> Result<()> {
+        loop {
+            let names = folder.names(|_| true, BATCH)?;
+            names.iter().try_for_each(|name| self.clear_entry(folder, parent, name))?;
+            if names.len() < BATCH {
+                return Ok(());
             }
         }
-        Ok(())
     }
 
-    fn gfid_at(&self, path: &Path) -> std::io::Result<Option<Gfid>> {
-        let mut gfid = Gfid::default();
-        match rustix::fs::lgetxattr(path.as_os_str().as_bytes(), brick::GFID, &mut gfid) {
-            Ok(length) => Ok((length == gfid.len()).then_some(gfid)),
-            Err(Errno::NODATA) => Ok(None),
-            Err(error) => Err(error.into()),
+    fn clear_entry(&self, folder: &Fd, parent: Option<Gfid>, name: &[u8]) -> Result<()> {
+        let object = Object::within(folder, name);
+        let gfid = object.xattr(brick::GFID)?.and_then(|bytes| Gfid::try_from(bytes).ok());
+        let stat = object.stat()?;
+        // A heal may have made the same again elsewhere: then the handle is not this one's.
+        let has_handle = if FileType::from_raw_mode(stat.st_mode).is_dir() {
+            self.clear(&folder.open_directory(name)?, gfid)?;
+            folder.unlink(name, AtFlags::REMOVEDIR)?;
+            gfid.zip(parent).is_some_and(|(own, parent)| self.tree.is_at(&own, &parent, name))
+        } else {
+            folder.unlink(name, AtFlags::empty())?;
+            stat.st_nlink == LINKS_OF_ONE_NAME
+        };
+        let Some(gfid) = gfid.filter(|_| has_handle) else { return Ok(()) };
+        self.tree.forget(&gfid);
+        match self.tree.remove(&gfid) {
+            Err(Errno::NOENT) => Ok(()),
+            other => other,
         }
     }
 }

@@ -3,17 +3,17 @@
 //! Self-heal daemons read it as directories of the volume that have gfids of their own, new ones with each start.
 
 use std::num::NonZeroUsize;
-use std::os::fd::OwnedFd;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::{Gfid, brick};
 use lru::LruCache;
-use rustix::fs::{AtFlags, Mode, OFlags, RawDir, Stat};
+use rustix::fs::{AtFlags, Mode, OFlags, Stat};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
+use crate::disk::Fd;
 use crate::tree::{Tree, is_name};
 
 /// Where the index is, below the brick's root.
@@ -63,7 +63,7 @@ impl Part {
 /// The index of a brick.
 #[derive(Debug)]
 pub struct Index {
-    root: OwnedFd,
+    root: Fd,
     /// Of each part, in their order.
     gfids: [Gfid; 3],
     /// `trusted.afr.VOLUME-`.
@@ -80,9 +80,9 @@ impl Index {
     /// Opens the index of a brick, or begins one.
     pub fn open(tree: &Tree, volume: &str) -> Result<Self> {
         let path = format!("{}/{FOLDER}", brick::PRIVATE);
-        let root = rustix::fs::openat(&tree.root.fd, &*path, OFlags::DIRECTORY | OFlags::CLOEXEC, MODE_000)?;
+        let root = tree.root.fd.open_directory(path.as_bytes())?;
         for part in PARTS {
-            match rustix::fs::mkdirat(&root, part.folder(), Mode::from_raw_mode(0o600)) {
+            match root.mkdir(part.folder().as_bytes(), Mode::from_raw_mode(0o600)) {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(error) => return Err(error),
             }
@@ -90,8 +90,10 @@ impl Index {
         let mut bases = [Uuid::nil(); 3];
         for (part, base) in PARTS.into_iter().zip(&mut bases) {
             let prefix = format!("{}-", part.folder());
-            let names = names(&open(&root, part.folder())?, |_| true, usize::MAX)?;
-            let old = names.iter().find_map(|name| Uuid::try_parse(name.strip_prefix(&prefix)?).ok());
+            let names = open(&root, part.folder())?.names(|_| true, usize::MAX)?;
+            let old = names
+                .iter()
+                .find_map(|name| Uuid::try_parse_ascii(name.strip_prefix(prefix.as_bytes())?).ok());
             *base = old.unwrap_or_else(Uuid::new_v4);
         }
         Ok(Self {
@@ -99,7 +101,7 @@ impl Index {
             gfids: PARTS.map(|_| Uuid::new_v4().into_bytes()),
             pending_prefix: format!("trusted.afr.{volume}-"),
             bases: Mutex::new(bases),
-            found: Mutex::new(LruCache::new(FOUND_MAX)),
+            found: Mutex::new(LruCache::sparse(FOUND_MAX)),
             pending: Mutex::new(None),
         })
     }
@@ -111,7 +113,7 @@ impl Index {
     }
 
     /// Opens a directory of the index; none if the gfid is an ordinary one.
-    pub fn folder(&self, gfid: &Gfid) -> Result<Option<OwnedFd>> {
+    pub fn folder(&self, gfid: &Gfid) -> Result<Option<Fd>> {
         self.place(gfid).map(|place| open(&self.root, &place)).transpose()
     }
 
@@ -132,13 +134,13 @@ impl Index {
     /// How many entries there are, so many at most.
     fn count(&self, part: Part, most: usize) -> usize {
         let names =
-            open(&self.root, part.folder()).and_then(|fd| names(&fd, |name| !Self::is_base(name), most));
+            open(&self.root, part.folder()).and_then(|fd| fd.names(|name| !Self::is_base(name), most));
         names.map_or(0, |names| names.len())
     }
 
     /// Whether anything is to be healed, as LOOKUP asks. The folder is read when it has changed, whoever did that.
     pub fn has_pending(&self) -> bool {
-        let stat = rustix::fs::statat(&self.root, Part::Pending.folder(), AtFlags::empty());
+        let stat = self.root.stat(Part::Pending.folder().as_bytes());
         let changed = stat.ok().and_then(|stat| {
             let since = Duration::new(stat.st_mtime.try_into().ok()?, stat.st_mtime_nsec as u32);
             SystemTime::UNIX_EPOCH.checked_add(since)
@@ -184,7 +186,7 @@ impl Index {
         let Some(name) = wishes.text("glusterfs.xattrop-entry-create") else { return Ok(()) };
         let path = entry_path(gfid, name)?;
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        match rustix::fs::mkdirat(&self.root, folder, Mode::from_raw_mode(0o600)) {
+        match self.root.mkdir(folder.as_bytes(), Mode::from_raw_mode(0o600)) {
             Ok(()) | Err(Errno::EXIST) => self.enter(Part::Entries, &path),
             Err(error) => Err(error),
         }
@@ -231,26 +233,21 @@ impl Index {
         let mut bases = self.bases.lock().unwrap_or_else(PoisonError::into_inner);
         for _ in 0..2 {
             let base = format!("{0}/{0}-{1}", part.folder(), bases[at]);
-            match rustix::fs::linkat(&self.root, &*base, &self.root, path, AtFlags::empty()) {
+            match self.root.link(base.as_bytes(), &*self.root, path.as_bytes()) {
                 Ok(()) | Err(Errno::EXIST) => return Ok(()),
                 Err(Errno::MLINK) => bases[at] = Uuid::new_v4(),
                 Err(Errno::NOENT) => {}
                 Err(error) => return Err(error),
             }
             let base = format!("{0}/{0}-{1}", part.folder(), bases[at]);
-            rustix::fs::openat(
-                &self.root,
-                &*base,
-                OFlags::CREATE | OFlags::WRONLY | OFlags::CLOEXEC,
-                MODE_000,
-            )?;
+            self.root.open(base.as_bytes(), OFlags::CREATE | OFlags::WRONLY, MODE_000)?;
         }
         let base = format!("{0}/{0}-{1}", part.folder(), bases[at]);
-        rustix::fs::linkat(&self.root, &*base, &self.root, path, AtFlags::empty())
+        self.root.link(base.as_bytes(), &*self.root, path.as_bytes())
     }
 
     fn remove(&self, path: &str, flags: AtFlags) -> Result<()> {
-        match rustix::fs::unlinkat(&self.root, path, flags) {
+        match self.root.unlink(path.as_bytes(), flags) {
             Err(Errno::NOENT) => Ok(()),
             other => other,
         }
@@ -261,7 +258,7 @@ impl Index {
         match self.remove(path, AtFlags::REMOVEDIR) {
             Err(Errno::NOTEMPTY | Errno::EXIST) => {
                 let aside = format!("{}/{}", Part::Entries.folder(), Uuid::new_v4());
-                rustix::fs::renameat(&self.root, path, &self.root, &*aside)
+                self.root.rename(path.as_bytes(), &*self.root, aside.as_bytes())
             }
             other => other,
         }
@@ -281,14 +278,14 @@ impl Index {
         let place = self.place(gfid)?;
         // `ia_type_t`: the entries are files, or folders.
         let kind = if place == Part::Entries.folder() { 2 } else { 1 };
-        Some(rustix::fs::statat(&self.root, &*place, AtFlags::empty()).map(|stat| (*gfid, stat, Some(kind))))
+        Some(self.root.stat(place.as_bytes()).map(|stat| (*gfid, stat, Some(kind))))
     }
 
     fn find(&self, place: &str, name: &[u8]) -> Result<(Gfid, Stat, Option<u64>)> {
         let name =
             std::str::from_utf8(name).ok().filter(|name| is_name(name.as_bytes())).ok_or(Errno::INVAL)?;
         let path = format!("{place}/{name}");
-        let stat = rustix::fs::statat(&self.root, &*path, AtFlags::SYMLINK_NOFOLLOW)?;
+        let stat = self.root.stat(path.as_bytes())?;
         let gfid = Uuid::new_v4().into_bytes();
         self.found.lock().unwrap_or_else(PoisonError::into_inner).put(gfid, path);
         Ok((gfid, stat, None))
@@ -305,7 +302,7 @@ impl Index {
             } else {
                 self.remove(&path, AtFlags::empty())?
             }
-            rustix::fs::statat(&self.root, &*place, AtFlags::empty())
+            self.root.stat(place.as_bytes())
         })())
     }
 
@@ -322,23 +319,6 @@ fn entry_path(gfid: &Gfid, name: &[u8]) -> Result<String> {
     Ok(format!("{}/{}/{name}", Part::Entries.folder(), Uuid::from_bytes(*gfid)))
 }
 
-fn open(root: &OwnedFd, path: &str) -> Result<OwnedFd> {
-    rustix::fs::openat(root, path, OFlags::DIRECTORY | OFlags::CLOEXEC, MODE_000)
-}
-
-/// So many names at most, of those that are wanted.
-fn names(folder: &OwnedFd, is_wanted: impl Fn(&[u8]) -> bool, most: usize) -> Result<Vec<String>> {
-    let mut buffer = Vec::with_capacity(16 << 10);
-    let mut entries = RawDir::new(folder, buffer.spare_capacity_mut());
-    let mut names = Vec::new();
-    while names.len() < most
-        && let Some(entry) = entries.next()
-    {
-        let entry = entry?;
-        let name = entry.file_name().to_bytes();
-        if name != b"." && name != b".." && is_wanted(name) {
-            names.push(String::from_utf8_lossy(name).into_owned());
-        }
-    }
-    Ok(names)
+fn open(root: &Fd, path: &str) -> Result<Fd> {
+    root.open_directory(path.as_bytes())
 }

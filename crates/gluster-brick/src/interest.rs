@@ -51,7 +51,7 @@ pub struct Interests(Mutex<Known>);
 
 impl Default for Interests {
     fn default() -> Self {
-        Self(Mutex::new(Known { seen: LruCache::new(INODES_MAX), notices: Vec::new() }))
+        Self(Mutex::new(Known { seen: LruCache::sparse(INODES_MAX), notices: Vec::new() }))
     }
 }
 

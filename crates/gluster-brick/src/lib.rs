@@ -1,6 +1,6 @@
 //! A local file system as a brick of a GlusterFS volume: what `storage/posix` and the translators above it do, with the same files.
 //!
-//! Straight-line code above system calls. Whoever serves clients gives it requests, and sends what it answers. The process must have a
+//! Straight-line code above system calls (`disk`). Whoever serves clients gives it requests, and sends what it answers. The process must have a
 //! umask of 0: which permissions new files get is the clients' business.
 
 mod acting;
@@ -10,6 +10,7 @@ mod attributes;
 mod contents;
 mod copying;
 mod creating;
+pub mod disk;
 mod gate;
 mod health;
 mod index;
@@ -33,7 +34,6 @@ mod tests;
 mod tree;
 mod xattrs;
 
-use std::os::fd::OwnedFd;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, RwLock};
 
@@ -43,6 +43,7 @@ use gluster_format::{Gfid, brick};
 use rustix::io::{Errno, Result};
 
 use attributes::{Turns, Whose};
+use disk::Fd;
 use index::Index;
 use interest::Interests;
 use object::Object;
@@ -191,6 +192,6 @@ impl Brick {
 
 /// A file that is opened for a client, and what it is.
 struct Opening {
-    fd: OwnedFd,
+    fd: Fd,
     gfid: Gfid,
 }

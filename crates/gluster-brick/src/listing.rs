@@ -1,25 +1,23 @@
 //! READDIR and READDIRP.
 
+use std::ops::ControlFlow;
 use std::sync::PoisonError;
 
 use gluster_format::dict::Dict;
 use gluster_format::fop::{Entry, EntryPlus, Listing, ReadDir};
 use gluster_format::{ROOT, brick};
-use rustix::fs::{AtFlags, FileType, RawDir, SeekFrom};
+use rustix::fs::FileType;
 use rustix::io::Errno;
 
 use crate::answer::{Done, Outcome};
 use crate::attributes;
 use crate::index::Index;
-use crate::object::{Object, within};
+use crate::object::Object;
 use crate::opened::OpenFile;
 use crate::{Brick, Call};
 
 /// What upstream counts for each entry beside its name, out of the size that the client has room for (`gf_dirent_t`).
 const ENTRY_BYTES: usize = 256;
-
-/// Room for entries of the file system.
-const BUFFER_BYTES: usize = 32 << 10;
 
 /// The answer's `op_errno` when no entry follows.
 const AT_END: i32 = Errno::NOENT.raw_os_error();
@@ -94,7 +92,7 @@ impl Brick {
             return bare;
         }
         let told = (|| {
-            let object = Object::At(within(&*file.fd, &bare.name)?);
+            let object = Object::within(&file.fd, &bare.name);
             let gfid = object.xattr(brick::GFID)?.and_then(|bytes| bytes.try_into().ok());
             let stat = object.stat()?;
             let attributes = attributes::iatt(gfid, &stat, self.times(&object)?.as_ref());
@@ -111,34 +109,33 @@ impl Brick {
 /// Entries after an offset, as many as have room.
 fn entries(file: &OpenFile, offset: u64, size: usize) -> rustix::io::Result<Found> {
     let _listing = file.listing.lock().unwrap_or_else(PoisonError::into_inner);
-    rustix::fs::seek(&*file.fd, SeekFrom::Start(offset))?;
-    let mut buffer = Vec::with_capacity(BUFFER_BYTES);
-    let mut raw = RawDir::new(&*file.fd, buffer.spare_capacity_mut());
-    let (mut entries, mut room) = (Vec::new(), size);
-    while let Some(entry) = raw.next() {
-        let entry = entry?;
-        let name = entry.file_name().to_bytes();
+    let (mut entries, mut room, mut is_end) = (Vec::new(), size, true);
+    file.fd.list(offset, &mut |entry| {
+        let name = entry.name;
         if (file.gfid == ROOT && name == brick::PRIVATE.as_bytes()) || Index::is_base(name) {
-            continue;
+            return ControlFlow::Continue(());
         }
         let bytes = ENTRY_BYTES + name.len() + 1;
         if bytes > room {
-            return Ok(Found { entries, is_end: false });
+            is_end = false;
+            return ControlFlow::Break(());
         }
         room -= bytes;
-        let kind = match entry.file_type() {
-            FileType::Unknown => rustix::fs::statat(&*file.fd, entry.file_name(), AtFlags::SYMLINK_NOFOLLOW)
-                .map_or(FileType::Unknown, |stat| FileType::from_raw_mode(stat.st_mode)),
+        let kind = match entry.kind {
+            FileType::Unknown => {
+                file.fd.stat(name).map_or(FileType::Unknown, |stat| FileType::from_raw_mode(stat.st_mode))
+            }
             known => known,
         };
         entries.push(Entry {
-            ino: entry.ino(),
-            offset: entry.next_entry_cookie(),
+            ino: entry.ino,
+            offset: entry.next,
             length: name.len() as u32,
             // `d_type` is the kind of `st_mode`, shifted (readdir(3)).
             kind: kind.as_raw_mode() >> 12,
             name: name.to_vec().into(),
         });
-    }
-    Ok(Found { entries, is_end: true })
+        ControlFlow::Continue(())
+    })?;
+    Ok(Found { entries, is_end })
 }

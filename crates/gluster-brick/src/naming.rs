@@ -50,7 +50,7 @@ impl Brick {
         let parent = self.attributes(&directory.object(), directory.gfid)?;
         let found = {
             let _acting = Acting::begin(call.caller);
-            rustix::fs::statat(&directory.fd, &*request.name, AtFlags::SYMLINK_NOFOLLOW)
+            directory.fd.stat(&request.name)
         };
         let (object, gfid) = match found {
             Ok(_) => self.tree.entry(&directory, &request.name)?,
@@ -182,7 +182,7 @@ impl Brick {
 
     /// Removes a name, and with the last one the handle.
     fn remove_file(&self, directory: &Directory, name: &[u8], gfid: Option<Gfid>, links: u64) -> Result<()> {
-        rustix::fs::unlinkat(&directory.fd, name, AtFlags::empty())?;
+        directory.fd.unlink(name, AtFlags::empty())?;
         self.name_is_gone(directory, name, gfid, links)
     }
 
@@ -225,7 +225,7 @@ impl Brick {
         }
         {
             let _acting = Acting::begin(call.caller);
-            rustix::fs::unlinkat(&directory.fd, &*request.name, AtFlags::empty())?;
+            directory.fd.unlink(&request.name, AtFlags::empty())?;
         }
         self.name_is_gone(&directory, &request.name, gfid, stat.st_nlink)?;
         if let Some(gfid) = gfid.filter(|_| stat.st_nlink > LINKS_OF_ONE_NAME) {
@@ -253,10 +253,10 @@ impl Brick {
         // Nobody but root may remove what is in it without being asked for each of it.
         if request.flags == 0 || call.caller.uid != 0 {
             let _acting = Acting::begin(call.caller);
-            rustix::fs::unlinkat(&directory.fd, &*request.name, AtFlags::REMOVEDIR)?;
+            directory.fd.unlink(&request.name, AtFlags::REMOVEDIR)?;
         } else {
             let grave = format!("{}/landfill/{}", brick::PRIVATE, Uuid::new_v4());
-            rustix::fs::renameat(&directory.fd, &*request.name, &self.tree.root.fd, &*grave)?;
+            directory.fd.rename(&request.name, &*self.tree.root.fd, grave.as_bytes())?;
         }
         if let Some(gfid) = gfid {
             self.tree.forget(&gfid);
@@ -290,7 +290,7 @@ impl Brick {
         let turn = is_directory.then(|| self.turns.take(&gfid));
         {
             let _acting = Acting::begin(call.caller);
-            rustix::fs::renameat(&old.fd, &*request.old_name, &new.fd, &*request.new_name)?;
+            old.fd.rename(&request.old_name, &*new.fd, &request.new_name)?;
         }
         // Two names of one file: nothing was moved (rename(2)).
         let is_same = victim.as_ref().is_some_and(|(_, other)| *other == Some(gfid));

@@ -1,13 +1,13 @@
 //! Files and directories that clients have open.
 
 use std::collections::HashMap;
-use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use gluster_format::Gfid;
 use rustix::io::{Errno, Result};
 
+use crate::disk::Fd;
 use crate::object::Object;
 
 /// Something open.
@@ -16,7 +16,7 @@ pub struct OpenFile {
     /// Which inode.
     pub gfid: Gfid,
     /// The brick's own descriptor for it.
-    pub fd: Arc<OwnedFd>,
+    pub fd: Fd,
     /// Not a file.
     pub is_directory: bool,
     /// Where a directory's listing was; one thread reads it at a time.
@@ -119,8 +119,8 @@ impl Files {
     }
 
     /// The lowest free number for an open file.
-    pub fn add(&self, gfid: Gfid, fd: OwnedFd, is_directory: bool, opened: &Opened) -> Result<u64> {
-        let file = Arc::new(OpenFile { gfid, fd: Arc::new(fd), is_directory, listing: Mutex::new(()) });
+    pub fn add(&self, gfid: Gfid, fd: Fd, is_directory: bool, opened: &Opened) -> Result<u64> {
+        let file = Arc::new(OpenFile { gfid, fd, is_directory, listing: Mutex::new(()) });
         let mut all = self.all();
         let free = all.iter().position(Option::is_none).unwrap_or(all.len());
         if free == FILES_MAX {

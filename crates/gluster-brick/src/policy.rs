@@ -3,8 +3,6 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use rustix::fs::{Gid, Uid};
-
 use crate::Brick;
 use crate::setup::SetupError;
 use crate::space::Reserve;
@@ -107,12 +105,10 @@ impl Brick {
     pub fn change_policy(&self, policy: Policy) -> Result<(), SetupError> {
         let (uid, gid) = policy.owner;
         if (uid, gid) != (None, None) {
-            rustix::fs::fchown(&*self.tree.root.fd, uid.map(Uid::from_raw), gid.map(Gid::from_raw)).map_err(
-                |errno| {
-                    let path = self.options.directory.clone();
-                    SetupError::System("its owner cannot be changed", path, errno)
-                },
-            )?;
+            self.tree.root.fd.chown(uid, gid).map_err(|errno| {
+                let path = self.options.directory.clone();
+                SetupError::System("its owner cannot be changed", path, errno)
+            })?;
         }
         *self.policy.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
         self.look_at_space();

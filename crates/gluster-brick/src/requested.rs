@@ -99,14 +99,7 @@ fn content(object: &Object, bytes: usize) -> rustix::io::Result<Vec<u8>> {
     let file = match object {
         Object::Open(_) => object.pin()?.open(OFlags::RDONLY)?,
         // It was a file a moment ago; if it is a pipe now, nobody waits for who writes to it.
-        Object::At(path) => {
-            let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-            rustix::fs::open(path.as_c_str(), flags, Mode::empty())?
-        }
+        Object::At(directory, path) => directory.open(path, OFlags::NONBLOCK, Mode::empty())?,
     };
-    // Nobody reads into no room at all, which an empty file would need.
-    let mut content = Vec::with_capacity(bytes.max(1));
-    rustix::io::pread(&file, rustix::buffer::spare_capacity(&mut content), 0)?;
-    content.truncate(bytes);
-    Ok(content)
+    file.read(0, bytes)
 }

@@ -4,7 +4,7 @@ use gluster_format::Gfid;
 use gluster_format::brick;
 use gluster_format::fop::{FSetAttr, PrePost, SetAttr};
 use gluster_format::iatt::Iatt;
-use rustix::fs::{AtFlags, FileType, Gid, Mode, Timespec, Timestamps, Uid, XattrFlags};
+use rustix::fs::{FileType, Mode, Timespec, Timestamps, XattrFlags};
 use rustix::io::Result;
 
 use crate::acting::Acting;
@@ -47,18 +47,17 @@ impl Brick {
         let pre = self.attributes(object, gfid)?;
         // A symbolic link has an owner and times, but no permissions that could be set.
         let inode = object.pin()?;
-        let path = inode.path();
         let is_directory = FileType::from_raw_mode(pre.mode).is_dir();
         let modes = self.policy().modes(is_directory);
         {
             let _acting = Acting::begin(call.caller);
             if valid & (UID | GID) != 0 {
-                let uid = (valid & UID != 0).then(|| Uid::from_raw(new.uid));
-                let gid = (valid & GID != 0).then(|| Gid::from_raw(new.gid));
-                rustix::fs::chownat(rustix::fs::CWD, &path, uid, gid, AtFlags::empty())?;
+                let uid = (valid & UID != 0).then_some(new.uid);
+                let gid = (valid & GID != 0).then_some(new.gid);
+                inode.fd().chown(uid, gid)?;
             }
             if valid & MODE != 0 && !FileType::from_raw_mode(pre.mode).is_symlink() {
-                rustix::fs::chmod(&path, Mode::from_raw_mode(modes.apply(new.mode) & 0o7777))?;
+                inode.fd().chmod(Mode::from_raw_mode(modes.apply(new.mode) & 0o7777))?;
             }
             if valid & (ATIME | MTIME) != 0 {
                 let time = |set: i32, now: i32, s: i64, nsec: u32| match valid {
@@ -70,7 +69,7 @@ impl Brick {
                     last_access: time(ATIME, ATIME_NOW, new.atime, new.atime_nsec),
                     last_modification: time(MTIME, MTIME_NOW, new.mtime, new.mtime_nsec),
                 };
-                rustix::fs::utimensat(rustix::fs::CWD, &path, &times, AtFlags::empty())?;
+                inode.fd().set_times(&times)?;
             }
         }
         self.set_kept_times(call, object, gfid, new, valid)?;

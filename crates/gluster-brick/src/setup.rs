@@ -5,12 +5,13 @@ use std::sync::RwLock;
 use std::sync::atomic::AtomicBool;
 
 use gluster_format::{Gfid, ROOT, brick};
-use rustix::fs::{Mode, OFlags, XattrFlags};
+use rustix::fs::{Mode, XattrFlags};
 use rustix::io::Errno;
 use uuid::Uuid;
 
 use crate::Brick;
 use crate::attributes::Turns;
+use crate::disk::{Fd, Local};
 use crate::index::Index;
 use crate::interest::Interests;
 use crate::locks::Locks;
@@ -76,27 +77,35 @@ impl Brick {
     /// # Errors
     /// If the folder is not there, has no room for extended attributes, or belongs to another volume.
     pub fn open(options: Options, policy: Policy) -> Result<Self, SetupError> {
+        let root = Local::root(&options.directory)
+            .map_err(|error| SetupError::System("cannot be opened", options.directory.clone(), error))?;
+        Self::open_on(root, options, policy)
+    }
+
+    /// Opens a brick whose root is open already, on whatever file system.
+    ///
+    /// # Errors
+    /// As `open`.
+    pub fn open_on(root: Fd, options: Options, policy: Policy) -> Result<Self, SetupError> {
         let path = options.directory.clone();
         let system = |what| {
             let path = path.clone();
             move |error| SetupError::System(what, path, error)
         };
-        let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let root = rustix::fs::open(&path, flags, Mode::empty()).map_err(system("cannot be opened"))?;
-        let tree = Tree::new(&path, root);
+        let tree = Tree::new(root);
         let root = tree.root.object();
         Self::mark(&root, &options, &path)?;
         for (folder, mode) in FOLDERS {
-            match rustix::fs::mkdirat(&tree.root.fd, folder, Mode::from_raw_mode(mode)) {
+            match tree.root.fd.mkdir(folder.as_bytes(), Mode::from_raw_mode(mode)) {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(error) => return Err(system("its private folders cannot be made")(error)),
             }
         }
         let handle = brick::handle(&ROOT);
         for length in [brick::PRIVATE.len() + 3, brick::PRIVATE.len() + 6] {
-            let _ = rustix::fs::mkdirat(&tree.root.fd, &handle[..length], Mode::RWXU);
+            let _ = tree.root.fd.mkdir(&handle.as_bytes()[..length], Mode::RWXU);
         }
-        match rustix::fs::symlinkat("../../..", &tree.root.fd, &*handle) {
+        match tree.root.fd.symlink(handle.as_bytes(), b"../../..") {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(system("its root's handle cannot be made")(error)),
         }

@@ -30,7 +30,7 @@ impl Brick {
     /// Looks whether there is still more than is to be kept free.
     pub fn look_at_space(&self) {
         let reserve = self.policy().reserve;
-        if let Ok(disk) = rustix::fs::fstatvfs(&*self.tree.root.fd) {
+        if let Ok(disk) = self.tree.root.fd.statvfs() {
             let kept = reserve.blocks(&disk);
             self.is_full.store(kept > 0 && disk.f_bfree <= kept, Ordering::Relaxed);
         }
@@ -38,7 +38,7 @@ impl Brick {
 
     /// STATFS: what is kept free is not there for clients, and bricks on one disk share it.
     pub(crate) fn statfs(&self) -> Outcome<StatFs> {
-        let disk = rustix::fs::fstatvfs(&*self.tree.root.fd)?;
+        let disk = self.tree.root.fd.statvfs()?;
         let policy = self.policy();
         let shared = policy.shared_by.max(1);
         let bfree = disk.f_bfree.saturating_sub(policy.reserve.blocks(&disk));

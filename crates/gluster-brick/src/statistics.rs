@@ -163,7 +163,7 @@ pub struct Statistics(Mutex<Counters>);
 impl Default for Statistics {
     fn default() -> Self {
         let whole = Counted::new();
-        let busy = array::from_fn(|_| LruCache::new(FILES_MAX));
+        let busy = array::from_fn(|_| LruCache::sparse(FILES_MAX));
         Self(Mutex::new(Counters { interval: whole.clone(), whole, intervals: 0, busy }))
     }
 }

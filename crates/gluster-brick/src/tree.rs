@@ -3,11 +3,7 @@
 //! `.glusterfs/XX/YY/<gfid>` is a hard link for files and a symbolic link `../../PP/QQ/<gfid of the parent>/<name>` for directories.
 //! The latter are read, never followed: clients make symbolic links too, and those have handles of the same form.
 
-use std::ffi::CString;
 use std::num::NonZeroUsize;
-use std::os::fd::OwnedFd;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use gluster_format::{Gfid, ROOT, brick};
@@ -17,7 +13,8 @@ use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
 use crate::attributes::Turns;
-use crate::object::{Object, within};
+use crate::disk::{Fd, Flush};
+use crate::object::Object;
 
 /// Directories that are kept open, of the million descriptors that a brick's process may have.
 const DIRECTORIES_OPEN: NonZeroUsize = NonZeroUsize::new(4096).expect("not 0");
@@ -25,16 +22,13 @@ const DIRECTORIES_OPEN: NonZeroUsize = NonZeroUsize::new(4096).expect("not 0");
 /// How deep a directory may be: a path of `PATH_MAX` bytes has no more parts.
 const DEPTH_MAX: usize = 2048;
 
-/// How a directory is opened.
-const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
-
 /// An open directory.
 #[derive(Debug)]
 pub struct Directory {
     /// Its identifier.
     pub gfid: Gfid,
     /// Open for reading.
-    pub fd: Arc<OwnedFd>,
+    pub fd: Fd,
 }
 
 impl Directory {
@@ -49,8 +43,6 @@ impl Directory {
 pub struct Tree {
     /// The brick's root.
     pub root: Arc<Directory>,
-    /// Absolute, with a slash at its end.
-    base: Vec<u8>,
     open: Mutex<LruCache<Gfid, Arc<Directory>>>,
     /// Names of inodes that are being made.
     making: Turns,
@@ -58,20 +50,18 @@ pub struct Tree {
 
 impl Tree {
     /// The tree of a brick whose root has its gfid.
-    pub fn new(base: &Path, root: OwnedFd) -> Self {
-        let mut base = base.as_os_str().as_bytes().to_vec();
-        base.push(b'/');
-        let root = Arc::new(Directory { gfid: ROOT, fd: Arc::new(root) });
-        Self { root, base, open: Mutex::new(LruCache::new(DIRECTORIES_OPEN)), making: Turns::default() }
+    pub fn new(root: Fd) -> Self {
+        let root = Arc::new(Directory { gfid: ROOT, fd: root });
+        Self { root, open: Mutex::new(LruCache::sparse(DIRECTORIES_OPEN)), making: Turns::default() }
     }
 
     fn open(&self) -> MutexGuard<'_, LruCache<Gfid, Arc<Directory>>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The absolute path of a handle.
-    pub fn handle(&self, gfid: &Gfid) -> CString {
-        CString::new([&self.base, brick::handle(gfid).as_bytes()].concat()).expect("no zero")
+    /// The handle of an inode.
+    fn handle(&self, gfid: &Gfid) -> Object {
+        Object::At(Arc::clone(&self.root.fd), brick::handle(gfid).into_bytes())
     }
 
     /// A directory by its gfid; `ENOTDIR` for anything else.
@@ -106,8 +96,8 @@ impl Tree {
     /// Where a directory is, by its handle: the parent's gfid and the name there.
     fn place(&self, gfid: &Gfid) -> Result<(Gfid, Vec<u8>)> {
         let handle = brick::handle(gfid);
-        let target = match rustix::fs::readlinkat(&self.root.fd, &*handle, Vec::new()) {
-            Ok(target) => target.into_bytes(),
+        let target = match self.root.fd.read_link(handle.as_bytes()) {
+            Ok(target) => target,
             Err(Errno::INVAL) => return Err(Errno::NOTDIR),
             Err(error) => return Err(error),
         };
@@ -121,8 +111,8 @@ impl Tree {
 
     /// Opens a directory where it should be, and looks whether it is the one.
     fn child(&self, parent: &Directory, name: &[u8], gfid: &Gfid) -> Result<Arc<Directory>> {
-        let fd = rustix::fs::openat(&parent.fd, name, DIRECTORY, Mode::empty())?;
-        let directory = Arc::new(Directory { gfid: *gfid, fd: Arc::new(fd) });
+        let fd = parent.fd.open_directory(name)?;
+        let directory = Arc::new(Directory { gfid: *gfid, fd });
         if directory.object().xattr(brick::GFID)?.as_deref() != Some(gfid) {
             return Err(Errno::STALE);
         }
@@ -138,9 +128,9 @@ impl Tree {
     /// An inode's attributes are on stable storage when this returns.
     pub fn keep(&self, object: &Object) -> Result<()> {
         match object.pin()?.open(OFlags::RDONLY) {
-            Ok(fd) => rustix::fs::fsync(fd),
+            Ok(fd) => fd.sync(Flush::Inode),
             // Links and devices cannot be opened as themselves.
-            Err(_) => rustix::fs::syncfs(&self.root.fd),
+            Err(_) => self.root.fd.sync(Flush::FileSystem),
         }
     }
 
@@ -154,7 +144,7 @@ impl Tree {
         if *gfid == ROOT || self.open().contains(gfid) {
             return self.directory(gfid).map(|directory| directory.object());
         }
-        let object = Object::At(self.handle(gfid));
+        let object = self.handle(gfid);
         let is_link = FileType::from_raw_mode(object.stat()?.st_mode).is_symlink();
         // A symbolic link that a client made has a gfid; the handle of a directory has none.
         if is_link && object.xattr(brick::GFID)?.is_none() {
@@ -179,7 +169,7 @@ impl Tree {
     }
 
     fn entry_now(directory: &Directory, name: &[u8]) -> Result<(Object, Option<Gfid>)> {
-        let object = Object::At(within(&*directory.fd, name)?);
+        let object = Object::within(&directory.fd, name);
         let gfid = object.xattr(brick::GFID)?.and_then(|bytes| Gfid::try_from(bytes).ok());
         Ok((object, gfid))
     }
@@ -213,7 +203,7 @@ impl Tree {
     pub fn add_file(&self, gfid: &Gfid, file: &crate::object::Pinned) -> Result<()> {
         match self.make_handle(gfid, |handle| file.link(&self.root.fd, handle.as_bytes())) {
             // Whoever looked the file up meanwhile has made it.
-            Err(Errno::EXIST) if Object::At(self.handle(gfid)).stat()?.st_ino == file.inode()? => Ok(()),
+            Err(Errno::EXIST) if self.handle(gfid).stat()?.st_ino == file.inode()? => Ok(()),
             made => made,
         }
     }
@@ -222,7 +212,7 @@ impl Tree {
     pub fn add_directory(&self, gfid: &Gfid, parent: &Gfid, name: &[u8]) -> Result<()> {
         let target = brick::directory_target(parent, name);
         loop {
-            match self.make_handle(gfid, |handle| rustix::fs::symlinkat(&*target, &self.root.fd, handle)) {
+            match self.make_handle(gfid, |handle| self.root.fd.symlink(handle.as_bytes(), &target)) {
                 // Whoever looked it up meanwhile has made it: without it for a moment, he would do so again.
                 Err(Errno::EXIST) if self.is_at(gfid, parent, name) => return Ok(()),
                 Err(Errno::EXIST) => self.remove(gfid)?,
@@ -245,13 +235,13 @@ impl Tree {
 
     /// Removes a handle.
     pub fn remove(&self, gfid: &Gfid) -> Result<()> {
-        rustix::fs::unlinkat(&self.root.fd, &*brick::handle(gfid), AtFlags::empty())
+        self.root.fd.unlink(brick::handle(gfid).as_bytes(), AtFlags::empty())
     }
 
     /// The two folders above a handle.
     fn make_folders(&self, handle: &str) -> Result<()> {
         for length in [brick::PRIVATE.len() + 3, brick::PRIVATE.len() + 6] {
-            match rustix::fs::mkdirat(&self.root.fd, &handle[..length], Mode::RWXU) {
+            match self.root.fd.mkdir(&handle.as_bytes()[..length], Mode::RWXU) {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(error) => return Err(error),
             }
@@ -275,9 +265,9 @@ mod tests {
     #[test]
     fn a_handle_that_is_right_stays() {
         let folder = tempfile::tempdir().unwrap();
-        let root = std::fs::File::open(folder.path()).unwrap();
+        let root = crate::disk::Local::root(folder.path()).unwrap();
         std::fs::create_dir(folder.path().join(brick::PRIVATE)).unwrap();
-        let (tree, gfid) = (Tree::new(folder.path(), root.into()), [7; 16]);
+        let (tree, gfid) = (Tree::new(root), [7; 16]);
         let handle = folder.path().join(brick::handle(&gfid));
         let number = || std::fs::symlink_metadata(&handle).unwrap().ino();
         tree.add_directory(&gfid, &ROOT, b"here").unwrap();

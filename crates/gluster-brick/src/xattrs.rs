@@ -4,13 +4,14 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FGetXattr, FRemoveXattr, FSetXattr, GetXattr, RemoveXattr, SetXattr, Values};
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::{Gfid, brick};
-use rustix::fs::{Dir, OFlags, XattrFlags};
+use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
 use crate::acting::Acting;
 use crate::answer::{Done, Outcome};
 use crate::attributes::Whose;
+use crate::disk::ITSELF;
 use crate::interest::SET;
 use crate::object::Object;
 use crate::{Brick, Call};
@@ -95,7 +96,7 @@ impl Brick {
             key => {
                 let inode = object.pin()?;
                 let _acting = Acting::begin(call.caller);
-                rustix::fs::setxattr(inode.path(), key, value, flags)
+                inode.fd().set_xattr(ITSELF, key, value, flags)
             }
         }
     }
@@ -146,7 +147,7 @@ impl Brick {
             } else {
                 let inode = object.pin()?;
                 let _acting = Acting::begin(call.caller);
-                rustix::fs::removexattr(inode.path(), name)
+                inode.fd().remove_xattr(ITSELF, name)
             };
             // One may have gone with another, as the two forms of an ACL do.
             if !(is_bulk && removed == Err(Errno::NODATA)) {
@@ -238,13 +239,8 @@ impl Brick {
             let _acting = Acting::begin(call.caller);
             directory.open(OFlags::RDONLY | OFlags::DIRECTORY)?
         };
-        for entry in Dir::new(directory)? {
-            let entry = entry?;
-            if entry.file_name().to_bytes().eq_ignore_ascii_case(sought) {
-                return Ok(Value::text(entry.file_name().to_bytes()));
-            }
-        }
-        Err(Errno::NODATA)
+        let mut found = directory.names(|name| name.eq_ignore_ascii_case(sought), 1)?;
+        found.pop().map(Value::text).ok_or(Errno::NODATA)
     }
 
     /// The path of an inode in the volume; one of them, if it has several.

@@ -1,0 +1,229 @@
+//! The kernel's file systems behind the disk port.
+
+use std::any::Any;
+use std::ops::ControlFlow;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::fs::{
+    self, Access, AtFlags, CWD, FallocateFlags, FileType, Gid, Mode, OFlags, RawDir, SeekFrom, Stat, StatVfs,
+    Timestamps, Uid, XattrFlags,
+};
+use rustix::io::{Errno, Result};
+
+use crate::disk::{Descriptor, DirEntry, Fd, Flush, ITSELF};
+
+/// Room for the entries of one getdents64(2).
+const LISTING_BYTES: usize = 32 << 10;
+
+/// A file descriptor of this process.
+#[derive(Debug)]
+pub struct Local {
+    fd: OwnedFd,
+    flags: OFlags,
+    /// The absolute path of a brick's root, which is quicker to walk than /proc.
+    root: Option<Vec<u8>>,
+}
+
+impl Local {
+    /// Opens the root of a brick.
+    pub fn root(path: &Path) -> Result<Fd> {
+        let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let fd = fs::open(path, flags, Mode::empty())?;
+        Ok(Arc::new(Self { fd, flags, root: Some(path.as_os_str().as_bytes().to_vec()) }))
+    }
+
+    /// A link that leads to this inode and nowhere else, also for a user who could not walk to it.
+    fn proc_link(&self) -> String {
+        format!("/proc/self/fd/{}", self.fd.as_raw_fd())
+    }
+
+    /// For system calls that take no directory.
+    fn absolute(&self, path: &[u8]) -> Vec<u8> {
+        match &self.root {
+            Some(root) => [root, &b"/"[..], path].concat(),
+            None => [self.proc_link().as_bytes(), b"/", path].concat(),
+        }
+    }
+
+    /// The `f*xattr` calls refuse such a descriptor.
+    const fn is_path_only(&self) -> bool {
+        self.flags.contains(OFlags::PATH)
+    }
+
+    /// Reads and writes need aligned memory.
+    const fn is_direct(&self) -> bool {
+        self.flags.contains(OFlags::DIRECT)
+    }
+}
+
+fn local(other: &dyn Descriptor) -> Result<&OwnedFd> {
+    (other as &dyn Any).downcast_ref::<Local>().map(|other| &other.fd).ok_or(Errno::XDEV)
+}
+
+impl Descriptor for Local {
+    fn open(&self, path: &[u8], flags: OFlags, mode: Mode) -> Result<Fd> {
+        let flags = flags | OFlags::CLOEXEC | OFlags::NOCTTY;
+        let fd = match path {
+            ITSELF => fs::open(self.proc_link(), flags - OFlags::NOFOLLOW, mode),
+            _ => fs::openat(&self.fd, path, flags | OFlags::NOFOLLOW, mode),
+        }?;
+        Ok(Arc::new(Self { fd, flags, root: None }))
+    }
+
+    fn stat(&self, path: &[u8]) -> Result<Stat> {
+        match path {
+            ITSELF => fs::fstat(&self.fd),
+            _ => fs::statat(&self.fd, path, AtFlags::SYMLINK_NOFOLLOW),
+        }
+    }
+
+    fn statvfs(&self) -> Result<StatVfs> {
+        fs::fstatvfs(&self.fd)
+    }
+
+    fn access(&self, access: Access) -> Result<()> {
+        fs::accessat(CWD, self.proc_link(), access, AtFlags::EACCESS)
+    }
+
+    fn chown(&self, uid: Option<u32>, gid: Option<u32>) -> Result<()> {
+        let (uid, gid) = (uid.map(Uid::from_raw_unchecked), gid.map(Gid::from_raw_unchecked));
+        fs::chownat(&self.fd, ITSELF, uid, gid, AtFlags::EMPTY_PATH)
+    }
+
+    fn chmod(&self, mode: Mode) -> Result<()> {
+        fs::chmod(self.proc_link(), mode)
+    }
+
+    fn set_times(&self, times: &Timestamps) -> Result<()> {
+        fs::utimensat(CWD, self.proc_link(), times, AtFlags::empty())
+    }
+
+    fn get_xattr(&self, path: &[u8], name: &str, value: &mut [u8]) -> Result<usize> {
+        match path {
+            ITSELF if self.is_path_only() => fs::getxattr(self.proc_link(), name, value),
+            ITSELF => fs::fgetxattr(&self.fd, name, value),
+            _ => fs::lgetxattr(self.absolute(path), name, value),
+        }
+    }
+
+    fn list_xattrs(&self, path: &[u8], list: &mut [u8]) -> Result<usize> {
+        match path {
+            ITSELF if self.is_path_only() => fs::listxattr(self.proc_link(), list),
+            ITSELF => fs::flistxattr(&self.fd, list),
+            _ => fs::llistxattr(self.absolute(path), list),
+        }
+    }
+
+    fn set_xattr(&self, path: &[u8], name: &str, value: &[u8], flags: XattrFlags) -> Result<()> {
+        match path {
+            ITSELF if self.is_path_only() => fs::setxattr(self.proc_link(), name, value, flags),
+            ITSELF => fs::fsetxattr(&self.fd, name, value, flags),
+            _ => fs::lsetxattr(self.absolute(path), name, value, flags),
+        }
+    }
+
+    fn remove_xattr(&self, path: &[u8], name: &str) -> Result<()> {
+        match path {
+            ITSELF if self.is_path_only() => fs::removexattr(self.proc_link(), name),
+            ITSELF => fs::fremovexattr(&self.fd, name),
+            _ => fs::lremovexattr(self.absolute(path), name),
+        }
+    }
+
+    fn mkdir(&self, path: &[u8], mode: Mode) -> Result<()> {
+        fs::mkdirat(&self.fd, path, mode)
+    }
+
+    fn mknod(&self, path: &[u8], kind: FileType, mode: Mode, device: u64) -> Result<()> {
+        fs::mknodat(&self.fd, path, kind, mode, device)
+    }
+
+    fn symlink(&self, path: &[u8], target: &[u8]) -> Result<()> {
+        fs::symlinkat(target, &self.fd, path)
+    }
+
+    fn read_link(&self, path: &[u8]) -> Result<Vec<u8>> {
+        Ok(fs::readlinkat(&self.fd, path, Vec::new())?.into_bytes())
+    }
+
+    fn link(&self, path: &[u8], to: &dyn Descriptor, to_path: &[u8]) -> Result<()> {
+        match path {
+            // `AT_EMPTY_PATH` takes a capability that a thread loses while it acts for a user.
+            ITSELF => fs::linkat(CWD, self.proc_link(), local(to)?, to_path, AtFlags::SYMLINK_FOLLOW),
+            _ => fs::linkat(&self.fd, path, local(to)?, to_path, AtFlags::empty()),
+        }
+    }
+
+    fn rename(&self, path: &[u8], to: &dyn Descriptor, to_path: &[u8]) -> Result<()> {
+        fs::renameat(&self.fd, path, local(to)?, to_path)
+    }
+
+    fn unlink(&self, path: &[u8], flags: AtFlags) -> Result<()> {
+        fs::unlinkat(&self.fd, path, flags)
+    }
+
+    fn list(&self, offset: u64, visit: &mut dyn FnMut(DirEntry<'_>) -> ControlFlow<()>) -> Result<()> {
+        fs::seek(&self.fd, SeekFrom::Start(offset))?;
+        let mut buffer = Vec::with_capacity(LISTING_BYTES);
+        let mut entries = RawDir::new(&self.fd, buffer.spare_capacity_mut());
+        while let Some(entry) = entries.next() {
+            let entry = entry?;
+            let (name, next) = (entry.file_name().to_bytes(), entry.next_entry_cookie());
+            if visit(DirEntry { name, ino: entry.ino(), kind: entry.file_type(), next }).is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&self, offset: u64, size: usize) -> Result<Vec<u8>> {
+        // `spare_capacity` panics on a buffer without room.
+        let mut bytes = Vec::with_capacity(size.max(1));
+        match rustix::io::pread(&self.fd, rustix::buffer::spare_capacity(&mut bytes), offset) {
+            Err(Errno::INVAL) if self.is_direct() => {
+                let mut buffer = block::Buffer::new(bytes.capacity());
+                let length = rustix::io::pread(&self.fd, &mut buffer[..], offset)?;
+                bytes.extend_from_slice(&buffer[..length]);
+            }
+            other => other.map(drop)?,
+        }
+        bytes.truncate(size);
+        Ok(bytes)
+    }
+
+    fn write(&self, offset: u64, bytes: &[u8]) -> Result<usize> {
+        match rustix::io::pwrite(&self.fd, bytes, offset) {
+            Err(Errno::INVAL) if self.is_direct() => {
+                rustix::io::pwrite(&self.fd, &block::Buffer::copy_of(bytes)[..], offset)
+            }
+            other => other,
+        }
+    }
+
+    fn copy(&self, mut offset: u64, to: &dyn Descriptor, mut to_offset: u64, size: usize) -> Result<usize> {
+        fs::copy_file_range(&self.fd, Some(&mut offset), local(to)?, Some(&mut to_offset), size)
+    }
+
+    fn truncate(&self, size: u64) -> Result<()> {
+        fs::ftruncate(&self.fd, size)
+    }
+
+    fn allocate(&self, flags: FallocateFlags, offset: u64, size: u64) -> Result<()> {
+        fs::fallocate(&self.fd, flags, offset, size)
+    }
+
+    fn seek(&self, to: SeekFrom) -> Result<u64> {
+        fs::seek(&self.fd, to)
+    }
+
+    fn sync(&self, what: Flush) -> Result<()> {
+        match what {
+            Flush::Data => fs::fdatasync(&self.fd),
+            Flush::Inode => fs::fsync(&self.fd),
+            Flush::FileSystem => fs::syncfs(&self.fd),
+        }
+    }
+}
