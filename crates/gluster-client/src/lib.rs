@@ -20,5 +20,5 @@ pub use errno::Errno;
 pub use graph::{Graph, Unsupported};
 pub use inode::{Handle, Inode};
 pub use port::{Answer, Port, Task};
-pub use replicate::Sweep;
-pub use volume::{Allocation, BrickPlace, Listing, Named, ReadBytes, SetAttributes, Volume};
+pub use replicate::{HealEntry, HealStatus, Resolution, Sweep, Unresolved};
+pub use volume::{Allocation, BrickPlace, FileName, Listing, Named, ReadBytes, SetAttributes, Volume};

@@ -34,6 +34,11 @@ pub trait Port: Send + Sync {
         self.connection(brick).is_some()
     }
 
+    /// Whether a brick runs on this machine (`choose-local`).
+    fn is_local(&self, _brick: usize) -> bool {
+        false
+    }
+
     /// Changes whenever any brick is connected or lost.
     fn epoch(&self) -> u64;
 

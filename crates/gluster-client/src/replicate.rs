@@ -6,9 +6,10 @@
 mod change;
 mod heal;
 mod lock;
+mod read_child;
 mod writing;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
@@ -24,7 +25,7 @@ use crate::members::Members;
 use crate::port::{Answer, Port};
 
 pub(crate) use change::{Change, Counter};
-pub use heal::Sweep;
+pub use heal::{HealEntry, HealStatus, Resolution, Sweep, Unresolved};
 pub(crate) use heal::{RESCUED, Rescue};
 pub(crate) use lock::{Held, Lock, METADATA_START};
 pub(crate) use writing::Writing;
@@ -56,6 +57,8 @@ pub(crate) struct Replicate {
     healing: String,
     /// Where bricks keep what has lost its name on them alone, if they do.
     rescue: Option<Rescue>,
+    self_heal: heal::SelfHeal,
+    read_policy: read_child::ReadPolicy,
     port: Arc<dyn Port>,
     /// What LOOKUP asks for beside the attributes.
     wishes: Dict<'static>,
@@ -160,7 +163,13 @@ impl Answers {
 
 impl Replicate {
     /// `numbers` are the port's of all bricks of the graph.
-    pub fn new(at: usize, subvolume: &Subvolume, numbers: &[usize], port: Arc<dyn Port>) -> Self {
+    pub fn new(
+        at: usize,
+        subvolume: &Subvolume,
+        numbers: &[usize],
+        port: Arc<dyn Port>,
+        this: Weak<Self>,
+    ) -> Self {
         let options = &subvolume.replicate;
         let keys =
             options.get("afr-pending-xattr").map(|keys| keys.split(',').map(str::trim).collect::<Vec<_>>());
@@ -182,7 +191,7 @@ impl Replicate {
             None if bricks.len() > 2 => Quorum::Auto,
             _ => Quorum::None,
         };
-        let is_on = |option| matches!(options.get(option), Some("on" | "yes" | "true" | "enable" | "1"));
+        let is_on = |option| options.flag(option) == Some(true);
         let volume_id = options.get("volume-id").and_then(|id| id.parse().ok());
         let mut wishes = Dict::default();
         if bricks.len() > 1 {
@@ -203,6 +212,8 @@ impl Replicate {
             keeps_names: is_on("granular-entry-heal"),
             healing: format!("{}:self-heal", subvolume.name),
             rescue: volume_id.filter(|_| is_on("use-anonymous-inode")).map(Rescue::of),
+            self_heal: heal::SelfHeal::new(options, this),
+            read_policy: read_child::ReadPolicy::new(options, subvolume.bricks.len(), &*port),
             port,
             wishes,
         }
@@ -343,7 +354,15 @@ impl Replicate {
             {
                 self.look_up(caller, place).await.0
             }
-            _ => found,
+            Place::Name(..) => match found {
+                Ok(found) if self.meet_split_brain(&found).await => self.look_up(caller, place).await.0,
+                // The good copy is on a brick that is away (`afr_attempt_readsubvol_set`).
+                Ok(found) if found.readable.is_split() && self.majority() > 0 && self.up() != self.all() => {
+                    Err(Errno::NOTCONN)
+                }
+                found => found,
+            },
+            Place::Inode(_) => found,
         }
     }
 
@@ -430,13 +449,16 @@ impl Replicate {
         };
         let data = accused(if is_directory { Counter::Entry } else { Counter::Data });
         let contents = if is_directory { self.all() } else { self.with_contents() };
-        let readable = Readable {
+        let mut readable = Readable {
             data: there.minus(data).and(contents),
             metadata: there.minus(accused(Counter::Metadata)),
             epoch,
         };
-        let best =
-            replies.iter().min_by_key(|(at, _)| (!readable.data.has(*at), !readable.metadata.has(*at)));
+        let Iatt { gfid, mode, .. } = replies[0].1.body.pre;
+        self.review(gfid, mode, there, &mut readable);
+        let choice = readable.is_split().then(|| self.split_brain_choice(&gfid)).flatten();
+        let rank = |at: usize| (choice != Some(at), !readable.data.has(at), !readable.metadata.has(at));
+        let best = replies.iter().min_by_key(|(at, _)| rank(*at));
         let (_, reply) = best.expect("somebody has it");
         let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
         let link = reply.xdata.text(LINK).map(|name| String::from_utf8_lossy(name).into_owned());
@@ -456,10 +478,16 @@ impl Replicate {
             return Ok(Readable { data: one, metadata: one, epoch: 0 });
         }
         let known = inode.readable(self.at);
-        if let Some(known) = known.filter(|readable| readable.epoch == self.port.epoch()) {
+        // A split brain may be resolved at any time.
+        if let Some(known) = known.filter(|known| known.epoch == self.port.epoch() && !known.is_split()) {
             return Ok(known);
         }
-        match (self.lookup(&Caller::default(), Place::Inode(inode.gfid)).await, known) {
+        let (caller, place) = (Caller::default(), Place::Inode(inode.gfid));
+        let found = match self.lookup(&caller, place).await {
+            Ok(found) if self.meet_split_brain(&found).await => self.lookup(&caller, place).await,
+            found => found,
+        };
+        match (found, known) {
             (Ok(found), _) => {
                 inode.set_readable(self.at, Some(found.readable));
                 Ok(found.readable)
@@ -517,19 +545,15 @@ impl Replicate {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<(usize, Answer), Errno> {
         let readable = self.readable(inode).await?;
-        let members = if counter == Counter::Metadata { readable.metadata } else { readable.data };
+        let mut members = self.read_candidates(inode, readable, counter);
         if members.is_empty() {
             // Each misses something that another one has.
             return Err(Errno::IO);
         }
-        let places: Vec<usize> = members.iter().collect();
-        // Files are spread over those who have them.
-        let first = usize::from(inode.gfid[15]) % places.len();
-        for turn in 0..places.len() {
-            let place = places[(first + turn) % places.len()];
+        while let Some(place) = self.read_child(&inode.gfid, members, readable) {
             let one = Members::one(place);
-            match self.ask(one, caller, &[], &request).await.into_best(one) {
-                Err(Errno::NOTCONN) => {}
+            match self.measured(place, self.ask(one, caller, &[], &request)).await.into_best(one) {
+                Err(Errno::NOTCONN) => members = members.minus(one),
                 answer => return Ok((place, answer?)),
             }
         }

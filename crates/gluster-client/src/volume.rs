@@ -11,6 +11,7 @@ mod moving;
 mod names;
 mod renaming;
 mod reopening;
+mod split_brain;
 
 use std::sync::Arc;
 
@@ -30,6 +31,7 @@ pub use attributes::SetAttributes;
 pub use contents::{Allocation, ReadBytes};
 pub use healing::BrickPlace;
 pub use listing::{Listing, Named};
+pub use split_brain::FileName;
 
 /// `MDATA_*`: which times an operation changes.
 pub(crate) const CTIME: u32 = 1;
@@ -53,7 +55,7 @@ impl Volume {
     /// As its volfile describes it. `bricks` are the port's numbers of the graph's.
     pub fn new(graph: &Graph, bricks: &[usize], port: Arc<dyn Port>) -> Self {
         let replicate = |(at, subvolume): (usize, &Subvolume)| {
-            Arc::new(Replicate::new(at, subvolume, bricks, Arc::clone(&port)))
+            Arc::new_cyclic(|this| Replicate::new(at, subvolume, bricks, Arc::clone(&port), this.clone()))
         };
         let subvolumes = graph.subvolumes.iter().enumerate().map(replicate).collect();
         Self { port, subvolumes, inodes: Inodes::default() }

@@ -17,6 +17,16 @@ pub struct Volume {
     pub subvolumes: Vec<String>,
 }
 
+/// What a word that means yes or no means.
+pub fn boolean(word: &str) -> Option<bool> {
+    let is_in = |words: [&str; 5]| words.iter().any(|known| known.eq_ignore_ascii_case(word));
+    if is_in(["1", "on", "yes", "true", "enable"]) {
+        Some(true)
+    } else {
+        is_in(["0", "off", "no", "false", "disable"]).then_some(false)
+    }
+}
+
 impl Volume {
     /// A node without options.
     pub fn new(name: impl Into<String>, kind: impl Into<String>) -> Self {
@@ -40,6 +50,11 @@ impl Volume {
     /// The value of an option.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.options.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
+    }
+
+    /// A boolean option; none if it is not set, or is no boolean.
+    pub fn flag(&self, key: &str) -> Option<bool> {
+        boolean(self.get(key)?)
     }
 }
 

@@ -203,7 +203,7 @@ fn sweep(volume: &Volume, server: Option<Uuid>, is_full: bool) -> Sweep {
         }
     }
     if all != Sweep::default() {
-        let Sweep { healed, split, failed } = all;
+        let Sweep { healed, split, failed, .. } = all;
         tracing::info!(healed, split, failed, "looked at what bricks have missed");
     }
     all

@@ -61,6 +61,8 @@ struct Link {
     volume: Volume,
     liveness: Liveness,
     was_tried: AtomicBool,
+    /// The brick is on this machine.
+    is_local: AtomicBool,
     /// Why there is no connection, or was none last.
     why: Mutex<String>,
     /// No connection is made any more.
@@ -147,6 +149,7 @@ impl Links {
                     volume: brick.clone(),
                     liveness: Liveness::default(),
                     was_tried: AtomicBool::new(false),
+                    is_local: AtomicBool::new(false),
                     why: Mutex::default(),
                     ends: AtomicBool::new(false),
                     stream: Mutex::default(),
@@ -242,6 +245,8 @@ impl Links {
             Err(_) => brick_port(host, path)?,
         };
         let mut stream = connect(host, port)?;
+        let peer = stream.peer_addr()?.ip();
+        link.is_local.store(peer.is_loopback() || peer == stream.local_addr()?.ip(), Relaxed);
         let identity = format!("{}{}-RECON_NO:-{count}", self.identity, link.volume.name);
         let mut dict = Dict::from_iter(
             [
@@ -401,6 +406,10 @@ impl Port for Links {
 
     fn is_responsive(&self, brick: usize) -> bool {
         self.link(brick).liveness.peer() == Some(Peer::Responsive)
+    }
+
+    fn is_local(&self, brick: usize) -> bool {
+        self.link(brick).is_local.load(Relaxed)
     }
 
     fn epoch(&self) -> u64 {

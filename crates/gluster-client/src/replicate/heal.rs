@@ -3,28 +3,44 @@
 //! Whoever heals an inode keeps others from healing it, too; programs go on using it. What was missed is forgotten only as far as it was written
 //! down before: what is missed meanwhile stays on the record.
 
+mod access;
+mod background;
 mod contents;
 mod direction;
 mod entries;
+mod info;
+mod job;
 mod metadata;
+mod names;
+mod options;
+mod split_brain;
 mod sweep;
+mod throttle;
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
-use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Lookup, PrePost, Reply, Request, SetAttr, XattrOp};
+use gluster_format::fop::{Lookup, PrePost, Reply, Request, SetAttr};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, ROOT, volfile};
 
 use super::{Answers, Counter, DIRTY, Place, Replicate};
 use crate::Errno;
 use crate::inode::{DIRECTORY, FILE, kind};
 use crate::members::Members;
+use crate::port::Answer;
 
-use direction::Blames;
-pub(crate) use entries::{RESCUED, Rescue};
+pub use info::{HealEntry, HealStatus};
+use job::{Job, blamed};
+pub(crate) use names::{RESCUED, Rescue};
+pub use split_brain::{Resolution, Unresolved};
 pub use sweep::Sweep;
+
+/// Data, metadata and entries are all healed.
+const ALL_KINDS: [bool; 3] = [true; 3];
 
 /// `GF_CLIENT_PID_SELF_HEALD`: bricks know by this who heals.
 const HEALER: i32 = -6;
@@ -36,11 +52,52 @@ const TIMES: i32 = 0x10 | 0x20 | 0x40;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Healed {
     /// Bricks have what they missed.
-    Done,
-    /// Something is written down, but nobody misses anything: somebody changes it just then, or did when he died.
+    Done { copied_bytes: u64 },
+    /// It is marked, but there is nothing to do now: a change is in progress, or its directory has to be healed first.
     InUse,
     /// Nothing was written down.
     Nothing,
+}
+
+impl Healed {
+    /// Healed without copying contents.
+    const DONE: Self = Self::Done { copied_bytes: 0 };
+}
+
+/// The settings and the state of healing in one replica set.
+pub(super) struct SelfHeal {
+    /// For heals that outlive the call that started them.
+    owner: Weak<Replicate>,
+    /// The names of the bricks' `protocol/client` translators, by place.
+    children: Vec<String>,
+    options: options::Options,
+    throttle: Mutex<throttle::Throttle>,
+    background: Mutex<background::Background>,
+    split_brains: Mutex<access::SplitBrains>,
+    /// Of the sweep that is running.
+    progress: Mutex<Sweep>,
+    /// Striped by gfid: two names of one inode, created at once, would become two inodes on the sink.
+    linking: [futures_util::lock::Mutex<()>; 32],
+}
+
+impl SelfHeal {
+    pub fn new(replicate: &volfile::Volume, owner: Weak<Replicate>) -> Self {
+        let options = options::Options::read(replicate);
+        Self {
+            owner,
+            children: replicate.subvolumes.clone(),
+            throttle: throttle::Throttle::new(options.concurrent_max).into(),
+            options,
+            background: Mutex::default(),
+            split_brains: Mutex::default(),
+            progress: Mutex::default(),
+            linking: Default::default(),
+        }
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// What a brick says of an inode.
@@ -53,6 +110,40 @@ struct Seen {
     dirty: [i32; 3],
     /// Extended attributes that are the same on all bricks.
     xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// It is locked in the domain of writers, and in that of healers. Only `heal … info` asks for these.
+    has_writer: bool,
+    has_healer: bool,
+}
+
+impl Seen {
+    fn pending(&self, place: usize) -> [i32; 3] {
+        self.pending.get(place).copied().unwrap_or_default()
+    }
+
+    fn blames(&self, place: usize, counter: Counter) -> bool {
+        self.pending(place)[counter as usize] != 0
+    }
+
+    const fn kind(&self) -> u32 {
+        kind(self.attributes.mode)
+    }
+
+    const fn owner(&self) -> (u32, u32, u32) {
+        (self.attributes.mode, self.attributes.uid, self.attributes.gid)
+    }
+
+    const fn mtime(&self) -> (i64, u32) {
+        (self.attributes.mtime, self.attributes.mtime_nsec)
+    }
+}
+
+/// `GLUSTERFS_INODELK_DOM_PREFIX`: asks LOOKUP for the number of locks in a domain.
+fn lock_count_key(domain: &str) -> String {
+    format!("glusterfs.inodelk-dom-prefix:{domain}")
+}
+
+fn changelog_value(counts: [i32; 3]) -> Value<'static> {
+    Value::Binary(counts.map(i32::to_be_bytes).concat().into())
 }
 
 fn counts(changelog: Option<&Value<'_>>) -> [i32; 3] {
@@ -70,56 +161,118 @@ fn is_own(name: &[u8]) -> bool {
     OWN.iter().any(|own| name.starts_with(own))
 }
 
+fn differ<K: PartialEq>(seen: &[Seen], among: Members, key: impl Fn(&Seen) -> K) -> bool {
+    among.iter().zip(among.iter().skip(1)).any(|(a, b)| key(&seen[a]) != key(&seen[b]))
+}
+
 impl Replicate {
     fn healer(&self) -> Caller<'static> {
         Caller { pid: HEALER, ..self.oneself() }
     }
 
-    /// Brings all bricks what they have missed of an inode.
+    /// The time since 1970.
+    pub(super) fn clock(&self) -> Duration {
+        let (s, nsec) = self.port.now();
+        Duration::new(s, nsec)
+    }
+
+    /// Calls one brick as the healer.
+    async fn one(&self, member: usize, request: Request<'_>) -> Result<Answer, Errno> {
+        let one = Members::one(member);
+        self.ask(one, &self.healer(), &[], |_| request.clone()).await.into_best(one)
+    }
+
+    /// Heals an inode among the connected bricks. `kinds`, indexed by [`Counter`], says what may be healed.
     ///
     /// # Errors
-    /// IO if each of them misses something that another one has; NOTCONN if not all are there; AGAIN if somebody else heals it; NOENT, STALE.
-    pub async fn heal(&self, gfid: Gfid) -> Result<Healed, Errno> {
-        if self.bricks.len() < 2 {
-            return Ok(Healed::Nothing);
+    /// IO in a split brain; NOTCONN if a brick that is needed is absent; AGAIN if another healer is at work; NOENT or STALE if no brick
+    /// has the inode.
+    async fn heal(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<Healed, Errno> {
+        let job = self.job(gfid)?;
+        let replies = self.look(Place::Inode(gfid)).await;
+        let errors: Vec<Errno> =
+            job.members.iter().filter_map(|at| replies[at].as_ref().err().copied()).collect();
+        if let Some(errno) = errors.iter().find(|errno| !matches!(**errno, Errno::NOENT | Errno::STALE)) {
+            return Err(*errno);
         }
-        let seen = self.look(Place::Inode(gfid)).await;
-        if let Some(errno) = self.is_gone(&seen) {
-            return Err(errno);
+        if let Some(gone) = errors.first() {
+            return if errors.len() == job.members.len() { Err(*gone) } else { Ok(Healed::InUse) };
         }
-        let seen: Vec<Seen> = seen.into_iter().collect::<Result<_, _>>()?;
-        let first = &seen[0].attributes;
-        if seen.iter().any(|other| kind(other.attributes.mode) != kind(first.mode)) {
+        let seen: Vec<Seen> = replies.into_iter().map(Result::unwrap_or_default).collect();
+        if differ(&seen, job.members, Seen::kind) {
             return Err(Errno::IO);
         }
-        let is_told = |counter: Counter| {
-            seen.iter().any(|seen| {
-                seen.dirty[counter as usize] != 0
-                    || seen.pending.iter().any(|counts| counts[counter as usize] != 0)
-            })
-        };
-        let differs =
-            |get: fn(&Iatt) -> (u32, u32, u32)| seen.iter().any(|seen| get(&seen.attributes) != get(first));
-        let is_file = kind(first.mode) == FILE;
-        let sizes_differ =
-            || seen.iter().take(self.with_contents().len()).any(|seen| seen.attributes.size != first.size);
+        let mut counters = self.unhealed(&seen, job.members);
+        counters.retain(|counter| kinds[*counter as usize]);
+        if counters.is_empty() {
+            return Ok(Healed::Nothing);
+        }
+        if job.is_partial() {
+            counters.retain(|counter| !blamed(&seen, *counter).and(job.members).is_empty());
+        } else if !self.split_counters(&job, &seen).is_empty()
+            && (self.self_heal.options.favorite_child.is_none()
+                || Box::pin(self.elect(&job, None)).await.is_err())
+        {
+            self.report_split_brain(gfid, b"").await;
+        }
+        Box::pin(self.heal_counters(&job, &counters)).await
+    }
+
+    async fn heal_counters(&self, job: &Job, counters: &[Counter]) -> Result<Healed, Errno> {
         let mut outcomes = Vec::new();
-        if is_file && (is_told(Counter::Data) || sizes_differ()) {
-            outcomes.push(self.heal_contents(gfid).await);
+        let mut needs_metadata = counters.contains(&Counter::Metadata);
+        if counters.contains(&Counter::Data) {
+            outcomes.push(self.heal_contents(job, &mut needs_metadata).await);
         }
-        if is_told(Counter::Metadata) || differs(|found| (found.mode, found.uid, found.gid)) {
-            outcomes.push(self.heal_metadata(gfid).await);
+        if needs_metadata {
+            outcomes.push(self.heal_metadata(job).await);
         }
-        if kind(first.mode) == DIRECTORY && is_told(Counter::Entry) {
-            outcomes.push(self.heal_entries(gfid).await);
+        if counters.contains(&Counter::Entry) {
+            outcomes.push(self.heal_entries(job).await);
         }
-        let errors = || outcomes.iter().filter_map(|outcome| outcome.as_ref().err().copied());
-        match errors().find(|errno| *errno == Errno::IO).or_else(|| errors().next()) {
-            Some(errno) => Err(errno),
-            None if outcomes.is_empty() => Ok(Healed::Nothing),
-            None if outcomes.contains(&Ok(Healed::Done)) => Ok(Healed::Done),
-            None => Ok(Healed::InUse),
+        let rank = |outcome: &Result<Healed, Errno>| match outcome {
+            Err(Errno::IO) => 0,
+            Err(_) => 1,
+            Ok(Healed::Done { .. }) => 2,
+            Ok(_) => 3,
+        };
+        match outcomes.into_iter().min_by_key(rank) {
+            // One brick has lost it meanwhile. That does not make its index entry stale.
+            Some(Err(Errno::NOENT | Errno::STALE)) => Ok(Healed::InUse),
+            Some(outcome) => outcome,
+            // Only absent bricks miss something.
+            None => Err(Errno::NOTCONN),
         }
+    }
+
+    /// What is marked in the changelogs, or differs among the bricks `present` (`afr_selfheal_unlocked_inspect`).
+    fn unhealed(&self, seen: &[Seen], present: Members) -> Vec<Counter> {
+        let is = |kind| present.iter().any(|place| seen[place].kind() == kind);
+        let needs = |counter: &Counter| {
+            let is_marked = !blamed(seen, *counter).is_empty()
+                || seen.iter().any(|seen| seen.dirty[*counter as usize] != 0);
+            let sizes_differ =
+                || differ(seen, present.and(self.with_contents()), |seen| seen.attributes.size);
+            match counter {
+                Counter::Data => is(FILE) && (is_marked || sizes_differ()),
+                Counter::Metadata => is_marked || differ(seen, present, Seen::owner),
+                Counter::Entry => is(DIRECTORY) && is_marked,
+            }
+        };
+        [Counter::Data, Counter::Metadata, Counter::Entry].into_iter().filter(needs).collect()
+    }
+
+    /// Records on the other bricks that the one at `empty` misses everything (`afr_handle_empty_brick`). Fails with NOTCONN if none of
+    /// them is connected.
+    pub async fn mark_empty(&self, empty: usize) -> Result<(), Errno> {
+        let empty = Members::one(empty);
+        let mut outcome = Err(Errno::NOTCONN);
+        // No lock is needed: a healer subtracts only the counts that it has seen.
+        for member in self.up().minus(empty).iter() {
+            self.add_blame(member, ROOT, self.all_of(DIRECTORY), 1, empty).await?;
+            outcome = Ok(());
+        }
+        outcome
     }
 
     /// What all bricks say of something, by their places.
@@ -127,6 +280,17 @@ impl Replicate {
         let mut xdata = self.wishes.clone();
         xdata.push(&b"list-xattr"[..], Value::Int(1));
         xdata.push(&b"gfidless-lookup"[..], Value::Int(1));
+        let start = self.clock();
+        let replies = self.look_with(place, xdata).await;
+        if replies.iter().any(Result::is_ok)
+            && let Some(round_trip) = self.clock().checked_sub(start)
+        {
+            locked(&self.self_heal.throttle).observe(round_trip);
+        }
+        replies
+    }
+
+    async fn look_with(&self, place: Place<'_>, xdata: Dict<'static>) -> Vec<Result<Seen, Errno>> {
         let request = |_| {
             let xdata = xdata.clone();
             Request::Lookup(match place {
@@ -138,10 +302,13 @@ impl Replicate {
         answers.0.into_iter().map(|(_, answer)| self.seen(&answer?)).collect()
     }
 
-    fn seen(&self, answer: &crate::port::Answer) -> Result<Seen, Errno> {
+    fn seen(&self, answer: &Answer) -> Result<Seen, Errno> {
         let (reply, _) = answer.read::<Reply<'_, PrePost>>()?;
         let xattrs = reply.xdata.pairs.iter().filter(|(name, _)| !is_own(name));
+        let is_locked = |domain| reply.xdata.number(lock_count_key(domain)).is_some_and(|count| count > 0);
         Ok(Seen {
+            has_writer: is_locked(&self.name),
+            has_healer: is_locked(&self.healing),
             pending: self.bricks.iter().map(|brick| counts(reply.xdata.get(&brick.key))).collect(),
             dirty: counts(reply.xdata.get(DIRTY)),
             xattrs: xattrs
@@ -149,57 +316,6 @@ impl Replicate {
                 .collect(),
             attributes: reply.body.pre,
         })
-    }
-
-    /// Whether no brick has it any more, and how that is said.
-    fn is_gone(&self, seen: &[Result<Seen, Errno>]) -> Option<Errno> {
-        let errors: Vec<Errno> = seen.iter().filter_map(|seen| seen.as_ref().err().copied()).collect();
-        let is_gone = errors.len() == seen.len()
-            && errors.iter().all(|errno| matches!(*errno, Errno::NOENT | Errno::STALE));
-        is_gone.then(|| errors[0])
-    }
-
-    /// Who misses what, of an inode that is locked on all bricks.
-    async fn inspect(&self, gfid: Gfid) -> Result<Vec<Seen>, Errno> {
-        self.look(Place::Inode(gfid)).await.into_iter().collect()
-    }
-
-    fn blames(seen: &[Seen], counter: Counter) -> Blames {
-        let counter = counter as usize;
-        Blames {
-            by: seen.iter().map(|seen| seen.pending.iter().map(|counts| counts[counter]).collect()).collect(),
-            dirty: seen.iter().map(|seen| seen.dirty[counter]).collect(),
-        }
-    }
-
-    /// Forgets what was `seen` of these counters; who was to be healed and was not goes on missing it.
-    async fn settle(
-        &self,
-        gfid: Gfid,
-        seen: &[Seen],
-        counters: &[Counter],
-        failed: Members,
-        xdata: &Dict<'static>,
-    ) -> Result<(), Errno> {
-        let changes = |old: [i32; 3], is_missed: bool| {
-            let mut bytes = vec![0; 12];
-            for counter in counters {
-                let by = if is_missed { 1 } else { -old[*counter as usize] };
-                bytes[4 * *counter as usize..][..4].copy_from_slice(&by.to_be_bytes());
-            }
-            Value::Binary(bytes.into())
-        };
-        let request = |member: usize| {
-            let seen = &seen[member];
-            let dirty = if failed.has(member) { [0; 3] } else { seen.dirty };
-            let mut values = Dict::from_iter([(DIRTY.as_bytes().to_vec(), changes(dirty, false))]);
-            for (place, brick) in self.bricks.iter().enumerate() {
-                values.push(brick.key.clone().into_bytes(), changes(seen.pending[place], failed.has(place)));
-            }
-            Request::XattrOp(XattrOp { gfid, values, xdata: xdata.clone(), ..XattrOp::default() })
-        };
-        let answers = self.ask(self.all(), &self.healer(), &[], request).await;
-        if answers.succeeded() == self.all() { Ok(()) } else { Err(answers.error()) }
     }
 
     /// An inode has the same times everywhere.

@@ -115,30 +115,32 @@ impl Replicate {
         Ok(held)
     }
 
-    /// Locks something on all bricks, unless somebody else has it on most of them (`afr_selfheal_tie_breaker_inodelk`): he does then what was to be
+    /// Locks something on all of `members`, unless somebody else has it on most of them (`afr_selfheal_tie_breaker_inodelk`): he does then what was to be
     /// done.
-    pub async fn lock_if_free<'a>(&self, lock: Lock<'a>) -> Result<Held<'a>, Errno> {
+    pub async fn lock_if_free<'a>(&self, members: Members, lock: Lock<'a>) -> Result<Held<'a>, Errno> {
         let owner = self.oneself();
-        let tried = self.ask(self.all(), &owner, &[], |member| lock.request(&Step::Try, member)).await;
+        let tried = self.ask(members, &owner, &[], |member| lock.request(&Step::Try, member)).await;
         let got = tried.succeeded();
         let held = Held { owner, members: got, locks: vec![(lock.clone(), got)] };
-        if got == self.all() {
+        if got == members {
             return Ok(held);
         }
         let is_taken = tried.errors().any(|errno| errno == Errno::AGAIN);
-        let is_mine = 2 * got.len() > self.bricks.len();
+        // Of two healers with half each, the one with the first brick goes on.
+        let has_first = got.iter().next() == members.iter().next();
+        let is_mine = 2 * got.len() + usize::from(has_first) > members.len();
         self.unlock_one(&held.owner, got, &lock).await;
         match (is_taken, is_mine) {
-            (true, true) => self.lock_all(lock).await,
+            (true, true) => self.lock_on(members, lock).await,
             (true, false) => Err(Errno::AGAIN),
             (false, _) => Err(tried.error()),
         }
     }
 
-    /// Locks something on all bricks.
-    pub async fn lock_all<'a>(&self, lock: Lock<'a>) -> Result<Held<'a>, Errno> {
+    /// Locks something on all of `members`.
+    pub async fn lock_on<'a>(&self, members: Members, lock: Lock<'a>) -> Result<Held<'a>, Errno> {
         let held = self.lock(vec![lock]).await?;
-        if held.members == self.all() {
+        if held.members == members {
             return Ok(held);
         }
         self.unlock(held);

@@ -158,6 +158,7 @@ impl Volume {
             Ok(answer.read::<Reply<'_, PrePost>>()?.0.body)
         };
         let set_all = async |at: usize| {
+            self.subvolumes[at].refuse_split_brain(inode).await?;
             let done = set(at, attributes).await?;
             if changes.mode.is_some()
                 && !inode.is_directory()
@@ -196,6 +197,9 @@ impl Volume {
         if is_own(name) {
             return Err(Errno::NODATA);
         }
+        if let Some(value) = self.replica_xattr(inode, name).await? {
+            return Ok(vec![(name.to_vec(), value)]);
+        }
         let owner = inode.layout().and_then(|layout| layout.metadata);
         let request = |_| {
             let name_bytes = name.len() as u32;
@@ -228,12 +232,16 @@ impl Volume {
         value: Option<&[u8]>,
         flags: u32,
     ) -> Result<(), Errno> {
+        if let Some(value) = value.filter(|_| Self::is_split_brain_command(name)) {
+            return Box::pin(self.split_brain_command(inode, name, value)).await;
+        }
         let is_of_distribution = name.starts_with(DISTRIBUTION.as_bytes());
         if is_own(name) && (self.is_distributed() || !is_of_distribution) {
             return Err(Errno::PERM);
         }
         let caller = &self.at_this_time(caller, CTIME);
         let set = async |at: usize| {
+            self.subvolumes[at].refuse_split_brain(inode).await?;
             let gfid = inode.gfid;
             let request = |_| match value {
                 Some(value) => {

@@ -77,6 +77,9 @@ impl Volume {
         flags: u32,
     ) -> Result<Arc<Handle>, Errno> {
         let open = async |at: usize| {
+            if flags & TRUNCATES != 0 || self.subvolumes[at].split_brain_choice(&inode.gfid).is_none() {
+                self.subvolumes[at].refuse_split_brain(&inode).await?;
+            }
             let connected = self.subvolumes[at].connected();
             let fds = if flags & (ACCESS | TRUNCATES) == 0 {
                 vec![ANONYMOUS_FD; self.subvolumes[at].size()]

@@ -1,11 +1,13 @@
 //! What a daemon on each server does: bricks get what they have missed.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::Volume;
 use crate::Errno;
-use crate::replicate::Sweep;
+use crate::replicate::{HealEntry, Sweep};
 
 /// A brick of a volume.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -32,19 +34,48 @@ impl Volume {
         self.subvolumes.iter().map(|subvolume| subvolume.statedump() + "\n").collect()
     }
 
-    /// Heals what a brick has written down of others; or, if it `is_full`, all that is on it.
+    /// Heals what a brick has written down of others; or, if it `is_full`, all that is on it. One sweep at a time may run in a subvolume.
     ///
     /// # Errors
     /// NOTCONN if the brick is lost.
     pub async fn heal(&self, brick: BrickPlace, is_full: bool) -> Result<Sweep, Errno> {
-        let subvolume = &self.subvolumes[brick.subvolume];
-        if is_full {
-            return subvolume.heal_all(brick.member).await;
-        }
-        let sweep = subvolume.heal_written_down(brick.member).await?;
-        if sweep == Sweep::default() {
-            subvolume.clear_rescued(brick.member).await?;
-        }
-        Ok(sweep)
+        self.subvolumes[brick.subvolume].sweep(brick.member, is_full).await
+    }
+
+    /// The counts so far of the sweep that is running in a brick's subvolume.
+    pub fn heal_progress(&self, brick: BrickPlace) -> Sweep {
+        self.subvolumes[brick.subvolume].sweep_progress()
+    }
+
+    /// Whether enough bricks of a brick's subvolume are connected to heal.
+    pub fn can_heal(&self, brick: BrickPlace) -> bool {
+        self.subvolumes[brick.subvolume].can_heal()
+    }
+
+    /// `cluster.heal-timeout`: the longest pause between two sweeps.
+    pub fn heal_timeout(&self) -> Duration {
+        self.subvolumes[0].heal_timeout()
+    }
+
+    /// The server that a brick is on, if the brick is connected and knows it.
+    pub async fn server_of(&self, brick: BrickPlace) -> Option<Uuid> {
+        let servers = self.subvolumes[brick.subvolume].servers().await;
+        servers.into_iter().find(|(member, _)| *member == brick.member)?.1
+    }
+
+    /// Reports each inode in a brick's indices that needs healing.
+    ///
+    /// # Errors
+    /// NOTCONN if the brick is lost.
+    pub async fn heal_info(&self, brick: BrickPlace, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+        self.subvolumes[brick.subvolume].heal_info(brick.member, report).await
+    }
+
+    /// Records on the other bricks of its subvolume that a new or replaced brick misses everything.
+    ///
+    /// # Errors
+    /// NOTCONN if none of them is connected.
+    pub async fn mark_empty(&self, brick: BrickPlace) -> Result<(), Errno> {
+        self.subvolumes[brick.subvolume].mark_empty(brick.member).await
     }
 }

@@ -1,17 +1,9 @@
 //! Whether a value is one that a translator takes (`options.c`), refused in its words.
 
+pub use gluster_format::volfile::boolean;
+
 use super::{Check, VolumeOption};
 use crate::Refusal;
-
-/// What a word that means yes or no means.
-pub fn boolean(word: &str) -> Option<bool> {
-    let is_in = |words: [&str; 5]| words.iter().any(|known| known.eq_ignore_ascii_case(word));
-    if is_in(["1", "on", "yes", "true", "enable"]) {
-        Some(true)
-    } else {
-        is_in(["0", "off", "no", "false", "disable"]).then_some(false)
-    }
-}
 
 /// A number with a unit behind it: of these, or none.
 fn with_unit(text: &str, units: &[(&str, i64)]) -> Option<i64> {

@@ -1,187 +1,222 @@
-//! What is in files. Blocks that are the same everywhere stay as they are; programs wait for one block at a time at most.
+//! Data heal. Only blocks whose checksums differ are copied, and a writer waits for a few blocks at most.
 
 use std::collections::BTreeSet;
 
-use futures_util::stream::{self, TryStreamExt};
-use gluster_format::Gfid;
 use gluster_format::dict::Dict;
 use gluster_format::fop::{
-    ANONYMOUS_FD, Checksum, FTruncate, Fsync, LockKind, Open, OpenedFd, RChecksum, Read, ReadReply, Release,
-    Reply, Request, Write,
+    ANONYMOUS_FD, Checksum, FTruncate, Fsync, RChecksum, Read, ReadReply, Reply, Request, Write,
 };
 
-use super::{Healed, Seen};
+use super::{Healed, Job, Seen};
 use crate::Errno;
 use crate::members::Members;
-use crate::replicate::{Counter, Lock, Replicate};
+use crate::replicate::{Counter, Replicate};
 
-/// `data-self-heal-window-size`
-const BLOCK_BYTES: u64 = 1 << 20;
+/// A file up to this size is healed under a single lock, together with its metadata.
+const SMALL_FILE_BYTES: u64 = 128 << 10;
 
-/// Blocks that are looked at at once.
-const BLOCKS: usize = 4;
+/// Places of the throttle's window that one block takes.
+const BLOCK_WEIGHT: usize = 8;
 
-/// `O_RDWR`
-const FOR_BOTH: u32 = 2;
+/// Sinks are flushed after so many blocks: a long queue of dirty pages would hold up the fsync(2) of programs.
+const BLOCKS_PER_FLUSH: usize = 16;
 
-/// What is to be done.
 struct Plan {
-    gfid: Gfid,
+    /// The state at the start.
     seen: Vec<Seen>,
-    /// Who has the contents.
     source: usize,
-    /// Who gets them.
     sinks: Members,
-    fds: Vec<i64>,
+}
+
+impl Plan {
+    fn size(&self, place: usize) -> u64 {
+        self.seen[place].attributes.size
+    }
+}
+
+/// The result of copying.
+#[derive(Default)]
+struct Copied {
+    /// Written to all sinks together.
+    bytes: u64,
+    /// Sinks that refused a write or a flush.
+    failed: Members,
+}
+
+impl Copied {
+    const fn outcome(&self) -> Result<Healed, Errno> {
+        if self.failed.is_empty() {
+            Ok(Healed::Done { copied_bytes: self.bytes })
+        } else {
+            Err(Errno::NOTCONN)
+        }
+    }
 }
 
 impl Replicate {
-    pub(super) async fn heal_contents(&self, gfid: Gfid) -> Result<Healed, Errno> {
-        let lock = Lock::Inode { domain: &self.healing, gfid, range: (0, 0), kind: LockKind::Write };
-        let alone = self.lock_if_free(lock).await?;
-        let healed = self.heal_contents_alone(gfid).await;
+    /// Heals a file's contents. Resets `needs_metadata` if it has healed the metadata on the way.
+    pub(super) async fn heal_contents(&self, job: &Job, needs_metadata: &mut bool) -> Result<Healed, Errno> {
+        let alone = self.lock_if_free(job.members, self.healers_lock(job.gfid)).await?;
+        let mut large = None;
+        let begin = async {
+            let Some(plan) = self.plan_contents(job).await? else { return Ok(Healed::InUse) };
+            if plan.size(plan.source) <= SMALL_FILE_BYTES {
+                return self.copy_small(job, &plan, needs_metadata).await;
+            }
+            large = Some(plan);
+            Ok(Healed::InUse)
+        };
+        let mut healed = self.under(job, self.bytes(job.gfid, 0, 0), begin).await;
+        if let Some(plan) = large {
+            healed = self.copy_large(job, &plan).await;
+        }
         self.unlock(alone);
         healed
     }
 
-    async fn heal_contents_alone(&self, gfid: Gfid) -> Result<Healed, Errno> {
-        let held = self.lock_all(self.bytes(gfid, 0, 0)).await?;
-        let plan = self.plan_contents(gfid).await;
-        self.unlock(held);
-        let Some(plan) = plan? else { return Ok(Healed::InUse) };
-        let done = self.copy(&plan).await;
-        let members = (0..plan.fds.len()).filter(|place| plan.fds[*place] != ANONYMOUS_FD).collect();
-        let request =
-            |member: usize| Request::Release(Release { gfid, fd: plan.fds[member], ..Release::default() });
-        self.tell(members, &self.healer(), request);
-        done
-    }
-
-    fn bytes(&self, gfid: Gfid, start: u64, length: u64) -> Lock<'_> {
-        Lock::Inode { domain: &self.name, gfid, range: (start, length), kind: LockKind::Write }
-    }
-
-    /// Finds out who misses contents, and has them be as long as they have to be; none if nobody does.
-    async fn plan_contents(&self, gfid: Gfid) -> Result<Option<Plan>, Errno> {
-        let seen = self.inspect(gfid).await?;
-        let direction = Self::blames(&seen, Counter::Data).direction(self.majority());
-        let mut sources = direction.sources;
-        let size = |place: usize| seen[place].attributes.size;
-        if sources.is_empty() {
-            // An empty file has nothing that anybody could miss.
-            if seen.iter().any(|seen| seen.attributes.size != 0) {
-                return Err(Errno::IO);
-            }
-            sources = Members::one(0);
-        }
+    /// The bricks whose contents count; none in a split brain.
+    pub(super) fn data_sources(&self, job: &Job, seen: &[Seen]) -> Members {
+        let direction = self.direction_of(job, seen, Counter::Data);
+        let sources = direction.sources;
         let complete = sources.and(self.with_contents());
-        let sizes: BTreeSet<u64> = complete.iter().map(size).collect();
-        if sizes.len() > 1 || sources.iter().any(|place| direction.witness[place] != 0) {
-            // Who has most, knows of most, is the newest.
-            let rank = |place: &usize| {
-                let attributes = &seen[*place].attributes;
-                (attributes.size, direction.witness[*place], attributes.ctime, attributes.ctime_nsec)
-            };
-            sources = complete.iter().max_by_key(rank).map(Members::one).unwrap_or(sources);
+        if complete.is_empty() {
+            // Copies that are all empty cannot differ. Otherwise an arbiter knows of missed writes, but cannot supply them.
+            let is_empty = !job.is_partial() && seen.iter().all(|seen| seen.attributes.size == 0);
+            return if is_empty { Members::one(0) } else { Members::NONE };
         }
-        let sinks = self.all().minus(sources);
-        if sinks.is_empty() {
+        let sizes: BTreeSet<u64> = complete.iter().map(|place| seen[place].attributes.size).collect();
+        if sizes.len() == 1 && sources.iter().all(|place| direction.witness[place] == 0) {
+            return sources;
+        }
+        // A write was interrupted. As upstream: the largest copy, the one that saw most writes, the newest.
+        let rank = |place: &usize| {
+            let attributes = &seen[*place].attributes;
+            (attributes.size, direction.witness[*place], attributes.ctime, attributes.ctime_nsec)
+        };
+        complete.iter().max_by_key(rank).map_or(sources, Members::one)
+    }
+
+    /// Finds the sinks and gives them the source's size; none if there are no sinks.
+    async fn plan_contents(&self, job: &Job) -> Result<Option<Plan>, Errno> {
+        let seen = self.inspect(job).await?;
+        let sources = self.data_sources(job, &seen);
+        let source = self.nearest(sources.and(self.with_contents())).iter().next().ok_or(job.no_source())?;
+        let mut plan = Plan { seen, source, sinks: job.members.minus(sources) };
+        if plan.sinks.is_empty() {
             return Ok(None);
         }
-        // An arbiter knows that others have missed something, and cannot help.
-        let Some(source) = sources.and(self.with_contents()).iter().next() else { return Err(Errno::IO) };
-        let request = |_| Request::Open(Open { gfid, flags: FOR_BOTH, ..Open::default() });
-        let answers = self.ask(self.all(), &self.healer(), &[], request).await;
-        let mut fds = vec![ANONYMOUS_FD; self.bricks.len()];
-        for (member, answer) in answers.each() {
-            fds[member] = answer.read::<Reply<'_, OpenedFd>>()?.0.body.fd;
-        }
-        let request = |member: usize| {
-            let (fd, offset) = (fds[member], size(source));
-            Request::FTruncate(FTruncate { gfid, fd, offset, ..FTruncate::default() })
-        };
-        self.ask(sinks, &self.healer(), &[], request).await;
-        Ok(Some(Plan { gfid, seen, source, sinks, fds }))
-    }
-
-    async fn copy(&self, plan: &Plan) -> Result<Healed, Errno> {
-        let Plan { gfid, seen, source, sinks, fds } = plan;
-        let copied = sinks.and(self.with_contents());
-        let end = if copied.is_empty() { 0 } else { seen[*source].attributes.size };
-        let blocks = (0..end).step_by(BLOCK_BYTES as usize).map(Ok);
-        let failed = stream::iter(blocks)
-            .map_ok(|offset| self.copy_block(plan, copied, offset))
-            .try_buffer_unordered(BLOCKS)
-            .try_fold(Members::NONE, async |failed, more| Ok(failed.or(more)));
-        let failed = failed.await?;
+        // Once it is resized, a sink that was chosen for its size would pass for a source if this heal were interrupted.
+        self.blame_sinks(job, &mut plan.seen, Counter::Data, plan.sinks).await?;
+        let (gfid, offset) = (job.gfid, plan.size(source));
+        let resized = plan.sinks.and(self.with_contents()).iter().filter(|sink| plan.size(*sink) != offset);
+        let resized: Members = resized.collect();
         let request =
-            |member: usize| Request::Fsync(Fsync { gfid: *gfid, fd: fds[member], ..Fsync::default() });
-        let stable = self.ask(sinks.minus(failed), &self.healer(), &[], request).await.succeeded();
-        let failed = sinks.minus(stable);
-        let held = self.lock_all(self.bytes(*gfid, 0, 0)).await?;
-        let settled = async {
-            // Somebody may have written meanwhile.
-            let now = self.inspect(*gfid).await?;
-            self.set_times(stable, *gfid, &now[*source].attributes).await;
-            self.settle(*gfid, seen, &[Counter::Data], failed, &Dict::default()).await
-        };
-        let settled = settled.await;
-        self.unlock(held);
-        settled?;
-        if failed.is_empty() { Ok(Healed::Done) } else { Err(Errno::NOTCONN) }
+            |_| Request::FTruncate(FTruncate { gfid, fd: ANONYMOUS_FD, offset, ..FTruncate::default() });
+        let answers = self.ask(resized, &self.healer(), &[], request).await;
+        if answers.succeeded() == resized { Ok(Some(plan)) } else { Err(answers.error()) }
     }
 
-    /// Gives those who could not take it.
-    async fn copy_block(&self, plan: &Plan, sinks: Members, offset: u64) -> Result<Members, Errno> {
-        let held = self.lock_all(self.bytes(plan.gfid, offset, BLOCK_BYTES)).await?;
-        let copied = self.copy_locked(plan, sinks, offset).await;
-        self.unlock(held);
-        copied
-    }
-
-    async fn copy_locked(&self, plan: &Plan, sinks: Members, offset: u64) -> Result<Members, Errno> {
-        let Plan { gfid, seen, source, fds, .. } = plan;
-        let (gfid, caller) = (*gfid, self.healer());
-        // Somebody may have written meanwhile who does not reach the source: then others are newer now.
-        let now = self.inspect(gfid).await?;
-        let blames = |seen: &Seen| seen.pending[*source][Counter::Data as usize];
-        if now.iter().map(blames).ne(seen.iter().map(blames)) {
-            return Err(Errno::AGAIN);
+    /// The caller holds the lock on the whole file.
+    async fn copy_small(&self, job: &Job, plan: &Plan, needs_metadata: &mut bool) -> Result<Healed, Errno> {
+        let mut copied = self.copy_range(job, plan, 0, plan.size(plan.source)).await?;
+        let mut counters = &[Counter::Data][..];
+        if *needs_metadata && self.metadata_sources(job, &plan.seen) == job.members.minus(plan.sinks) {
+            let failed = self.copy_metadata(job, &plan.seen, plan.source, plan.sinks).await;
+            copied.failed = copied.failed.or(failed);
+            (counters, *needs_metadata) = (&[Counter::Data, Counter::Metadata], false);
         }
-        let is_new = |sink: usize| offset >= seen[sink].attributes.size;
-        let mut others = sinks;
-        if !sinks.iter().all(is_new) {
-            let request = |member: usize| {
-                let size = BLOCK_BYTES as u32;
-                Request::RChecksum(RChecksum { gfid, fd: fds[member], offset, size, ..RChecksum::default() })
-            };
-            let sums = self.ask(sinks.with(*source), &caller, &[], request).await;
+        self.set_times(plan.sinks.minus(copied.failed), job.gfid, &plan.seen[plan.source].attributes).await;
+        self.flush_sinks(job, plan, &mut copied).await;
+        self.settle(job, &plan.seen, counters, copied.failed, &Dict::default()).await?;
+        copied.outcome()
+    }
+
+    async fn copy_large(&self, job: &Job, plan: &Plan) -> Result<Healed, Errno> {
+        let receivers = plan.sinks.and(self.with_contents());
+        let mut offsets = (0..plan.size(plan.source)).step_by(self.self_heal.options.block_bytes as usize);
+        let mut copied = Copied::default();
+        while !receivers.minus(copied.failed).is_empty() {
+            let blocks: Vec<_> = offsets
+                .by_ref()
+                .take(BLOCKS_PER_FLUSH)
+                .map(|offset| self.copy_block(job, plan, offset))
+                .collect();
+            if blocks.is_empty() {
+                break;
+            }
+            for block in self.throttled(blocks, BLOCK_WEIGHT).await {
+                let Copied { bytes, failed } = block?;
+                copied = Copied { bytes: copied.bytes + bytes, failed: copied.failed.or(failed) };
+            }
+            self.flush_sinks(job, plan, &mut copied).await;
+        }
+        let finish = async {
+            let now = self.confirm_source(job, plan).await?;
+            self.set_times(plan.sinks.minus(copied.failed), job.gfid, &now[plan.source].attributes).await;
+            self.settle(job, &plan.seen, &[Counter::Data], copied.failed, &Dict::default()).await
+        };
+        self.under(job, self.bytes(job.gfid, 0, 0), finish).await?;
+        copied.outcome()
+    }
+
+    async fn flush_sinks(&self, job: &Job, plan: &Plan, copied: &mut Copied) {
+        let request = |_| Request::Fsync(Fsync { gfid: job.gfid, fd: ANONYMOUS_FD, ..Fsync::default() });
+        let stable =
+            self.ask(plan.sinks.minus(copied.failed), &self.healer(), &[], request).await.succeeded();
+        copied.failed = plan.sinks.minus(stable);
+    }
+
+    /// Inspects the file again. Fails with AGAIN if the source has missed a write since the plan was made.
+    async fn confirm_source(&self, job: &Job, plan: &Plan) -> Result<Vec<Seen>, Errno> {
+        let now = self.inspect(job).await?;
+        let blames = |seen: &Seen| seen.pending(plan.source)[Counter::Data as usize];
+        if now.iter().map(blames).eq(plan.seen.iter().map(blames)) { Ok(now) } else { Err(Errno::AGAIN) }
+    }
+
+    async fn copy_block(&self, job: &Job, plan: &Plan, offset: u64) -> Result<Copied, Errno> {
+        let length = self.self_heal.options.block_bytes;
+        let copy = async {
+            self.confirm_source(job, plan).await?;
+            self.copy_range(job, plan, offset, length).await
+        };
+        self.under(job, self.bytes(job.gfid, offset, length), copy).await
+    }
+
+    /// The caller holds a lock on the range.
+    async fn copy_range(&self, job: &Job, plan: &Plan, offset: u64, length: u64) -> Result<Copied, Errno> {
+        let (gfid, fd, size) = (job.gfid, ANONYMOUS_FD, length as u32);
+        let mut sinks = if length == 0 { Members::NONE } else { plan.sinks.and(self.with_contents()) };
+        // These were extended by the plan, and have a hole here.
+        let extended: Members = sinks.iter().filter(|sink| offset >= plan.size(*sink)).collect();
+        if sinks != extended && self.self_heal.options.compares_blocks {
+            let request =
+                |_| Request::RChecksum(RChecksum { gfid, fd, offset, size, ..RChecksum::default() });
+            let sums = self.ask(sinks.with(plan.source), &self.healer(), &[], request).await;
             let sum = |of: usize| {
                 let (_, answer) = sums.each().find(|(member, _)| *member == of)?;
                 Some(answer.read::<Reply<'_, Checksum<'_>>>().ok()?.0.body.strong.into_owned())
             };
-            let wanted = sum(*source);
-            others = sinks.iter().filter(|sink| wanted.is_none() || sum(*sink) != wanted).collect();
+            let wanted = sum(plan.source);
+            sinks = sinks.iter().filter(|sink| wanted.is_none() || sum(*sink) != wanted).collect();
         }
-        if others.is_empty() {
-            return Ok(Members::NONE);
+        if sinks.is_empty() {
+            return Ok(Copied::default());
         }
-        let one = Members::one(*source);
-        let request = |member: usize| {
-            let size = BLOCK_BYTES as u32;
-            Request::Read(Read { gfid, fd: fds[member], offset, size, ..Read::default() })
-        };
-        let answer = self.ask(one, &caller, &[], request).await.into_best(one)?;
+        let answer =
+            self.one(plan.source, Request::Read(Read { gfid, fd, offset, size, ..Read::default() })).await?;
         let (reply, bytes) = answer.read::<ReadReply<'_>>()?;
         let bytes = &bytes[..bytes.len().min(reply.size as usize)];
         if bytes.iter().all(|byte| *byte == 0) {
-            // It has just been made so long there.
-            others = others.iter().filter(|sink| !is_new(*sink)).collect();
+            sinks = sinks.minus(extended);
         }
-        let request = |member: usize| {
-            let (fd, size) = (fds[member], bytes.len() as u32);
-            Request::Write(Write { gfid, fd, offset, size, ..Write::default() })
-        };
-        Ok(others.minus(self.ask(others, &caller, bytes, request).await.succeeded()))
+        self.check(job)?;
+        let size = bytes.len() as u32;
+        let request = |_| Request::Write(Write { gfid, fd, offset, size, ..Write::default() });
+        let answers = self.ask(sinks, &self.healer(), bytes, request).await;
+        // A full disk may take only a part.
+        let whole =
+            answers.each().filter(|(_, answer)| answer.read::<u32>().is_ok_and(|(count, _)| count == size));
+        let written: Members = whole.map(|(member, _)| member).collect();
+        Ok(Copied { bytes: u64::from(size) * written.len() as u64, failed: sinks.minus(written) })
     }
 }

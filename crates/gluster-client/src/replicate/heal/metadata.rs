@@ -1,107 +1,97 @@
-//! Owners, permissions, times and extended attributes.
+//! Metadata heal: owners, permissions, times and extended attributes.
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{GetXattr, LockKind, RemoveXattr, Reply, Request, SetAttr, SetXattr, Values};
-use gluster_format::iatt::Iatt;
+use gluster_format::fop::{RemoveXattr, Request, SetAttr, SetXattr};
 
-use super::{Healed, Seen, is_own};
+use super::{Healed, Job, Seen};
 use crate::Errno;
-use crate::inode::{DIRECTORY, kind};
+use crate::inode::DIRECTORY;
 use crate::members::Members;
-use crate::replicate::{Counter, Lock, METADATA_START, Replicate};
+use crate::replicate::{Counter, METADATA_START, Replicate};
 
 /// `GF_SET_ATTR_MODE | GF_SET_ATTR_UID | GF_SET_ATTR_GID`
 const OWNER: i32 = 0x1 | 0x2 | 0x4;
 
 impl Replicate {
-    pub(super) async fn heal_metadata(&self, gfid: Gfid) -> Result<Healed, Errno> {
-        let (domain, range) = (&*self.name, (METADATA_START, 0));
-        let held = self.lock_all(Lock::Inode { domain, gfid, range, kind: LockKind::Write }).await?;
-        let healed = self.heal_metadata_locked(gfid).await;
-        self.unlock(held);
-        healed
+    pub(super) async fn heal_metadata(&self, job: &Job) -> Result<Healed, Errno> {
+        self.under(job, self.bytes(job.gfid, METADATA_START, 0), self.heal_metadata_locked(job)).await
     }
 
-    async fn heal_metadata_locked(&self, gfid: Gfid) -> Result<Healed, Errno> {
-        let seen = self.inspect(gfid).await?;
-        let (source, sinks) = self.better_metadata(&seen).ok_or(Errno::IO)?;
+    async fn heal_metadata_locked(&self, job: &Job) -> Result<Healed, Errno> {
+        let seen = self.inspect(job).await?;
+        let sources = self.metadata_sources(job, &seen);
+        let source = sources.iter().next().ok_or(job.no_source())?;
+        let sinks = job.members.minus(sources);
         if sinks.is_empty() {
             return Ok(Healed::InUse);
         }
-        let wanted = self.xattrs(source, gfid).await?;
+        let failed = self.copy_metadata(job, &seen, source, sinks).await;
+        self.set_times(sinks.minus(failed), job.gfid, &seen[source].attributes).await;
+        self.settle(job, &seen, &[Counter::Metadata], failed, &Dict::default()).await?;
+        if failed.is_empty() { Ok(Healed::DONE) } else { Err(Errno::NOTCONN) }
+    }
+
+    /// The bricks whose metadata counts, which is the same on all of them; none in a split brain.
+    pub(super) fn metadata_sources(&self, job: &Job, seen: &[Seen]) -> Members {
+        let direction = self.direction_of(job, seen, Counter::Metadata);
+        let is_same =
+            |a: usize, b: usize| seen[a].owner() == seen[b].owner() && seen[a].xattrs == seen[b].xattrs;
+        let Some(first) = direction.sources.iter().next() else {
+            if job.is_partial() || !(1..seen.len()).all(|place| is_same(0, place)) {
+                return Members::NONE;
+            }
+            // The bricks blame each other and yet agree, except perhaps on the times of a directory.
+            let newest = (0..seen.len()).max_by_key(|place| seen[*place].mtime());
+            return Members::one(newest.filter(|_| seen[0].kind() == DIRECTORY).unwrap_or(0));
+        };
+        match direction.sources.iter().find(|place| direction.witness[*place] != 0) {
+            Some(witness) => Members::one(witness),
+            None => direction.sources.iter().filter(|place| is_same(first, *place)).collect(),
+        }
+    }
+
+    /// Copies everything but the times; returns the sinks on which that failed.
+    pub(super) async fn copy_metadata(
+        &self,
+        job: &Job,
+        seen: &[Seen],
+        source: usize,
+        sinks: Members,
+    ) -> Members {
         let mut failed = Members::NONE;
         for sink in sinks.iter() {
-            let done = self.give_metadata(sink, gfid, &seen[source].attributes, &wanted).await;
-            failed = if done.is_ok() { failed } else { failed.with(sink) };
-        }
-        self.set_times(sinks.minus(failed), gfid, &seen[source].attributes).await;
-        self.settle(gfid, &seen, &[Counter::Metadata], failed, &Dict::default()).await?;
-        if failed.is_empty() { Ok(Healed::Done) } else { Err(Errno::NOTCONN) }
-    }
-
-    /// Who has what counts, and who has something else; none if nobody can say.
-    fn better_metadata(&self, seen: &[Seen]) -> Option<(usize, Members)> {
-        let direction = Self::blames(seen, Counter::Metadata).direction(self.majority());
-        let mut sources = direction.sources;
-        let owner = |place: usize| {
-            let found = &seen[place].attributes;
-            (found.mode, found.uid, found.gid)
-        };
-        let is_same = |a: usize, b: usize| owner(a) == owner(b) && seen[a].xattrs == seen[b].xattrs;
-        if sources.is_empty() {
-            if !(1..seen.len()).all(|place| is_same(0, place)) {
-                return None;
+            if self.give_metadata(sink, job.gfid, &seen[sink], &seen[source]).await.is_err() {
+                failed = failed.with(sink);
             }
-            // All have the same, but for the times of a directory perhaps.
-            let newest = |place: &usize| (seen[*place].attributes.mtime, seen[*place].attributes.mtime_nsec);
-            let is_directory = kind(seen[0].attributes.mode) == DIRECTORY;
-            let newest = if is_directory { (0..seen.len()).max_by_key(newest)? } else { 0 };
-            sources = Members::one(newest);
         }
-        let witness = sources.iter().find(|place| direction.witness[*place] != 0);
-        let source = witness.or_else(|| sources.iter().next())?;
-        let is_right = |place: &usize| *place == source || witness.is_none() && is_same(source, *place);
-        let right: Members = sources.iter().filter(is_right).collect();
-        Some((source, self.all().minus(right)))
+        failed
     }
 
-    async fn xattrs(&self, member: usize, gfid: Gfid) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
-        let (one, request) =
-            (Members::one(member), |_| Request::GetXattr(GetXattr { gfid, ..GetXattr::default() }));
-        let answer = self.ask(one, &self.healer(), &[], request).await.into_best(one)?;
-        let values = answer.read::<Reply<'_, Values<'_>>>()?.0.body.values;
-        let shared = values.pairs.iter().filter(|(name, _)| !is_own(name));
-        Ok(shared.filter_map(|(name, value)| Some((name.to_vec(), value.as_bytes()?.to_vec()))).collect())
-    }
-
-    async fn give_metadata(
-        &self,
-        sink: usize,
-        gfid: Gfid,
-        attributes: &Iatt,
-        wanted: &[(Vec<u8>, Vec<u8>)],
-    ) -> Result<(), Errno> {
-        let (one, caller) = (Members::one(sink), self.healer());
-        let request = |_| {
-            let attributes = attributes.clone();
-            Request::SetAttr(SetAttr { gfid, attributes, valid: OWNER, ..SetAttr::default() })
-        };
-        self.ask(one, &caller, &[], request).await.into_best(one)?;
-        let there = self.xattrs(sink, gfid).await?;
-        for (name, _) in there.iter().filter(|(name, _)| wanted.iter().all(|(other, _)| other != name)) {
-            let request = |_| {
-                Request::RemoveXattr(RemoveXattr { gfid, name: (&**name).into(), ..RemoveXattr::default() })
-            };
-            self.ask(one, &caller, &[], request).await.into_best(one)?;
+    async fn give_metadata(&self, sink: usize, gfid: Gfid, there: &Seen, wanted: &Seen) -> Result<(), Errno> {
+        if there.owner() != wanted.owner() {
+            let attributes = wanted.attributes.clone();
+            self.one(
+                sink,
+                Request::SetAttr(SetAttr { gfid, attributes, valid: OWNER, ..SetAttr::default() }),
+            )
+            .await?;
         }
-        let missing = wanted.iter().filter(|pair| !there.contains(pair));
+        for name in there.xattrs.keys() {
+            if wanted.xattrs.contains_key(name) {
+                continue;
+            }
+            let request = RemoveXattr { gfid, name: (&**name).into(), ..RemoveXattr::default() };
+            match self.one(sink, Request::RemoveXattr(request)).await {
+                Ok(_) | Err(Errno::NODATA) => {}
+                Err(errno) => return Err(errno),
+            }
+        }
+        // All of them: a write or a change of owner drops `security.capability`.
         let values: Dict<'_> =
-            missing.map(|(name, value)| (&**name, Value::Binary((&**value).into()))).collect();
+            wanted.xattrs.iter().map(|(name, value)| (&**name, Value::Binary((&**value).into()))).collect();
         if !values.pairs.is_empty() {
-            let request =
-                |_| Request::SetXattr(SetXattr { gfid, values: values.clone(), ..SetXattr::default() });
-            self.ask(one, &caller, &[], request).await.into_best(one)?;
+            self.one(sink, Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() })).await?;
         }
         Ok(())
     }

@@ -1,5 +1,7 @@
 //! Looks for what is to be healed: where a brick has written it down, or everywhere.
 
+use std::time::Duration;
+
 use gluster_format::dict::Value;
 use gluster_format::fop::{
     Entry, GetXattr, Listing, OpenDir, OpenedFd, ReadDir, Release, Reply, Request, RmDir, Unlink, Values,
@@ -7,23 +9,21 @@ use gluster_format::fop::{
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use super::entries::RESCUED;
-use super::{Healed, Seen};
+use super::{ALL_KINDS, Healed, RESCUED, Seen, locked};
 use crate::Errno;
 use crate::inode::{DIRECTORY, kind};
 use crate::members::Members;
-use crate::replicate::{Counter, Place, Replicate};
+use crate::replicate::{Place, Replicate};
 
 /// Asked of a brick at once.
 const BYTES: u32 = 128 << 10;
 
-/// Folders of inodes that others miss something of, or that somebody changes; and of directories of which names are missing. The last one has
-/// folders.
-const FOLDERS: [(&str, bool); 3] = [
-    ("glusterfs.xattrop_index_gfid", false),
-    ("glusterfs.xattrop_dirty_gfid", false),
-    ("glusterfs.xattrop_entry_changes_gfid", true),
-];
+/// A brick's index of inodes with a pending count.
+pub(super) const PENDING_INDEX: &str = "glusterfs.xattrop_index_gfid";
+/// Its index of inodes with a dirty mark.
+pub(super) const DIRTY_INDEX: &str = "glusterfs.xattrop_dirty_gfid";
+/// Its index of missed names, with a folder for each directory.
+pub(super) const NAMES_INDEX: &str = "glusterfs.xattrop_entry_changes_gfid";
 
 /// What became of the inodes that were looked at.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -34,12 +34,17 @@ pub struct Sweep {
     pub split: u64,
     /// They could not be healed now.
     pub failed: u64,
+    /// Contents that were written to the sinks of the healed files.
+    pub copied_bytes: u64,
 }
 
 impl Sweep {
     fn count(&mut self, outcome: Result<Healed, Errno>) {
         match outcome {
-            Ok(Healed::Done) => self.healed += 1,
+            Ok(Healed::Done { copied_bytes }) => {
+                self.healed += 1;
+                self.copied_bytes += copied_bytes;
+            }
             Ok(Healed::InUse | Healed::Nothing) | Err(Errno::NOENT | Errno::STALE) => {}
             Err(Errno::IO) => self.split += 1,
             Err(_) => self.failed += 1,
@@ -127,75 +132,109 @@ impl Replicate {
     ///
     /// # Errors
     /// NOTCONN if the brick is lost.
-    pub async fn heal_written_down(&self, member: usize) -> Result<Sweep, Errno> {
-        let mut sweep = Sweep::default();
-        for (folder, has_folders) in FOLDERS {
+    async fn heal_written_down(&self, member: usize) -> Result<(), Errno> {
+        // Directories first: a new file can be healed only when the sink has its name.
+        for folder in [NAMES_INDEX, PENDING_INDEX, DIRTY_INDEX] {
             let index = self.index(member, folder).await?;
-            let mut list = self.list(member, index).await?;
+            let mut list = match self.list(member, index).await {
+                Err(Errno::NOENT | Errno::STALE) => continue,
+                list => list?,
+            };
             while let Some(names) = self.next_names(&mut list).await? {
-                for name in names {
-                    let Ok(gfid) = Uuid::try_parse_ascii(&name) else { continue };
-                    let outcome = self.heal(gfid.into_bytes()).await;
-                    match outcome {
-                        Err(Errno::NOENT | Errno::STALE) => {
-                            self.forget(member, index, &name, has_folders).await
-                        }
-                        // Somebody has died before he wrote down what he was about to do: that is nothing, too.
-                        Ok(Healed::Nothing) => self.write_nothing(gfid.into_bytes()).await,
-                        _ => {}
-                    }
-                    sweep.count(outcome);
-                }
+                let step = |name| self.heal_indexed(member, index, name, folder == NAMES_INDEX);
+                self.throttled(names.into_iter().map(step).collect(), 1).await;
             }
         }
-        Ok(sweep)
+        Ok(())
     }
 
-    async fn write_nothing(&self, gfid: Gfid) {
-        let nothing = Seen { pending: vec![[0; 3]; self.bricks.len()], ..Seen::default() };
-        let seen = vec![nothing; self.bricks.len()];
-        // It is found again if this fails.
-        let _ = self.settle(gfid, &seen, &[Counter::Data], Members::NONE, &Default::default()).await;
+    async fn heal_indexed(&self, member: usize, index: Gfid, name: Vec<u8>, is_folder: bool) {
+        let Ok(gfid) = Uuid::try_parse_ascii(&name).map(Uuid::into_bytes) else { return };
+        let outcome = self.heal(gfid, ALL_KINDS).await;
+        match outcome {
+            Err(Errno::NOENT | Errno::STALE) => self.forget(member, index, &name, is_folder).await,
+            // Adding zero makes the brick drop a stale index entry. If that fails, the next sweep finds it again.
+            Ok(Healed::Nothing) => drop(self.add_blame(member, gfid, &[], 0, Members::NONE).await),
+            // It is met again in one of the other indices, and counted there.
+            Err(_) if is_folder => return,
+            _ => {}
+        }
+        self.tally(outcome);
+    }
+
+    fn tally(&self, outcome: Result<Healed, Errno>) {
+        locked(&self.self_heal.progress).count(outcome);
+    }
+
+    /// The counts of the running sweep, or of the last one.
+    pub fn sweep_progress(&self) -> Sweep {
+        *locked(&self.self_heal.progress)
+    }
+
+    /// `heal-timeout`
+    pub const fn heal_timeout(&self) -> Duration {
+        self.self_heal.options.timeout
+    }
+
+    /// Heals what is in a brick's indices, or if it `is_full` all that is on the brick. Fails with NOTCONN if too few bricks are connected.
+    pub async fn sweep(&self, member: usize, is_full: bool) -> Result<Sweep, Errno> {
+        *locked(&self.self_heal.progress) = Sweep::default();
+        if self.size() < 2 {
+            return Ok(Sweep::default());
+        }
+        if !self.can_heal() {
+            return Err(Errno::NOTCONN);
+        }
+        if is_full {
+            self.heal_all(member).await?;
+        } else {
+            self.heal_written_down(member).await?;
+            if self.sweep_progress() == Sweep::default() {
+                self.clear_rescued(member).await?;
+            }
+        }
+        Ok(self.sweep_progress())
     }
 
     /// Heals everything that is on a brick.
     ///
     /// # Errors
     /// NOTCONN if the brick is lost.
-    pub async fn heal_all(&self, member: usize) -> Result<Sweep, Errno> {
-        let mut sweep = Sweep::default();
+    async fn heal_all(&self, member: usize) -> Result<(), Errno> {
         let mut directories = vec![ROOT];
-        sweep.count(self.heal(ROOT).await);
+        self.tally(self.heal(ROOT, ALL_KINDS).await);
         while let Some(directory) = directories.pop() {
             let mut list = match self.list(member, directory).await {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 list => list?,
             };
             while let Some(names) = self.next_names(&mut list).await? {
-                for name in names {
-                    if directory == ROOT && name.starts_with(RESCUED.as_bytes()) {
-                        continue;
-                    }
-                    if let Err(errno) = self.heal_name(directory, &name).await {
-                        sweep.count(Err(errno));
-                    }
-                    let there = self.look(Place::Name(directory, &name)).await;
-                    let Some(found) = there.into_iter().nth(member).and_then(Result::ok) else { continue };
-                    sweep.count(self.heal(found.attributes.gfid).await);
-                    if kind(found.attributes.mode) == DIRECTORY {
-                        directories.push(found.attributes.gfid);
-                    }
-                }
+                let steps =
+                    names.into_iter().map(|name| self.heal_crawled(member, directory, name)).collect();
+                directories.extend(self.throttled(steps, 1).await.into_iter().flatten());
             }
         }
-        Ok(sweep)
+        Ok(())
+    }
+
+    /// Heals a name and its inode; returns the gfid if that is a directory.
+    async fn heal_crawled(&self, member: usize, directory: Gfid, name: Vec<u8>) -> Option<Gfid> {
+        if directory == ROOT && name.starts_with(RESCUED.as_bytes()) {
+            return None;
+        }
+        if let Err(errno) = self.heal_name(directory, &name).await {
+            self.tally(Err(errno));
+        }
+        let found = self.look(Place::Name(directory, &name)).await.swap_remove(member).ok()?;
+        self.tally(self.heal(found.attributes.gfid, ALL_KINDS).await);
+        (found.kind() == DIRECTORY).then_some(found.attributes.gfid)
     }
 
     /// Removes what a brick has rescued and nobody needs any more (`afr_shd_anon_inode_cleaner`).
     ///
     /// # Errors
     /// NOTCONN if the brick is lost.
-    pub async fn clear_rescued(&self, member: usize) -> Result<(), Errno> {
+    async fn clear_rescued(&self, member: usize) -> Result<(), Errno> {
         let Some(rescue) = &self.rescue else { return Ok(()) };
         let mut list = match self.list(member, rescue.gfid).await {
             Err(Errno::NOENT | Errno::STALE) => return Ok(()),

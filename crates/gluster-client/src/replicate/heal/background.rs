@@ -1,0 +1,73 @@
+//! Heals that a mount starts when it meets a stale copy (`afr_throttled_selfheal`). The program does not wait for them.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use gluster_format::Gfid;
+
+use super::locked;
+use crate::replicate::Replicate;
+
+#[derive(Debug, Default)]
+pub(super) struct Background {
+    running: BTreeSet<Gfid>,
+    queued: VecDeque<Gfid>,
+}
+
+impl Background {
+    /// Whether the caller is to start a heal of `gfid`. What neither runs nor fits the queue is left to the self-heal daemon.
+    fn admit(&mut self, gfid: Gfid, running_max: usize, queued_max: usize) -> bool {
+        if self.running.len() < running_max {
+            return self.running.insert(gfid);
+        }
+        let has_room = running_max > 0 && self.queued.len() < queued_max;
+        if has_room && !self.running.contains(&gfid) && !self.queued.contains(&gfid) {
+            self.queued.push_back(gfid);
+        }
+        false
+    }
+
+    /// The inode to heal after `done`.
+    fn next_after(&mut self, done: Gfid) -> Option<Gfid> {
+        self.running.remove(&done);
+        let next = self.queued.pop_front();
+        self.running.extend(next);
+        next
+    }
+}
+
+impl Replicate {
+    /// Heals those parts of an inode that the volume's options allow a mount to heal.
+    pub(super) fn heal_in_background(&self, gfid: Gfid) {
+        let options = &self.self_heal.options;
+        if options.from_mount.contains(&true)
+            && let Some(this) = self.self_heal.owner.upgrade()
+            && locked(&self.self_heal.background).admit(gfid, options.background_max, options.queued_max)
+        {
+            self.port.spawn(Box::pin(this.work_off_queue(gfid)));
+        }
+    }
+
+    async fn work_off_queue(self: Arc<Self>, first: Gfid) {
+        let mut next = Some(first);
+        while let Some(gfid) = next {
+            // After a failure it stays in the bricks' indices.
+            let _ = self.heal(gfid, self.self_heal.options.from_mount).await;
+            next = locked(&self.self_heal.background).next_after(gfid);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heals_are_bounded_and_not_doubled() {
+        let mut background = Background::default();
+        let started = [1, 1, 2, 2, 3, 3, 4, 5].map(|n| background.admit([n; 16], 2, 2));
+        assert_eq!(started, [true, false, true, false, false, false, false, false]);
+        let next = [1, 2, 3].map(|n| background.next_after([n; 16]));
+        assert_eq!(next, [Some([3; 16]), Some([4; 16]), None]);
+    }
+}

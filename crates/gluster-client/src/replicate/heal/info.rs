@@ -1,0 +1,126 @@
+//! What `gluster volume heal … info` lists (`afr_get_heal_info`). It takes no locks.
+
+use futures_util::{StreamExt, stream};
+use gluster_format::Gfid;
+use gluster_format::dict::Value;
+use gluster_format::fop::{GetXattr, Reply, Request, Values};
+use uuid::Uuid;
+
+use super::job::blamed;
+use super::sweep::{DIRTY_INDEX, PENDING_INDEX};
+use super::{Seen, lock_count_key};
+use crate::Errno;
+use crate::members::Members;
+use crate::replicate::{Counter, Place, Replicate};
+
+/// Inodes that are inspected at once.
+const CONCURRENT: usize = 16;
+
+/// `GFID_TO_PATH_KEY` is answered from upstream's inode table, and `GFID2PATH_VIRT_XATTR_KEY` from the disk.
+const PATH_KEYS: [&str; 2] = ["glusterfs.gfid2path", "glusterfs.gfidtopath"];
+
+/// Why an inode is listed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum HealStatus {
+    /// It waits for a healer.
+    Pending,
+    /// No brick can be the source.
+    SplitBrain,
+    /// A healer holds its lock.
+    PossiblyHealing,
+}
+
+/// An inode that needs healing.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct HealEntry {
+    /// Which one.
+    pub gfid: Gfid,
+    /// From the root of the volume; `<gfid:…>` if the brick does not know it.
+    pub path: Vec<u8>,
+    /// Its state.
+    pub status: HealStatus,
+}
+
+impl Replicate {
+    /// Reports each inode in a brick's indices that needs healing. Fails with NOTCONN if the brick is lost.
+    pub async fn heal_info(&self, member: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+        for folder in [PENDING_INDEX, DIRTY_INDEX] {
+            let mut list = match self.list(member, self.index(member, folder).await?).await {
+                Err(Errno::NOENT | Errno::STALE) => continue,
+                list => list?,
+            };
+            while let Some(names) = self.next_names(&mut list).await? {
+                let gfids = names.iter().filter_map(|name| Uuid::try_parse_ascii(name).ok());
+                let entries =
+                    gfids.map(|gfid| self.heal_entry(member, gfid.into_bytes(), folder == DIRTY_INDEX));
+                let mut entries = stream::iter(entries).buffered(CONCURRENT);
+                while let Some(entry) = entries.next().await {
+                    entry.into_iter().for_each(&mut report);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn heal_entry(&self, member: usize, gfid: Gfid, is_of_dirty_index: bool) -> Option<HealEntry> {
+        let mut wishes = self.wishes.clone();
+        wishes.push(&b"glusterfs.multi-dom-lk-cnt-req"[..], Value::Uint(1));
+        for domain in [&self.name, &self.healing] {
+            wishes.push(lock_count_key(domain).into_bytes(), Value::Uint(1));
+        }
+        let replies = self.look_with(Place::Inode(gfid), wishes).await;
+        replies[member].as_ref().ok()?;
+        let present = self.all().iter().filter(|place| replies[*place].is_ok()).collect();
+        let seen: Vec<Seen> = replies.into_iter().map(Result::unwrap_or_default).collect();
+        let counters = self.unhealed(&seen, present);
+        let is_pending = counters.iter().any(|counter| !blamed(&seen, *counter).is_empty());
+        // With a pending count it is listed from the other index.
+        if is_pending && is_of_dirty_index {
+            return None;
+        }
+        let status = self.heal_status(&seen, present, &counters, is_pending)?;
+        Some(HealEntry { gfid, path: self.path(member, gfid).await, status })
+    }
+
+    fn heal_status(
+        &self,
+        seen: &[Seen],
+        present: Members,
+        counters: &[Counter],
+        is_pending: bool,
+    ) -> Option<HealStatus> {
+        if counters.is_empty() {
+            return None;
+        }
+        if present != self.all() {
+            return Some(HealStatus::Pending);
+        }
+        if counters.iter().any(|counter| self.direction(seen, *counter).sources.is_empty())
+            || seen.iter().any(|other| other.kind() != seen[0].kind())
+        {
+            return Some(HealStatus::SplitBrain);
+        }
+        if is_pending && seen.iter().any(|seen| seen.has_healer) {
+            return Some(HealStatus::PossiblyHealing);
+        }
+        // One dirty mark under a lock is a write in progress.
+        let is_being_written = seen.iter().any(|seen| seen.has_writer)
+            && seen.iter().flat_map(|seen| seen.dirty).all(|count| count <= 1);
+        (is_pending || !is_being_written).then_some(HealStatus::Pending)
+    }
+
+    /// An inode's path according to a brick, or `<gfid:…>`.
+    pub(super) async fn path(&self, member: usize, gfid: Gfid) -> Vec<u8> {
+        for key in PATH_KEYS {
+            let (name, name_bytes) = (key.as_bytes().into(), key.len() as u32);
+            let request = Request::GetXattr(GetXattr { gfid, name_bytes, name, ..GetXattr::default() });
+            if let Ok(answer) = self.one(member, request).await
+                && let Ok((reply, _)) = answer.read::<Reply<'_, Values<'_>>>()
+                && let Some(path) = reply.body.values.text(key).filter(|path| path.starts_with(b"/"))
+            {
+                return path.strip_suffix(b"/").filter(|rest| !rest.is_empty()).unwrap_or(path).to_vec();
+            }
+        }
+        format!("<gfid:{}>", Uuid::from_bytes(gfid)).into_bytes()
+    }
+}

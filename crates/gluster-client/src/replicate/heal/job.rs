@@ -1,0 +1,185 @@
+//! The steps that all kinds of heal share: lock, inspect, and settle the changelogs.
+
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{LockKind, Request, XattrOp};
+
+use super::direction::{Blames, Direction};
+use super::{Seen, changelog_value};
+use crate::Errno;
+use crate::members::Members;
+use crate::replicate::{Counter, DIRTY, Lock, Place, Replicate};
+
+/// One attempt to heal an inode.
+pub(super) struct Job {
+    pub gfid: Gfid,
+    /// The bricks that take part: those that were connected at the start.
+    pub members: Members,
+    /// The others. Nothing that is recorded against them is cleared.
+    pub absent: Members,
+    /// A brick that reconnects has dropped the job's locks, and perhaps what it was given.
+    connections: Vec<Option<u32>>,
+}
+
+impl Job {
+    pub const fn is_partial(&self) -> bool {
+        !self.absent.is_empty()
+    }
+
+    /// The error if no brick can be the source. It is a split brain only if all bricks were asked.
+    pub const fn no_source(&self) -> Errno {
+        if self.is_partial() { Errno::NOTCONN } else { Errno::IO }
+    }
+}
+
+/// The bricks that any brick blames.
+pub(super) fn blamed(seen: &[Seen], counter: Counter) -> Members {
+    (0..seen.len()).filter(|place| seen.iter().any(|by| by.blames(*place, counter))).collect()
+}
+
+impl Replicate {
+    /// Whether enough bricks are connected to heal: two, and a quorum, so that one of them knows of every acknowledged change.
+    pub fn can_heal(&self) -> bool {
+        self.suffice_to_heal(self.up())
+    }
+
+    fn suffice_to_heal(&self, members: Members) -> bool {
+        members.len() >= 2 && self.has_quorum(members)
+    }
+
+    /// Fails with NOTCONN if too few bricks are connected.
+    pub(super) fn job(&self, gfid: Gfid) -> Result<Job, Errno> {
+        let connections = self.connected().to;
+        let members = self.all().iter().filter(|place| connections[*place].is_some()).collect();
+        let job = Job { gfid, members, absent: self.all().minus(members), connections };
+        if self.suffice_to_heal(members) { Ok(job) } else { Err(Errno::NOTCONN) }
+    }
+
+    /// Fails with NOTCONN if a brick has come or gone since the job began.
+    pub(super) fn check(&self, job: &Job) -> Result<(), Errno> {
+        if self.connected().to == job.connections { Ok(()) } else { Err(Errno::NOTCONN) }
+    }
+
+    /// A byte range in the domain of writers. The whole file, `(0, 0)`, includes the range that stands for metadata.
+    pub(super) fn bytes(&self, gfid: Gfid, start: u64, length: u64) -> Lock<'_> {
+        Lock::Inode { domain: &self.name, gfid, range: (start, length), kind: LockKind::Write }
+    }
+
+    /// The lock that keeps other healers away from a file's contents.
+    pub(super) fn healers_lock(&self, gfid: Gfid) -> Lock<'_> {
+        Lock::Inode { domain: &self.healing, gfid, range: (0, 0), kind: LockKind::Write }
+    }
+
+    /// Runs `work` with `lock` held on all of the job's bricks.
+    pub(super) async fn under<T>(
+        &self,
+        job: &Job,
+        lock: Lock<'_>,
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        self.check(job)?;
+        let held = self.lock_on(job.members, lock).await?;
+        let outcome = work.await;
+        self.unlock(held);
+        outcome
+    }
+
+    /// What each brick says of the inode, by place. An absent brick blames nobody.
+    pub(super) async fn inspect(&self, job: &Job) -> Result<Vec<Seen>, Errno> {
+        let replies = self.look(Place::Inode(job.gfid)).await;
+        self.check(job)?;
+        let reply = |(place, reply)| if job.absent.has(place) { Ok(Seen::default()) } else { reply };
+        replies.into_iter().enumerate().map(reply).collect()
+    }
+
+    /// The sources according to the changelogs of all bricks.
+    pub(super) fn direction(&self, seen: &[Seen], counter: Counter) -> Direction {
+        let row = |by: &Seen| (0..seen.len()).map(|place| by.pending(place)[counter as usize]).collect();
+        let dirty = seen.iter().map(|seen| seen.dirty[counter as usize]).collect();
+        Blames { by: seen.iter().map(row).collect(), dirty }.direction(self.majority())
+    }
+
+    /// The same among the job's bricks. While one is absent, only a brick that is not blamed at all is a source, and interrupted
+    /// changes wait for the absent one.
+    pub(super) fn direction_of(&self, job: &Job, seen: &[Seen], counter: Counter) -> Direction {
+        if !job.is_partial() {
+            return self.direction(seen, counter);
+        }
+        let sinks = job.members.and(blamed(seen, counter));
+        Direction { sources: job.members.minus(sinks), sinks, witness: vec![0; seen.len()] }
+    }
+
+    /// Adds `by` to what the brick `on` records against the bricks `whom`.
+    pub(super) async fn add_blame(
+        &self,
+        on: usize,
+        gfid: Gfid,
+        counters: &[Counter],
+        by: i32,
+        whom: Members,
+    ) -> Result<(), Errno> {
+        let values = self.changelog(counters, 0, by, whom);
+        self.one(on, Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() })).await.map(drop)
+    }
+
+    /// Has each of the other bricks blame the `sinks`, unless it does already, and updates `seen`.
+    pub(super) async fn blame_sinks(
+        &self,
+        job: &Job,
+        seen: &mut [Seen],
+        counter: Counter,
+        sinks: Members,
+    ) -> Result<(), Errno> {
+        for source in job.members.minus(sinks).iter() {
+            let unblamed: Members =
+                sinks.iter().filter(|sink| !seen[source].blames(*sink, counter)).collect();
+            if !unblamed.is_empty() {
+                self.add_blame(source, job.gfid, &[counter], 1, unblamed).await?;
+                unblamed.iter().for_each(|sink| seen[source].pending[sink][counter as usize] = 1);
+            }
+        }
+        Ok(())
+    }
+
+    /// Subtracts what was `seen` of `counters` from the changelogs. Bricks in `failed` stay blamed. So do absent ones, and the healed
+    /// bricks blame them too from now on, as they have what the absent ones miss.
+    pub(super) async fn settle(
+        &self,
+        job: &Job,
+        seen: &[Seen],
+        counters: &[Counter],
+        failed: Members,
+        xdata: &Dict<'static>,
+    ) -> Result<(), Errno> {
+        self.check(job)?;
+        let pending = |member: usize, place: usize| -> Value<'static> {
+            let mut by = [0; 3];
+            for &counter in counters {
+                let old = seen[member].pending(place)[counter as usize];
+                by[counter as usize] = match (job.absent.has(place), failed.has(place)) {
+                    (true, _) => i32::from(old == 0 && blamed(seen, counter).has(place)),
+                    (false, true) => 1,
+                    (false, false) => old.wrapping_neg(),
+                };
+            }
+            if job.absent.has(place) && self.keeps_names && by[Counter::Entry as usize] != 0 {
+                // This brick has no list of the names that the absent one misses.
+                by[Counter::Data as usize] = 1;
+            }
+            changelog_value(by)
+        };
+        let request = |member: usize| {
+            let mut dirty = [0; 3];
+            for &counter in counters.iter().filter(|_| !job.is_partial() && !failed.has(member)) {
+                dirty[counter as usize] = seen[member].dirty[counter as usize].wrapping_neg();
+            }
+            let mut values = Dict::from_iter([(DIRTY.as_bytes().to_vec(), changelog_value(dirty))]);
+            for (place, brick) in self.bricks.iter().enumerate() {
+                values.push(brick.key.clone().into_bytes(), pending(member, place));
+            }
+            Request::XattrOp(XattrOp { gfid: job.gfid, values, xdata: xdata.clone(), ..XattrOp::default() })
+        };
+        let answers = self.ask(job.members, &self.healer(), &[], request).await;
+        if answers.succeeded() == job.members { Ok(()) } else { Err(answers.error()) }
+    }
+}

@@ -1,0 +1,51 @@
+//! The options of `cluster/replicate` that concern healing.
+
+use std::time::Duration;
+
+use gluster_format::volfile::Volume;
+
+use super::split_brain::FavoriteChild;
+
+/// The unit of `data-self-heal-window-size`.
+const WINDOW_UNIT_BYTES: u64 = 128 << 10;
+
+/// A block is copied by one READ and one WRITE, so larger windows are capped.
+const WINDOW_UNITS_MAX: u64 = 8;
+
+#[derive(Debug)]
+pub(super) struct Options {
+    /// `data-self-heal`, `metadata-self-heal`, `entry-self-heal`: what a mount heals, indexed by `Counter`.
+    pub from_mount: [bool; 3],
+    /// `background-self-heal-count`: heals that a mount runs at once.
+    pub background_max: usize,
+    /// `heal-wait-queue-length`: heals that a mount queues.
+    pub queued_max: usize,
+    /// `shd-max-threads`: inodes or names that are healed at once.
+    pub concurrent_max: usize,
+    /// `data-self-heal-window-size`: the range that is locked, compared and copied in one step.
+    pub block_bytes: u64,
+    /// `data-self-heal-algorithm` is not `full`.
+    pub compares_blocks: bool,
+    /// `favorite-child-policy`
+    pub favorite_child: Option<FavoriteChild>,
+    /// `heal-timeout`: the longest pause between two index sweeps.
+    pub timeout: Duration,
+}
+
+impl Options {
+    pub fn read(options: &Volume) -> Self {
+        let number = |key, default: u64| options.get(key).and_then(|n| n.parse().ok()).unwrap_or(default);
+        let is_on = |key| options.flag(key).unwrap_or(options.get(key) == Some("open"));
+        Self {
+            from_mount: ["data-self-heal", "metadata-self-heal", "entry-self-heal"].map(is_on),
+            background_max: number("background-self-heal-count", 8).min(256) as usize,
+            queued_max: number("heal-wait-queue-length", 128).min(10_000) as usize,
+            concurrent_max: number("shd-max-threads", 16).clamp(1, 64) as usize,
+            block_bytes: number("data-self-heal-window-size", 8).clamp(1, WINDOW_UNITS_MAX)
+                * WINDOW_UNIT_BYTES,
+            compares_blocks: options.get("data-self-heal-algorithm") != Some("full"),
+            favorite_child: options.get("favorite-child-policy").and_then(FavoriteChild::named),
+            timeout: Duration::from_secs(number("heal-timeout", 600).clamp(5, i32::MAX as u64)),
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Resolves split brains, by an administrator's command or by `favorite-child-policy`.
+//!
+//! Resolving data or metadata only rewrites the changelogs, so that the chosen brick is the one source. An ordinary heal does the rest, and
+//! can be interrupted like any other.
+
+use gluster_format::{Gfid, ROOT};
+use uuid::Uuid;
+
+use super::{ALL_KINDS, Healed, Job, Seen};
+use crate::Errno;
+use crate::inode::{DIRECTORY, FILE};
+use crate::members::Members;
+use crate::replicate::{Counter, Place, Replicate};
+
+/// How an administrator chooses the copy to keep.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Resolution<'a> {
+    /// `bigger-file`
+    BiggerFile,
+    /// `latest-mtime`
+    LatestMtime,
+    /// `source-brick`, by the name of its `protocol/client`.
+    SourceBrick(&'a str),
+}
+
+/// Why a split brain was not resolved. The messages are upstream's, which scripts match.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum Unresolved {
+    /// There is nothing to resolve.
+    #[error("File not in split-brain")]
+    NotSplit,
+    /// The largest size occurs twice.
+    #[error("No bigger file")]
+    SameSize,
+    /// The latest time occurs twice.
+    #[error("No difference in mtime")]
+    SameMtime,
+    /// Sizes and times say nothing about metadata.
+    #[error("Use source-brick option to heal metadata split-brain")]
+    Metadata,
+    /// The brick is in another replica set, or is an arbiter and has no contents.
+    #[error("Invalid brick name")]
+    Brick,
+    /// A call to the bricks failed.
+    #[error("{0:?}")]
+    Failed(Errno),
+}
+
+impl Unresolved {
+    pub(super) const fn errno(self) -> Errno {
+        if let Self::Failed(errno) = self { errno } else { Errno::IO }
+    }
+}
+
+impl From<Errno> for Unresolved {
+    fn from(errno: Errno) -> Self {
+        Self::Failed(errno)
+    }
+}
+
+/// `favorite-child-policy`
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum FavoriteChild {
+    Size,
+    Ctime,
+    Mtime,
+    Majority,
+}
+
+/// Copies that could be kept, with their places.
+type Copies<'a> = [(usize, &'a Seen)];
+
+/// The places of the copies with the greatest key.
+fn greatest<K: Ord>(copies: &Copies<'_>, key: impl Fn(&Seen) -> K) -> Members {
+    let most = copies.iter().map(|(_, copy)| key(copy)).max();
+    copies.iter().filter(|(_, copy)| Some(key(copy)) == most).map(|(place, _)| *place).collect()
+}
+
+fn only(members: Members) -> Option<usize> {
+    members.iter().next().filter(|_| members.len() == 1)
+}
+
+impl FavoriteChild {
+    pub fn named(name: &str) -> Option<Self> {
+        let all = [
+            ("size", Self::Size),
+            ("ctime", Self::Ctime),
+            ("mtime", Self::Mtime),
+            ("majority", Self::Majority),
+        ];
+        all.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, policy)| policy)
+    }
+
+    /// `afr_sh_get_fav_by_policy`, in a set of `replicas` bricks.
+    fn choose(self, copies: &Copies<'_>, replicas: usize) -> Option<usize> {
+        match self {
+            Self::Size if copies.iter().any(|(_, copy)| copy.kind() == DIRECTORY) => None,
+            Self::Size => only(greatest(copies, |copy| copy.attributes.size)),
+            Self::Ctime => {
+                greatest(copies, |copy| (copy.attributes.ctime, copy.attributes.ctime_nsec)).iter().next()
+            }
+            Self::Mtime => greatest(copies, Seen::mtime).iter().next(),
+            Self::Majority => {
+                let key = |copy: &Seen| (copy.attributes.gfid, copy.attributes.size, copy.attributes.mtime);
+                let votes = |copy: &Seen| copies.iter().filter(|(_, other)| key(other) == key(copy)).count();
+                copies.iter().find(|(_, copy)| 2 * votes(copy) > replicas).map(|(place, _)| *place)
+            }
+        }
+    }
+}
+
+impl Replicate {
+    /// The place of the brick whose `protocol/client` has this name.
+    pub fn member_named(&self, name: &[u8]) -> Option<usize> {
+        self.self_heal.children.iter().position(|child| child.as_bytes() == name)
+    }
+
+    /// The copy to keep: by `resolution`, or else by the volume's policy.
+    pub(super) fn choose_copy(
+        &self,
+        copies: &Copies<'_>,
+        resolution: Option<Resolution<'_>>,
+    ) -> Result<usize, Unresolved> {
+        let mut copies = copies.to_vec();
+        copies.retain(|(place, copy)| copy.kind() != FILE || self.with_contents().has(*place));
+        match resolution {
+            Some(Resolution::BiggerFile) => {
+                only(greatest(&copies, |copy| copy.attributes.size)).ok_or(Unresolved::SameSize)
+            }
+            Some(Resolution::LatestMtime) => {
+                only(greatest(&copies, Seen::mtime)).ok_or(Unresolved::SameMtime)
+            }
+            Some(Resolution::SourceBrick(name)) => self
+                .member_named(name.as_bytes())
+                .filter(|member| copies.iter().any(|(place, _)| place == member))
+                .ok_or(Unresolved::Brick),
+            None => {
+                let policy = self.self_heal.options.favorite_child;
+                policy.and_then(|policy| policy.choose(&copies, self.size())).ok_or(Errno::IO.into())
+            }
+        }
+    }
+
+    /// Which of data and metadata have no source.
+    pub(super) fn split_counters(&self, job: &Job, seen: &[Seen]) -> Vec<Counter> {
+        let data = seen[0].kind() == FILE && self.data_sources(job, seen).is_empty();
+        let metadata = self.metadata_sources(job, seen).is_empty();
+        [data.then_some(Counter::Data), metadata.then_some(Counter::Metadata)].into_iter().flatten().collect()
+    }
+
+    /// Makes one brick the source of whatever is in split brain. All bricks must be connected.
+    pub(super) async fn elect(
+        &self,
+        job: &Job,
+        resolution: Option<Resolution<'_>>,
+    ) -> Result<(), Unresolved> {
+        if job.is_partial() {
+            return Err(Errno::NOTCONN.into());
+        }
+        let elect = async { Ok(self.elect_locked(job, resolution).await) };
+        let without_writers = self.under(job, self.bytes(job.gfid, 0, 0), elect);
+        self.under(job, self.healers_lock(job.gfid), without_writers).await?
+    }
+
+    async fn elect_locked(&self, job: &Job, resolution: Option<Resolution<'_>>) -> Result<(), Unresolved> {
+        let mut seen = self.inspect(job).await?;
+        let counters = self.split_counters(job, &seen);
+        if counters.is_empty() {
+            return Err(Unresolved::NotSplit);
+        }
+        for counter in counters {
+            let is_by_contents = matches!(resolution, Some(Resolution::BiggerFile | Resolution::LatestMtime));
+            if counter == Counter::Metadata && is_by_contents {
+                return Err(Unresolved::Metadata);
+            }
+            let source = self.choose_copy(&seen.iter().enumerate().collect::<Vec<_>>(), resolution)?;
+            // In this order there is no moment at which another brick could pass for the source.
+            self.blame_sinks(job, &mut seen, counter, self.all().minus(Members::one(source))).await?;
+            for (member, seen) in seen.iter().enumerate() {
+                let by = seen.pending(source)[counter as usize].wrapping_neg();
+                self.add_blame(member, job.gfid, &[counter], by, Members::one(source)).await?;
+            }
+            let (gfid, source) = (Uuid::from_bytes(job.gfid), &self.self_heal.children[source]);
+            tracing::warn!(%gfid, ?counter, %source, "split-brain resolved: the other copies are overwritten");
+        }
+        Ok(())
+    }
+
+    /// Resolves an inode's split brain, and heals it. The entries of a directory are merged.
+    pub async fn resolve(&self, gfid: Gfid, resolution: Resolution<'_>) -> Result<(), Unresolved> {
+        let elected = self.elect(&self.job(gfid)?, Some(resolution)).await;
+        if !matches!(elected, Ok(()) | Err(Unresolved::NotSplit | Unresolved::Metadata)) {
+            return elected;
+        }
+        match (elected, self.heal(gfid, ALL_KINDS).await) {
+            // AGAIN: the self-heal daemon was quicker.
+            (Ok(()), Ok(_) | Err(Errno::AGAIN)) | (Err(Unresolved::NotSplit), Ok(Healed::Done { .. })) => {
+                Ok(())
+            }
+            (Err(why), Ok(_)) | (Err(why @ Unresolved::Metadata), _) => Err(why),
+            (_, Err(errno)) => Err(errno.into()),
+        }
+    }
+
+    /// The gfid and `S_IFMT` of what is at `place`, whatever its changelogs say. Fails with IO if the bricks disagree.
+    pub async fn identify(&self, place: Place<'_>) -> Result<(Gfid, u32), Errno> {
+        let replies = self.look(place).await;
+        let mut found = replies.iter().flatten().map(|seen| (seen.attributes.gfid, seen.kind()));
+        let Some(first) = found.next() else {
+            let errors = replies.iter().filter_map(|reply| reply.as_ref().err().copied());
+            return Err(errors.reduce(Errno::or).unwrap_or(Errno::NOTCONN));
+        };
+        if found.all(|other| other == first) { Ok(first) } else { Err(Errno::IO) }
+    }
+
+    /// The same of a path from the root of the volume.
+    pub async fn identify_path(&self, path: &[u8]) -> Result<(Gfid, u32), Errno> {
+        let mut found = (ROOT, DIRECTORY);
+        for name in path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b".")) {
+            found = self.identify(Place::Name(found.0, name)).await?;
+        }
+        Ok(found)
+    }
+
+    /// Resolves a name that has different gfids or types on the bricks, and heals the inode that keeps it.
+    pub async fn resolve_name(
+        &self,
+        directory: Gfid,
+        name: &[u8],
+        resolution: Resolution<'_>,
+    ) -> Result<(), Unresolved> {
+        self.heal_name_by(&self.job(directory)?, name, Some(resolution)).await?;
+        let (gfid, _) = self.identify(Place::Name(directory, name)).await?;
+        // The changelogs name the source now: if this fails, the self-heal daemon finishes it.
+        let _ = self.heal(gfid, ALL_KINDS).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,92 @@
+//! Delay-based throttling, after LEDBAT (RFC 6817).
+//!
+//! Every step of a heal begins with a LOOKUP, which queues on the bricks like a program's call. While its round trip stays near the
+//! shortest one seen, more steps run at once. When it grows, fewer do, and at last the healer pauses between steps.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use super::locked;
+use crate::replicate::Replicate;
+
+/// Queueing delay above which healing backs off.
+const TARGET_DELAY: Duration = Duration::from_millis(5);
+
+/// Healing goes on however busy the bricks are.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+
+#[derive(Debug)]
+pub(super) struct Throttle {
+    /// Steps that may run at once.
+    window: usize,
+    window_max: usize,
+    /// The shortest round trip so far.
+    base: Duration,
+    /// Before each step.
+    pause: Duration,
+}
+
+impl Throttle {
+    pub const fn new(window_max: usize) -> Self {
+        Self { window: 1, window_max, base: Duration::MAX, pause: Duration::ZERO }
+    }
+
+    pub fn observe(&mut self, round_trip: Duration) {
+        self.base = self.base.min(round_trip);
+        let delay = round_trip - self.base;
+        self.pause = Duration::ZERO;
+        if delay <= TARGET_DELAY {
+            self.window = (self.window + 1).min(self.window_max);
+        } else if self.window > 1 {
+            // A whole window of late replies brings it down to one.
+            self.window -= 1;
+        } else {
+            self.pause = delay.min(PAUSE_MAX);
+        }
+    }
+}
+
+impl Replicate {
+    /// Runs `steps` as concurrently as the throttle allows; each takes `weight` places of the window. The results are in no particular
+    /// order. A step is never cancelled, since it may hold locks.
+    pub(super) async fn throttled<F: Future>(&self, steps: Vec<F>, weight: usize) -> Vec<F::Output> {
+        let throttle = &self.self_heal.throttle;
+        let mut results = Vec::with_capacity(steps.len());
+        let mut running = FuturesUnordered::new();
+        for step in steps {
+            while running.len() * weight >= locked(throttle).window {
+                results.extend(running.next().await);
+            }
+            let pause = locked(throttle).pause;
+            if running.is_empty() && !pause.is_zero() {
+                let _ = self.port.sleep(pause).await;
+            }
+            running.push(step);
+        }
+        while let Some(result) = running.next().await {
+            results.push(result);
+        }
+        results
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backs_off_under_queueing_delay_but_not_under_distance() {
+        let mut throttle = Throttle::new(16);
+        let mut after = |count, round_trip_ms| {
+            (0..count).for_each(|_| throttle.observe(Duration::from_millis(round_trip_ms)));
+            (throttle.window, throttle.pause.as_millis())
+        };
+        assert_eq!(after(20, 30), (16, 0));
+        assert_eq!(after(15, 40), (1, 0));
+        assert_eq!(after(1, 40), (1, 10));
+        assert_eq!(after(1, 4000), (1, 50));
+        assert_eq!(after(3, 31), (4, 0));
+    }
+}

@@ -1,0 +1,153 @@
+//! Split brains by path, as `gluster volume heal … split-brain` names them, and the mount's `replica.*` attributes.
+
+use std::time::Duration;
+
+use gluster_format::Gfid;
+
+use super::Volume;
+use crate::Errno;
+use crate::inode::{DIRECTORY, Inode};
+use crate::replicate::{Place, Replicate, Resolution, Unresolved};
+
+/// `GF_AFR_SBRAIN_STATUS`, `GF_AFR_SBRAIN_CHOICE`, `GF_AFR_SPB_CHOICE_TIMEOUT` (in minutes), `GF_AFR_SBRAIN_RESOLVE`
+const STATUS: &[u8] = b"replica.split-brain-status";
+const CHOICE: &[u8] = b"replica.split-brain-choice";
+const CHOICE_TIMEOUT: &[u8] = b"replica.split-brain-choice-timeout";
+const FINALIZE: &[u8] = b"replica.split-brain-heal-finalize";
+
+/// How an administrator names a file.
+#[derive(Clone, Copy, Debug)]
+pub enum FileName<'a> {
+    /// From the root of the volume.
+    Path(&'a [u8]),
+    /// `gfid:…`
+    Gfid(Gfid),
+}
+
+impl FileName<'_> {
+    async fn identify(self, on: &Replicate) -> Result<(Gfid, u32), Errno> {
+        match self {
+            Self::Path(path) => on.identify_path(path).await,
+            Self::Gfid(gfid) => on.identify(Place::Inode(gfid)).await,
+        }
+    }
+}
+
+/// The outcome for a file of those on its subvolumes. A source brick is in one of them only.
+fn combined(outcomes: Vec<Result<(), Unresolved>>) -> Result<(), Unresolved> {
+    let rank = |outcome: &Result<(), Unresolved>| match outcome {
+        Err(Unresolved::NotSplit) => 0,
+        Err(Unresolved::Brick) => 1,
+        Ok(()) => 2,
+        Err(_) => 3,
+    };
+    outcomes.into_iter().max_by_key(rank).unwrap_or(Err(Unresolved::NotSplit))
+}
+
+impl Volume {
+    /// Whether `file` is a directory. It heals nothing, and succeeds in a data or metadata split brain.
+    ///
+    /// # Errors
+    /// IO if a name on the path is in gfid or type split brain; NOENT, STALE, NOTCONN.
+    pub async fn names_directory(&self, file: FileName<'_>) -> Result<bool, Errno> {
+        let mut outcome = Err(Errno::NOTCONN);
+        for subvolume in &self.subvolumes {
+            outcome = match file.identify(subvolume).await {
+                Ok((_, kind)) => Ok(kind == DIRECTORY),
+                Err(Errno::IO) => return Err(Errno::IO),
+                Err(errno) => outcome.map_err(|earlier| earlier.or(errno)),
+            };
+        }
+        outcome
+    }
+
+    /// Resolves a data or metadata split brain, and heals the file.
+    ///
+    /// # Errors
+    /// See [`Unresolved`].
+    pub async fn resolve_split_brain(
+        &self,
+        file: FileName<'_>,
+        by: Resolution<'_>,
+    ) -> Result<(), Unresolved> {
+        let mut outcomes = Vec::new();
+        for subvolume in &self.subvolumes {
+            if let Ok((gfid, _)) = file.identify(subvolume).await {
+                outcomes.push(subvolume.resolve(gfid, by).await);
+            }
+        }
+        combined(outcomes)
+    }
+
+    /// Resolves the gfid or type split brain of a name in the directory at the path `parent`.
+    ///
+    /// # Errors
+    /// See [`Unresolved`].
+    pub async fn resolve_name(
+        &self,
+        parent: &[u8],
+        name: &[u8],
+        by: Resolution<'_>,
+    ) -> Result<(), Unresolved> {
+        let mut outcomes = Vec::new();
+        for subvolume in &self.subvolumes {
+            if let Ok((directory, _)) = subvolume.identify_path(parent).await
+                && subvolume.identify(Place::Name(directory, name)).await == Err(Errno::IO)
+            {
+                outcomes.push(subvolume.resolve_name(directory, name, by).await);
+            }
+        }
+        combined(outcomes)
+    }
+
+    /// The replicated subvolumes that hold an inode.
+    fn replica_sets(&self, inode: &Inode) -> Vec<&Replicate> {
+        let holders =
+            if inode.is_directory() { &self.subvolumes } else { &self.subvolumes[inode.subvolume()..][..1] };
+        holders.iter().map(|set| &**set).filter(|set| set.size() > 1).collect()
+    }
+
+    /// The value of `replica.split-brain-status`; none for any other attribute.
+    pub(super) async fn replica_xattr(&self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
+        if name != STATUS || self.replica_sets(inode).is_empty() {
+            return Ok(None);
+        }
+        for set in self.replica_sets(inode) {
+            if let Some(status) = set.split_brain_status(inode.gfid).await? {
+                return Ok(Some(status.into_bytes()));
+            }
+        }
+        Ok(Some(b"The file is not under data or metadata split-brain".to_vec()))
+    }
+
+    /// Whether setting this attribute is a command that may change what a file reads as.
+    pub fn is_split_brain_command(name: &[u8]) -> bool {
+        [CHOICE, CHOICE_TIMEOUT, FINALIZE].contains(&name)
+    }
+
+    /// Carries out such a command. For a directory it is enough that one replica set accepts it.
+    pub(super) async fn split_brain_command(
+        &self,
+        inode: &Inode,
+        name: &[u8],
+        value: &[u8],
+    ) -> Result<(), Errno> {
+        let value = value.strip_suffix(b"\0").unwrap_or(value);
+        if name == CHOICE_TIMEOUT {
+            let minutes: u32 = String::from_utf8_lossy(value).parse().map_err(|_| Errno::INVAL)?;
+            for set in &self.subvolumes {
+                set.set_split_brain_choice_timeout(Duration::from_secs(60) * minutes);
+            }
+            return Ok(());
+        }
+        let mut outcome = Err(Errno::INVAL);
+        for set in self.replica_sets(inode) {
+            let done = match name {
+                CHOICE => set.set_split_brain_choice(inode.gfid, value).await,
+                _ => set.finalize_split_brain(inode.gfid, value).await,
+            };
+            outcome = if done == Err(Errno::INVAL) { outcome } else { outcome.or(done) };
+        }
+        outcome
+    }
+}
