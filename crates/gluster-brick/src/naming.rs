@@ -220,7 +220,9 @@ impl Brick {
             return Err(Errno::BUSY.into());
         }
         let is_pointer = || object.xattr("trusted.glusterfs.dht.linkto").is_ok_and(|value| value.is_some());
-        if request.xdata.contains("unlink-only-if-dht-linkto-file") && !is_pointer() {
+        if request.xdata.contains("unlink-only-if-dht-linkto-file")
+            && !(stat.st_mode & 0o7777 == 0o1000 && is_pointer())
+        {
             return Err(Errno::BUSY.into());
         }
         {

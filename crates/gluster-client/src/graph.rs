@@ -1,12 +1,13 @@
 //! What a client's volfile says of a volume.
 
+use std::sync::Arc;
+
 use gluster_format::volfile::{self, Volume};
+
+use crate::hash::NameHash;
 
 /// Translators that change nothing of what is where: caches, counters and clocks, which a mount has of its own.
 const PASSED: [&str; 5] = ["performance/", "debug/", "features/utime", "meta", "features/read-only"];
-
-/// Options of `cluster/distribute` that give names another hash than [`crate::hash`] does.
-const HASHES: [&str; 2] = ["rsync-hash-regex", "extra-hash-regex"];
 
 /// A volume as a client has to see it.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +18,7 @@ pub struct Graph {
     pub subvolumes: Vec<Subvolume>,
     /// `cluster/distribute` with its options.
     pub distribute: Volume,
+    pub(crate) hash: Arc<NameHash>,
 }
 
 /// One of them.
@@ -47,7 +49,9 @@ pub enum Unsupported {
         name: String,
     },
     /// Names would be looked for elsewhere than other clients put them.
-    #[error("it has the option `{0}`, which this client does not know: the original's `glusterfs` mounts it")]
+    #[error(
+        "this client cannot evaluate the value of its option `{0}`: the original's `glusterfs` mounts it"
+    )]
     Option(&'static str),
     /// A translator that stands on nothing, or on something that is not there.
     #[error("its volfile says nothing of what `{0}` stands on")]
@@ -73,9 +77,7 @@ impl Graph {
         }
         let mut graph = Self::default();
         if top.kind == "cluster/distribute" || is_passed(top) {
-            if let Some(option) = HASHES.into_iter().find(|option| top.get(option).is_some()) {
-                return Err(Unsupported::Option(option));
-            }
+            graph.hash = Arc::new(NameHash::new(top).map_err(Unsupported::Option)?);
             graph.distribute = top.clone();
             for subvolume in below(top)? {
                 graph.add(subvolume, &below)?;
@@ -129,7 +131,7 @@ mod tests {
     #[test]
     fn who_puts_names_elsewhere_is_not_mounted() {
         assert_eq!(read("").unwrap().subvolumes.len(), 2);
-        let refused = read(" option extra-hash-regex (.*)_tmp\n").unwrap_err();
+        let refused = read(" option extra-hash-regex (.*)_\\1\n").unwrap_err();
         assert_eq!(refused, Unsupported::Option("extra-hash-regex"));
     }
 }

@@ -1,13 +1,40 @@
 //! Where a name belongs: a hash of it (`gf_dm_hashfn`, the Davies-Meyer construction on the block cipher TEA).
 
+use gluster_format::volfile::Volume;
+use regex::bytes::{Regex, RegexBuilder};
+
 const DELTA: u32 = 0x9e37_79b9;
 const ROUNDS_BETWEEN: u32 = 6;
 const ROUNDS_LAST: u32 = 10;
 
-/// The hash of a file's name. As long as rsync(1) copies `name` it has another one, which gets the same hash: a dot before it, and behind it a dot
-/// and something random (`rsync-hash-regex`, as it is if nobody sets it).
-pub(crate) fn of_name(name: &[u8]) -> u32 {
-    of(final_name(name).unwrap_or(name))
+/// Hashes names. Of a name that matches `extra-hash-regex` or `rsync-hash-regex` only the first group counts, so that a temporary file is
+/// created where its final name belongs (`dht_hash_compute`).
+#[derive(Debug, Default)]
+pub(crate) struct NameHash {
+    patterns: Vec<Regex>,
+    /// `rsync-hash-regex` is set, and replaces [`final_name`].
+    replaces_default: bool,
+}
+
+impl NameHash {
+    /// From the options of `cluster/distribute`. The error is the option whose expression is invalid, or has back-references.
+    pub fn new(options: &Volume) -> Result<Self, &'static str> {
+        const RSYNC: &str = "rsync-hash-regex";
+        let compile = |key| {
+            let pattern = options.get(key).filter(|pattern| *pattern != "none")?;
+            Some(
+                RegexBuilder::new(pattern).unicode(false).dot_matches_new_line(true).build().map_err(|_| key),
+            )
+        };
+        let patterns =
+            ["extra-hash-regex", RSYNC].into_iter().filter_map(compile).collect::<Result<_, _>>()?;
+        Ok(Self { patterns, replaces_default: options.get(RSYNC).is_some() })
+    }
+
+    pub fn of(&self, name: &[u8]) -> u32 {
+        let group = self.patterns.iter().find_map(|pattern| Some(pattern.captures(name)?.get(1)?.as_bytes()));
+        of(group.or_else(|| final_name(name).filter(|_| !self.replaces_default)).unwrap_or(name))
+    }
 }
 
 /// `^\.(.+)\.[^.]+$`
@@ -59,7 +86,20 @@ fn mix(rounds: u32, key: &[u32; 4], state: &mut (u32, u32)) {
 
 #[cfg(test)]
 mod tests {
-    use super::{final_name, of_name};
+    use super::*;
+
+    fn of_name(name: &[u8]) -> u32 {
+        NameHash::default().of(name)
+    }
+
+    #[test]
+    fn expressions_select_the_part_that_is_hashed() {
+        let options = Volume::default().option("extra-hash-regex", "^(.*)_tmp$");
+        let hash = NameHash::new(&options).unwrap();
+        assert_eq!([hash.of(b"a_tmp"), hash.of(b".a.x")], [of(b"a"); 2]);
+        let hash = NameHash::new(&options.option("rsync-hash-regex", "none")).unwrap();
+        assert_eq!(hash.of(b".a.x"), of(b".a.x"));
+    }
 
     /// Where GlusterFS 10.3 has put them: on a volume of two subvolumes, of which one has the names below 0x7fffffff.
     #[test]

@@ -42,6 +42,8 @@ struct Place {
     /// The subvolume that has it; a directory is on all of them.
     subvolume: usize,
     layout: Option<Arc<Layout>>,
+    /// When that was read, in seconds since 1970.
+    layout_read_s: u64,
     /// Of a directory: what it is in, and its name there, as they were seen last.
     name: Option<(Gfid, Vec<u8>)>,
     /// Bricks that miss nothing, of each subvolume that was asked.
@@ -99,8 +101,13 @@ impl Inode {
         self.place().layout.clone()
     }
 
-    pub(crate) fn set_layout(&self, layout: Layout) {
+    pub(crate) fn layout_read_s(&self) -> u64 {
+        self.place().layout_read_s
+    }
+
+    pub(crate) fn set_layout(&self, layout: Layout, read_s: u64) {
         let mut place = self.place();
+        place.layout_read_s = read_s;
         if place.layout.as_deref() != Some(&layout) {
             place.layout = Some(Arc::new(layout));
         }

@@ -1,6 +1,8 @@
 //! Which subvolume of a directory has which names (`trusted.glusterfs.dht`).
 
-use crate::hash;
+use std::sync::Arc;
+
+use crate::hash::NameHash;
 
 /// The layout's attribute on a directory of each subvolume.
 pub(crate) const LAYOUT: &str = "trusted.glusterfs.dht";
@@ -8,6 +10,16 @@ pub(crate) const LAYOUT: &str = "trusted.glusterfs.dht";
 pub(crate) const METADATA: &str = "trusted.glusterfs.dht.mds";
 /// On a file without contents: the subvolume that has it.
 pub(crate) const LINK: &str = "trusted.glusterfs.dht.linkto";
+
+/// On the root, in decimal: the volume's commit hash. A layout whose parts all have it is committed: every name of the directory is on its
+/// hashed subvolume, as a file or a link file.
+pub(crate) const VOLUME_COMMIT: &str = "trusted.glusterfs.dht.commithash";
+/// `DHT_LAYOUT_HASH_INVALID`: never a volume's commit hash.
+pub(crate) const UNCOMMITTED: u32 = 1;
+/// The same for upstream; to our clients it also says that files of the directory are being moved.
+pub(crate) const MIGRATING: u32 = 2;
+/// `DHT_HASH_TYPE_DM_USER`
+const SET_BY_USER: u32 = 1;
 
 /// `dht_layout_t.list[]`: the hashes of names that a subvolume has, first and last.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -38,38 +50,109 @@ impl Part {
         Some(Self { commit: word(0), kind: word(1), start: word(2), stop: word(3) })
     }
 
-    fn has_range(self) -> bool {
+    pub fn has_range(self) -> bool {
         self.start != 0 || self.stop != 0
+    }
+
+    /// The number of hashes that both have.
+    fn overlap(self, other: Self) -> i64 {
+        let shared = i64::from(self.stop.min(other.stop)) - i64::from(self.start.max(other.start)) + 1;
+        if self.has_range() && other.has_range() { shared.max(0) } else { 0 }
     }
 }
 
 /// Of each subvolume; none where it has no names, or no such directory.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Layout {
     pub parts: Vec<Option<Part>>,
     /// The subvolume whose owner, mode and attributes count.
     pub metadata: Option<usize>,
+    pub hash: Arc<NameHash>,
+}
+
+impl PartialEq for Layout {
+    fn eq(&self, other: &Self) -> bool {
+        self.parts == other.parts && self.metadata == other.metadata
+    }
 }
 
 impl Layout {
-    /// A new directory's: equal shares, and which subvolume gets the first depends on the directory's path
-    /// (`dht_selfheal_layout_new_directory`).
-    pub fn new(subvolumes: usize, first: u32, metadata: usize) -> Self {
-        let mut parts = vec![None; subvolumes];
-        let share = (f64::from(u32::MAX) / subvolumes as f64) as u32;
+    /// Divides all hashes among `shares`, subvolumes with their weights, in that order (`dht_selfheal_layout_new_directory`). The other
+    /// subvolumes get empty ranges.
+    pub fn divided(&self, shares: &[(usize, u64)], commit: u32) -> Self {
+        let empty = Part { commit, ..Part::default() };
+        let mut parts = vec![Some(empty); self.parts.len()];
+        let chunk = f64::from(u32::MAX) / shares.iter().map(|(_, weight)| *weight as f64).sum::<f64>();
         let mut start = 0_u32;
-        for place in 0..subvolumes {
-            let stop = if place + 1 == subvolumes { u32::MAX } else { start + share - 1 };
-            let at = (place + first as usize % subvolumes) % subvolumes;
-            parts[at] = Some(Part { start, stop, ..Part::default() });
+        for (place, &(at, weight)) in shares.iter().enumerate() {
+            let size = ((chunk * weight as f64) as u32).max(2);
+            let stop = if place + 1 == shares.len() { u32::MAX } else { start.saturating_add(size - 1) };
+            parts[at] = Some(Part { start, stop, ..empty });
             start = stop.wrapping_add(1);
         }
-        Self { parts, metadata: Some(metadata) }
+        Self { parts, ..self.clone() }
+    }
+
+    /// The same for an existing directory. It keeps ranges that have the right sizes; and equal ranges are exchanged so that few names
+    /// change their subvolume (`dht_selfheal_layout_maximize_overlap`).
+    pub fn rebalanced(&self, shares: &[(usize, u64)], commit: u32) -> Self {
+        /// Of a range's size: some file systems report a size that varies a little.
+        const TOLERANCE_DIVISOR: i64 = 100;
+        let mut new = self.divided(shares, commit);
+        let size = |part: Part| part.overlap(part);
+        let fits =
+            |at| (size(self.part(at)) - size(new.part(at))).abs() <= size(new.part(at)) / TOLERANCE_DIVISOR;
+        if self.is_whole() && (0..self.parts.len()).all(fits) {
+            return self.clone();
+        }
+        if shares.iter().any(|(_, weight)| *weight != shares[0].1) {
+            return new;
+        }
+        let holders: Vec<usize> = (0..new.parts.len()).filter(|at| new.part(*at).has_range()).collect();
+        for (place, &one) in holders.iter().enumerate() {
+            let kept = |range, holder| new.part(range).overlap(self.part(holder));
+            let gain =
+                |other: usize| kept(one, other) + kept(other, one) - kept(one, one) - kept(other, other);
+            let best = holders[place..].iter().copied().min_by_key(|other| -gain(*other));
+            new.parts.swap(one, best.unwrap_or(one));
+        }
+        new
+    }
+
+    fn part(&self, at: usize) -> Part {
+        self.parts[at].unwrap_or_default()
+    }
+
+    pub fn has_ranges_of(&self, other: &Self) -> bool {
+        let range = |part: Part| (part.start, part.stop);
+        (0..self.parts.len()).all(|at| range(self.part(at)) == range(other.part(at)))
+    }
+
+    /// The commit hash that all parts agree on.
+    pub fn commit(&self) -> Option<u32> {
+        let mut commits = self.parts.iter().flatten().map(|part| part.commit);
+        commits
+            .next()
+            .filter(|first| ![UNCOMMITTED, MIGRATING].contains(first) && commits.all(|other| other == *first))
+    }
+
+    pub fn is_migrating(&self) -> bool {
+        self.parts.iter().flatten().any(|part| part.commit == MIGRATING)
+    }
+
+    /// An administrator has written the ranges: a rebalance keeps them.
+    pub fn is_set_by_user(&self) -> bool {
+        self.is_whole() && self.parts.iter().flatten().any(|part| part.kind == SET_BY_USER)
+    }
+
+    /// The subvolume whose copy of the directory the others are healed from.
+    pub fn model(&self) -> Option<usize> {
+        self.metadata.or_else(|| (0..self.parts.len()).find(|at| self.part(*at).has_range()))
     }
 
     /// The subvolume that a name belongs to.
     pub fn subvolume(&self, name: &[u8]) -> Option<usize> {
-        let hash = hash::of_name(name);
+        let hash = self.hash.of(name);
         self.parts.iter().position(|part| {
             part.is_some_and(|part| part.has_range() && (part.start..=part.stop).contains(&hash))
         })
@@ -96,16 +179,38 @@ impl Layout {
 mod tests {
     use super::*;
 
+    fn empty(subvolumes: usize) -> Layout {
+        Layout { parts: vec![None; subvolumes], ..Layout::default() }
+    }
+
+    fn equal(subvolumes: usize, first: usize) -> Vec<(usize, u64)> {
+        (0..subvolumes).map(|place| ((place + first) % subvolumes, 1)).collect()
+    }
+
+    #[test]
+    fn ranges_follow_weights() {
+        let layout = empty(3).divided(&[(2, 100), (0, 300)], 0);
+        let ranges = [0, 1, 2].map(|at| (layout.part(at).start, layout.part(at).stop));
+        assert_eq!(ranges, [(0x3fff_ffff, u32::MAX), (0, 0), (0, 0x3fff_fffe)]);
+    }
+
+    #[test]
+    fn a_third_subvolume_takes_the_middle_and_a_second_fix_changes_nothing() {
+        let fixed = empty(3).divided(&equal(2, 0), 0).rebalanced(&equal(3, 0), 0);
+        assert_eq!([0, 1, 2].map(|at| fixed.part(at).start), [0, 0xaaaa_aaaa, 0x5555_5555]);
+        assert_eq!(fixed.rebalanced(&equal(3, 1), 9), fixed);
+    }
+
     #[test]
     fn a_new_directory_has_a_place_for_every_name() {
         for subvolumes in 1..9 {
             for first in [0, 1, 0x8000_0001] {
-                let layout = Layout::new(subvolumes, first, 0);
+                let layout = empty(subvolumes).divided(&equal(subvolumes, first), 0);
                 assert!(layout.is_whole(), "{layout:x?}");
                 assert!(layout.subvolume(b"index.php").is_some());
             }
         }
-        let hole = Layout { parts: vec![Some(Part { stop: 9, ..Part::default() })], metadata: None };
+        let hole = Layout { parts: vec![Some(Part { stop: 9, ..Part::default() })], ..empty(1) };
         assert!(!hole.is_whole());
     }
 
@@ -115,6 +220,6 @@ mod tests {
         let part = Part { commit: 1, kind: 0, start: 0, stop: 0x7fff_fffe };
         assert_eq!(Part::decode(&on_disk), Some(part));
         assert_eq!(part.encode(), on_disk);
-        assert_eq!(Layout::new(2, 0, 0).parts[0].map(|part| part.stop), Some(0x7fff_fffe));
+        assert_eq!(empty(2).divided(&equal(2, 0), 0).parts[0].map(|part| part.stop), Some(0x7fff_fffe));
     }
 }

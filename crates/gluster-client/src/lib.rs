@@ -6,6 +6,7 @@
 //!
 //! *Invariant:* what is locked, counted and written is what upstream's client would lock, count and write: both may use a volume at once.
 
+mod distribution;
 mod errno;
 mod graph;
 mod hash;
@@ -21,4 +22,5 @@ pub use graph::{Graph, Unsupported};
 pub use inode::{Handle, Inode};
 pub use port::{Answer, Port, Task};
 pub use replicate::{HealEntry, HealStatus, Resolution, Sweep, Unresolved};
+pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
 pub use volume::{Allocation, BrickPlace, FileName, Listing, Named, ReadBytes, SetAttributes, Volume};

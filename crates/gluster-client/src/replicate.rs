@@ -20,7 +20,7 @@ use gluster_format::rpc::Caller;
 use crate::Errno;
 use crate::graph::Subvolume;
 use crate::inode::{Connected, DIRECTORY, FILE, Inode, kind};
-use crate::layout::{LAYOUT, LINK, METADATA, Part};
+use crate::layout::{LAYOUT, LINK, METADATA, Part, VOLUME_COMMIT};
 use crate::members::Members;
 use crate::port::{Answer, Port};
 
@@ -97,6 +97,8 @@ pub(crate) struct Found {
     pub readable: Readable,
     /// Of a directory.
     pub part: Option<Part>,
+    /// Of the root: the volume's commit hash.
+    pub commit: Option<u32>,
     /// This subvolume's owner, mode and attributes of the directory count.
     pub has_metadata: bool,
     /// The subvolume that has the contents, if this one has only a link to them; or to which they are being moved.
@@ -119,7 +121,7 @@ impl Answers {
         self.0.iter().filter(|(_, answer)| answer.is_ok()).map(|(place, _)| *place).collect()
     }
 
-    fn errors(&self) -> impl Iterator<Item = Errno> {
+    pub fn errors(&self) -> impl Iterator<Item = Errno> {
         self.0.iter().filter_map(|(_, answer)| answer.as_ref().err().copied())
     }
 
@@ -200,7 +202,7 @@ impl Replicate {
             }
             wishes.push(DIRTY.as_bytes(), Value::Uint(12));
         }
-        for (key, size) in [(LAYOUT, 16), (METADATA, 4), (LINK, 256)] {
+        for (key, size) in [(LAYOUT, 16), (METADATA, 4), (LINK, 256), (VOLUME_COMMIT, 4)] {
             wishes.push(key.as_bytes(), Value::Uint(size));
         }
         Self {
@@ -262,7 +264,7 @@ impl Replicate {
     }
 
     /// Members that have contents.
-    fn with_contents(&self) -> Members {
+    pub fn with_contents(&self) -> Members {
         if self.has_arbiter { Members::first(self.bricks.len() - 1) } else { self.all() }
     }
 
@@ -466,6 +468,7 @@ impl Replicate {
             attributes: reply.body.pre.clone(),
             readable,
             part: bytes(LAYOUT).and_then(Part::decode),
+            commit: reply.xdata.text(VOLUME_COMMIT).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
             has_metadata: bytes(METADATA).is_some(),
             link,
         })

@@ -6,20 +6,28 @@ mod contents;
 mod directories;
 mod healing;
 mod health;
+mod instance;
+mod layouts;
+mod link_files;
+mod listed_once;
 mod listing;
 mod moving;
 mod names;
+pub(crate) mod rebalance;
 mod renaming;
 mod reopening;
+mod space;
 mod split_brain;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 use gluster_format::ROOT;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
 
 use crate::Errno;
+use crate::distribution::Distribution;
 use crate::graph::{Graph, Subvolume};
 use crate::inode::{Inode, Inodes};
 use crate::layout::Layout;
@@ -49,6 +57,10 @@ pub struct Volume {
     port: Arc<dyn Port>,
     subvolumes: Vec<Arc<Replicate>>,
     inodes: Inodes,
+    distribution: Distribution,
+    usage: space::UsageCache,
+    /// The commit hash as it was last read.
+    commit: AtomicU32,
 }
 
 impl Volume {
@@ -58,7 +70,14 @@ impl Volume {
             Arc::new_cyclic(|this| Replicate::new(at, subvolume, bricks, Arc::clone(&port), this.clone()))
         };
         let subvolumes = graph.subvolumes.iter().enumerate().map(replicate).collect();
-        Self { port, subvolumes, inodes: Inodes::default() }
+        Self {
+            port,
+            subvolumes,
+            inodes: Inodes::default(),
+            distribution: Distribution::new(graph),
+            usage: space::UsageCache::default(),
+            commit: AtomicU32::new(0),
+        }
     }
 
     /// Whether names are distributed over several subvolumes. If there is only one, the original leaves everything to that.
@@ -94,12 +113,13 @@ impl Volume {
         inode
     }
 
-    /// A directory's layout, as it was found last.
+    /// A directory's layout, at most a second old: other clients do not find a name that was placed by an outdated one.
     async fn layout(&self, caller: &Caller<'_>, directory: &Inode) -> Result<Arc<Layout>, Errno> {
         if !directory.is_directory() {
             return Err(Errno::NOTDIR);
         }
-        if let Some(layout) = directory.layout() {
+        let is_fresh = !self.is_distributed() || directory.layout_read_s() == self.port.now().0;
+        if let Some(layout) = directory.layout().filter(|_| is_fresh) {
             return Ok(layout);
         }
         self.find_directory(caller, Place::Inode(directory.gfid), directory.gfid).await?;

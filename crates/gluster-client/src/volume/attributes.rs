@@ -46,7 +46,7 @@ pub struct SetAttributes {
 }
 
 impl SetAttributes {
-    fn request(&self) -> (Iatt, i32) {
+    pub(super) fn request(&self) -> (Iatt, i32) {
         let mut attributes = Iatt::default();
         let mut valid = 0;
         if let Some(mode) = self.mode {
@@ -84,7 +84,7 @@ impl Volume {
 
     /// One directory's attributes of what its subvolumes say.
     fn merged(inode: &Inode, said: Vec<Result<Iatt, Errno>>) -> Result<Iatt, Errno> {
-        let owner = inode.layout().and_then(|layout| layout.metadata);
+        let owner = inode.layout().and_then(|layout| layout.model());
         let mut error = Errno::NOTCONN;
         let (mut merged, mut owned): (Option<Iatt>, _) = (None, None);
         for (at, said) in said.into_iter().enumerate() {
@@ -160,10 +160,12 @@ impl Volume {
         let set_all = async |at: usize| {
             self.subvolumes[at].refuse_split_brain(inode).await?;
             let done = set(at, attributes).await?;
-            if changes.mode.is_some()
-                && !inode.is_directory()
-                && self.copied_to(inode, at, &done.pre).await?.is_some()
-            {
+            if !inode.is_directory() && self.has_left(inode, at, &done.pre).await {
+                // With another mode it would pass for the file.
+                self.instance(at, inode.gfid).chmod(done.pre.mode).await?;
+                return Ok(done.pre);
+            }
+            if changes.mode.is_some() && self.is_copied_by_upstream(inode, at, &done.pre).await? {
                 // Whoever changes it has to go on seeing that it is copied.
                 let marked = Iatt { mode: attributes.mode | COPIED, ..attributes.clone() };
                 return Ok(set(at, &marked).await?.post);
@@ -200,7 +202,7 @@ impl Volume {
         if let Some(value) = self.replica_xattr(inode, name).await? {
             return Ok(vec![(name.to_vec(), value)]);
         }
-        let owner = inode.layout().and_then(|layout| layout.metadata);
+        let owner = inode.layout().and_then(|layout| layout.model());
         let request = |_| {
             let name_bytes = name.len() as u32;
             Request::GetXattr(GetXattr {
@@ -246,15 +248,17 @@ impl Volume {
             let request = |_| match value {
                 Some(value) => {
                     let values = Dict::from_iter([(name, Value::Binary(value.into()))]);
-                    Request::SetXattr(SetXattr { gfid, flags, values, ..SetXattr::default() })
+                    Request::SetXattr(SetXattr { gfid, flags, values, xdata: self.wish_for_attributes() })
                 }
-                None => {
-                    Request::RemoveXattr(RemoveXattr { gfid, name: name.into(), ..RemoveXattr::default() })
-                }
+                None => Request::RemoveXattr(RemoveXattr {
+                    gfid,
+                    name: name.into(),
+                    xdata: self.wish_for_attributes(),
+                }),
             };
             let done =
                 self.subvolumes[at].change(caller, self.metadata_change(at, gfid, None), request).await;
-            done.map(|_| ((), None))
+            Ok(((), super::moving::attributes_in(&done?)))
         };
         if inode.is_directory() {
             let all = join_all((0..self.subvolumes.len()).map(&set)).await;
@@ -298,6 +302,6 @@ impl Volume {
     }
 }
 
-fn is_own(name: &[u8]) -> bool {
+pub(super) fn is_own(name: &[u8]) -> bool {
     OWN.iter().any(|own| name.starts_with(own.as_bytes()))
 }

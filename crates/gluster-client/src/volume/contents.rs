@@ -92,7 +92,7 @@ impl Volume {
         Ok(Handle::new(inode, flags, fds, connected))
     }
 
-    async fn open_on_all(
+    pub(super) async fn open_on_all(
         &self,
         caller: &Caller<'_>,
         at: usize,
@@ -313,7 +313,8 @@ impl Volume {
                 let (fd, command, range) = (fds[member], command as u32, range.clone());
                 Request::Lk(Lk { gfid, fd, command, kind: range.kind, range, ..Lk::default() })
             };
-            Ok((self.subvolumes[fds.subvolume].ask_in_turn(caller, request).await?, None))
+            let answer = self.subvolumes[fds.subvolume].ask_in_turn(caller, request).await?;
+            Ok((answer, self.locked_file(&handle.inode, fds.subvolume).await))
         };
         let answer = self.at_its_place(&handle.inode, ask).await?;
         let found = answer.read::<Reply<'_, LockRange<'_>>>()?.0.body;

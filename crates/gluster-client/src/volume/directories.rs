@@ -11,16 +11,16 @@ use gluster_format::rpc::Caller;
 
 use super::names::{INTERNAL, is_directory, new_gfid};
 use super::{ATIME, CTIME, MTIME, PARENT, Volume, as_directory, merge};
+use crate::Errno;
 use crate::inode::{DIRECTORY, Fds, Inode};
-use crate::layout::{LAYOUT, Layout, METADATA};
+use crate::layout::{LAYOUT, Layout, METADATA, UNCOMMITTED};
 use crate::members::Members;
 use crate::replicate::{Change, Counter, Found, Held, Lock, METADATA_START, Place};
-use crate::{Errno, hash};
 
 /// `DHT_LAYOUT_HEAL_DOMAIN`: who changes a layout; readers make names by it.
 const LAYOUTS: &str = "dht.layout.heal";
 /// `DHT_ENTRY_SYNC_DOMAIN`: who makes, removes or renames what is on several subvolumes.
-const NAMES: &str = "dht.entry.sync";
+pub(super) const NAMES: &str = "dht.entry.sync";
 
 impl Volume {
     /// A directory as all subvolumes have it. One that is missing somewhere, or has no place for some names, is mended.
@@ -30,10 +30,14 @@ impl Volume {
         place: Place<'_>,
         gfid: Gfid,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        let read_s = self.port.now().0;
         let found = self.look_at_all(caller, place).await;
+        if gfid == gluster_format::ROOT {
+            self.learn_commit(&found);
+        }
         let (mut layout, mut attributes) = self.gather(&found, gfid)?;
         let is_connected = !found.iter().any(|found| matches!(found, Err(Errno::NOTCONN)));
-        let inode = self.inodes.get(gfid, attributes.mode, layout.metadata.unwrap_or_default());
+        let inode = self.inodes.get(gfid, attributes.mode, layout.model().unwrap_or_default());
         for (at, found) in found.iter().enumerate() {
             inode.set_readable(at, found.as_ref().ok().map(|found| found.readable));
         }
@@ -41,26 +45,30 @@ impl Volume {
             inode.set_name(parent, name);
         }
         if is_connected {
-            if let Place::Name(parent, name) = place {
-                for at in (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NOENT))) {
-                    self.make_directory(caller, at, parent, name, gfid, &attributes).await?;
-                }
+            if let Place::Name(parent, name) = place
+                && found.iter().any(Result::is_err)
+            {
+                Box::pin(self.heal_directory((parent, name), &found, &mut layout)).await?;
             }
             if !layout.is_whole() {
                 (layout, attributes) = self.lay_out(caller, gfid).await?;
             }
         }
-        inode.set_layout(layout);
+        inode.set_layout(layout, read_s);
         Ok((inode, as_directory(attributes)))
     }
 
-    async fn look_at_all(&self, caller: &Caller<'_>, place: Place<'_>) -> Vec<Result<Found, Errno>> {
+    pub(super) async fn look_at_all(
+        &self,
+        caller: &Caller<'_>,
+        place: Place<'_>,
+    ) -> Vec<Result<Found, Errno>> {
         join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(caller, place))).await
     }
 
     /// What subvolumes say of a directory, taken together.
-    fn gather(&self, found: &[Result<Found, Errno>], gfid: Gfid) -> Result<(Layout, Iatt), Errno> {
-        let mut layout = Layout { parts: vec![None; found.len()], metadata: None };
+    pub(super) fn gather(&self, found: &[Result<Found, Errno>], gfid: Gfid) -> Result<(Layout, Iatt), Errno> {
+        let mut layout = self.empty_layout();
         let mut merged: Option<Iatt> = None;
         for (at, found) in found.iter().enumerate() {
             let Ok(found) = found else { continue };
@@ -78,7 +86,7 @@ impl Volume {
         }
         let error = || found.iter().filter_map(|found| found.as_ref().err()).copied().reduce(Errno::or);
         let mut merged = merged.ok_or_else(|| error().unwrap_or(Errno::NOTCONN))?;
-        if let Some(Ok(owner)) = layout.metadata.map(|at| &found[at]) {
+        if let Some(Ok(owner)) = layout.model().map(|at| &found[at]) {
             let Iatt { mode, uid, gid, .. } = owner.attributes;
             (merged.mode, merged.uid, merged.gid) = (mode, uid, gid);
         }
@@ -95,7 +103,7 @@ impl Volume {
             && !layout.is_whole()
         {
             let metadata = layout.metadata;
-            *layout = Layout { metadata, ..Layout::new(self.subvolumes.len(), hash::of(&gfid), 0) };
+            *layout = Layout { metadata, ..self.new_layout(gfid, &self.path(gfid, None), UNCOMMITTED).await };
             if let Err(errno) = self.write_layout(gfid, layout).await {
                 done = Err(errno);
             }
@@ -105,7 +113,7 @@ impl Volume {
     }
 
     /// Locks a directory's layout against everybody, on all subvolumes in their order.
-    async fn lock_layout(&self, gfid: Gfid) -> Result<Vec<Held<'static>>, Errno> {
+    pub(super) async fn lock_layout(&self, gfid: Gfid) -> Result<Vec<Held<'static>>, Errno> {
         let mut all = Vec::new();
         for subvolume in &self.subvolumes {
             let lock = Lock::Inode { domain: LAYOUTS, gfid, range: (0, 0), kind: LockKind::Write };
@@ -120,11 +128,11 @@ impl Volume {
         Ok(all)
     }
 
-    fn unlock_layout(&self, all: Vec<Held<'static>>) {
+    pub(super) fn unlock_layout(&self, all: Vec<Held<'static>>) {
         self.subvolumes.iter().zip(all).for_each(|(subvolume, held)| subvolume.unlock(held));
     }
 
-    async fn write_layout(&self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {
+    pub(super) async fn write_layout(&self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {
         let written = layout.parts.iter().enumerate().filter_map(|(at, part)| {
             let values =
                 Dict::from_iter([(LAYOUT.as_bytes(), Value::Binary((*part)?.encode().to_vec().into()))]);
@@ -242,14 +250,14 @@ impl Volume {
             }
             made => made?,
         };
-        let layout = Layout::new(self.subvolumes.len(), hash::of(&gfid), first);
+        let layout = self.child_layout(gfid, (parent.gfid, name), first).await;
         let held = self.lock_layout(gfid).await?;
         let written = self.write_layout(gfid, &layout).await;
         self.unlock_layout(held);
         written?;
         let inode = self.know_new(first, &attributes, Members::NONE);
         inode.set_readable(first, None);
-        inode.set_layout(layout);
+        inode.set_layout(layout, self.port.now().0);
         inode.set_name(parent.gfid, name);
         Ok((inode, as_directory(attributes)))
     }
@@ -285,7 +293,12 @@ impl Volume {
         if is_above_missing {
             // A subvolume that came later has not got all directories yet. This one it gets with them.
             self.complete(caller, parent).await?;
-            self.find_directory(caller, Place::Name(parent, name), gfid).await?;
+            for at in (0..self.subvolumes.len()).filter(|at| *at != first) {
+                match self.mkdir_at(caller, at, (parent, name), mode, gfid, new_gfid(gfid)).await {
+                    Ok(_) | Err(Errno::EXIST) => {}
+                    Err(errno) => return Err(errno),
+                }
+            }
         }
         Ok(attributes)
     }

@@ -11,7 +11,9 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
+use super::listed_once::ListedOnce;
 use super::names::is_directory;
+use super::rebalance::RECORD;
 use crate::Errno;
 use crate::inode::Inode;
 use crate::layout::{LINK, Layout};
@@ -35,7 +37,9 @@ pub struct Named {
     pub attributes: Iatt,
     at: usize,
     /// It only says where the contents are.
-    is_link: bool,
+    pub(super) is_link: bool,
+    /// It is the source or the destination of a migration, perhaps an abandoned one.
+    pub(super) is_in_migration: bool,
 }
 
 /// A directory that is being read. What is in it has numbers from 0 on, without `.` and `..`.
@@ -46,7 +50,7 @@ pub struct Listing {
 }
 
 #[derive(Debug, Default)]
-struct Cursor {
+pub(super) struct Cursor {
     subvolume: usize,
     /// The brick there that is read from, and its number for the directory.
     open: Option<(usize, i64)>,
@@ -55,6 +59,14 @@ struct Cursor {
     /// The number of the first of `batch`.
     first: u64,
     batch: Vec<Named>,
+    once: ListedOnce,
+}
+
+impl Cursor {
+    /// For [`Volume::fetch`]: at the beginning of a subvolume.
+    pub fn on(subvolume: usize) -> Self {
+        Self { subvolume, ..Self::default() }
+    }
 }
 
 impl Volume {
@@ -107,7 +119,7 @@ impl Volume {
         self.close(&listing.directory, &mut cursor);
     }
 
-    fn close(&self, directory: &Inode, cursor: &mut Cursor) {
+    pub(super) fn close(&self, directory: &Inode, cursor: &mut Cursor) {
         if let Some((member, fd)) = cursor.open.take() {
             let request = |_| Request::ReleaseDir(Release { gfid: directory.gfid, fd, ..Release::default() });
             self.subvolumes[cursor.subvolume].tell(Members::one(member), &Caller::default(), request);
@@ -124,10 +136,14 @@ impl Volume {
     ) -> Result<bool, Errno> {
         cursor.first += cursor.batch.len() as u64;
         cursor.batch.clear();
+        cursor.once.observe(layout);
         while cursor.subvolume < self.subvolumes.len() {
             match self.fetch(caller, directory, cursor).await {
                 Ok(Some(mut names)) => {
-                    names.retain(|named| self.is_shown(layout, named));
+                    names.retain(|named| {
+                        self.is_shown(layout, named)
+                            && (!self.is_distributed() || cursor.once.admit(&named.name))
+                    });
                     cursor.batch = names;
                     if !cursor.batch.is_empty() {
                         return Ok(true);
@@ -136,15 +152,20 @@ impl Volume {
                 }
                 // What the other subvolumes have is there all the same.
                 Ok(None) | Err(Errno::NOTCONN) => {}
+                // A new subvolume does not have every directory yet.
+                Err(Errno::NOENT | Errno::STALE) if layout.parts[cursor.subvolume].is_none() => {}
                 Err(errno) => return Err(errno),
             }
             (cursor.subvolume, cursor.offset, cursor.open) = (cursor.subvolume + 1, 0, None);
+            if self.is_distributed() && cursor.subvolume == self.subvolumes.len() && cursor.once.repeats() {
+                cursor.subvolume = 0;
+            }
         }
         Ok(false)
     }
 
     /// What comes next on the cursor's subvolume; none at its end.
-    async fn fetch(
+    pub(super) async fn fetch(
         &self,
         caller: &Caller<'_>,
         directory: &Inode,
@@ -161,7 +182,7 @@ impl Volume {
             }
         };
         let request = |_| {
-            let xdata = Dict::from_iter([(LINK.as_bytes(), Value::Uint(256))]);
+            let xdata = Dict::from_iter([LINK, RECORD].map(|key| (key.as_bytes(), Value::Uint(256))));
             Request::ReadDirP(ReadDir { gfid, fd, offset: cursor.offset, size: BYTES, xdata })
         };
         let one = Members::one(member);
@@ -176,6 +197,8 @@ impl Volume {
             name: entry.name.to_vec(),
             kind: entry.kind,
             is_link: is_link(&entry.attributes) && entry.values.contains(LINK),
+            is_in_migration: entry.values.contains(RECORD)
+                || entry.values.contains(LINK) && !is_link(&entry.attributes),
             attributes: entry.attributes,
             at,
         };
@@ -184,10 +207,10 @@ impl Volume {
 
     /// A directory is on all subvolumes, and shown where its name belongs; a link is not shown, for what it leads to is.
     fn is_shown(&self, layout: &Layout, named: &Named) -> bool {
-        if named.is_dot() || named.name.starts_with(RESCUED.as_bytes()) {
+        if named.is_private() {
             return false;
         }
-        if named.kind == KIND_DIRECTORY || is_directory(&named.attributes) {
+        if named.is_directory() {
             let belongs = layout.subvolume(&named.name).filter(|at| self.subvolumes[*at].is_connected());
             return belongs.unwrap_or_default() == named.at;
         }
@@ -207,7 +230,7 @@ impl Volume {
     pub(super) async fn clear_links(&self, caller: &Caller<'_>, directory: &Inode) -> Result<(), Errno> {
         let mut links = Vec::new();
         for subvolume in 0..self.subvolumes.len() {
-            let mut cursor = Cursor { subvolume, ..Cursor::default() };
+            let mut cursor = Cursor::on(subvolume);
             while let Some(names) = self.fetch(caller, directory, &mut cursor).await? {
                 let mut rest = names.into_iter().filter(|named| !named.is_dot()).peekable();
                 if rest.peek().is_some_and(|named| !named.is_link) {
@@ -229,6 +252,15 @@ impl Volume {
 }
 
 impl Named {
+    pub(super) fn is_directory(&self) -> bool {
+        self.kind == KIND_DIRECTORY || is_directory(&self.attributes)
+    }
+
+    /// Not part of the volume's contents.
+    pub(super) fn is_private(&self) -> bool {
+        self.is_dot() || self.name.starts_with(RESCUED.as_bytes())
+    }
+
     fn is_dot(&self) -> bool {
         matches!(&*self.name, b"." | b"..")
     }

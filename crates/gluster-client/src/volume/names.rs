@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
@@ -28,7 +27,7 @@ pub(super) const INTERNAL: &str = "glusterfs-internal-fop";
 pub(super) const REPLACES: &str = "force-replace";
 
 /// `S_IFREG | S_ISVTX`
-const LINK_MODE: u32 = 0o101_000;
+pub(super) const LINK_MODE: u32 = 0o101_000;
 
 impl Volume {
     /// What has a name in a directory.
@@ -44,6 +43,7 @@ impl Volume {
         let layout = self.layout(caller, parent).await?;
         let place = Place::Name(parent.gfid, name);
         let Some(at) = layout.subvolume(name) else { return self.search(caller, place).await };
+        let elsewhere = |has_link| self.look_elsewhere(caller, (parent.gfid, name), (&layout, at), has_link);
         match self.subvolumes[at].lookup(caller, place).await {
             Ok(found) if is_directory(&found.attributes) => {
                 self.find_directory(caller, place, found.attributes.gfid).await
@@ -51,17 +51,17 @@ impl Volume {
             Ok(found) if !found.is_link() => Ok((self.know(at, &found), found.attributes)),
             Ok(Found { link, attributes: linked, .. }) => {
                 let Some(at) = link.and_then(|link| self.linked(&link)) else {
-                    return self.search(caller, place).await;
+                    return elsewhere(true).await;
                 };
                 match self.subvolumes[at].lookup(caller, place).await {
                     Ok(found) if !found.is_link() && found.attributes.gfid == linked.gfid => {
                         Ok((self.know(at, &found), found.attributes))
                     }
-                    Ok(_) | Err(Errno::NOENT | Errno::STALE) => self.search(caller, place).await,
+                    Ok(_) | Err(Errno::NOENT | Errno::STALE) => elsewhere(true).await,
                     Err(errno) => Err(errno),
                 }
             }
-            Err(Errno::NOENT) if self.subvolumes.len() > 1 => self.search(caller, place).await,
+            Err(Errno::NOENT) if self.subvolumes.len() > 1 => elsewhere(false).await,
             Err(errno) => Err(errno),
         }
     }
@@ -72,13 +72,20 @@ impl Volume {
         caller: &Caller<'_>,
         place: Place<'_>,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let asked = self.subvolumes.iter().map(|subvolume| subvolume.lookup(caller, place));
-        let found = join_all(asked).await;
+        let mut found = self.look_at_all(caller, place).await;
+        if found.iter().any(Result::is_ok) && found.iter().flatten().all(Found::is_link) {
+            // A migration may have switched between the answers of its destination and its source.
+            found = self.look_at_all(caller, place).await;
+        }
         let there = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref().ok()?)));
         if let Some((_, directory)) = there().find(|(_, found)| is_directory(&found.attributes)) {
             return self.find_directory(caller, place, directory.attributes.gfid).await;
         }
-        if let Some((at, file)) = there().find(|(_, found)| !found.is_link()) {
+        // A source in phase 1 is outdated as soon as its destination is no link file any more.
+        let files = there().filter(|(_, found)| !found.is_link());
+        if let Some((at, file)) =
+            files.min_by_key(|(_, found)| super::moving::is_phase_one(&found.attributes))
+        {
             return Ok((self.know(at, file), file.attributes.clone()));
         }
         let errors = || found.iter().filter_map(|found| found.as_ref().err().copied());
@@ -202,11 +209,13 @@ impl Volume {
     ) -> Result<(usize, Answers), Errno> {
         let mut layout = self.layout(caller, parent).await?;
         loop {
-            let at = layout.subvolume(name).ok_or(Errno::IO)?;
+            let hashed = layout.subvolume(name).ok_or(Errno::IO)?;
+            let at = if kind == FILE { self.placement(&layout, hashed, 0).await } else { hashed };
             let gfid = self.port.new_gfid();
             let xdata = if is_checked { Self::request_for(&layout, at, gfid) } else { new_gfid(gfid) };
             let change = Change { creates: Some((gfid, kind)), ..self.entry_change(at, parent.gfid, name) };
-            match self.subvolumes[at].change(caller, change, |_| request(&xdata)).await {
+            let create = self.subvolumes[at].change(caller, change, |_| request(&xdata));
+            match self.create_at((parent.gfid, name), gfid, (hashed, at), create).await {
                 Ok(answers) => return Ok((at, answers)),
                 Err(Errno::IO) => {
                     let before = layout;
@@ -262,11 +271,13 @@ impl Volume {
         name: &[u8],
     ) -> Result<Iatt, Errno> {
         let layout = self.layout(caller, parent).await?;
-        let (belongs, has) = (layout.subvolume(name).ok_or(Errno::IO)?, inode.subvolume());
-        if belongs != has {
-            self.make_link((belongs, has), inode.gfid, parent.gfid, name).await?;
-        }
-        self.add_name(caller, has, inode.gfid, parent.gfid, name, &Dict::default()).await
+        let belongs = layout.subvolume(name).ok_or(Errno::IO)?;
+        let pinned = if self.is_distributed() { Some(self.pin(inode).await?) } else { None };
+        let (has, xdata) = (inode.subvolume(), Dict::default());
+        let link = self.add_name(caller, has, inode.gfid, parent.gfid, name, &xdata);
+        let linked = self.create_at((parent.gfid, name), inode.gfid, (belongs, has), link).await;
+        self.unpin(pinned);
+        linked
     }
 
     pub(super) async fn add_name(
@@ -298,10 +309,16 @@ impl Volume {
         if inode.is_directory() {
             return Err(Errno::ISDIR);
         }
-        self.keep_open(caller, &inode).await?;
         let layout = self.layout(caller, parent).await?;
+        let pinned = if layout.is_migrating() { Some(self.pin(&inode).await?) } else { None };
         let (belongs, has) = (layout.subvolume(name), inode.subvolume());
-        self.remove_name(caller, has, parent.gfid, name, Dict::default()).await?;
+        let remove = async {
+            self.keep_open(caller, &inode).await?;
+            self.remove_name(caller, has, parent.gfid, name, Dict::default()).await
+        };
+        let removed = remove.await;
+        self.unpin(pinned);
+        removed?;
         inode.lose_name(found.nlink);
         if let Some(belongs) = belongs.filter(|belongs| *belongs != has) {
             let xdata = Dict::from_iter([(INTERNAL.as_bytes(), Value::text("yes"))]);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{LockKind, Rename, Request};
+use gluster_format::fop::{Rename, Request};
 use gluster_format::rpc::Caller;
 
 use super::names::{INTERNAL, REPLACES};
@@ -15,7 +15,7 @@ use crate::inode::Inode;
 use crate::replicate::{Change, Counter, Held, Lock};
 
 /// `DHT_FILE_MIGRATE_DOMAIN`: who moves a file to another subvolume.
-const FILES: &str = "dht.file.migrate";
+pub(super) const FILES: &str = "dht.file.migrate";
 
 /// A name in a directory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -102,10 +102,8 @@ impl Volume {
         files.sort_by_key(|file| (&self.subvolumes[file.subvolume()].name, file.gfid));
         let mut all = Vec::new();
         for file in files {
-            let at = file.subvolume();
-            let lock = Lock::Inode { domain: FILES, gfid: file.gfid, range: (0, 0), kind: LockKind::Write };
-            match self.subvolumes[at].lock(vec![lock]).await {
-                Ok(held) => all.push((at, held)),
+            match self.pin(file).await {
+                Ok(pinned) => all.push(pinned),
                 // Nothing has to be there to be replaced.
                 Err(Errno::NOENT | Errno::STALE) if file.gfid != source.gfid => {}
                 Err(errno) => {

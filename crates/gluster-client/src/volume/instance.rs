@@ -1,0 +1,245 @@
+//! An inode on one subvolume, as distribution's own maintenance changes it: as root, and without touching times that programs see.
+
+use std::collections::BTreeMap;
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    Fsync, GetXattr, Lookup, MkNod, OpenDir, OpenedFd, PrePost, Release, RemoveXattr, Reply, Request,
+    SetAttr, SetXattr, Unlink, Values,
+};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, brick};
+
+use super::Volume;
+use super::attributes::{SetAttributes, is_own};
+use super::names::{INTERNAL, LINK_MODE, new_gfid};
+use crate::Errno;
+use crate::inode::FILE;
+use crate::layout::LINK;
+use crate::members::Members;
+use crate::replicate::{Answers, Change, Found, Place, Replicate};
+
+/// `GF_CLIENT_PID_DEFRAG`: exempt from root squashing, and shown the stored times.
+const REBALANCE_PID: i32 = -3;
+
+/// `DHT_SKIP_NON_LINKTO_UNLINK`, `DHT_SKIP_OPEN_FD_UNLINK`: conditions of an UNLINK, which fails with EBUSY otherwise.
+pub(super) const ONLY_LINK_FILE: &str = "unlink-only-if-dht-linkto-file";
+pub(super) const ONLY_CLOSED: &str = "dont-unlink-for-open-fd";
+
+/// Where bricks store a client's SELinux label.
+const LABEL: &str = "trusted.glusterfs.selinux";
+
+pub(super) type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
+
+pub(super) fn maintainer() -> Caller<'static> {
+    Caller { pid: REBALANCE_PID, ..Caller::default() }
+}
+
+/// Turns "does not exist" into `None`.
+pub(super) fn optional<T>(outcome: Result<T, Errno>) -> Result<Option<T>, Errno> {
+    match outcome {
+        Err(Errno::NOENT | Errno::STALE) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Instance<'a> {
+    pub volume: &'a Volume,
+    pub at: usize,
+    pub gfid: Gfid,
+    /// A change fails unless every brick has made it, not just a quorum.
+    pub is_strict: bool,
+    /// The caller holds replication's metadata lock.
+    pub is_locked: bool,
+}
+
+impl Volume {
+    pub(super) const fn instance(&self, at: usize, gfid: Gfid) -> Instance<'_> {
+        Instance { volume: self, at, gfid, is_strict: false, is_locked: false }
+    }
+}
+
+impl<'a> Instance<'a> {
+    pub const fn strict(self) -> Self {
+        Self { is_strict: true, ..self }
+    }
+
+    pub fn subvolume(self) -> &'a Replicate {
+        &self.volume.subvolumes[self.at]
+    }
+
+    pub fn members(self) -> Members {
+        Members::first(self.subvolume().size())
+    }
+
+    /// Calls these bricks, without replication's locks; fails unless all succeed.
+    pub async fn ask<'r>(
+        self,
+        members: Members,
+        payload: &[u8],
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Answers, Errno> {
+        let answers = self.subvolume().ask(members, &maintainer(), payload, request).await;
+        if answers.succeeded() == members { Ok(answers) } else { Err(answers.error()) }
+    }
+
+    pub async fn change(self, change: Change<'_>, request: Request<'_>) -> Result<Answers, Errno> {
+        let answers = self.subvolume().change(&maintainer(), change, |_| request.clone()).await?;
+        if self.is_strict && answers.succeeded() != self.members() {
+            Err(answers.error())
+        } else {
+            Ok(answers)
+        }
+    }
+
+    async fn change_metadata(self, request: Request<'_>) -> Result<Answers, Errno> {
+        let mut change = self.volume.metadata_change(self.at, self.gfid, None);
+        if self.is_locked {
+            change.locks.clear();
+        }
+        self.change(change, request).await
+    }
+
+    pub async fn lookup(self) -> Result<Found, Errno> {
+        self.subvolume().lookup(&maintainer(), Place::Inode(self.gfid)).await
+    }
+
+    /// Whether this name leads to it.
+    pub async fn has_name(self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
+        let found = optional(self.subvolume().lookup(&maintainer(), Place::Name(parent, name)).await)?;
+        Ok(found.is_some_and(|found| found.attributes.gfid == self.gfid))
+    }
+
+    /// What each brick that has the inode says, with the extended attributes that match `patterns`. Every brick has to answer.
+    pub async fn replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
+        let xdata: Dict<'_> = patterns.iter().map(|key| (key.as_bytes(), Value::Uint(0))).collect();
+        let request =
+            |_| Request::Lookup(Lookup { gfid: self.gfid, xdata: xdata.clone(), ..Lookup::default() });
+        let answers = self.subvolume().ask(self.members(), &maintainer(), &[], request).await;
+        for errno in answers.errors() {
+            optional::<()>(Err(errno))?;
+        }
+        let replies = answers.each().map(|(_, answer)| answer.read::<Reply<'_, PrePost>>());
+        replies.map(|reply| reply.map(|(reply, _)| (reply.body.pre, owned(&reply.xdata)))).collect()
+    }
+
+    /// Returns the attributes from before the change.
+    pub async fn set(self, changes: SetAttributes) -> Result<Iatt, Errno> {
+        let (attributes, valid) = changes.request();
+        let request = SetAttr { gfid: self.gfid, attributes, valid, ..SetAttr::default() };
+        let answer = self.change_metadata(Request::SetAttr(request)).await?.into_best(Members::NONE)?;
+        Ok(answer.read::<Reply<'_, PrePost>>()?.0.body.pre)
+    }
+
+    pub async fn chmod(self, mode: u32) -> Result<Iatt, Errno> {
+        self.set(SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() }).await
+    }
+
+    pub async fn chown(self, like: &Iatt) -> Result<Iatt, Errno> {
+        self.set(SetAttributes { uid: Some(like.uid), gid: Some(like.gid), ..SetAttributes::default() }).await
+    }
+
+    pub async fn set_times(self, like: &Iatt) -> Result<Iatt, Errno> {
+        let (atime, mtime) = (Some((like.atime, like.atime_nsec)), Some((like.mtime, like.mtime_nsec)));
+        self.set(SetAttributes { atime, mtime, ..SetAttributes::default() }).await
+    }
+
+    /// The extended attributes that belong to the file rather than to its place: those of programs, and the stored times.
+    pub async fn xattrs(self) -> Result<Xattrs, Errno> {
+        let member = Members::one(self.lookup().await?.readable.metadata.iter().next().ok_or(Errno::IO)?);
+        let request = |_| Request::GetXattr(GetXattr { gfid: self.gfid, ..GetXattr::default() });
+        let answer = self.ask(member, &[], request).await?.into_best(member)?;
+        let mut xattrs = owned(&answer.read::<Reply<'_, Values<'_>>>()?.0.body.values);
+        xattrs.retain(|key, _| !is_own(key) || key == brick::MDATA.as_bytes() || key == LABEL.as_bytes());
+        Ok(xattrs)
+    }
+
+    /// Makes [`Self::xattrs`] equal to `wanted`.
+    pub async fn replace_xattrs(self, wanted: &Xattrs) -> Result<(), Errno> {
+        let present = self.xattrs().await?;
+        for key in present.keys().filter(|key| !wanted.contains_key(*key) && !is_own(key)) {
+            self.remove_xattrs(&[key]).await?;
+        }
+        for (key, value) in wanted.iter().filter(|(key, value)| present.get(*key) != Some(value)) {
+            self.set_xattr(key, value).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn set_xattr(self, key: impl AsRef<[u8]>, value: &[u8]) -> Result<(), Errno> {
+        let values = Dict::from_iter([(key.as_ref(), Value::Binary(value.into()))]);
+        let request = SetXattr { gfid: self.gfid, values, xdata: internal(), ..SetXattr::default() };
+        self.change_metadata(Request::SetXattr(request)).await.map(drop)
+    }
+
+    /// Points its link-to attribute at a subvolume.
+    pub async fn point_at(self, to: usize) -> Result<(), Errno> {
+        self.set_xattr(LINK, &[self.volume.subvolumes[to].name.as_bytes(), b"\0"].concat()).await
+    }
+
+    /// Uses REMOVEXATTR's bulk form, for which an absent attribute is no error.
+    pub async fn remove_xattrs(self, keys: &[impl AsRef<[u8]>]) -> Result<(), Errno> {
+        let xdata = keys.iter().map(|key| (key.as_ref(), Value::Uint(0))).collect();
+        let request = RemoveXattr { gfid: self.gfid, xdata, ..RemoveXattr::default() };
+        self.change_metadata(Request::RemoveXattr(request)).await.map(drop)
+    }
+
+    /// Creates it as a link file that points at `to`; if the subvolume has the inode already, that gets another name.
+    pub async fn create_link_file(self, parent: Gfid, name: &[u8], to: usize) -> Result<(), Errno> {
+        let mut xdata = new_gfid(self.gfid);
+        xdata.pairs.extend(internal().pairs);
+        xdata.push(LINK.as_bytes(), Value::text(&self.volume.subvolumes[to].name));
+        let request = MkNod { parent, mode: LINK_MODE, name: name.into(), xdata, ..MkNod::default() };
+        self.create(parent, name, FILE, Request::MkNod(request)).await
+    }
+
+    pub async fn create(
+        self,
+        parent: Gfid,
+        name: &[u8],
+        kind: u32,
+        request: Request<'_>,
+    ) -> Result<(), Errno> {
+        let change =
+            Change { creates: Some((self.gfid, kind)), ..self.volume.entry_change(self.at, parent, name) };
+        self.change(change, request).await.map(drop)
+    }
+
+    /// Removes a name if it still leads to this inode, and the brick finds the `conditions` met.
+    pub async fn unlink(self, parent: Gfid, name: &[u8], conditions: &[&'static str]) -> Result<(), Errno> {
+        if !self.has_name(parent, name).await? {
+            return Ok(());
+        }
+        let mut xdata = internal();
+        conditions.iter().for_each(|key| xdata.push(key.as_bytes(), Value::Int(1)));
+        let request = Request::Unlink(Unlink { parent, name: name.into(), flags: 0, xdata });
+        optional(self.change(self.volume.entry_change(self.at, parent, name), request).await).map(drop)
+    }
+
+    /// Flushes the entries of a directory of the same subvolume to stable storage, on every brick.
+    pub async fn sync_directory(self, gfid: Gfid) -> Result<(), Errno> {
+        let sync = async |member: usize| {
+            let one = Members::one(member);
+            let opened =
+                self.ask(one, &[], |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
+            let fd = opened.into_best(one)?.read::<Reply<'_, OpenedFd>>()?.0.body.fd;
+            let synced =
+                self.ask(one, &[], |_| Request::FsyncDir(Fsync { gfid, fd, ..Fsync::default() })).await;
+            self.subvolume().tell(one, &maintainer(), |_| {
+                Request::ReleaseDir(Release { gfid, fd, ..Release::default() })
+            });
+            synced.map(drop)
+        };
+        futures_util::future::join_all(self.members().iter().map(&sync)).await.into_iter().collect()
+    }
+}
+
+fn internal() -> Dict<'static> {
+    Dict::from_iter([(INTERNAL.as_bytes(), Value::text("yes"))])
+}
+
+fn owned(values: &Dict<'_>) -> Xattrs {
+    values.pairs.iter().filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect()
+}

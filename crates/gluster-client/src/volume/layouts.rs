@@ -1,0 +1,139 @@
+//! New layouts, and directories that a subvolume lacks (`dht-selfheal.c`).
+
+use std::sync::Arc;
+
+use gluster_format::dict::Value;
+use gluster_format::fop::{MkDir, Request};
+use gluster_format::{Gfid, ROOT};
+use uuid::Uuid;
+
+use super::Volume;
+use super::instance::Instance;
+use super::names::new_gfid;
+use crate::Errno;
+use crate::inode::DIRECTORY;
+use crate::layout::{LAYOUT, Layout, Part, UNCOMMITTED};
+use crate::replicate::Found;
+
+/// Remembered names can form a cycle after renames by other clients.
+const DEPTH_MAX: usize = 2048;
+
+impl Volume {
+    /// A directory's path as far as this client knows it; an unknown ancestor is written as upstream does, `<gfid:…>`.
+    pub(super) fn path(&self, mut gfid: Gfid, child: Option<&[u8]>) -> Vec<u8> {
+        let mut names: Vec<Vec<u8>> = child.into_iter().map(<[u8]>::to_vec).collect();
+        while gfid != ROOT && names.len() < DEPTH_MAX {
+            let Some((parent, name)) = self.inodes.known(&gfid).and_then(|inode| inode.name()) else { break };
+            names.push(name);
+            gfid = parent;
+        }
+        if gfid == ROOT && names.is_empty() {
+            return b"/".to_vec();
+        }
+        names.push(if gfid == ROOT {
+            Vec::new()
+        } else {
+            format!("<gfid:{}>", Uuid::from_bytes(gfid)).into()
+        });
+        names.reverse();
+        names.join(&b'/')
+    }
+
+    /// The subvolumes that get a hash range of a directory, in the order of the ranges, with their weights.
+    pub(super) async fn shares(&self, gfid: Gfid, path: &[u8]) -> Vec<(usize, u64)> {
+        let options = &self.distribution;
+        let mut order: Vec<usize> = (0..self.subvolumes.len()).collect();
+        order.sort_by_key(|at| &self.subvolumes[*at].name);
+        let id = Uuid::from_bytes(gfid).to_string();
+        let first = options.hash.of(if options.rotates_by_gfid { id.as_bytes() } else { path });
+        order.rotate_left(first as usize % self.subvolumes.len());
+        if options.is_decommissioned.contains(&false) {
+            order.retain(|at| !options.is_decommissioned[*at]);
+        }
+        order.truncate(options.spread);
+        if options.is_weighted && order.len() > 1 {
+            let usages = self.usages().await;
+            let mib = |at: usize| Some(usages[at]?.total_bytes.div_ceil(1 << 20)).filter(|mib| *mib > 0);
+            if let Some(shares) = order.iter().map(|at| Some((*at, mib(*at)?))).collect() {
+                return shares;
+            }
+        }
+        order.into_iter().map(|at| (at, 1)).collect()
+    }
+
+    /// The layout that upstream would give a directory.
+    pub(super) async fn new_layout(&self, gfid: Gfid, path: &[u8], commit: u32) -> Layout {
+        self.empty_layout().divided(&self.shares(gfid, path).await, commit)
+    }
+
+    /// The layout of a directory that is being created. It has no misplaced names, so it is committed from the start.
+    pub(super) async fn child_layout(
+        &self,
+        gfid: Gfid,
+        (parent, name): (Gfid, &[u8]),
+        first: usize,
+    ) -> Layout {
+        let commit = if self.distribution.optimizes_lookups { self.known_commit() } else { UNCOMMITTED };
+        Layout {
+            metadata: Some(first),
+            ..self.new_layout(gfid, &self.path(parent, Some(name)), commit).await
+        }
+    }
+
+    pub(super) fn empty_layout(&self) -> Layout {
+        Layout {
+            parts: vec![None; self.subvolumes.len()],
+            metadata: None,
+            hash: Arc::clone(&self.distribution.hash),
+        }
+    }
+
+    /// Creates a directory on the subvolumes that lack it, with the owner, mode, times and extended attributes that it has elsewhere. The
+    /// caller must not hold the name's lock.
+    pub(super) async fn heal_directory(
+        &self,
+        (parent, name): (Gfid, &[u8]),
+        found: &[Result<Found, Errno>],
+        layout: &mut Layout,
+    ) -> Result<(), Errno> {
+        let missing: Vec<_> = (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NOENT))).collect();
+        let at = layout.model().or_else(|| found.iter().position(Result::is_ok)).unwrap_or_default();
+        let (Ok(model), false) = (&found[at], missing.is_empty()) else { return Ok(()) };
+        let (mode, model) = (model.attributes.mode & 0o7777, self.instance(at, model.attributes.gfid));
+        // Without the lock, a directory that is half removed or renamed would come back.
+        let above = self.inodes.known(&parent).and_then(|parent| parent.layout());
+        let hashed = above.and_then(|above| above.subvolume(name)).unwrap_or(model.at);
+        let guard = self.protect(hashed, parent, name).await?;
+        let healed = async {
+            if !model.has_name(parent, name).await? {
+                return Err(Errno::NOENT);
+            }
+            for at in &missing {
+                let copy = self.instance(*at, model.gfid);
+                let mut xdata = new_gfid(model.gfid);
+                let part = Part { commit: layout.commit().unwrap_or(UNCOMMITTED), ..Part::default() };
+                xdata.push(LAYOUT.as_bytes(), Value::Binary(part.encode().to_vec().into()));
+                let request = MkDir { parent, mode, umask: 0, name: name.into(), xdata };
+                match copy.create(parent, name, DIRECTORY, Request::MkDir(request)).await {
+                    // Its creator has finished meanwhile.
+                    Err(Errno::EXIST) => continue,
+                    made => made?,
+                }
+                copy_directory_metadata(model, copy).await?;
+                layout.parts[*at] = Some(part);
+            }
+            Ok(())
+        };
+        let healed = healed.await;
+        self.subvolumes[hashed].unlock(guard);
+        healed
+    }
+}
+
+pub(super) async fn copy_directory_metadata(model: Instance<'_>, copy: Instance<'_>) -> Result<(), Errno> {
+    let attributes = model.lookup().await?.attributes;
+    copy.chown(&attributes).await?;
+    copy.replace_xattrs(&model.xattrs().await?).await?;
+    copy.chmod(attributes.mode).await?;
+    copy.set_times(&attributes).await.map(drop)
+}

@@ -1,0 +1,131 @@
+//! Names whose contents are not on their hashed subvolume. A link file there (mode `---------T`, with a link-to attribute) says where they
+//! are; a committed layout promises that no such link file is missing.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, ROOT};
+
+use super::Volume;
+use super::instance::{ONLY_CLOSED, ONLY_LINK_FILE, maintainer, optional};
+use crate::Errno;
+use crate::inode::Inode;
+use crate::layout::Layout;
+use crate::replicate::{Found, Place};
+
+impl Volume {
+    /// The volume's commit hash as it was last read.
+    pub(super) fn known_commit(&self) -> u32 {
+        self.commit.load(Relaxed)
+    }
+
+    /// Takes the commit hash from lookups of the root. Every rebalance replaces it before it changes a layout; it is 0 until the first.
+    pub(super) fn learn_commit(&self, root: &[Result<Found, Errno>]) {
+        self.commit.store(root.iter().flatten().find_map(|found| found.commit).unwrap_or(0), Relaxed);
+    }
+
+    /// Whether a name that the hashed subvolume has just denied cannot be elsewhere (`lookup-optimize`). Upstream trusts its cached layout
+    /// here, and misses files right after a layout has changed. Confirming it costs two lookups, whatever the number of subvolumes.
+    async fn is_miss_final(&self, parent: Gfid, layout: &Layout, hashed: usize) -> bool {
+        let is_worth_it = self.distribution.optimizes_lookups && self.subvolumes.len() > 2;
+        if !is_worth_it || layout.commit() != Some(self.known_commit()) {
+            return false;
+        }
+        let lookup = |gfid| self.instance(hashed, gfid).lookup();
+        let (directory, root) = futures_util::future::join(lookup(parent), lookup(ROOT)).await;
+        root.is_ok_and(|root| layout.commit() == Some(root.commit.unwrap_or(0)))
+            && directory.is_ok_and(|found| found.part == layout.parts[hashed])
+    }
+
+    /// Continues a lookup after the hashed subvolume had nothing, or a link file that leads nowhere (`has_link`).
+    pub(super) async fn look_elsewhere(
+        &self,
+        caller: &Caller<'_>,
+        (parent, name): (Gfid, &[u8]),
+        (layout, hashed): (&Layout, usize),
+        has_link: bool,
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        if !has_link && self.is_miss_final(parent, layout, hashed).await {
+            return Err(Errno::NOENT);
+        }
+        let found = self.search(caller, Place::Name(parent, name)).await;
+        let needs_repair = match &found {
+            Ok((inode, _)) => !inode.is_directory() && inode.subvolume() != hashed,
+            Err(errno) => has_link && *errno == Errno::NOENT,
+        };
+        if needs_repair && let Err(errno) = Box::pin(self.repair_link_file(parent, name)).await {
+            tracing::debug!(name = %name.escape_ascii(), ?errno, "a link file was not repaired");
+        }
+        found
+    }
+
+    /// Creates, redirects or removes the link file of a name, so that its hashed subvolume tells the truth.
+    pub(super) async fn repair_link_file(&self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+        let (directory, _) = self.find_directory(&maintainer(), Place::Inode(parent), parent).await?;
+        let hashed = self.layout(&maintainer(), &directory).await?.subvolume(name).ok_or(Errno::IO)?;
+        let guard = self.protect(hashed, parent, name).await?;
+        let repaired = self.repair_protected(parent, name, hashed).await;
+        self.subvolumes[hashed].unlock(guard);
+        repaired
+    }
+
+    async fn repair_protected(&self, parent: Gfid, name: &[u8], hashed: usize) -> Result<(), Errno> {
+        let found = self.look_at_all(&maintainer(), Place::Name(parent, name)).await;
+        let found: Vec<_> = found.into_iter().map(optional).collect::<Result<_, _>>()?;
+        let present = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref()?)));
+        let data = present().find(|(_, found)| !found.is_link());
+        let links = present().filter(|(_, found)| found.is_link());
+        let mut is_linked = found[hashed].as_ref().is_some_and(|found| !found.is_link());
+        for (at, link) in links {
+            let instance = self.instance(at, link.attributes.gfid);
+            match data.filter(|(_, data)| data.attributes.gfid == instance.gfid) {
+                Some((has, _)) if at == hashed => {
+                    is_linked = true;
+                    if link.link.as_ref() != Some(&self.subvolumes[has].name) {
+                        instance.point_at(has).await?;
+                    }
+                }
+                // Part of a migration.
+                Some((_, data)) if data.link.is_some() => {}
+                _ => instance.unlink(parent, name, &[ONLY_LINK_FILE, ONLY_CLOSED]).await?,
+            }
+        }
+        match data {
+            Some((has, data)) if !is_linked && !super::names::is_directory(&data.attributes) => {
+                let link = self.instance(hashed, data.attributes.gfid);
+                link.create_link_file(parent, name, has).await?;
+                link.chown(&data.attributes).await.map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs `create`, which makes a name on the subvolume `at`. If that is not the hashed one, a link file claims the name there first.
+    pub(super) async fn create_at<T>(
+        &self,
+        (parent, name): (Gfid, &[u8]),
+        gfid: Gfid,
+        (hashed, at): (usize, usize),
+        create: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        if at == hashed {
+            return create.await;
+        }
+        // Keeps lookups from removing the link file as stale.
+        let guard = self.protect(hashed, parent, name).await?;
+        let link = self.instance(hashed, gfid);
+        let created = async {
+            link.create_link_file(parent, name, at).await?;
+            create.await
+        };
+        let created = created.await;
+        if created.is_err() {
+            // If this fails too, the next lookup repairs it.
+            let _ = Box::pin(self.repair_protected(parent, name, hashed)).await;
+        }
+        self.subvolumes[hashed].unlock(guard);
+        created
+    }
+}

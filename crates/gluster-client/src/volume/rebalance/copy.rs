@@ -1,0 +1,265 @@
+//! Copies and compares contents while clients write.
+//!
+//! In phase 1 a client writes to the source, then to the destination. The mover can overwrite the second write with bytes that it read
+//! before the first. So it reads both sides again after each of its writes: a page that is equal then stays equal.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
+
+use gluster_format::fop::{
+    ANONYMOUS_FD, Fsync, Lk, LockCommand, LockKind, LockRange, Open, OpenedFd, Read, ReadReply, Release,
+    Reply, Request, Seek, SeekOffset, Truncate, Write,
+};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::RebalanceProgress;
+use crate::Errno;
+use crate::members::Members;
+use crate::replicate::{Change, Counter, Lock, METADATA_START};
+use crate::volume::instance::{Instance, maintainer};
+
+const BLOCK_BYTES: u64 = 1 << 20;
+const PAGE_BYTES: usize = 4096;
+/// Rewrites of a block before the file counts as too busy.
+const ROUNDS_MAX: usize = 32;
+/// `O_RDWR`
+const READ_WRITE: u32 = 2;
+
+/// A file that is open on every brick of a subvolume. That also keeps clients from removing it as a stale link file.
+pub(super) struct OpenFile<'a> {
+    pub file: Instance<'a>,
+    fds: Vec<i64>,
+    connections: Vec<Option<u32>>,
+}
+
+impl<'a> Instance<'a> {
+    pub(super) async fn open(self) -> Result<OpenFile<'a>, Errno> {
+        let subvolume = self.subvolume();
+        let mut open = OpenFile {
+            file: self,
+            fds: vec![ANONYMOUS_FD; subvolume.size()],
+            connections: subvolume.connected().to,
+        };
+        let request = |_| Request::Open(Open { gfid: self.gfid, flags: READ_WRITE, ..Open::default() });
+        let answers = subvolume.ask(self.members(), &maintainer(), &[], request).await;
+        for (member, answer) in answers.each() {
+            open.fds[member] = answer.read::<Reply<'_, OpenedFd>>()?.0.body.fd;
+        }
+        if answers.succeeded() == self.members() {
+            return Ok(open);
+        }
+        open.close();
+        Err(answers.error())
+    }
+
+    /// Runs `work` under a lock of the whole inode, on every brick.
+    pub(super) async fn locked<T>(
+        self,
+        domain: &str,
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        self.under(self.whole_lock(domain), Box::pin(work)).await
+    }
+
+    async fn under<T>(
+        self,
+        lock: Lock<'_>,
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        let held = self.subvolume().lock(vec![lock.clone()]).await?;
+        let done = if held.members == self.members() { work.await } else { Err(Errno::NOTCONN) };
+        self.subvolume().unlock_one(&held.owner, held.members, &lock).await;
+        done
+    }
+
+    /// Runs `work` while replication's clients and healers change neither contents nor metadata. On a single brick they take no locks.
+    pub(super) async fn frozen<T>(self, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
+        let domain = &self.subvolume().name;
+        // Bricks keep this range in a domain of its own.
+        let metadata =
+            Lock::Inode { domain, gfid: self.gfid, range: (METADATA_START, 0), kind: LockKind::Write };
+        self.locked(domain, self.under(metadata, Box::pin(work))).await
+    }
+
+    const fn whole_lock(self, domain: &str) -> Lock<'_> {
+        Lock::Inode { domain, gfid: self.gfid, range: (0, 0), kind: LockKind::Write }
+    }
+
+    pub(super) async fn truncate(self, size: u64) -> Result<(), Errno> {
+        let locks = vec![self.whole_lock(&self.subvolume().name)];
+        let change =
+            Change { counter: Counter::Data, locks, ..self.volume.metadata_change(self.at, self.gfid, None) };
+        let request = Truncate { gfid: self.gfid, offset: size, ..Truncate::default() };
+        self.change(change, Request::Truncate(request)).await.map(drop)
+    }
+
+    /// A brick whose contents are up to date.
+    async fn good_member(self) -> Result<Members, Errno> {
+        self.lookup().await?.readable.data.iter().next().map(Members::one).ok_or(Errno::IO)
+    }
+}
+
+impl OpenFile<'_> {
+    /// The bricks that still know its descriptors.
+    fn connected(&self) -> Members {
+        let now = self.file.subvolume().connected().to;
+        (0..now.len())
+            .filter(|at| now[*at] == self.connections[*at] && self.fds[*at] != ANONYMOUS_FD)
+            .collect()
+    }
+
+    /// Fails if a brick was lost since the file was opened, and with it locks and unflushed writes.
+    pub fn check(&self) -> Result<(), Errno> {
+        if self.connected() == self.file.members() { Ok(()) } else { Err(Errno::NOTCONN) }
+    }
+
+    pub fn close(&self) {
+        let request = |at: usize| {
+            Request::Release(Release { gfid: self.file.gfid, fd: self.fds[at], ..Release::default() })
+        };
+        self.file.subvolume().tell(self.connected(), &maintainer(), request);
+    }
+
+    /// A new connection may use the same descriptor number for another file.
+    async fn ask<'r>(
+        &self,
+        members: Members,
+        payload: &[u8],
+        request: impl Fn(i64) -> Request<'r>,
+    ) -> Result<crate::replicate::Answers, Errno> {
+        self.check()?;
+        self.file.ask(members, payload, |at| request(self.fds[at])).await
+    }
+
+    pub async fn sync(&self) -> Result<(), Errno> {
+        let request = |fd| Request::Fsync(Fsync { gfid: self.file.gfid, fd, ..Fsync::default() });
+        self.ask(self.file.members(), &[], request).await.map(drop)
+    }
+
+    /// Tests, takes or releases a POSIX lock on the whole file. AGAIN if a program holds one.
+    pub async fn posix_lock(&self, command: LockCommand, kind: LockKind) -> Result<(), Errno> {
+        let (gfid, kind) = (self.file.gfid, kind as u32);
+        let caller = Caller { lock_owner: gfid.to_vec().into(), ..maintainer() };
+        let request = |at: usize| {
+            let range = LockRange { kind, owner: caller.lock_owner.clone(), ..LockRange::default() };
+            Request::Lk(Lk { gfid, fd: self.fds[at], command: command as u32, kind, range, ..Lk::default() })
+        };
+        let answers = self.file.subvolume().ask(self.connected(), &caller, &[], request).await;
+        for (_, answer) in answers.each().filter(|_| command == LockCommand::Get) {
+            if answer.read::<Reply<'_, LockRange<'_>>>()?.0.body.kind != LockKind::Unlock as u32 {
+                return Err(Errno::AGAIN);
+            }
+        }
+        if answers.succeeded() == self.file.members() { Ok(()) } else { Err(answers.error()) }
+    }
+
+    /// A block from each of these bricks. BUSY if the file has been truncated.
+    async fn read(&self, members: Members, block: &Range<u64>) -> Result<Vec<Vec<u8>>, Errno> {
+        let (gfid, offset, size) = (self.file.gfid, block.start, (block.end - block.start) as u32);
+        let answers = self
+            .ask(members, &[], |fd| Request::Read(Read { gfid, fd, offset, size, ..Read::default() }))
+            .await?;
+        let blocks = answers.each().map(|(_, answer)| {
+            let (reply, bytes) = answer.read::<ReadReply<'_>>()?;
+            bytes.get(..size as usize).filter(|_| reply.size == size).map(<[u8]>::to_vec).ok_or(Errno::BUSY)
+        });
+        blocks.collect()
+    }
+
+    async fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
+        let (gfid, size) = (self.file.gfid, bytes.len() as u32);
+        let request = |fd| Request::Write(Write { gfid, fd, offset, size, ..Write::default() });
+        self.ask(self.file.subvolume().with_contents(), bytes, request).await.map(drop)
+    }
+
+    /// Where data follows at or after `offset`.
+    async fn seek_data(&self, member: Members, offset: u64) -> Result<u64, Errno> {
+        let request = |fd| Request::Seek(Seek { gfid: self.file.gfid, fd, offset, ..Seek::default() });
+        match self.ask(member, &[], request).await {
+            Ok(answers) => {
+                Ok(answers.into_best(member)?.read::<Reply<'_, SeekOffset>>()?.0.body.offset.max(offset))
+            }
+            Err(Errno::NXIO) => Ok(u64::MAX),
+            // Reading the hole is slower, and reports real errors.
+            Err(_) => Ok(offset),
+        }
+    }
+}
+
+/// Copies the first `attributes.size` bytes into a destination of that size that is one hole; clients mirror everything beyond.
+pub(super) async fn copy(
+    from: &OpenFile<'_>,
+    to: &OpenFile<'_>,
+    attributes: &Iatt,
+    progress: &RebalanceProgress,
+) -> Result<(), Errno> {
+    let is_sparse = attributes.blocks.saturating_mul(512) < attributes.size;
+    let member = from.file.good_member().await?;
+    let mut offset = 0;
+    loop {
+        if progress.stop.load(Relaxed) {
+            return Err(Errno::INTR);
+        }
+        if is_sparse {
+            offset = from.seek_data(member, offset).await?;
+        }
+        if offset >= attributes.size {
+            return Ok(());
+        }
+        let block = offset..attributes.size.min(offset + BLOCK_BYTES);
+        to.file.locked(&to.file.subvolume().name, copy_block((from, member), to, &block, is_sparse)).await?;
+        // A client that cannot reach this brick writes to the others only.
+        if from.file.good_member().await? != member {
+            return Err(Errno::BUSY);
+        }
+        progress.work_done.fetch_add(block.end - block.start, Relaxed);
+        offset = block.end;
+    }
+}
+
+async fn copy_block(
+    (from, member): (&OpenFile<'_>, Members),
+    to: &OpenFile<'_>,
+    block: &Range<u64>,
+    is_sparse: bool,
+) -> Result<(), Errno> {
+    let mut wanted = from.read(member, block).await?.swap_remove(0);
+    let length = wanted.len();
+    let mut pages: Vec<_> =
+        (0..length).step_by(PAGE_BYTES).map(|at| at..length.min(at + PAGE_BYTES)).collect();
+    if is_sparse {
+        pages.retain(|page| wanted[page.clone()] != [0; PAGE_BYTES][..page.len()]);
+    }
+    for _ in 0..ROUNDS_MAX {
+        for run in pages.chunk_by(|a, b| a.end == b.start) {
+            let bytes = run[0].start..run[run.len() - 1].end;
+            to.write(block.start + bytes.start as u64, &wanted[bytes]).await?;
+        }
+        let copies = to.read(to.file.subvolume().with_contents(), block);
+        let (source, copies) = futures_util::future::join(from.read(member, block), copies).await;
+        let copies = copies?;
+        wanted = source?.swap_remove(0);
+        pages.retain(|page| copies.iter().any(|copy| copy[page.clone()] != wanted[page.clone()]));
+        if pages.is_empty() {
+            return Ok(());
+        }
+    }
+    Err(Errno::BUSY)
+}
+
+/// Whether two files have the same contents.
+pub(super) async fn is_equal(one: &OpenFile<'_>, other: &OpenFile<'_>) -> Result<bool, Errno> {
+    let size = one.file.lookup().await?.attributes.size;
+    if size != other.file.lookup().await?.attributes.size {
+        return Ok(false);
+    }
+    let members = (one.file.good_member().await?, other.file.good_member().await?);
+    for offset in (0..size).step_by(BLOCK_BYTES as usize) {
+        let block = offset..size.min(offset + BLOCK_BYTES);
+        if one.read(members.0, &block).await? != other.read(members.1, &block).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,233 @@
+//! The passes of a rebalance over the directory tree.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use gluster_format::iatt::Iatt;
+use gluster_format::{Gfid, ROOT};
+
+use super::file::Candidate;
+use super::{Outcome, RebalancePlan, RebalanceProgress};
+use crate::inode::Inode;
+use crate::layout::{Layout, MIGRATING, UNCOMMITTED, VOLUME_COMMIT};
+use crate::replicate::Place;
+use crate::volume::instance::{maintainer, optional};
+use crate::volume::listing::{Cursor, Named};
+use crate::{Errno, Volume};
+
+/// Between a change of layouts and the first move: clients keep a layout for a second by default.
+const LAYOUT_GRACE: Duration = Duration::from_secs(2);
+/// Passes that move files. Later ones retry failures, and catch files that were renamed into directories already visited.
+const PASSES_MAX: u32 = 4;
+/// For the estimate, the fixed cost of a move counts as much as copying so many bytes.
+const FILE_WORK_BYTES: u64 = 1 << 20;
+
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Pass {
+    Layouts,
+    Files { is_first: bool },
+}
+
+/// What a pass has met.
+#[derive(Default)]
+struct Tally {
+    work: u64,
+    moved: u64,
+    failures: u64,
+}
+
+struct Crawl<'a> {
+    volume: &'a Volume,
+    plan: &'a RebalancePlan,
+    progress: &'a RebalanceProgress,
+    pass: Pass,
+    tally: Tally,
+}
+
+impl Volume {
+    /// Runs a rebalance to its end. If the volfile has `decommissioned-bricks`, it moves the files of those subvolumes only. Files that
+    /// cannot be moved are logged, counted in `progress`, and stay usable.
+    ///
+    /// # Errors
+    /// NOTCONN if a brick is offline: call it again later. INTR if it was stopped.
+    pub async fn rebalance(&self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
+        let mut crawl = Crawl { volume: self, plan, progress, pass: Pass::Layouts, tally: Tally::default() };
+        crawl.check()?;
+        for at in 0..self.subvolumes.len() {
+            let commit = format!("{}\0", plan.commit_hash);
+            self.instance(at, ROOT).strict().set_xattr(VOLUME_COMMIT, commit.as_bytes()).await?;
+        }
+        let work = crawl.run(Pass::Layouts).await?.work;
+        progress.work_done.store(0, Relaxed);
+        progress.work_total.store(work, Relaxed);
+        for number in (0..PASSES_MAX).filter(|_| plan.moves_data) {
+            let _ = self.port.sleep(LAYOUT_GRACE).await;
+            let tally = crawl.run(Pass::Files { is_first: number == 0 }).await?;
+            if tally.failures == 0 && (tally.moved == 0 || !crawl.is_removal()) {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Crawl<'_> {
+    fn is_removal(&self) -> bool {
+        self.volume.distribution.is_decommissioned.contains(&true)
+    }
+
+    fn check(&self) -> Result<(), Errno> {
+        if self.progress.stop.load(Relaxed) {
+            return Err(Errno::INTR);
+        }
+        let is_offline =
+            self.volume.subvolumes.iter().any(|subvolume| subvolume.connected().to.contains(&None));
+        if is_offline { Err(Errno::NOTCONN) } else { Ok(()) }
+    }
+
+    fn fail(&mut self, (parent, name): (Gfid, Option<&[u8]>), reason: &str) {
+        let path = self.volume.path(parent, name);
+        tracing::warn!(path = %String::from_utf8_lossy(&path), reason, "rebalance failed");
+        self.tally.failures += 1;
+        self.progress.failures.fetch_max(self.tally.failures, Relaxed);
+    }
+
+    /// Depth first: memory grows with the subdirectories along one path, not with the files.
+    async fn run(&mut self, pass: Pass) -> Result<Tally, Errno> {
+        self.pass = pass;
+        let (root, _) = self.volume.root(&maintainer()).await?;
+        let mut stack = vec![(self.visit(&root).await?, root)];
+        while let Some((children, parent)) = stack.last_mut() {
+            let Some((name, gfid)) = children.pop_first() else {
+                stack.pop();
+                continue;
+            };
+            let parent = parent.gfid;
+            let visit = async {
+                let (directory, _) =
+                    self.volume.find_directory(&maintainer(), Place::Name(parent, &name), gfid).await?;
+                Ok((self.visit(&directory).await?, directory))
+            };
+            let visited = optional(visit.await);
+            self.check()?;
+            match visited {
+                Ok(level) => stack.extend(level),
+                Err(errno) => self.fail((parent, Some(&name)), &format!("{errno:?}")),
+            }
+        }
+        self.progress.failures.store(self.tally.failures, Relaxed);
+        Ok(std::mem::take(&mut self.tally))
+    }
+
+    /// Handles a directory, and returns its subdirectories.
+    async fn visit(&mut self, directory: &Arc<Inode>) -> Result<BTreeSet<(Vec<u8>, Gfid)>, Errno> {
+        let (volume, plan) = (self.volume, self.plan);
+        let mark = if plan.moves_data { MIGRATING } else { UNCOMMITTED };
+        let layout = volume.fix_layout(directory.gfid, mark, plan.commit_hash).await?;
+        let mut children = BTreeSet::new();
+        for at in 0..volume.subvolumes.len() {
+            let is_own = plan.moves_data && plan.subvolumes.contains(&at);
+            // The layout pass has created every directory on every subvolume.
+            if self.pass != Pass::Layouts && !is_own {
+                continue;
+            }
+            let is_committed = layout.parts[at].is_some_and(|part| part.commit == plan.commit_hash);
+            let has_work = is_own && (!is_committed || volume.distribution.is_decommissioned[at]);
+            let failures = self.tally.failures;
+            let mut cursor = Cursor::on(at);
+            let listed = async {
+                while let Some(batch) = volume.fetch(&maintainer(), directory, &mut cursor).await? {
+                    let entries = batch.into_iter().filter(|entry| !entry.is_private());
+                    let (directories, files): (Vec<_>, Vec<_>) = entries.partition(Named::is_directory);
+                    children.extend(directories.into_iter().map(|entry| (entry.name, entry.attributes.gfid)));
+                    if has_work {
+                        self.handle(directory.gfid, &layout, at, &files).await?;
+                    }
+                    self.check()?;
+                }
+                Ok(())
+            };
+            listed.await.inspect_err(|_| volume.close(directory, &mut cursor))?;
+            if has_work && self.pass != Pass::Layouts && self.tally.failures == failures {
+                self.set_commit(directory.gfid, &layout, at, plan.commit_hash).await?;
+            }
+        }
+        Ok(children)
+    }
+
+    /// Sets one subvolume's commit hash, unless a client has repaired the layout since it was `crawled`.
+    async fn set_commit(&self, gfid: Gfid, crawled: &Layout, at: usize, commit: u32) -> Result<(), Errno> {
+        let update = |old: &Layout| {
+            let mut new = old.clone();
+            if let Some(part) = new.parts[at].as_mut() {
+                part.commit = if old.has_ranges_of(crawled) { commit } else { UNCOMMITTED };
+            }
+            new
+        };
+        self.volume.update_layout(gfid, update).await.map(drop)
+    }
+
+    async fn handle(
+        &mut self,
+        parent: Gfid,
+        layout: &Layout,
+        at: usize,
+        files: &[Named],
+    ) -> Result<(), Errno> {
+        let (volume, plan, progress) = (self.volume, self.plan, self.progress);
+        let is_leaving = volume.distribution.is_decommissioned[at];
+        let may_move = is_leaving || !self.is_removal();
+        let moves = |file: &Named| may_move && !file.is_link && layout.subvolume(&file.name) != Some(at);
+        let Pass::Files { is_first } = self.pass else {
+            self.tally.work +=
+                files.iter().filter(|file| moves(file)).map(|file| work(&file.attributes)).sum::<u64>();
+            return Ok(());
+        };
+        if !layout.is_migrating() && files.iter().any(moves) {
+            self.set_commit(parent, layout, at, MIGRATING).await?;
+            let _ = volume.port.sleep(LAYOUT_GRACE).await;
+        }
+        let handle = |entry| async move {
+            (
+                entry,
+                Candidate { volume, plan, progress, parent, layout, at, entry }.handle(moves(entry)).await,
+            )
+        };
+        let mut outcomes =
+            futures_util::stream::iter(files).map(handle).buffer_unordered(plan.parallelism.max(1));
+        while let Some((file, outcome)) = outcomes.next().await {
+            if outcome.is_err() && self.check().is_err() {
+                continue;
+            }
+            progress.scanned.fetch_add((is_first && !file.is_link).into(), Relaxed);
+            progress.work_done.fetch_add(if moves(file) { FILE_WORK_BYTES } else { 0 }, Relaxed);
+            match outcome {
+                Ok(Outcome::Settled) => {}
+                Ok(Outcome::Moved { bytes }) => {
+                    self.tally.moved += 1;
+                    progress.files.fetch_add(1, Relaxed);
+                    progress.bytes.fetch_add(bytes, Relaxed);
+                }
+                Ok(Outcome::Skipped(reason)) if is_leaving => self.fail((parent, Some(&file.name)), reason),
+                Ok(Outcome::Skipped(reason)) => {
+                    let path = volume.path(parent, Some(&file.name));
+                    tracing::info!(path = %String::from_utf8_lossy(&path), reason, "skipped");
+                    progress.skipped.fetch_add(is_first.into(), Relaxed);
+                    progress.work_done.fetch_add(work(&file.attributes) - FILE_WORK_BYTES, Relaxed);
+                }
+                Err(Errno::EXIST) => {
+                    self.fail((parent, Some(&file.name)), "two subvolumes have different files of this name")
+                }
+                Err(errno) => self.fail((parent, Some(&file.name)), &format!("{errno:?}")),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn work(file: &Iatt) -> u64 {
+    super::file::allocated_bytes(file) + FILE_WORK_BYTES
+}

@@ -1,0 +1,154 @@
+//! Decides what happens to one directory entry, and takes the locks for it.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use gluster_format::Gfid;
+use gluster_format::iatt::Iatt;
+
+use super::migrate::{Migration, create_destination};
+use super::record::Name;
+use super::recover::recover;
+use super::{Outcome, RebalancePlan, RebalanceProgress, special};
+use crate::inode::{FILE, kind};
+use crate::layout::Layout;
+use crate::replicate::{Lock, Place};
+use crate::volume::directories::NAMES;
+use crate::volume::instance::{Instance, maintainer, optional};
+use crate::volume::listing::Named;
+use crate::volume::renaming::FILES;
+use crate::{Errno, Volume};
+
+/// Attempts in a row to move a file that programs keep changing.
+const ATTEMPTS_MAX: usize = 3;
+
+/// An entry other than a directory, as it was listed on the subvolume `at`.
+pub(super) struct Candidate<'a> {
+    pub volume: &'a Volume,
+    pub plan: &'a RebalancePlan,
+    pub progress: &'a RebalanceProgress,
+    pub parent: Gfid,
+    pub layout: &'a Layout,
+    pub at: usize,
+    pub entry: &'a Named,
+}
+
+pub(super) fn allocated_bytes(file: &Iatt) -> u64 {
+    file.size.min(file.blocks.saturating_mul(512))
+}
+
+impl Candidate<'_> {
+    fn name(&self) -> Name {
+        (self.parent, self.entry.name.clone())
+    }
+
+    /// Ends an abandoned migration, migrates the file if it `moves`, and leaves correct link files.
+    pub async fn handle(self, moves: bool) -> Result<Outcome, Errno> {
+        let Self { volume, entry, at, .. } = self;
+        if self.progress.stop.load(Relaxed) {
+            return Err(Errno::INTR);
+        }
+        let hashed = self.layout.subvolume(&entry.name).ok_or(Errno::IO)?;
+        if entry.is_in_migration {
+            volume.end_migration(at, entry.attributes.gfid, &[self.name()]).await?;
+        }
+        if hashed == at {
+            return Ok(Outcome::Settled);
+        }
+        let mut names = vec![self.name()];
+        let outcome = if moves { self.migrate(hashed, &mut names).await? } else { Outcome::Settled };
+        for (parent, name) in names {
+            optional(volume.repair_link_file(parent, &name).await)?;
+        }
+        Ok(outcome)
+    }
+
+    /// Leaves in `names` those that may need a link file.
+    async fn migrate(&self, hashed: usize, names: &mut Vec<Name>) -> Result<Outcome, Errno> {
+        let place = Place::Name(self.parent, &self.entry.name);
+        for _ in 0..ATTEMPTS_MAX {
+            let found = optional(self.volume.subvolumes[self.at].lookup(&maintainer(), place).await)?;
+            let Some(found) = found.filter(|found| !found.is_link()) else { return Ok(Outcome::Settled) };
+            let source = self.volume.instance(self.at, found.attributes.gfid).strict();
+            // Upstream's order, in which renames lock too: the file, then the name.
+            let attempt = async {
+                let lock = Lock::Name { domain: NAMES, directory: self.parent, name: &self.entry.name };
+                let held = self.volume.subvolumes[hashed].lock(vec![lock]).await?;
+                let outcome = self.attempt(source, hashed, names).await;
+                self.volume.subvolumes[hashed].unlock(held);
+                outcome
+            };
+            let outcome = source.locked(FILES, attempt).await;
+            if outcome.is_err() {
+                // Under a new lock: the first may have gone with a connection.
+                optional(source.locked(FILES, recover(source, &[self.name()])).await)?;
+            }
+            match outcome {
+                Err(Errno::BUSY | Errno::NOENT | Errno::STALE) => {}
+                Err(Errno::AGAIN) => return Ok(Outcome::Skipped("a program holds a lock on it")),
+                outcome => return outcome,
+            }
+        }
+        Ok(Outcome::Skipped("it keeps changing"))
+    }
+
+    async fn attempt(
+        &self,
+        source: Instance<'_>,
+        hashed: usize,
+        names: &mut Vec<Name>,
+    ) -> Result<Outcome, Errno> {
+        let epoch = self.volume.port.epoch();
+        recover(source, &[self.name()]).await?;
+        let found = source.lookup().await?;
+        let attributes = &found.attributes;
+        let all = source.names(&[self.name()]).await?;
+        if found.is_link() || kind(attributes.mode) == crate::inode::DIRECTORY || !all.contains(&self.name())
+        {
+            return Ok(Outcome::Settled);
+        }
+        if all.len() != attributes.nlink as usize {
+            return Ok(Outcome::Skipped("it has hard links that its gfid2path attributes do not name"));
+        }
+        let to = match self.choose(hashed, attributes).await? {
+            Ok(to) => to,
+            Err(reason) => return Ok(Outcome::Skipped(reason)),
+        };
+        names.clone_from(&all);
+        if kind(attributes.mode) == FILE {
+            let migration =
+                Migration::open(source, create_destination(source, to, &all).await?, &all).await?;
+            let holds_locks = self.volume.port.epoch() == epoch;
+            let done = if holds_locks { migration.run(self.progress).await } else { Err(Errno::NOTCONN) };
+            migration.close();
+            done?;
+        } else {
+            special::migrate(source, to, &all).await?;
+        }
+        names.retain(|name| to != hashed || *name != self.name());
+        Ok(Outcome::Moved { bytes: attributes.size })
+    }
+
+    /// The destination, or the reason to leave the file (`__dht_check_free_space`).
+    async fn choose(&self, hashed: usize, file: &Iatt) -> Result<Result<usize, &'static str>, Errno> {
+        let (volume, bytes) = (self.volume, allocated_bytes(file));
+        if volume.distribution.is_decommissioned[self.at] {
+            return Ok(Ok(volume.placement(self.layout, hashed, bytes).await));
+        }
+        if file.nlink > 1 {
+            // Its names hash to different subvolumes, and each would pull it to its own.
+            return Ok(Err("it has hard links"));
+        }
+        let (from, to) = futures_util::future::join(volume.measure(self.at), volume.measure(hashed)).await;
+        let (from, to) = from.zip(to).ok_or(Errno::NOTCONN)?;
+        let percent = |free: u64, total: u64| free as f64 * 100.0 / total.max(1) as f64;
+        let lead = percent(from.free_bytes, from.total_bytes)
+            - percent(to.free_bytes.saturating_sub(bytes), to.total_bytes);
+        Ok(if !to.fits(bytes) {
+            Err("the destination would fall below min-free-disk or min-free-inodes")
+        } else if lead >= 1.0 && !self.plan.is_forced {
+            Err("the destination has less free space than the source")
+        } else {
+            Ok(hashed)
+        })
+    }
+}

@@ -1,0 +1,72 @@
+//! Gives a directory the layout that fits the volume's present subvolumes (`dht_fix_layout_of_directory`).
+
+use gluster_format::Gfid;
+
+use crate::layout::{Layout, Part};
+use crate::replicate::Place;
+use crate::volume::instance::maintainer;
+use crate::volume::layouts::copy_directory_metadata;
+use crate::{Errno, Volume};
+
+impl Volume {
+    /// The layout on the bricks. Every subvolume has to have the directory.
+    async fn read_layout(&self, gfid: Gfid) -> Result<Layout, Errno> {
+        let found = self.look_at_all(&maintainer(), Place::Inode(gfid)).await;
+        let (layout, _) = self.gather(&found, gfid)?;
+        if found.iter().all(Result::is_ok) { Ok(layout) } else { Err(Errno::BUSY) }
+    }
+
+    /// Changes a directory's layout under its lock, and returns the result.
+    pub(super) async fn update_layout(
+        &self,
+        gfid: Gfid,
+        update: impl Fn(&Layout) -> Layout,
+    ) -> Result<Layout, Errno> {
+        let old = self.read_layout(gfid).await?;
+        if update(&old) == old {
+            return Ok(old);
+        }
+        let held = self.lock_layout(gfid).await?;
+        let updated = async {
+            let old = self.read_layout(gfid).await?;
+            let new = update(&old);
+            let mut changed = new.clone();
+            for (at, part) in changed.parts.iter_mut().enumerate() {
+                let has_range = |part: Option<Part>| part.is_some_and(Part::has_range);
+                // Bricks check permissions, and pass on groups and default ACLs, by their own copy of the directory.
+                if let Some(model) =
+                    old.model().filter(|model| *model != at && has_range(*part) && !has_range(old.parts[at]))
+                {
+                    copy_directory_metadata(self.instance(model, gfid), self.instance(at, gfid)).await?;
+                }
+                part.take_if(|part| Some(*part) == old.parts[at]);
+            }
+            self.write_layout(gfid, &changed).await.map(|()| new)
+        };
+        let updated = updated.await;
+        self.unlock_layout(held);
+        updated
+    }
+
+    /// Fixes the ranges. Parts get the commit hash `mark`, except those that this rebalance has `committed` already.
+    pub(super) async fn fix_layout(&self, gfid: Gfid, mark: u32, committed: u32) -> Result<Layout, Errno> {
+        let shares = self.shares(gfid, &self.path(gfid, None)).await;
+        let fix = |old: &Layout| {
+            let is_leaving =
+                |(part, is_leaving): (&Option<Part>, &bool)| *is_leaving && part.is_some_and(Part::has_range);
+            let is_pinned = old.is_set_by_user()
+                && !old.parts.iter().zip(&self.distribution.is_decommissioned).any(is_leaving);
+            let mut new = if is_pinned { old.clone() } else { old.rebalanced(&shares, mark) };
+            for part in new
+                .parts
+                .iter_mut()
+                .map(Option::get_or_insert_default)
+                .filter(|part| part.commit != committed)
+            {
+                part.commit = mark;
+            }
+            new
+        };
+        self.update_layout(gfid, fix).await
+    }
+}

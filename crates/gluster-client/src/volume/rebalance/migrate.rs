@@ -1,0 +1,246 @@
+//! Moves a regular file, through the states that upstream's clients expect of `dht_migrate_file`.
+
+use std::time::Duration;
+
+use gluster_format::brick::CHANGED;
+use gluster_format::fop::{LockCommand, LockKind};
+use gluster_format::iatt::Iatt;
+
+use super::RebalanceProgress;
+use super::copy::{OpenFile, copy, is_equal};
+use super::record::{Name, RECORD, Record, Replica};
+use crate::Errno;
+use crate::layout::LINK;
+use crate::replicate::{Place, is_link};
+use crate::volume::instance::{Instance, ONLY_CLOSED, ONLY_LINK_FILE, maintainer, optional};
+use crate::volume::moving::{COPIED, is_phase_one};
+use crate::volume::names::LINK_MODE;
+
+/// How long the switch waits for clients to repeat appends and truncations on the destination.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
+const CATCH_UP_ROUNDS: usize = 50;
+
+const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
+
+/// A file that is open on its source and its destination. The mover holds the source's `dht.file.migrate` lock.
+pub(super) struct Migration<'a> {
+    pub source: OpenFile<'a>,
+    pub destination: OpenFile<'a>,
+    pub names: &'a [Name],
+}
+
+/// Creates link files under all names of a file, and returns them as the file's destination.
+pub(super) async fn create_destination<'a>(
+    source: Instance<'a>,
+    to: usize,
+    names: &[Name],
+) -> Result<Instance<'a>, Errno> {
+    let destination = Instance { at: to, ..source };
+    if !destination.inspect().await?.iter().all(Replica::is_link_file) {
+        return Err(Errno::EXIST);
+    }
+    for (parent, name) in names {
+        match optional(destination.subvolume().lookup(&maintainer(), Place::Name(*parent, name)).await)? {
+            // Reused, not replaced: a client may still have it open from an earlier attempt, and would mirror into the removed inode.
+            Some(found) if found.attributes.gfid == source.gfid => continue,
+            Some(found) if found.is_link() => {
+                let stale = Instance { gfid: found.attributes.gfid, ..destination };
+                stale.unlink(*parent, name, &[ONLY_LINK_FILE, ONLY_CLOSED]).await?;
+            }
+            Some(_) => return Err(Errno::EXIST),
+            None => {}
+        }
+        destination.create_link_file(*parent, name, source.at).await?;
+    }
+    Ok(destination)
+}
+
+impl<'a> Migration<'a> {
+    pub async fn open(
+        source: Instance<'a>,
+        destination: Instance<'a>,
+        names: &'a [Name],
+    ) -> Result<Self, Errno> {
+        let source = source.open().await?;
+        let destination = destination.open().await.inspect_err(|_| source.close())?;
+        Ok(Self { source, destination, names })
+    }
+
+    pub fn close(self) {
+        self.source.close();
+        self.destination.close();
+    }
+
+    fn check(&self) -> Result<(), Errno> {
+        self.source.check().and(self.destination.check())
+    }
+
+    /// The source, for use inside [`Instance::frozen`].
+    const fn frozen_source(&self) -> Instance<'a> {
+        Instance { is_locked: true, ..self.source.file }
+    }
+
+    /// The whole migration. After an error the file is intact, and needs [`super::recover`].
+    ///
+    /// # Errors
+    /// AGAIN if a program holds a lock on the file; BUSY if it changed in a way that clients do not mirror; INTR if the rebalance stops.
+    pub async fn run(&self, progress: &RebalanceProgress) -> Result<(), Errno> {
+        self.source.posix_lock(LockCommand::Get, LockKind::Write).await?;
+        let attributes = self.source.file.frozen(self.begin()).await?;
+        copy(&self.source, &self.destination, &attributes, progress).await?;
+        // The source too: clients would stop mirroring if a power cut took its phase-1 bits.
+        let (source, destination) =
+            futures_util::future::join(self.source.sync(), self.destination.sync()).await;
+        source.and(destination)?;
+        self.destination.file.sync_names(self.names).await?;
+        let switch = async {
+            self.source.posix_lock(LockCommand::Set, LockKind::Write).await?;
+            self.verify().await?;
+            self.commit(attributes.mode).await?;
+            self.retire().await
+        };
+        let switched = self.source.file.frozen(switch).await;
+        // A brick that cannot be told has dropped the lock with the connection.
+        let _ = self.source.posix_lock(LockCommand::Set, LockKind::Unlock).await;
+        switched
+    }
+
+    /// Enters phase 1, and returns the attributes from before it.
+    async fn begin(&self) -> Result<Iatt, Errno> {
+        let (source, destination) = (self.frozen_source(), self.destination.file);
+        let before = source.lookup().await?.attributes;
+        self.check()?;
+        Record::Partial.write(destination).await?;
+        Record::Source { mode: before.mode }.write(source).await?;
+        destination.point_at(source.at).await?;
+        destination.chown(&before).await?;
+        destination.truncate(0).await?;
+        // Appends are mirrored as appends, so the sizes have to be equal before the first one.
+        let size = source.lookup().await?.attributes.size;
+        destination.truncate(size).await?;
+        // The mode first: a file of mode 1000 with a link-to attribute would be a link file.
+        let replaced = source.chmod(before.mode | COPIED).await?;
+        if replaced.mode != before.mode {
+            source.chmod(replaced.mode).await?;
+            return Err(Errno::BUSY);
+        }
+        source.point_at(destination.at).await?;
+        if source.lookup().await?.attributes.size == size {
+            Ok(Iatt { size, ..before })
+        } else {
+            Err(Errno::BUSY)
+        }
+    }
+
+    /// Records that the copy is complete, if it is.
+    async fn verify(&self) -> Result<(), Errno> {
+        let (source, destination) = (self.frozen_source(), self.destination.file);
+        for _ in 0..CATCH_UP_ROUNDS {
+            let (original, copy) = futures_util::future::join(source.lookup(), destination.lookup()).await;
+            let (original, copy) = (original?, copy?);
+            // chmod and chown clear the phase-1 bits, and later writes have reached the source only.
+            let is_mirrored = source.inspect().await?.iter().all(Replica::is_mirrored);
+            let is_complete = copy.readable.data == destination.subvolume().with_contents();
+            if !is_mirrored || !is_complete || source.names(self.names).await? != self.names {
+                break;
+            }
+            if original.attributes.size == copy.attributes.size {
+                self.check()?;
+                return Record::Verified.write(destination).await;
+            }
+            let _ = source.volume.port.sleep(CATCH_UP_PAUSE).await;
+        }
+        Err(Errno::BUSY)
+    }
+
+    /// Turns the destination into the file. `recorded_mode` tells which of the phase-1 bits are the file's own.
+    pub async fn commit(&self, recorded_mode: u32) -> Result<(), Errno> {
+        let (source, destination) = (self.frozen_source(), self.destination.file);
+        let present = destination.names(self.names).await?;
+        for (parent, name) in self.names.iter().filter(|name| !present.contains(name)) {
+            destination.create_link_file(*parent, name, source.at).await?;
+        }
+        for (parent, name) in present.iter().filter(|name| !self.names.contains(name)) {
+            destination.unlink(*parent, name, &[ONLY_LINK_FILE]).await?;
+        }
+        let mut attributes = source.lookup().await?.attributes;
+        attributes.mode &= !COPIED | recorded_mode;
+        let mut xattrs = source.xattrs().await?;
+        if let Some(acl) = xattrs.get_mut(ACCESS_ACL) {
+            clear_mode_entries(acl);
+        }
+        destination.chown(&attributes).await?;
+        destination.replace_xattrs(&xattrs).await?;
+        destination.set_times(&attributes).await?;
+        self.check()?;
+        publish(destination, &attributes).await
+    }
+
+    /// Puts the source into the trash (phase 2: a link file that keeps its contents), checks the destination, and then removes the source.
+    pub async fn retire(&self) -> Result<(), Errno> {
+        let (source, destination) = (self.frozen_source(), self.destination.file);
+        self.destination.sync().await?;
+        let names = source.names(self.names).await?;
+        self.check()?;
+        // Unlink takes no lock, and a client with an old layout does not know of the destination.
+        for (parent, name) in self.names.iter().filter(|name| !names.contains(name)) {
+            destination.unlink(*parent, name, &[]).await?;
+        }
+        let Some(last) = optional(source.chmod(LINK_MODE).await)? else { return Ok(()) };
+        if !is_phase_one(&last) && !is_link(&last) {
+            // A client has changed the source's mode since the commit, and perhaps more.
+            if is_equal(&self.source, &self.destination).await != Ok(true) {
+                source.chmod(last.mode).await?;
+                return Err(Errno::EXIST);
+            }
+            destination.chown(&last).await?;
+            destination.chmod(last.mode).await?;
+        }
+        self.check()?;
+        empty_trash(source, destination, &names).await
+    }
+}
+
+/// Gives the destination the file's mode: from now on lookups take it for the file.
+pub(super) async fn publish(destination: Instance<'_>, attributes: &Iatt) -> Result<(), Errno> {
+    if is_link(attributes) {
+        return destination.remove_xattrs(&[LINK]).await;
+    }
+    destination.chmod(attributes.mode).await.map(drop)
+}
+
+/// Removes a retired source, if every brick of the destination has the file, or none (a program has removed it).
+pub(super) async fn empty_trash(
+    source: Instance<'_>,
+    destination: Instance<'_>,
+    names: &[Name],
+) -> Result<(), Errno> {
+    let copies = destination.inspect().await?;
+    if copies.iter().any(Replica::is_link_file)
+        || ![0, destination.subvolume().size()].contains(&copies.len())
+    {
+        return Err(Errno::IO);
+    }
+    for (parent, name) in names {
+        source.unlink(*parent, name, &[ONLY_LINK_FILE]).await?;
+    }
+    source.sync_names(names).await?;
+    optional(clear_marks(destination).await).map(drop)
+}
+
+pub(super) async fn clear_marks(file: Instance<'_>) -> Result<(), Errno> {
+    file.remove_xattrs(&[LINK, CHANGED, RECORD]).await
+}
+
+/// Setting an access ACL sets the mode, which would publish the destination early. This clears the three entries that stand for the mode
+/// (acl(5)); the chmod that publishes restores them.
+fn clear_mode_entries(acl: &mut [u8]) {
+    /// `ACL_USER_OBJ`, `ACL_MASK`, `ACL_OTHER`
+    const TAGS: [u8; 3] = [0x01, 0x10, 0x20];
+    // A version of 4 bytes; then tag and permissions of 2 bytes each, little-endian, and an id.
+    for entry in acl.get_mut(4..).unwrap_or_default().as_chunks_mut::<8>().0 {
+        if TAGS.contains(&entry[0]) {
+            entry[2] = 0;
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The journal of a migration: one extended attribute on the source, and one on the destination.
+
+use gluster_format::iatt::Iatt;
+use gluster_format::{Gfid, brick};
+use uuid::Uuid;
+
+use crate::Errno;
+use crate::layout::LINK;
+use crate::replicate::is_link;
+use crate::volume::instance::Instance;
+use crate::volume::moving::is_phase_one;
+
+/// Upstream's clients hide it, and its healers copy it.
+pub(in crate::volume) const RECORD: &str = "trusted.glusterfs.dht.migration";
+
+/// A directory, and a name in it.
+pub(super) type Name = (Gfid, Vec<u8>);
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Record {
+    /// The source, and its permissions before the phase-1 bits were added.
+    Source { mode: u32 },
+    /// The destination, incomplete.
+    Partial,
+    /// The destination, equal to the source and on stable storage.
+    Verified,
+}
+
+impl Record {
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        match std::str::from_utf8(bytes).ok()? {
+            "partial" => Some(Self::Partial),
+            "verified" => Some(Self::Verified),
+            text => Some(Self::Source { mode: u32::from_str_radix(text.strip_prefix("source ")?, 8).ok()? }),
+        }
+    }
+
+    pub async fn write(self, on: Instance<'_>) -> Result<(), Errno> {
+        let text = match self {
+            Self::Source { mode } => format!("source {:04o}", mode & 0o7777),
+            Self::Partial => "partial".to_owned(),
+            Self::Verified => "verified".to_owned(),
+        };
+        on.set_xattr(RECORD, text.as_bytes()).await
+    }
+}
+
+/// A file on one brick. The bricks of a subvolume differ if the mover died in the middle of a step.
+#[derive(Debug)]
+pub(super) struct Replica {
+    pub attributes: Iatt,
+    pub record: Option<Record>,
+    pub has_link_to: bool,
+    /// The subvolume that the link-to attribute names.
+    pub link_to: Option<usize>,
+}
+
+impl Replica {
+    pub fn is_link_file(&self) -> bool {
+        self.has_link_to && is_link(&self.attributes)
+    }
+
+    /// Whether clients repeat their changes on the destination.
+    pub fn is_mirrored(&self) -> bool {
+        self.has_link_to && is_phase_one(&self.attributes)
+    }
+
+    pub const fn recorded_mode(&self) -> Option<u32> {
+        if let Some(Record::Source { mode }) = self.record { Some(mode) } else { None }
+    }
+}
+
+impl Instance<'_> {
+    /// Empty if the subvolume does not have the inode.
+    pub(super) async fn inspect(self) -> Result<Vec<Replica>, Errno> {
+        let replicas = self.replicas(&[RECORD, LINK]).await?.into_iter().map(|(attributes, xattrs)| {
+            let link = xattrs.get(LINK.as_bytes()).map(|name| String::from_utf8_lossy(name));
+            Replica {
+                attributes,
+                record: xattrs.get(RECORD.as_bytes()).and_then(|bytes| Record::parse(bytes)),
+                has_link_to: link.is_some(),
+                link_to: link.and_then(|name| self.volume.linked(name.trim_end_matches('\0'))),
+            }
+        });
+        Ok(replicas.collect())
+    }
+
+    /// Its names, sorted: those of `known` and of its `gfid2path` attributes that lead to it.
+    pub(super) async fn names(self, known: &[Name]) -> Result<Vec<Name>, Errno> {
+        let replicas = self.replicas(&[&format!("{}*", brick::GFID2PATH)]).await?;
+        let stored = replicas.iter().flat_map(|(_, xattrs)| xattrs.values()).filter_map(|value| {
+            Some((Uuid::try_parse_ascii(value.get(..36)?).ok()?.into_bytes(), value.get(37..)?.to_vec()))
+        });
+        let candidates: std::collections::BTreeSet<Name> = stored.chain(known.iter().cloned()).collect();
+        let mut names = Vec::new();
+        for (parent, name) in candidates {
+            if self.has_name(parent, &name).await? {
+                names.push((parent, name));
+            }
+        }
+        Ok(names)
+    }
+
+    /// Flushes the directories of these names, as far as they still exist.
+    pub(super) async fn sync_names(self, names: &[Name]) -> Result<(), Errno> {
+        for siblings in names.chunk_by(|a, b| a.0 == b.0) {
+            crate::volume::instance::optional(self.sync_directory(siblings[0].0).await)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+//! Completes or undoes a migration whose mover has died or given up. The next mover does so, and so does a client that is about to change
+//! the file's names.
+
+use gluster_format::Gfid;
+use gluster_format::brick::CHANGED;
+
+use super::copy::is_equal;
+use super::migrate::{Migration, clear_marks, empty_trash, publish};
+use super::record::{Name, RECORD, Record, Replica};
+use crate::layout::LINK;
+use crate::volume::instance::{Instance, optional};
+use crate::volume::moving::{COPIED, is_phase_one};
+use crate::volume::names::LINK_MODE;
+use crate::volume::renaming::FILES;
+use crate::{Errno, Volume};
+
+impl Volume {
+    /// Waits for a migration of this file to end, or ends an abandoned one. `at` is its source or its destination.
+    pub(in crate::volume) async fn end_migration(
+        &self,
+        at: usize,
+        gfid: Gfid,
+        known: &[Name],
+    ) -> Result<(), Errno> {
+        let here = self.instance(at, gfid).strict();
+        let other = here.inspect().await?.iter().find_map(|replica| replica.link_to);
+        for at in other.into_iter().chain([at]) {
+            let file = Instance { at, ..here };
+            optional(file.locked(FILES, recover(file, known)).await)?;
+        }
+        Ok(())
+    }
+}
+
+/// Does nothing to a file without marks of a migration. The caller holds its `dht.file.migrate` lock.
+///
+/// # Errors
+/// EXIST if source and destination have both been changed, differently: both are kept.
+pub(super) async fn recover(file: Instance<'_>, known: &[Name]) -> Result<(), Errno> {
+    let replicas = file.inspect().await?;
+    let other = replicas.iter().find_map(|replica| replica.link_to).filter(|at| *at != file.at);
+    let other = other.map(|at| Instance { at, ..file });
+    let copies = if let Some(other) = other { other.inspect().await? } else { Vec::new() };
+    if is_source(&replicas) {
+        return recover_source((file, &replicas), other, &copies, known).await;
+    }
+    let is_marked = replicas.iter().any(|replica| replica.has_link_to || replica.record.is_some());
+    let is_alone = !is_source(&copies) && copies.iter().all(Replica::is_link_file);
+    if is_marked && is_alone && !replicas.iter().any(Replica::is_link_file) {
+        clear_marks(file).await?;
+    }
+    Ok(())
+}
+
+/// Upstream's mover leaves no record.
+fn is_source(replicas: &[Replica]) -> bool {
+    replicas.iter().any(|replica| replica.recorded_mode().is_some())
+        || replicas.iter().all(|replica| replica.record.is_none())
+            && replicas.iter().any(Replica::is_mirrored)
+}
+
+async fn recover_source(
+    (source, replicas): (Instance<'_>, &[Replica]),
+    destination: Option<Instance<'_>>,
+    copies: &[Replica],
+    known: &[Name],
+) -> Result<(), Errno> {
+    let mode = replicas.iter().find_map(Replica::recorded_mode).unwrap_or(0);
+    let Some(destination) = destination else { return unmark(source, mode).await };
+    let names = source.names(known).await?;
+    if replicas.iter().any(Replica::is_link_file) {
+        source.chmod(LINK_MODE).await?;
+        return empty_trash(source, destination, &names).await;
+    }
+    let is_verified = copies.iter().any(|copy| copy.record == Some(Record::Verified));
+    let is_partial = !is_verified && copies.iter().any(|copy| copy.record == Some(Record::Partial));
+    let published = copies.iter().find(|copy| !copy.is_link_file() && !is_partial);
+    // Self-heal can revert a commit that reached only some bricks, after clients have seen it: a verified copy is never discarded while
+    // it has every write.
+    if published.is_none() && !(is_verified && replicas.iter().all(Replica::is_mirrored)) {
+        return roll_back(source, Some(destination).filter(|_| !copies.is_empty()), mode).await;
+    }
+    let migration = Migration::open(source, destination, &names).await?;
+    let roll_forward = async {
+        if !is_verified && !is_equal(&migration.source, &migration.destination).await? {
+            return Err(Errno::EXIST);
+        }
+        match published {
+            None => migration.commit(mode).await?,
+            Some(copy) if copies.iter().any(Replica::is_link_file) => {
+                publish(destination, &copy.attributes).await?
+            }
+            Some(_) => {}
+        }
+        migration.retire().await
+    };
+    let done = source.frozen(roll_forward).await;
+    migration.close();
+    done
+}
+
+/// The destination becomes an ordinary link file.
+async fn roll_back(source: Instance<'_>, destination: Option<Instance<'_>>, mode: u32) -> Result<(), Errno> {
+    let Some(destination) = destination else { return unmark(source, mode).await };
+    Record::Partial.write(destination).await?;
+    // An access ACL that a client has mirrored changes the mode.
+    destination.chmod(LINK_MODE).await?;
+    unmark(source, mode).await?;
+    destination.truncate(0).await?;
+    destination.remove_xattrs(&[CHANGED, RECORD]).await
+}
+
+/// Leaves phase 1.
+async fn unmark(source: Instance<'_>, recorded_mode: u32) -> Result<(), Errno> {
+    let locked = Instance { is_locked: true, ..source };
+    let unmark = async {
+        Record::Source { mode: recorded_mode }.write(locked).await?;
+        locked.remove_xattrs(&[LINK]).await?;
+        // chown clears the set-group-ID bit of an executable, and leaves the sticky bit.
+        let is_marked = |replica: &Replica| {
+            is_phase_one(&replica.attributes)
+                || replica.attributes.mode & 0o1777 == recorded_mode & 0o777 | 0o1000
+        };
+        if let Some(marked) = locked.inspect().await?.into_iter().find(is_marked) {
+            locked.chmod(marked.attributes.mode & (!COPIED | recorded_mode)).await?;
+        }
+        clear_marks(locked).await
+    };
+    source.frozen(unmark).await
+}

@@ -1,0 +1,98 @@
+//! Free space on subvolumes: it weights layouts, and diverts new files from a full subvolume (`dht-diskusage.c`).
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures_util::future::join_all;
+use gluster_format::ROOT;
+use gluster_format::fop::{Reply, Request, StatFs, StatFsOf};
+use gluster_format::rpc::Caller;
+
+use super::Volume;
+use crate::layout::Layout;
+
+/// A measurement is kept until a subvolume that fills this fast would reach its reserve, within the limits below.
+const FILL_BYTES_PER_S: u64 = 256 << 20;
+const FILL_INODES_PER_S: u64 = 10_000;
+const KEPT_MIN_S: u64 = 1;
+const KEPT_MAX_S: u64 = 60;
+
+/// The fullest data brick of a subvolume.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Usage {
+    pub total_bytes: u64,
+    pub free_bytes: u64,
+    /// Free above `min-free-disk` and `min-free-inodes`.
+    spare_bytes: u64,
+    spare_inodes: u64,
+}
+
+impl Usage {
+    /// Whether a file of this size leaves the reserves untouched.
+    pub const fn fits(&self, bytes: u64) -> bool {
+        self.spare_bytes > bytes && self.spare_inodes > 0
+    }
+
+    fn lifetime_s(&self) -> u64 {
+        (self.spare_bytes / FILL_BYTES_PER_S).min(self.spare_inodes / FILL_INODES_PER_S)
+    }
+}
+
+/// By subvolume; `None` where it did not answer.
+pub(super) type Usages = Arc<[Option<Usage>]>;
+
+/// The last measurement, and the seconds since 1970 during which it is valid.
+#[derive(Debug, Default)]
+pub(super) struct UsageCache(Mutex<(Usages, std::ops::Range<u64>)>);
+
+impl Volume {
+    /// The cached usage of all subvolumes; measured anew if it has expired.
+    pub(super) async fn usages(&self) -> Usages {
+        let cache = || self.usage.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = self.port.now().0;
+        let (cached, valid) = cache().clone();
+        if valid.contains(&now) {
+            return cached;
+        }
+        let usages: Usages = join_all((0..self.subvolumes.len()).map(|at| self.measure(at))).await.into();
+        let lifetime = usages.iter().map(|usage| usage.map_or(0, |usage| usage.lifetime_s())).min();
+        *cache() = (Arc::clone(&usages), now..now + lifetime.unwrap_or(0).clamp(KEPT_MIN_S, KEPT_MAX_S));
+        usages
+    }
+
+    pub(super) async fn measure(&self, at: usize) -> Option<Usage> {
+        let subvolume = &self.subvolumes[at];
+        let request = |_| Request::StatFs(StatFsOf { gfid: ROOT, ..StatFsOf::default() });
+        let answers = subvolume.ask(subvolume.with_contents(), &Caller::default(), &[], request).await;
+        let bricks = answers.each().filter_map(|(_, answer)| {
+            let StatFs { frsize, blocks, bavail, files, ffree, .. } =
+                answer.read::<Reply<'_, StatFs>>().ok()?.0.body;
+            let (total_bytes, free_bytes) = (blocks.saturating_mul(frsize), bavail.saturating_mul(frsize));
+            let spare_bytes = free_bytes.saturating_sub(self.distribution.min_free_disk.of(total_bytes));
+            let spare_inodes = match files {
+                // btrfs has no fixed number of inodes.
+                0 => u64::MAX,
+                _ => ffree.saturating_sub(self.distribution.min_free_inodes.of(files)),
+            };
+            Some(Usage { total_bytes, free_bytes, spare_bytes, spare_inodes })
+        });
+        bricks.min_by_key(|usage| usage.free_bytes)
+    }
+
+    /// The subvolume for the contents of a file of this size whose name hashes to `hashed`: that one, unless it is full or being removed
+    /// and another one has room (`dht_free_disk_available_subvol`).
+    pub(super) async fn placement(&self, layout: &Layout, hashed: usize, bytes: u64) -> usize {
+        if !self.is_distributed() {
+            return hashed;
+        }
+        let usages = self.usages().await;
+        let stays = |at: usize| !self.distribution.is_decommissioned[at];
+        if stays(hashed) && usages[hashed].is_none_or(|usage| usage.fits(bytes)) {
+            return hashed;
+        }
+        let is_usable =
+            |at: &usize| stays(*at) && layout.parts[*at].is_some() && self.subvolumes[*at].is_connected();
+        let usable = (0..usages.len()).filter(is_usable).filter_map(|at| Some((at, usages[at]?)));
+        let roomy = usable.filter(|(_, usage)| usage.fits(bytes) || !stays(hashed));
+        roomy.max_by_key(|(_, usage)| (usage.fits(bytes), usage.free_bytes)).map_or(hashed, |(at, _)| at)
+    }
+}
