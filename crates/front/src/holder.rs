@@ -4,7 +4,9 @@
 //! locks no memory and knows nothing of what it keeps.
 
 mod message;
+pub mod mount;
 mod supervise;
+mod table;
 
 use std::io;
 use std::os::fd::{BorrowedFd, FromRawFd, OwnedFd, RawFd};
@@ -14,6 +16,7 @@ use rustix::net::sockopt::{self, Timeout};
 
 use message::{Kind, Message};
 pub use supervise::{Ended, Lost, supervise};
+pub use table::{Slot, Table};
 
 /// Tells the worker the number of its descriptor to the holder.
 const ENVIRONMENT: &str = "LOCKSTEP_HOLDER";
@@ -32,6 +35,14 @@ pub fn make_way() {
         // SAFETY: raises a signal in this process.
         unsafe { libc::raise(libc::SIGKILL) };
     });
+}
+
+/// The exit status of [`restart`] (`EX_TEMPFAIL`).
+const EXIT_RESTART: i32 = 75;
+
+/// Ends this process now. The holder starts the program anew without delay, and does not count that as a death.
+pub fn restart() -> ! {
+    std::process::exit(EXIT_RESTART)
 }
 
 /// One kept thing.

@@ -1,13 +1,12 @@
 //! The program `mount.gfs2`: it ends when the file system is mounted, and its daemon goes on.
 
 use std::ffi::OsString;
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 
-use front::holder::{Ended, supervise};
+use front::holder::mount::{FAILED, SYSTEM_ERROR, USAGE_ERROR, exit_code, launch, not_started};
+use front::holder::supervise;
 use rustix::fs::{major, minor};
 use rustix::io::Errno;
 
@@ -15,17 +14,6 @@ use crate::options::{Request, USAGE};
 use crate::remount::remount;
 use crate::room::collected;
 use crate::{log, namespace, worker};
-
-/// Exit statuses of mount(8).
-const USAGE_ERROR: u8 = 1;
-const SYSTEM_ERROR: u8 = 2;
-pub const FAILED: u8 = 32;
-
-/// What a worker says when the file system is mounted; anything else is why it is not.
-pub const READY: &str = "ready";
-
-/// Before what it waits for.
-pub const WAITS: &str = "waits: ";
 
 /// What a worker that can have no successor keeps with its holder.
 pub const ALONE: &str = "alone";
@@ -95,40 +83,17 @@ fn start(request: &Request) -> Result<(), (u8, String)> {
     if request.remounts {
         return remount(request).map_err(failed);
     }
-    let system = |why: std::io::Error| (SYSTEM_ERROR, format!("the daemon does not start: {why}"));
-    let program = std::env::current_exe().map_err(system)?;
-    let words = request.words_from_anywhere().map_err(system)?;
+    let program = std::env::current_exe().map_err(not_started)?;
+    let words = request.words_from_anywhere().map_err(not_started)?;
     let mut command = Command::new(program);
-    command
-        .args(["mount.gfs2", HOLDER, &std::process::id().to_string()])
-        .args(words)
-        .current_dir("/")
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped());
+    command.args(["mount.gfs2", HOLDER, &std::process::id().to_string()]).args(words).current_dir("/");
     match front::nbd::socket_of(&request.device) {
         Some(socket) => command.env(MIRROR, socket),
         None => command.env_remove(MIRROR),
     };
-    // It has its own session, so that what is typed where it was started does not reach it.
-    // SAFETY: setsid(2) is safe between fork and exec.
-    unsafe { command.pre_exec(|| rustix::process::setsid().map(drop).map_err(Into::into)) };
-    let mut daemon = command.stderr(Stdio::null()).spawn().map_err(system)?;
-    let lines = BufReader::new(daemon.stdout.take().expect("it is piped")).lines();
-    let mut said = String::new();
-    for line in lines {
-        said = line.map_err(system)?;
-        let Some(what) = said.strip_prefix(WAITS) else { break };
-        eprintln!("mount.gfs2: {}: waiting {what}", request.device.display());
-        said.clear();
-    }
-    match &*said {
-        READY => {
-            widen_cache(&request.device);
-            Ok(())
-        }
-        "" => Err(failed("the daemon ended without a word".to_owned())),
-        why => Err(failed(why.to_owned())),
-    }
+    launch(command, |what| eprintln!("mount.gfs2: {}: waiting {what}", request.device.display()))?;
+    widen_cache(&request.device);
+    Ok(())
 }
 
 /// How far ahead the kernel reads a file that is read from one end to the other.
@@ -166,12 +131,5 @@ fn hold(args: &[OsString]) -> ExitCode {
             let _ = fuse::abort((major(found.st_rdev), minor(found.st_rdev)));
         }
     };
-    match supervise(&program, &words, &stuck) {
-        Ok(Ended::Exited(0) | Ended::Stopped) => ExitCode::SUCCESS,
-        Ok(Ended::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(FAILED)),
-        Err(lost) => {
-            tracing::error!(error = %lost, "the file system has lost its daemon");
-            ExitCode::from(SYSTEM_ERROR)
-        }
-    }
+    exit_code(supervise(&program, &words, &stuck))
 }

@@ -1,7 +1,7 @@
 //! The process that has the file system.
 
 use std::fs::OpenOptions;
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 
 use block::{Device, FileDevice};
 use front::holder::Holder;
+use front::holder::mount::{FAILED, READY, WAITS, resume_session, say, session_data};
 use front::nbd::NbdDisk;
 use fuse::abi::InitFlags;
-use fuse::{Agreed, Mount, Server, Wishes};
+use fuse::{Mount, Server, Wishes};
 use gfs2_fs::{FileSystem, Locks, OpenError, Redo};
 use rustc_hash::FxHashSet;
 use rustix::fs::{major, minor};
-use serde::{Deserialize, Serialize};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -31,7 +31,7 @@ use crate::namespace;
 use crate::options::Request;
 use crate::remount::{CHANGED, Remounts};
 use crate::room::Room;
-use crate::start::{ALONE, FAILED, MIRROR, READY, WAITS};
+use crate::start::{ALONE, MIRROR};
 
 /// Under what the holder keeps the kernel's end, what a successor does again, and where the daemon is asked.
 const SESSION: &str = "session";
@@ -46,14 +46,6 @@ const READ_BYTES_MAX: u32 = 128 << 10;
 
 /// `quota_quantum`: how often what was counted goes to the file that all nodes share.
 const QUOTA_INTERVAL: Duration = Duration::from_secs(60);
-
-/// What INIT had agreed on, for a successor.
-#[derive(Debug, Deserialize, Serialize)]
-struct Kept {
-    minor: u32,
-    flags: u64,
-    max_write_bytes: u32,
-}
 
 /// Why there is no mount.
 #[derive(Debug, thiserror::Error)]
@@ -92,11 +84,6 @@ pub fn run(request: &Request, caller: &str) -> ExitCode {
             ExitCode::from(FAILED)
         }
     }
-}
-
-/// To whoever started the daemon, if anybody still listens.
-fn say(what: &str) {
-    let _ = writeln!(io::stdout(), "{}", what.replace('\n', " "));
 }
 
 fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
@@ -189,22 +176,13 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
     let block_bytes = fs.totals()?.block_bytes;
     drop(alone);
     let server = match session {
-        Some(kept) => {
-            let agreed: Kept =
-                serde_json::from_slice(&kept.data).map_err(|why| system("holder")(why.into()))?;
-            let Kept { minor, flags, max_write_bytes } = agreed;
-            let agreed = Agreed { minor, flags: InitFlags(flags), max_write_bytes };
-            Server::resume(kept.fds, agreed).map_err(system("resume"))?
-        }
+        Some(kept) => resume_session(kept).map_err(system("resume"))?,
         None => mount(&request, caller, block_bytes, shared.is_some())?,
     };
     if let Some(holder) = holder.as_mut() {
-        let Agreed { minor, flags, max_write_bytes } = server.agreed();
-        let kept =
-            serde_json::to_vec(&Kept { minor, flags: flags.0, max_write_bytes }).expect("three numbers");
         // Open elsewhere, the mount would not end with this process.
         let fds: Vec<_> = server.descriptors().filter(|_| has_successor).collect();
-        holder.store(SESSION, &kept, &fds).map_err(system("holder"))?;
+        holder.store(SESSION, &session_data(&server), &fds).map_err(system("holder"))?;
     }
     let admin = Admin::open(&request.device, asked);
     if let (Some(holder), Some(admin)) = (holder.as_mut(), &admin) {

@@ -2,7 +2,9 @@
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{FGetXattr, Lk, LockCommand, LockRange, ReadReply, Request, Values};
+use gluster_format::fop::{
+    FGetXattr, INTERRUPT_LOCK, Lk, LockCommand, LockRange, ReadReply, Request, Values,
+};
 use gluster_format::xdr::Xdr;
 use rustix::io::Errno;
 
@@ -10,10 +12,6 @@ use crate::answer::{Outcome, encode};
 use crate::gate::refused;
 use crate::locks::{Claim, Owner, Verdict};
 use crate::{Brick, Call, Notice, Ticket};
-
-/// Asked for as an attribute: a signal has come for a program that waits for a lock (`GF_XATTR_INTRLK_CMD`). What follows is where the
-/// lock is: `WHENCE,START-LENGTH`.
-const INTERRUPT: &[u8] = b"glusterfs.intrlk.tposix.kblocked.";
 
 /// What a request comes to.
 #[derive(Debug, Default)]
@@ -111,7 +109,7 @@ impl Brick {
             Request::FSetXattr(r) => plain(self.set_xattrs_of_fd(call, r)),
             Request::RemoveXattr(r) => plain(self.remove_xattr(call, r)),
             Request::FRemoveXattr(r) => plain(self.remove_xattr_of_fd(call, r)),
-            Request::FGetXattr(r) if r.name.starts_with(INTERRUPT) => self.interrupt(call, r),
+            Request::FGetXattr(r) if r.name.starts_with(INTERRUPT_LOCK.as_bytes()) => self.interrupt(call, r),
             Request::GetXattr(r) => encode(self.get_xattr(call, r)).into(),
             Request::FGetXattr(r) => encode(self.get_xattr_of_fd(call, r)).into(),
             Request::XattrOp(r) => encode(self.counted(self.add_up(call, r), &r.xdata, &r.gfid, None)).into(),
@@ -184,7 +182,7 @@ impl Brick {
 
     /// A program does not wait any longer: the call that asked for its lock fails.
     fn interrupt(&self, call: &Call<'_>, request: &FGetXattr<'_>) -> Answer {
-        let range = request.name.strip_prefix(INTERRUPT).and_then(interrupted);
+        let range = request.name.strip_prefix(INTERRUPT_LOCK.as_bytes()).and_then(interrupted);
         let Some(range) = range else { return encode::<Values<'_>>(Err(Errno::INVAL.into())).into() };
         let mut turns = self.locks.interrupt(request.gfid, &owner(call), &range);
         for ticket in &mut turns {

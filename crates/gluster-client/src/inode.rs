@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use gluster_format::Gfid;
-use gluster_format::fop::{ANONYMOUS_FD, LockKind, LockRange};
+use gluster_format::fop::{ANONYMOUS_FD, LockRange};
 use rustc_hash::FxHashMap;
 
 use crate::layout::Layout;
@@ -248,7 +248,7 @@ pub struct Handle {
 struct Opened {
     fds: Fds,
     connected: Connected,
-    /// Programs' locks, as they were asked for, without those that later ones have undone.
+    /// Programs' locks; those of one owner do not overlap.
     locks: Vec<LockRange<'static>>,
     /// Somebody else has got one of them while bricks were away.
     has_lost_locks: bool,
@@ -298,27 +298,13 @@ impl Handle {
         self.opened().connected.clone()
     }
 
-    pub(crate) fn locks(&self) -> Vec<LockRange<'static>> {
+    /// The locks that programs hold through it.
+    pub fn locks(&self) -> Vec<LockRange<'static>> {
         self.opened().locks.clone()
     }
 
-    /// A program has taken or given back a lock.
-    pub(crate) fn keep_lock(&self, range: LockRange<'static>) {
-        let end = |range: &LockRange<'_>| match range.length {
-            0 => u64::MAX,
-            length => range.start.saturating_add(length),
-        };
-        let locks = &mut self.opened().locks;
-        let is_undone = |known: &LockRange<'_>| {
-            known.owner == range.owner && known.start >= range.start && end(known) <= end(&range)
-        };
-        locks.retain(|known| !is_undone(known));
-        let is_cut = |known: &LockRange<'_>| {
-            known.owner == range.owner && known.start < end(&range) && range.start < end(known)
-        };
-        if range.kind != LockKind::Unlock as u32 || locks.iter().any(is_cut) {
-            locks.push(range);
-        }
+    pub(crate) fn change_locks(&self, change: impl FnOnce(&mut Vec<LockRange<'static>>)) {
+        change(&mut self.opened().locks);
     }
 
     /// Forgets the locks of a program; whether there were any.

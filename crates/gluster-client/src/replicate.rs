@@ -278,7 +278,7 @@ impl Replicate {
     }
 
     /// Whether so many may change something, or speak for all (`afr_has_quorum`).
-    fn has_quorum(&self, members: Members) -> bool {
+    pub fn has_quorum(&self, members: Members) -> bool {
         let (count, all) = (members.len(), self.bricks.len());
         match self.quorum {
             Quorum::None => count > 0,
@@ -319,24 +319,6 @@ impl Replicate {
     ) -> Result<Answers, Errno> {
         let answers = self.ask(self.up(), caller, &[], request).await;
         if self.has_quorum(answers.succeeded()) { Ok(answers) } else { Err(answers.error()) }
-    }
-
-    /// One after the other, in the same order for everybody: whoever waits for the first has nothing that others wait for.
-    pub async fn ask_in_turn<'r>(
-        &self,
-        caller: &Caller<'_>,
-        request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Answer, Errno> {
-        let mut last = Err(Errno::NOTCONN);
-        for place in self.up().iter() {
-            let one = Members::one(place);
-            match self.ask(one, caller, &[], &request).await.into_best(one) {
-                Err(Errno::NOTCONN) => {}
-                Err(errno) => return Err(errno),
-                answer => last = answer,
-            }
-        }
-        last
     }
 
     /// Calls some members, and does not wait.

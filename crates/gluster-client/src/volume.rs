@@ -11,11 +11,13 @@ mod layouts;
 mod link_files;
 mod listed_once;
 mod listing;
+mod locking;
 mod moving;
 mod names;
 pub(crate) mod rebalance;
 mod renaming;
 mod reopening;
+mod resuming;
 mod space;
 mod split_brain;
 

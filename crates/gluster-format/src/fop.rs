@@ -21,3 +21,7 @@ pub use request::{
 
 /// `fd` of a request that goes to the inode, opened by nobody.
 pub const ANONYMOUS_FD: i64 = -2;
+
+/// Asked for as an attribute: a signal has come for a program that waits for a lock (`GF_XATTR_INTRLK_CMD`). What follows is where the
+/// lock is: `WHENCE,START-LENGTH`.
+pub const INTERRUPT_LOCK: &str = "glusterfs.intrlk.tposix.kblocked.";

@@ -1,6 +1,7 @@
 //! `mount.glusterfs`: GlusterFS volumes through FUSE.
 //!
 //! The program that mount(8) calls reads the options (`options`), starts the daemon (`start`), and ends when the volume is mounted. The daemon
+//! is a holder and a replaceable `worker`, which leaves its state with the holder (`kept`, `nodes`). The worker
 //! gets the volume's description from `glusterd` (`management`), has a connection to every brick (`links`), and answers the kernel (`handler`)
 //! with what [`gluster_client::Volume`] does.
 //!
@@ -9,12 +10,15 @@
 mod glustershd;
 mod handler;
 mod health;
+mod identity;
+mod kept;
 mod links;
 mod management;
 mod nodes;
 mod options;
 mod start;
 mod timers;
+mod worker;
 
 pub use glustershd::{command_line as glustershd_command_line, glustershd};
 pub use health::{command_line as mount_health_command_line, mount_health};

@@ -430,7 +430,7 @@ impl Port for Links {
     }
 
     fn new_gfid(&self) -> Gfid {
-        uuid::Uuid::new_v4().into_bytes()
+        crate::identity::new_gfid()
     }
 
     fn new_owner(&self) -> u64 {

@@ -1,24 +1,18 @@
-//! The kernel's numbers of inodes, and of what is open.
+//! The kernel's node ids and file handles. Each also has a record in shared memory, from which a successor restores it.
 
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use fuse::Errno;
+use front::holder::{Slot, Table};
 use fuse::abi::ROOT_ID;
+use fuse::{Errno, Unique};
 use gluster_client::Inode;
 use gluster_format::{Gfid, ROOT};
 use rustc_hash::FxHashMap;
+use uuid::Uuid;
 
-/// Inodes that the kernel knows, and how often it was told of each. Of some only that is left: it has to look them up again.
-#[derive(Debug, Default)]
-pub struct Nodes(Mutex<FxHashMap<u64, Node>>);
-
-#[derive(Debug)]
-struct Node {
-    gfid: Gfid,
-    inode: Option<Arc<Inode>>,
-    known: u64,
+/// Locks a mutex, also one that a panicking request has poisoned.
+pub fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// What stat(2) shows as an inode's number (`gfid_to_ino`).
@@ -26,97 +20,173 @@ pub fn number(gfid: &Gfid) -> u64 {
     if *gfid == ROOT { ROOT_ID } else { u64::from_be_bytes(gfid[8..].try_into().expect("eight bytes")) }
 }
 
-impl Nodes {
-    fn all(&self) -> MutexGuard<'_, FxHashMap<u64, Node>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+/// Objects by the kernel's number, which is the first word of their records. An object is None until it is restored.
+struct Mirrored<T, const WORDS: usize> {
+    objects: FxHashMap<u64, (Slot, Option<Arc<T>>)>,
+    records: Table<WORDS>,
+}
+
+impl<T, const WORDS: usize> Mirrored<T, WORDS> {
+    fn new(records: Table<WORDS>) -> Self {
+        Self { objects: records.iter().map(|(slot, record)| (record[0], (slot, None))).collect(), records }
     }
 
-    /// The kernel hears of an inode; its number for it.
-    pub fn introduce(&self, inode: Arc<Inode>) -> u64 {
-        let mut all = self.all();
-        let mut node = number(&inode.gfid);
-        // Two may have the same number, and 0 is none.
-        while node == 0 || all.get(&node).is_some_and(|other| other.gfid != inode.gfid) {
+    fn get(&self, number: u64) -> Option<Arc<T>> {
+        self.objects.get(&number)?.1.clone()
+    }
+
+    /// Sets the object; an existing record stays.
+    fn put(&mut self, record: [u64; WORDS], object: Arc<T>) -> Slot {
+        let entry = self.objects.entry(record[0]).or_insert_with(|| (self.records.insert(record), None));
+        entry.1 = Some(object);
+        entry.0
+    }
+
+    fn replace(&mut self, number: u64, object: Arc<T>) {
+        self.objects.entry(number).and_modify(|entry| entry.1 = Some(object));
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Arc<T>> {
+        let (slot, object) = self.objects.remove(&number)?;
+        self.records.remove(slot);
+        object
+    }
+}
+
+/// The inodes that the kernel knows. A record is the node id, the two halves of the gfid, and the lookup count.
+pub struct Nodes(Mutex<Mirrored<Inode, 4>>);
+
+const LOOKUPS: usize = 3;
+
+impl Mirrored<Inode, 4> {
+    fn gfid(&self, node: u64) -> Option<Gfid> {
+        let [_, high, low, _] = self.records.get(self.objects.get(&node)?.0);
+        Some(Uuid::from_u64_pair(high, low).into_bytes())
+    }
+
+    /// The node id that a gfid has, or would get. The first inode is the mount's root.
+    fn id(&self, gfid: &Gfid) -> u64 {
+        if self.gfid(ROOT_ID).is_none_or(|root| root == *gfid) {
+            return ROOT_ID;
+        }
+        let mut node = number(gfid);
+        // Two gfids may have the same number, and 0 is no id.
+        while node == 0 || self.gfid(node).is_some_and(|other| other != *gfid) {
             node = node.wrapping_add(1);
         }
-        let known = all.entry(node).or_insert(Node { gfid: inode.gfid, inode: None, known: 0 });
-        known.inode = Some(inode);
-        known.known += 1;
+        node
+    }
+}
+
+impl Nodes {
+    pub fn new(records: Table<4>) -> Self {
+        Self(Mirrored::new(records).into())
+    }
+
+    /// Counts a lookup of an inode; returns its node id.
+    pub fn introduce(&self, inode: Arc<Inode>) -> u64 {
+        let mut all = held(&self.0);
+        let (node, (high, low)) = (all.id(&inode.gfid), Uuid::from_bytes(inode.gfid).as_u64_pair());
+        let slot = all.put([node, high, low, 0], inode);
+        let lookups = all.records.get(slot)[LOOKUPS];
+        all.records.set(slot, LOOKUPS, lookups + 1);
         node
     }
 
-    /// The inode of a number.
+    /// The inode of a node id. One that is only known by its gfid, after a restart or a change of the volume, is found by `resolve`.
     ///
     /// # Errors
-    /// STALE if the kernel was not told of it, or has to look it up again.
-    pub fn get(&self, node: u64) -> Result<Arc<Inode>, Errno> {
-        self.all().get(&node).and_then(|node| node.inode.clone()).ok_or(Errno::STALE)
+    /// STALE for an unknown id; from `resolve`.
+    pub fn get(
+        &self,
+        node: u64,
+        resolve: impl FnOnce(Gfid) -> Result<Arc<Inode>, Errno>,
+    ) -> Result<Arc<Inode>, Errno> {
+        let all = held(&self.0);
+        if let Some(inode) = all.get(node) {
+            return Ok(inode);
+        }
+        let gfid = all.gfid(node).ok_or(Errno::STALE)?;
+        drop(all);
+        let inode = resolve(gfid)?;
+        held(&self.0).replace(node, Arc::clone(&inode));
+        Ok(inode)
     }
 
-    /// All of them are others from now on.
+    /// The node id of a gfid, if the kernel knows it.
+    pub fn find(&self, gfid: &Gfid) -> Option<u64> {
+        let all = held(&self.0);
+        Some(all.id(gfid)).filter(|node| all.objects.contains_key(node))
+    }
+
+    /// All node ids.
+    pub fn ids(&self) -> Vec<u64> {
+        held(&self.0).objects.keys().copied().collect()
+    }
+
+    /// Replaces every inode by its counterpart in a changed volume.
     pub fn change(&self, adopt: impl Fn(&Inode) -> Option<Arc<Inode>>) {
-        for node in self.all().values_mut() {
-            node.inode = node.inode.take().and_then(|inode| adopt(&inode));
+        for (_, inode) in held(&self.0).objects.values_mut() {
+            *inode = inode.take().and_then(|inode| adopt(&inode));
         }
     }
 
-    /// The kernel has forgotten what it heard so often.
+    /// The kernel gives back so many lookups.
     pub fn forget(&self, node: u64, times: u64) {
-        let mut all = self.all();
-        if let Some(Node { known, .. }) = all.get_mut(&node) {
-            *known = known.saturating_sub(times);
-            if *known == 0 && node != ROOT_ID {
-                all.remove(&node);
-            }
+        let mut all = held(&self.0);
+        let Some(&(slot, _)) = all.objects.get(&node) else { return };
+        match all.records.get(slot)[LOOKUPS].saturating_sub(times) {
+            0 if node != ROOT_ID => drop(all.remove(node)),
+            lookups => all.records.set(slot, LOOKUPS, lookups),
         }
     }
 }
 
-/// What is open, by the number that the kernel was given for it.
-#[derive(Debug)]
-pub struct Opened<T> {
-    all: Mutex<FxHashMap<u64, Arc<T>>>,
-    next: AtomicU64,
-}
-
-impl<T> Default for Opened<T> {
-    fn default() -> Self {
-        Self { all: Mutex::default(), next: AtomicU64::new(1) }
-    }
-}
+/// Open files or directories. A record is the file handle, the node id, and the flags of open(2).
+pub struct Opened<T>(Mutex<Mirrored<T, 3>>);
 
 impl<T> Opened<T> {
-    fn all(&self) -> MutexGuard<'_, FxHashMap<u64, Arc<T>>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn new(records: Table<3>) -> Self {
+        Self(Mirrored::new(records).into())
     }
 
-    /// A number for something that was opened.
-    pub fn add(&self, opened: T) -> u64 {
-        let number = self.next.fetch_add(1, Relaxed);
-        self.all().insert(number, Arc::new(opened));
-        number
+    /// Returns the file handle, which is the number of the request: never reused, and the same if the request is resent.
+    pub fn add(&self, request: Unique, node: u64, flags: u32, opened: T) -> u64 {
+        held(&self.0).put([request.number(), node, flags.into()], Arc::new(opened));
+        request.number()
     }
 
     /// # Errors
-    /// BADF if there is nothing of that number.
-    pub fn get(&self, number: u64) -> Result<Arc<T>, Errno> {
-        self.all().get(&number).cloned().ok_or(Errno::BADF)
+    /// BADF for a handle that is unknown or not restored.
+    pub fn get(&self, fh: u64) -> Result<Arc<T>, Errno> {
+        held(&self.0).get(fh).ok_or(Errno::BADF)
     }
 
-    /// All of them, with their numbers.
+    /// The node id and flags of a predecessor's handle that is not restored yet.
+    pub fn inherited(&self, fh: u64) -> Option<(u64, u32)> {
+        let all = held(&self.0);
+        let (slot, None) = all.objects.get(&fh)? else { return None };
+        let [_, node, flags] = all.records.get(*slot);
+        Some((node, flags as u32))
+    }
+
+    /// All handles, restored or not.
+    pub fn handles(&self) -> Vec<u64> {
+        held(&self.0).objects.keys().copied().collect()
+    }
+
+    /// All that are restored, with their handles.
     pub fn each(&self) -> Vec<(u64, Arc<T>)> {
-        self.all().iter().map(|(number, opened)| (*number, Arc::clone(opened))).collect()
+        held(&self.0).objects.iter().filter_map(|(fh, (_, opened))| Some((*fh, opened.clone()?))).collect()
     }
 
-    /// It is another one from now on, if it was not closed meanwhile.
-    pub fn replace(&self, number: u64, opened: T) {
-        if let Some(known) = self.all().get_mut(&number) {
-            *known = Arc::new(opened);
-        }
+    /// Replaces one, unless it was closed meanwhile.
+    pub fn replace(&self, fh: u64, opened: T) {
+        held(&self.0).replace(fh, Arc::new(opened));
     }
 
-    /// It is closed.
-    pub fn remove(&self, number: u64) -> Option<Arc<T>> {
-        self.all().remove(&number)
+    /// Removes one that is closed.
+    pub fn remove(&self, fh: u64) -> Option<Arc<T>> {
+        held(&self.0).remove(fh)
     }
 }

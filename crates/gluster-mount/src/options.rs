@@ -1,6 +1,6 @@
 //! What mount(8) passes on: a volume, a directory, and a list of options.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use fuse::{FLAGS, MountFlags};
@@ -14,6 +14,10 @@ Mount a GlusterFS volume
 
 Usage: mount.glusterfs SERVER[,SERVER…]:/VOLUME[/DIRECTORY] DIRECTORY [-o OPTION[,OPTION…]]
        mount.glusterfs VOLFILE DIRECTORY [-o OPTION[,OPTION…]]
+       mount.glusterfs --upgrade DIRECTORY
+
+A daemon that dies is restarted under the mount; open files and locks go on. --upgrade replaces it
+by the program that is installed now. SIGTERM unmounts the volume unless it is in use.
 
 mount(8) calls it for `mount -t glusterfs`. Options beside those that mount(8) knows:
 
@@ -160,6 +164,15 @@ impl Request {
             .filter(|option| !option.is_empty())
             .try_for_each(|option| request.take(option))?;
         Ok(request)
+    }
+
+    /// The same with relative paths resolved against `base`.
+    pub fn relative_to(self, base: &Path) -> Self {
+        Self {
+            directory: base.join(self.directory),
+            log_file: self.log_file.map(|file| base.join(file)),
+            ..self
+        }
     }
 
     fn take(&mut self, option: &str) -> Result<(), Mistake> {

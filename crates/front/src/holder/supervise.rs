@@ -16,8 +16,8 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::process::{Pid, PidfdFlags, Signal};
 use thiserror::Error;
 
-use super::ENVIRONMENT;
 use super::message::{self, Kind, Message};
+use super::{ENVIRONMENT, EXIT_RESTART};
 
 const KEPT_MAX: usize = 1024;
 
@@ -77,7 +77,7 @@ pub enum Lost {
 /// What the holder keeps: data and descriptors by name.
 type Store = BTreeMap<String, (Vec<u8>, Vec<OwnedFd>)>;
 
-/// Runs `program` with `arguments` until it ends in an orderly way: it exits (with any status but a panic's), or it ends
+/// Runs `program` with `arguments` until it ends in an orderly way: it exits (with any status but that of a panic or a restart), or it ends
 /// after SIGTERM or SIGINT, which are passed on, unless it has said that it stays. When it dies otherwise it is started again, at once the first time and
 /// then with growing delays. The program is looked up each time, so a replaced file is what runs next.
 ///
@@ -98,6 +98,7 @@ pub fn supervise(program: &Path, arguments: &[OsString], stuck: &dyn Fn(&[&str])
         let (mut child, socket) = spawn(program, arguments).map_err(start)?;
         let status = attend(&mut child, &socket, &mut signals, &mut store, stuck)?;
         match status.code() {
+            Some(EXIT_RESTART) if !signals.told_to_stop => continue,
             Some(code) if code != EXIT_PANIC => return Ok(Ended::Exited(code)),
             _ if signals.told_to_stop => return Ok(Ended::Stopped),
             _ => {}

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use gluster_format::Gfid;
-use gluster_format::fop::{ANONYMOUS_FD, LockCommand};
+use gluster_format::fop::ANONYMOUS_FD;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
-use super::reopening::ONCE;
 use crate::Errno;
 use crate::inode::{Connected, Fds, Handle, Inode};
 use crate::replicate::Place;
@@ -28,7 +27,7 @@ impl Volume {
     /// A file that was opened in the volume before, with the locks of programs.
     ///
     /// # Errors
-    /// NOENT if it is not there any more; from the bricks.
+    /// STALE if it is not there any more; from the bricks.
     pub async fn adopt_open(&self, before: &Self, old: &Handle) -> Result<Arc<Handle>, Errno> {
         let Some(inode) = self.adopt(before, &old.inode) else { return self.open_moved(old).await };
         let at = inode.subvolume();
@@ -52,16 +51,7 @@ impl Volume {
 
     /// A file whose subvolume is gone: it was moved to another one before.
     async fn open_moved(&self, old: &Handle) -> Result<Arc<Handle>, Errno> {
-        let caller = Caller::default();
-        let (inode, _) = self.search(&caller, Place::Inode(old.inode.gfid)).await?;
-        let handle = self.open(&caller, inode, old.flags & !ONCE).await?;
-        for range in old.locks() {
-            let owner = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
-            if self.lock(&owner, &handle, LockCommand::Set, &range).await == Err(Errno::AGAIN) {
-                handle.lose_locks();
-            }
-        }
-        Ok(handle)
+        self.reclaim(self.resolve(old.inode.gfid).await?, old.flags, &old.locks()).await
     }
 
     /// Has a directory on all subvolumes, with all that are above it.

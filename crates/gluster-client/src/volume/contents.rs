@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use gluster_format::fop::{
-    ANONYMOUS_FD, Discard, FTruncate, Fallocate, Flush, Fsync, Lk, LockCommand, LockRange, Open, OpenedFd,
-    Read, ReadLink, ReadReply, Release, Reply, Request, Seek, SeekOffset, Target, Write, ZeroFill,
+    ANONYMOUS_FD, Discard, FTruncate, Fallocate, Flush, Fsync, Open, OpenedFd, Read, ReadLink, ReadReply,
+    Release, Reply, Request, Seek, SeekOffset, Target, Write, ZeroFill,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -293,34 +293,5 @@ impl Volume {
             Ok((answer.read::<Reply<'_, SeekOffset>>()?.0.body.offset, None))
         };
         self.at_its_place(inode, seek).await
-    }
-
-    /// Takes, tests or gives back a program's lock on a range, on all bricks; gives what is in the way, or the lock.
-    ///
-    /// # Errors
-    /// AGAIN if somebody else has it.
-    pub async fn lock(
-        &self,
-        caller: &Caller<'_>,
-        handle: &Handle,
-        command: LockCommand,
-        range: &LockRange<'static>,
-    ) -> Result<LockRange<'static>, Errno> {
-        let gfid = handle.inode.gfid;
-        let ask = async |_| {
-            let fds = self.fds(handle).await?;
-            let request = |member: usize| {
-                let (fd, command, range) = (fds[member], command as u32, range.clone());
-                Request::Lk(Lk { gfid, fd, command, kind: range.kind, range, ..Lk::default() })
-            };
-            let answer = self.subvolumes[fds.subvolume].ask_in_turn(caller, request).await?;
-            Ok((answer, self.locked_file(&handle.inode, fds.subvolume).await))
-        };
-        let answer = self.at_its_place(&handle.inode, ask).await?;
-        let found = answer.read::<Reply<'_, LockRange<'_>>>()?.0.body;
-        if command != LockCommand::Get {
-            handle.keep_lock(range.clone());
-        }
-        Ok(LockRange { owner: found.owner.into_owned().into(), ..found })
     }
 }

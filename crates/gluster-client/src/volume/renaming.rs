@@ -19,11 +19,11 @@ pub(super) const FILES: &str = "dht.file.migrate";
 
 /// A name in a directory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-struct Entry<'a> {
-    parent: Gfid,
-    name: &'a [u8],
+pub(super) struct Entry<'a> {
+    pub parent: Gfid,
+    pub name: &'a [u8],
     /// The subvolume where it belongs.
-    belongs: usize,
+    pub belongs: usize,
 }
 
 impl Volume {
@@ -50,16 +50,7 @@ impl Volume {
             Some(target) if !target.is_directory() && source.is_directory() => return Err(Errno::NOTDIR),
             _ => {}
         }
-        let old = Entry {
-            parent: from.gfid,
-            name: old,
-            belongs: self.layout(caller, from).await?.subvolume(old).ok_or(Errno::IO)?,
-        };
-        let new = Entry {
-            parent: to.gfid,
-            name: new,
-            belongs: self.layout(caller, to).await?.subvolume(new).ok_or(Errno::IO)?,
-        };
+        let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
         let caller = &self.at_this_time(caller, CTIME | PARENT);
         if source.is_directory() {
             if let Some(target) = &target {
@@ -89,6 +80,16 @@ impl Volume {
             target.lose_name(names);
         }
         Ok(())
+    }
+
+    pub(super) async fn entry<'a>(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &'a [u8],
+    ) -> Result<Entry<'a>, Errno> {
+        let belongs = self.layout(caller, parent).await?.subvolume(name).ok_or(Errno::IO)?;
+        Ok(Entry { parent: parent.gfid, name, belongs })
     }
 
     /// Nobody moves these files to other subvolumes meanwhile.
@@ -152,7 +153,7 @@ impl Volume {
         join_all(renamed).await.into_iter().collect()
     }
 
-    async fn rename_at(
+    pub(super) async fn rename_at(
         &self,
         caller: &Caller<'_>,
         at: usize,

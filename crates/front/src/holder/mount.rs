@@ -1,0 +1,90 @@
+//! What mount helpers share: starting a daemon under a holder, and passing its FUSE session on to a successor.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode, Stdio};
+
+use fuse::abi::InitFlags;
+use fuse::{Agreed, Server};
+use serde::{Deserialize, Serialize};
+
+use super::{Ended, Kept, Lost};
+
+/// Exit status of mount(8): incorrect invocation.
+pub const USAGE_ERROR: u8 = 1;
+/// Exit status of mount(8): out of memory, cannot fork.
+pub const SYSTEM_ERROR: u8 = 2;
+/// Exit status of mount(8): mount failure.
+pub const FAILED: u8 = 32;
+
+/// What a worker says when the file system is mounted; anything else is why it is not.
+pub const READY: &str = "ready";
+
+/// Prefix of a line that says what a worker is waiting for.
+pub const WAITS: &str = "waits: ";
+
+/// Writes a line to the mount helper, if that still listens.
+pub fn say(what: &str) {
+    let _ = writeln!(io::stdout(), "{}", what.replace('\n', " "));
+}
+
+/// The exit status and message for a daemon that cannot be started.
+pub fn not_started(why: io::Error) -> (u8, String) {
+    (SYSTEM_ERROR, format!("the daemon does not start: {why}"))
+}
+
+/// Starts a daemon and waits until it says [`READY`]; `waits` is told what it is waiting for.
+///
+/// # Errors
+/// An exit status of mount(8) and the reason.
+pub fn launch(mut command: Command, waits: impl Fn(&str)) -> Result<(), (u8, String)> {
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    // In a session of its own, signals from the terminal do not reach it.
+    // SAFETY: setsid(2) is safe between fork and exec.
+    unsafe { command.pre_exec(|| rustix::process::setsid().map(drop).map_err(Into::into)) };
+    let mut daemon = command.spawn().map_err(not_started)?;
+    for line in BufReader::new(daemon.stdout.take().expect("it is piped")).lines() {
+        let said = line.map_err(not_started)?;
+        match said.strip_prefix(WAITS) {
+            Some(what) => waits(what),
+            None if said == READY => return Ok(()),
+            None => return Err((FAILED, said)),
+        }
+    }
+    Err((FAILED, "the daemon ended without a word".to_owned()))
+}
+
+/// The holder's exit status for the outcome of [`supervise`](super::supervise).
+pub fn exit_code(outcome: Result<Ended, Lost>) -> ExitCode {
+    match outcome {
+        Ok(Ended::Stopped) => ExitCode::SUCCESS,
+        Ok(Ended::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(FAILED)),
+        Err(lost) => {
+            tracing::error!(error = %lost, "the file system has lost its daemon");
+            ExitCode::from(SYSTEM_ERROR)
+        }
+    }
+}
+
+/// What INIT agreed on.
+#[derive(Deserialize, Serialize)]
+struct Session {
+    minor: u32,
+    flags: u64,
+    max_write_bytes: u32,
+}
+
+/// The data to store beside a server's descriptors.
+pub fn session_data(server: &Server) -> Vec<u8> {
+    let Agreed { minor, flags, max_write_bytes } = server.agreed();
+    serde_json::to_vec(&Session { minor, flags: flags.0, max_write_bytes }).expect("three numbers")
+}
+
+/// Resumes a session that was stored with [`session_data`].
+///
+/// # Errors
+/// As [`Server::resume`]; `InvalidData` for other data.
+pub fn resume_session(kept: Kept) -> io::Result<Server> {
+    let Session { minor, flags, max_write_bytes } = serde_json::from_slice(&kept.data)?;
+    Server::resume(kept.fds, Agreed { minor, flags: InitFlags(flags), max_write_bytes })
+}

@@ -1,0 +1,186 @@
+//! Taking over from a client process that died: its inodes and open files, and the operations that it left half done.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use gluster_format::Gfid;
+use gluster_format::dict::Dict;
+use gluster_format::fop::{LockCommand, LockRange, Read, ReadReply, Request, Write};
+use gluster_format::rpc::Caller;
+
+use super::names::is_directory;
+use super::renaming::Entry;
+use super::reopening::ONCE;
+use super::{CTIME, MTIME, PARENT, Volume};
+use crate::Errno;
+use crate::inode::{Handle, Inode};
+use crate::members::Members;
+use crate::replicate::{Found, Place};
+
+/// A brick may not have noticed yet that the previous lock holder's connection is closed: how often a lock is tried, and the pause.
+const RECLAIM_ATTEMPTS: u32 = 10;
+const RECLAIM_PAUSE: Duration = Duration::from_millis(20);
+
+/// How much other clients may have appended ahead of a repeated append for it to be recognised.
+const APPENDED_BYTES_MAX: usize = 64 << 20;
+const SEARCH_READ_BYTES: u32 = 1 << 20;
+
+impl Volume {
+    /// Finds an inode by its gfid alone.
+    ///
+    /// # Errors
+    /// STALE if it is gone; NOTCONN, IO.
+    pub async fn resolve(&self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
+        let found = self.search(&Caller::default(), Place::Inode(gfid)).await;
+        let (inode, attributes) =
+            found.map_err(|errno| if errno == Errno::NOENT { Errno::STALE } else { errno })?;
+        if attributes.nlink == 0 {
+            inode.lose_name(0);
+        }
+        Ok(inode)
+    }
+
+    /// Opens a file again and reclaims its locks. If another client has taken one, the handle fails with BADFD from then on.
+    ///
+    /// # Errors
+    /// From the bricks.
+    pub async fn reclaim(
+        &self,
+        inode: Arc<Inode>,
+        flags: u32,
+        locks: &[LockRange<'static>],
+    ) -> Result<Arc<Handle>, Errno> {
+        let handle = self.open(&Caller::default(), inode, flags & !ONCE).await?;
+        let mut outcome = Ok(());
+        if handle.inode.is_nameless() {
+            outcome = self.keep_open(&Caller::default(), &handle.inode).await;
+        }
+        for range in locks {
+            if outcome.is_ok() {
+                outcome = self.reclaim_lock(&handle, range).await;
+            }
+        }
+        match outcome {
+            Ok(()) => {}
+            Err(Errno::AGAIN) => handle.lose_locks(),
+            Err(errno) => {
+                self.release(&handle).await;
+                return Err(errno);
+            }
+        }
+        Ok(handle)
+    }
+
+    async fn reclaim_lock(&self, handle: &Handle, range: &LockRange<'static>) -> Result<(), Errno> {
+        let owner = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
+        for _ in 0..RECLAIM_ATTEMPTS {
+            match self.lock(&owner, handle, LockCommand::Set, range).await {
+                Err(Errno::AGAIN) => drop(self.port.sleep(RECLAIM_PAUSE).await),
+                outcome => return outcome.map(drop),
+            }
+        }
+        Err(Errno::AGAIN)
+    }
+
+    /// Completes an append that reached some replicas; false if it reached none. `offset` is the file size that the writer saw.
+    ///
+    /// # Errors
+    /// From the bricks.
+    pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
+        let fds = self.fds(handle).await?;
+        let (gfid, replicate) = (handle.inode.gfid, &self.subvolumes[fds.subvolume]);
+        let sources = replicate.readable(&handle.inode).await?.data;
+        let mut reached = Members::NONE;
+        for member in sources.iter() {
+            if self.has_appended((fds.subvolume, member), gfid, offset, bytes).await? {
+                reached = reached.or(Members::one(member));
+            }
+        }
+        if reached.is_empty() {
+            return Ok(false);
+        }
+        let (size, flags, missed) = (bytes.len() as u32, handle.flags, sources.minus(reached));
+        let request =
+            |at: usize| Request::Write(Write { gfid, fd: fds[at], offset, size, flags, ..Write::default() });
+        let caller = self.at_this_time(&Caller::default(), CTIME | MTIME);
+        let answers = replicate.ask(missed, &caller, bytes, request).await;
+        if answers.succeeded() == missed { Ok(true) } else { Err(answers.error()) }
+    }
+
+    /// Whether one brick's copy has `bytes` at `start` or later.
+    async fn has_appended(
+        &self,
+        (at, member): (usize, usize),
+        gfid: Gfid,
+        start: u64,
+        bytes: &[u8],
+    ) -> Result<bool, Errno> {
+        let (one, mut tail) = (Members::one(member), Vec::new());
+        while tail.len() < APPENDED_BYTES_MAX {
+            // The handle itself may be write-only.
+            let (fd, offset) = (gluster_format::fop::ANONYMOUS_FD, start + tail.len() as u64);
+            let request =
+                |_| Request::Read(Read { gfid, fd, offset, size: SEARCH_READ_BYTES, ..Read::default() });
+            let answer =
+                self.subvolumes[at].ask(one, &Caller::default(), &[], request).await.into_best(one)?;
+            let (reply, payload) = answer.read::<ReadReply<'_>>()?;
+            let read = &payload[..payload.len().min(reply.size as usize)];
+            tail.extend_from_slice(read);
+            if read.len() < SEARCH_READ_BYTES as usize {
+                break;
+            }
+        }
+        Ok(tail.windows(bytes.len().max(1)).any(|window| window == bytes))
+    }
+
+    /// Completes a rename that has taken effect on some subvolume; false if it has on none. `is_known` says whether an inode can
+    /// be the source, as opposed to one that another client has put there since.
+    ///
+    /// # Errors
+    /// From the bricks.
+    pub async fn finish_rename(
+        &self,
+        (from, old): (&Inode, &[u8]),
+        (to, new): (&Inode, &[u8]),
+        is_known: impl Fn(&Gfid) -> bool,
+    ) -> Result<bool, Errno> {
+        let caller = &self.at_this_time(&Caller::default(), CTIME | PARENT);
+        let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
+        let (olds, news) = (self.copies(&old).await?, self.copies(&new).await?);
+        let is_source = |(_, found): &&(usize, Found)| !found.is_link() && is_known(&found.attributes.gfid);
+        // Once the old name is gone, the subvolume of the new name says which inode it has.
+        let moved = || news.iter().find(|(at, _)| *at == new.belongs).or_else(|| news.iter().find(is_source));
+        let Some((_, source)) = olds.iter().find(is_source).or_else(moved) else { return Ok(false) };
+        let gfid = source.attributes.gfid;
+        let is_same = |(_, found): &&(usize, Found)| found.attributes.gfid == gfid;
+        let Some((has, _)) = news.iter().filter(is_same).find(is_source) else { return Ok(false) };
+        if is_directory(&source.attributes) {
+            for (at, _) in olds.iter().filter(is_same) {
+                self.rename_at(caller, *at, &old, &new, None, &Dict::default()).await?;
+            }
+            return Ok(true);
+        }
+        for (at, _) in news.iter().filter(|copy| !is_same(copy)) {
+            self.remove_name(caller, *at, new.parent, new.name, Dict::default()).await?;
+        }
+        if *has != new.belongs {
+            self.make_link((new.belongs, *has), gfid, new.parent, new.name).await?;
+        }
+        for (at, _) in olds.iter().filter(is_same) {
+            self.remove_name(caller, *at, old.parent, old.name, Dict::default()).await?;
+        }
+        Ok(true)
+    }
+
+    /// What each subvolume has under a name. An ordinary lookup would recreate a half-renamed directory under both names.
+    async fn copies(&self, entry: &Entry<'_>) -> Result<Vec<(usize, Found)>, Errno> {
+        let (caller, place) = (Caller::default(), Place::Name(entry.parent, entry.name));
+        let all = join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(&caller, place))).await;
+        let there = all
+            .into_iter()
+            .enumerate()
+            .filter(|(_, found)| !matches!(found, Err(Errno::NOENT | Errno::STALE)));
+        there.map(|(at, found)| Ok((at, found?))).collect()
+    }
+}

@@ -1,0 +1,178 @@
+//! Attributes, extended attributes and statfs(2).
+
+use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use fuse::abi::{
+    Attr, AttrOut, EntryOut, FATTR_ATIME, FATTR_ATIME_NOW, FATTR_FH, FATTR_GID, FATTR_MODE, FATTR_MTIME,
+    FATTR_MTIME_NOW, FATTR_SIZE, FATTR_UID, SetattrIn, StatfsOut,
+};
+use fuse::{Answer, Errno, Operation};
+use futures_executor::block_on;
+use gluster_client::{Inode, SetAttributes, Volume};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::{Handler, Outcome, done, refusal};
+use crate::nodes::number;
+
+/// Attributes that hold access lists.
+const ACCESS_LISTS: &[u8] = b"system.posix_acl_";
+
+fn attr(found: &Iatt) -> Attr {
+    Attr {
+        ino: number(&found.gfid),
+        size: found.size,
+        blocks: found.blocks,
+        atime: found.atime as u64,
+        mtime: found.mtime as u64,
+        ctime: found.ctime as u64,
+        atimensec: found.atime_nsec,
+        mtimensec: found.mtime_nsec,
+        ctimensec: found.ctime_nsec,
+        mode: found.mode,
+        nlink: found.nlink,
+        uid: found.uid,
+        gid: found.gid,
+        rdev: found.device_number(),
+        blksize: found.blksize,
+        flags: 0,
+    }
+}
+
+impl Handler {
+    pub(super) fn entry(&self, inode: Arc<Inode>, found: &Iatt) -> EntryOut {
+        let out = EntryOut::found(self.attr(found), 0, self.options.attributes);
+        let names = self.options.names;
+        EntryOut {
+            nodeid: self.nodes.introduce(inode),
+            entry_valid: names.as_secs(),
+            entry_valid_nsec: names.subsec_nanos(),
+            ..out
+        }
+    }
+
+    /// Attributes that the kernel and `ls` ask for again and again, and that are not there unless somebody wants them.
+    fn is_unseen(&self, xattr: &[u8]) -> bool {
+        match xattr {
+            b"security.selinux" => !self.options.has_labels,
+            b"security.capability" => !self.options.has_capabilities,
+            _ => false,
+        }
+    }
+
+    pub(super) fn attr(&self, found: &Iatt) -> Attr {
+        /// Both of these bits on a file say that it is being moved to another subvolume (`DHT_STRIP_PHASE1_FLAGS`).
+        const MOVES: u32 = 0o3000;
+        let is_file = found.mode & 0o170_000 == 0o100_000;
+        let is_moved = self.is_distributed.load(Relaxed) && is_file && found.mode & MOVES == MOVES;
+        Attr { mode: if is_moved { found.mode & !MOVES } else { found.mode }, ..attr(found) }
+    }
+
+    pub(super) fn attributes(&self, found: &Iatt) -> Answer {
+        Answer::Attr(AttrOut::new(self.attr(found), self.options.attributes))
+    }
+
+    pub(super) fn set_attributes(
+        &self,
+        caller: &Caller<'_>,
+        volume: &Volume,
+        inode: &Arc<Inode>,
+        asked: &SetattrIn,
+    ) -> Outcome {
+        let is = |bit: u32| asked.valid & bit != 0;
+        let mut found = None;
+        if is(FATTR_SIZE) {
+            let file = if is(FATTR_FH) { self.files.get(asked.fh).ok() } else { None };
+            found = Some(match file {
+                Some(file) => block_on(file.volume.truncate_open(caller, &file.what, asked.size)),
+                None => block_on(volume.truncate(caller, inode, asked.size)),
+            });
+        }
+        let now = || {
+            let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+            (now.as_secs() as i64, now.subsec_nanos())
+        };
+        let time = |given: u32, current: u32, s: u64, nsec: u32| {
+            if is(current) { Some(now()) } else { is(given).then_some((s as i64, nsec)) }
+        };
+        let changes = SetAttributes {
+            mode: is(FATTR_MODE).then_some(asked.mode & 0o7777),
+            uid: is(FATTR_UID).then_some(asked.uid),
+            gid: is(FATTR_GID).then_some(asked.gid),
+            atime: time(FATTR_ATIME, FATTR_ATIME_NOW, asked.atime, asked.atimensec),
+            mtime: time(FATTR_MTIME, FATTR_MTIME_NOW, asked.mtime, asked.mtimensec),
+        };
+        let found = match found.transpose().map_err(refusal)? {
+            Some(found) if changes == SetAttributes::default() => found,
+            _ => block_on(volume.set_attributes(caller, inode, &changes)).map_err(refusal)?,
+        };
+        Ok(self.attributes(&found))
+    }
+
+    pub(super) fn room(caller: &Caller<'_>, volume: &Volume, inode: &Inode) -> Outcome {
+        let found = block_on(volume.room(caller, inode)).map_err(refusal)?;
+        Ok(Answer::Statfs(StatfsOut {
+            blocks: found.blocks,
+            bfree: found.bfree,
+            bavail: found.bavail,
+            files: found.files,
+            ffree: found.ffree,
+            bsize: found.bsize as u32,
+            namelen: found.namemax as u32,
+            frsize: found.frsize as u32,
+            ..StatfsOut::default()
+        }))
+    }
+
+    pub(super) fn xattr(
+        &self,
+        caller: &Caller<'_>,
+        volume: &Volume,
+        inode: &Inode,
+        operation: Operation<'_>,
+    ) -> Outcome {
+        match operation {
+            Operation::Getxattr(_, name)
+            | Operation::Setxattr { name, .. }
+            | Operation::Removexattr(name)
+                if !self.options.has_acl && name.as_bytes().starts_with(ACCESS_LISTS) =>
+            {
+                Err(Errno::OPNOTSUPP)
+            }
+            Operation::Getxattr(_, name) if self.is_unseen(name.as_bytes()) => Err(Errno::NODATA),
+            Operation::Getxattr(asked, name) if name == crate::health::XATTR => {
+                sized(crate::health::of(volume).into_bytes(), asked.size)
+            }
+            Operation::Getxattr(asked, name) => {
+                let found = block_on(volume.xattrs(caller, inode, name.as_bytes())).map_err(refusal)?;
+                let value = found.into_iter().find(|(key, _)| key == name.as_bytes()).ok_or(Errno::NODATA)?.1;
+                sized(value, asked.size)
+            }
+            Operation::Listxattr(asked) => {
+                let found = block_on(volume.xattrs(caller, inode, b"")).map_err(refusal)?;
+                sized(
+                    found.into_iter().flat_map(|(name, _)| name.into_iter().chain([0])).collect(),
+                    asked.size,
+                )
+            }
+            Operation::Setxattr { name, value, flags, .. } => {
+                done(block_on(volume.set_xattr(caller, inode, name.as_bytes(), Some(value), flags)))
+            }
+            Operation::Removexattr(name) => {
+                done(block_on(volume.set_xattr(caller, inode, name.as_bytes(), None, 0)))
+            }
+            _ => Err(Errno::NOSYS),
+        }
+    }
+}
+
+/// As getxattr(2) wants it: how much there is, or that.
+fn sized(value: Vec<u8>, size: u32) -> Outcome {
+    match size {
+        0 => Ok(Answer::XattrSize(value.len() as u32)),
+        size if value.len() > size as usize => Err(Errno::RANGE),
+        _ => Ok(Answer::Bytes(value)),
+    }
+}

@@ -1,0 +1,129 @@
+//! Requests on open files.
+
+use std::io::IoSlice;
+use std::sync::Arc;
+
+use fuse::abi::{CreateOut, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FallocateIn, OpenOut, ReadIn};
+use fuse::{Answer, Call, Errno, Operation, Request, Unique};
+use futures_executor::block_on;
+use gluster_client::{Allocation, Handle, Volume};
+use gluster_format::fop::LockCommand;
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::locks::owner;
+use super::{Handler, Open, Outcome, done, refusal};
+use crate::nodes::held;
+
+/// linux/falloc.h, linux/fs.h and unistd.h.
+const FALLOC_KEEP_SIZE: u32 = 1;
+const FALLOC_PUNCH_HOLE: u32 = 2;
+const FALLOC_ZERO_RANGE: u32 = 16;
+const SEEK_DATA: u32 = 3;
+const SEEK_HOLE: u32 = 4;
+
+impl Handler {
+    pub(super) fn open_file(
+        &self,
+        volume: &Arc<Volume>,
+        request: Unique,
+        node: u64,
+        what: Arc<Handle>,
+    ) -> OpenOut {
+        let open_flags = if self.options.past_cache { FOPEN_DIRECT_IO } else { FOPEN_KEEP_CACHE };
+        let fh = self.files.add(request, node, what.flags, Open { volume: Arc::clone(volume), what });
+        OpenOut { fh, open_flags, ..OpenOut::default() }
+    }
+
+    pub(super) fn created(
+        &self,
+        volume: &Arc<Volume>,
+        request: &Request<'_>,
+        handle: Arc<Handle>,
+        found: &Iatt,
+    ) -> Answer {
+        let entry = self.entry(Arc::clone(&handle.inode), found);
+        Answer::Created(CreateOut {
+            entry,
+            open: self.open_file(volume, request.unique, entry.nodeid, handle),
+        })
+    }
+
+    /// Closes a file, and releases the locks that belong to it (flock(2), OFD locks).
+    pub(super) fn release(&self, node: u64, fh: u64) {
+        let file = self.files.remove(fh);
+        held(&self.locks).set(node, fh, &[]);
+        if let Some(file) = file {
+            block_on(file.volume.unlock_all(&file.what));
+            block_on(file.volume.release(&file.what));
+        }
+    }
+
+    pub(super) fn read(&self, call: Call, read: &ReadIn) {
+        let caller = self.caller(&call.request());
+        let done = self.file(read.fh).and_then(|file| {
+            block_on(file.volume.read(&caller, &file.what, read.offset, read.size)).map_err(refusal)
+        });
+        match done {
+            Ok(read) => call.answer_bytes(&[IoSlice::new(read.bytes())]),
+            Err(errno) => call.answer(Err(errno)),
+        }
+    }
+
+    /// What is asked of something open; none if it is something else.
+    pub(super) fn answer_open(
+        &self,
+        caller: &Caller<'_>,
+        request: &Request<'_>,
+    ) -> Result<Option<Answer>, Errno> {
+        let answer = match request.operation {
+            Operation::Releasedir(asked) => {
+                self.release_directory(asked.fh);
+                Ok(Answer::Done)
+            }
+            Operation::Write(write, bytes) => {
+                let file = self.file(write.fh)?;
+                block_on(file.volume.write(caller, &file.what, write.offset, bytes)).map_err(refusal)?;
+                Ok(Answer::Written(write.size))
+            }
+            Operation::Flush(asked) => {
+                let file = self.file(asked.fh)?;
+                let owner = Caller { lock_owner: owner(asked.lock_owner), ..caller.clone() };
+                let flushed = block_on(file.volume.flush(&owner, &file.what));
+                self.record_locks(request.node, asked.fh);
+                done(flushed)
+            }
+            Operation::Fsync(asked) => {
+                let file = self.file(asked.fh)?;
+                done(block_on(file.volume.sync(caller, &file.what, asked.fsync_flags & 1 != 0)))
+            }
+            Operation::Release(asked) => {
+                self.release(request.node, asked.fh);
+                Ok(Answer::Done)
+            }
+            Operation::Fallocate(asked) => self.allocate(caller, asked),
+            Operation::Lseek(asked) if matches!(asked.whence, SEEK_DATA | SEEK_HOLE) => {
+                let file = self.file(asked.fh)?;
+                let found = file.volume.seek(caller, &file.what, asked.offset, asked.whence == SEEK_HOLE);
+                Ok(Answer::Offset(block_on(found).map_err(refusal)?))
+            }
+            Operation::Getlk(asked) => self.lock(caller, request.node, asked, LockCommand::Get),
+            Operation::Setlk(asked) => self.lock(caller, request.node, asked, LockCommand::Set),
+            _ => return Ok(None),
+        };
+        answer.map(Some)
+    }
+
+    fn allocate(&self, caller: &Caller<'_>, asked: &FallocateIn) -> Outcome {
+        let what = match asked.mode {
+            0 => Allocation::Room { keeps_size: false },
+            FALLOC_KEEP_SIZE => Allocation::Room { keeps_size: true },
+            mode if mode == FALLOC_KEEP_SIZE | FALLOC_PUNCH_HOLE => Allocation::Hole,
+            FALLOC_ZERO_RANGE => Allocation::Zeroes { keeps_size: false },
+            mode if mode == FALLOC_KEEP_SIZE | FALLOC_ZERO_RANGE => Allocation::Zeroes { keeps_size: true },
+            _ => return Err(Errno::OPNOTSUPP),
+        };
+        let file = self.file(asked.fh)?;
+        done(block_on(file.volume.allocate(caller, &file.what, what, (asked.offset, asked.length))))
+    }
+}

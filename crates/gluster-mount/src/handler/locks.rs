@@ -1,0 +1,182 @@
+//! Locks of programs: waiting for them, interrupting the wait, and their records for a successor.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use front::holder::{Slot, Table};
+use fuse::abi::{FileLock, LK_FLOCK, LkIn};
+use fuse::{Answer, Call, Errno, Unique};
+use futures_channel::oneshot;
+use futures_executor::block_on;
+use gluster_format::fop::{LockCommand, LockKind, LockRange};
+use gluster_format::rpc::Caller;
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::{Handler, Outcome, refusal};
+use crate::nodes::held;
+
+/// Interrupts that are remembered in case their request is about to wait.
+const EARLY_INTERRUPTS_MAX: usize = 4096;
+
+/// The requests that wait for a lock, by their numbers.
+#[derive(Default)]
+pub(super) struct Waiters {
+    /// Dropping a sender interrupts the wait.
+    waiting: FxHashMap<u64, oneshot::Sender<()>>,
+    /// An INTERRUPT may overtake its request, which another thread has read.
+    early: VecDeque<u64>,
+}
+
+impl Waiters {
+    fn add(&mut self, request: Unique) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        if !self.early.contains(&request.number()) {
+            self.waiting.insert(request.number(), sender);
+        }
+        receiver
+    }
+
+    pub fn interrupt(&mut self, request: Unique) {
+        if self.waiting.remove(&request.number()).is_none() {
+            self.early.push_front(request.number());
+            self.early.truncate(EARLY_INTERRUPTS_MAX);
+        }
+    }
+}
+
+/// The granted locks. A record is the node id, file handle, owner, kind, start, length and pid.
+pub(super) struct LockRecords {
+    by_node: FxHashMap<u64, FxHashMap<[u64; 7], Slot>>,
+    table: Table<7>,
+}
+
+impl LockRecords {
+    pub fn new(table: Table<7>) -> Self {
+        let mut by_node = FxHashMap::<_, FxHashMap<_, _>>::default();
+        for (slot, record) in table.iter() {
+            by_node.entry(record[0]).or_default().insert(record, slot);
+        }
+        Self { by_node, table }
+    }
+
+    fn of_node(&self, node: u64) -> impl Iterator<Item = [u64; 7]> {
+        self.by_node.get(&node).into_iter().flat_map(|records| records.keys().copied())
+    }
+
+    /// The locks that were taken through a file handle.
+    pub fn of(&self, node: u64, fh: u64) -> Vec<LockRange<'static>> {
+        let range = |[_, _, number, kind, start, length, pid]: [u64; 7]| LockRange {
+            kind: kind as u32,
+            whence: 0,
+            start,
+            length,
+            pid: pid as u32,
+            owner: owner(number),
+        };
+        self.of_node(node).filter(|record| record[1] == fh).map(range).collect()
+    }
+
+    /// Adds before it removes: a death in between loses no lock, and the resent request settles the rest.
+    pub fn set(&mut self, node: u64, fh: u64, locks: &[LockRange<'_>]) {
+        let record = |lock: &LockRange<'_>| {
+            let owner = u64::from_be_bytes((*lock.owner).try_into().expect("made by `owner`"));
+            [node, fh, owner, lock.kind.into(), lock.start, lock.length, lock.pid.into()]
+        };
+        let wanted: FxHashSet<_> = locks.iter().map(record).collect();
+        let records = self.by_node.entry(node).or_default();
+        for record in &wanted {
+            records.entry(*record).or_insert_with(|| self.table.insert(*record));
+        }
+        let released = records.extract_if(|record, _| record[1] == fh && !wanted.contains(record));
+        released.for_each(|(_, slot)| self.table.remove(slot));
+        if records.is_empty() {
+            self.by_node.remove(&node);
+        }
+    }
+}
+
+impl Handler {
+    /// Updates the records after a request on `fh`, which may also have changed locks taken through the node's other handles.
+    pub(super) fn record_locks(&self, node: u64, fh: u64) {
+        let mut records = held(&self.locks);
+        let others: FxHashSet<_> = records.of_node(node).map(|record| record[1]).collect();
+        for fh in std::iter::once(fh).chain(others.into_iter().filter(|other| *other != fh)) {
+            if let Ok(file) = self.files.get(fh) {
+                records.set(node, fh, &file.what.locks());
+            }
+        }
+    }
+
+    /// GETLK and SETLK.
+    pub(super) fn lock(&self, caller: &Caller<'_>, node: u64, asked: &LkIn, command: LockCommand) -> Outcome {
+        let (file, range) = (self.file(asked.fh)?, range(asked));
+        let caller = Caller { lock_owner: range.owner.clone(), ..caller.clone() };
+        let found = block_on(file.volume.lock(&caller, &file.what, command, &range)).map_err(refusal);
+        if command != LockCommand::Get {
+            self.record_locks(node, asked.fh);
+            return found.map(|_| Answer::Done);
+        }
+        let found = found?;
+        let kind = match LockKind::of(found.kind) {
+            Some(LockKind::Read) => libc::F_RDLCK,
+            Some(LockKind::Write) => libc::F_WRLCK,
+            _ => libc::F_UNLCK,
+        };
+        let end =
+            if found.length == 0 { i64::MAX as u64 } else { found.start.saturating_add(found.length - 1) };
+        Ok(Answer::Lock(FileLock { start: found.start, end, kind: kind as u32, pid: found.pid }))
+    }
+
+    /// SETLKW. A request that has to wait gets its own thread, so waiters never occupy the threads that read from the kernel.
+    pub(super) fn lock_or_wait(self: &Arc<Self>, call: Call, asked: LkIn) {
+        let request = call.request();
+        let (caller, node, unique) = (self.caller(&request), request.node, request.unique);
+        match self.lock(&caller, node, &asked, LockCommand::Set) {
+            Err(Errno::AGAIN) => {}
+            outcome => return call.answer(outcome),
+        }
+        let handler = Arc::clone(self);
+        let wait = move || call.answer(handler.wait_for_lock(caller, node, unique, &asked));
+        if let Err(why) = std::thread::Builder::new().name("lock".to_owned()).spawn(wait) {
+            tracing::error!(%why, "no thread to wait for a lock: the request fails");
+        }
+    }
+
+    fn wait_for_lock(&self, caller: Caller<'_>, node: u64, unique: Unique, asked: &LkIn) -> Outcome {
+        let (file, range) = (self.file(asked.fh)?, range(asked));
+        let caller = Caller { lock_owner: range.owner.clone(), ..caller };
+        if asked.lk_flags & LK_FLOCK != 0 && !file.what.locks().is_empty() {
+            // flock(2) drops a shared lock before it waits for an exclusive one; otherwise two upgrades deadlock.
+            let unlock = LkIn { lk: FileLock { kind: libc::F_UNLCK as u32, ..asked.lk }, ..*asked };
+            self.lock(&caller, node, &unlock, LockCommand::Set)?;
+        }
+        let interrupt = held(&self.waiters).add(unique);
+        let outcome = block_on(file.volume.wait_for_lock(&caller, &file.what, &range, interrupt));
+        held(&self.waiters).waiting.remove(&unique.number());
+        outcome.map_err(refusal)?;
+        if !Arc::ptr_eq(&file, &self.file(asked.fh)?) {
+            // The volume has changed meanwhile, and the new handle does not know the lock.
+            return self.lock(&caller, node, asked, LockCommand::Set);
+        }
+        self.record_locks(node, asked.fh);
+        Ok(Answer::Done)
+    }
+}
+
+fn range(asked: &LkIn) -> LockRange<'static> {
+    let kind = match asked.lk.kind as i32 {
+        libc::F_RDLCK => LockKind::Read,
+        libc::F_WRLCK => LockKind::Write,
+        _ => LockKind::Unlock,
+    } as u32;
+    // A lock of flock(2) belongs to the open file, not to a process.
+    let owner = owner(if asked.lk_flags & LK_FLOCK != 0 { asked.fh | 1 << 63 } else { asked.owner });
+    let FileLock { start, end, pid, .. } = asked.lk;
+    let length = if end >= i64::MAX as u64 { 0 } else { end - start + 1 };
+    LockRange { kind, whence: 0, start, length, pid, owner }
+}
+
+pub(super) fn owner(number: u64) -> Cow<'static, [u8]> {
+    number.to_be_bytes().to_vec().into()
+}

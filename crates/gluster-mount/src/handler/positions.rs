@@ -1,0 +1,75 @@
+//! Positions in directories that are being listed.
+//!
+//! A successor lists from the start, perhaps from another replica and after names have come and gone, so an offset alone would skip
+//! or repeat names. It leaves out the names that were delivered before the offset instead.
+
+use std::sync::Arc;
+
+use front::holder::{Slot, Table};
+use rustc_hash::{FxHashMap, FxHashSet};
+use xxhash_rust::xxh64::xxh64;
+
+/// How entries of this process's listing map to the kernel's positions.
+#[derive(Default)]
+pub(super) struct Resumed {
+    /// The position of the listing's first entry.
+    pub base: u64,
+    delivered: FxHashSet<u64>,
+}
+
+impl Resumed {
+    /// Whether the kernel got this name at a position below `base`.
+    pub fn skips(&self, name: &[u8]) -> bool {
+        !self.delivered.is_empty() && self.delivered.contains(&xxh64(name, 0))
+    }
+}
+
+#[derive(Default)]
+struct Stream {
+    /// In the order of their positions.
+    slots: Vec<Slot>,
+    resumed: Option<Arc<Resumed>>,
+}
+
+/// The names delivered through each open directory. A record is the file handle, the position, and a hash of the name.
+pub(super) struct Positions {
+    streams: FxHashMap<u64, Stream>,
+    table: Table<3>,
+}
+
+impl Positions {
+    pub fn new(table: Table<3>) -> Self {
+        let mut records: Vec<_> = table.iter().collect();
+        records.sort_unstable_by_key(|(_, record)| *record);
+        let mut streams = FxHashMap::<_, Stream>::default();
+        records.into_iter().for_each(|(slot, [fh, ..])| streams.entry(fh).or_default().slots.push(slot));
+        Self { streams, table }
+    }
+
+    /// The kernel reads from this position on.
+    pub fn seek(&mut self, fh: u64, position: u64) -> Arc<Resumed> {
+        let (stream, table) = (self.streams.entry(fh).or_default(), &mut self.table);
+        if let Some(resumed) = stream.resumed.as_ref().filter(|resumed| resumed.base < position) {
+            return Arc::clone(resumed);
+        }
+        let before = stream.slots.partition_point(|slot| table.get(*slot)[1] < position);
+        stream.slots.drain(before..).rev().for_each(|slot| table.remove(slot));
+        let delivered: FxHashSet<_> = stream.slots.iter().map(|slot| table.get(*slot)[2]).collect();
+        // Without any, the position comes from another handle or from the kernel's cache.
+        let base = if delivered.is_empty() { 0 } else { position };
+        Arc::clone(stream.resumed.insert(Arc::new(Resumed { base, delivered })))
+    }
+
+    /// The kernel gets a name.
+    pub fn deliver(&mut self, fh: u64, position: u64, name: &[u8]) {
+        let slots = &mut self.streams.entry(fh).or_default().slots;
+        if slots.last().is_none_or(|last| self.table.get(*last)[1] < position) {
+            slots.push(self.table.insert([fh, position, xxh64(name, 0)]));
+        }
+    }
+
+    pub fn close(&mut self, fh: u64) {
+        let slots = self.streams.remove(&fh).unwrap_or_default().slots;
+        slots.into_iter().rev().for_each(|slot| self.table.remove(slot));
+    }
+}

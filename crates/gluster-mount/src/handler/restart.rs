@@ -1,0 +1,76 @@
+//! Replacing the daemon under a live mount.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use fuse::{Answer, Call, Device, Errno, Notifier};
+use futures_executor::block_on;
+use gluster_client::Handle;
+
+use super::{Handler, Open, refusal};
+use crate::nodes::held;
+
+/// The ioctl(2) on a mount's directory that replaces its daemon. It returns when the successor serves requests.
+pub const UPGRADE: u32 = rustix::ioctl::opcode::none(b'L', 0xe0);
+
+/// Running requests get this long to finish before an upgrade; the rest is resent.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Handler {
+    /// An open file, which is reopened first if it is a predecessor's. The caller must not hold `volume()`.
+    pub(super) fn file(&self, fh: u64) -> Result<Arc<Open<Arc<Handle>>>, Errno> {
+        self.files.get(fh).or_else(|_| {
+            let _one_at_a_time = held(&self.reclaiming);
+            if let Some((node, flags)) = self.files.inherited(fh) {
+                let volume = &*self.volume();
+                let (inode, locks) = (self.inode(volume, node)?, held(&self.locks).of(node, fh));
+                let what = block_on(volume.reclaim(inode, flags, &locks)).map_err(refusal)?;
+                self.files.replace(fh, Open { volume: Arc::clone(volume), what });
+            }
+            self.files.get(fh)
+        })
+    }
+
+    /// Takes over from a predecessor, before any request is served.
+    pub fn take_over(&self, notifier: Notifier<Arc<Device>>) {
+        // The predecessor's leases ended with its connections, so nothing that the kernel has cached can be trusted. A kernel
+        // that cannot expire all names (before FUSE 7.44) keeps them until their timeout.
+        let _ = notifier.expire_all();
+        let nodes = self.nodes.ids();
+        nodes.iter().for_each(|node| drop(notifier.invalidate_inode(*node, -1, 0)));
+        // Dropping pages waits for READs in progress, which this process has yet to answer.
+        std::thread::spawn(move || {
+            nodes.iter().for_each(|node| drop(notifier.invalidate_inode(*node, 0, 0)))
+        });
+        for fh in self.files.handles() {
+            if let Err(why) = self.file(fh) {
+                tracing::warn!(%why, "a file cannot be reopened; its next use tries again");
+            }
+        }
+    }
+
+    /// Exits without answering: the successor gets the request again, and answers it.
+    pub(super) fn upgrade(&self, call: Call) {
+        let request = call.request();
+        if request.uid != 0 {
+            return call.answer(Err(Errno::PERM));
+        }
+        if request.unique.is_resent() {
+            return call.answer(Ok(Answer::Ioctl(0, Vec::new())));
+        }
+        if !self.can_restart {
+            return call.answer(Err(Errno::OPNOTSUPP));
+        }
+        tracing::info!("making way for a new daemon");
+        std::thread::spawn(|| {
+            std::thread::sleep(DRAIN_TIMEOUT);
+            front::holder::restart()
+        });
+        let _drained = self.serving.write().unwrap_or_else(PoisonError::into_inner);
+        for (_, file) in self.files.each() {
+            // A delayed post-op would leave the file marked for healing.
+            block_on(file.volume.end_writing(&file.what));
+        }
+        front::holder::restart()
+    }
+}

@@ -1,0 +1,42 @@
+//! What a mount is recognised by across restarts of its daemon.
+
+use std::cell::Cell;
+use std::sync::OnceLock;
+
+use fuse::Unique;
+use gluster_format::Gfid;
+
+/// A random number that all daemons of one mount share. Other clients (healers, rebalance) have none.
+pub static MOUNT_ID: OnceLock<u64> = OnceLock::new();
+
+/// The leading bytes of a gfid that name the request which created it. 74 random bits remain, among them the inode number.
+const TAG_BYTES: usize = 6;
+
+thread_local! {
+    static SERVED: Cell<Option<Unique>> = const { Cell::new(None) };
+}
+
+/// Inodes that this thread creates from now on are created for `request`.
+pub fn serve(request: Unique) {
+    SERVED.set(Some(request));
+}
+
+fn tag(request: Unique) -> [u8; TAG_BYTES] {
+    // Bricks spread their handles over directories by the first two bytes, which the multiplication keeps uniform.
+    let mixed = (MOUNT_ID.get().unwrap_or(&0) ^ request.number()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    std::array::from_fn(|at| mixed.to_be_bytes()[at])
+}
+
+/// The gfid for a new inode.
+pub fn new_gfid() -> Gfid {
+    let mut gfid = uuid::Uuid::new_v4().into_bytes();
+    if let Some(request) = SERVED.get() {
+        gfid[..TAG_BYTES].copy_from_slice(&tag(request));
+    }
+    gfid
+}
+
+/// Whether this mount created an inode for `request`, in this process or an earlier one.
+pub fn is_created_by(gfid: &Gfid, request: Unique) -> bool {
+    gfid.starts_with(&tag(request))
+}

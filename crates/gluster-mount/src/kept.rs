@@ -1,0 +1,95 @@
+//! What the holder keeps for the daemon's successor.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::FileExt;
+use std::sync::Mutex;
+
+use front::holder::mount::{resume_session, session_data};
+use front::holder::{Holder, Kept, Table};
+use fuse::Server;
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use crate::nodes::held;
+
+const SESSION: &str = "session";
+const VOLFILE: &str = "volfile";
+const MOUNT_ID: &str = "mount-id";
+
+/// The connection to the holder, and what a predecessor has left there.
+pub struct Store {
+    holder: Mutex<Holder>,
+    left: Vec<Kept>,
+    /// The volume is mounted already.
+    pub is_successor: bool,
+}
+
+impl Store {
+    pub fn open() -> io::Result<Self> {
+        let mut holder = Holder::from_env()?.ok_or_else(|| io::Error::other("there is none"))?;
+        let left = holder.restore()?;
+        let is_successor = left.iter().any(|kept| kept.name == SESSION);
+        Ok(Self { holder: holder.into(), left, is_successor })
+    }
+
+    /// None for the first daemon of a mount; an error if a successor lacks it.
+    fn take(&mut self, name: &str) -> io::Result<Option<Kept>> {
+        match self.left.iter().position(|kept| kept.name == name) {
+            _ if !self.is_successor => Ok(None),
+            Some(at) => Ok(Some(self.left.swap_remove(at))),
+            None => Err(io::Error::other(format!("the previous daemon has left no `{name}`"))),
+        }
+    }
+
+    fn keep(&self, name: &str, data: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+        held(&self.holder).store(name, data, fds)
+    }
+
+    /// The predecessor's table, or a new one. A new record layout needs a new name.
+    pub fn table<const WORDS: usize>(&mut self, name: &str) -> io::Result<Table<WORDS>> {
+        if let Some(fd) = self.take(name)?.and_then(|mut kept| kept.fds.pop()) {
+            return Table::inherit(fd);
+        }
+        let table = Table::new(name)?;
+        self.keep(name, &[], &[table.as_fd()])?;
+        Ok(table)
+    }
+
+    /// The predecessor's mount id, or a new one.
+    pub fn mount_id(&mut self) -> io::Result<u64> {
+        let left = self.take(MOUNT_ID)?.and_then(|kept| kept.data.try_into().ok());
+        let id = left.map_or_else(|| uuid::Uuid::new_v4().as_u64_pair().1, u64::from_le_bytes);
+        self.keep(MOUNT_ID, &id.to_le_bytes(), &[])?;
+        Ok(id)
+    }
+
+    /// The volfile that the predecessor used last: a restart does not depend on a volfile server.
+    pub fn volfile(&mut self) -> io::Result<Option<String>> {
+        let Some(fd) = self.take(VOLFILE)?.and_then(|mut kept| kept.fds.pop()) else { return Ok(None) };
+        let file = File::from(fd);
+        let mut text = vec![0; file.metadata()?.len() as usize];
+        file.read_exact_at(&mut text, 0)?;
+        String::from_utf8(text).map(Some).map_err(io::Error::other)
+    }
+
+    pub fn keep_volfile(&self, text: &str) -> io::Result<()> {
+        let file = File::from(memfd_create(VOLFILE, MemfdFlags::CLOEXEC)?);
+        file.write_all_at(text.as_bytes(), 0)?;
+        self.keep(VOLFILE, &[], &[file.as_fd()])
+    }
+
+    /// The predecessor's FUSE session, whose unanswered requests come again.
+    pub fn session(&mut self) -> io::Result<Option<Server>> {
+        self.take(SESSION)?.map(resume_session).transpose()
+    }
+
+    pub fn keep_session(&self, server: &Server) -> io::Result<()> {
+        self.keep(SESSION, &session_data(server), &server.descriptors().collect::<Vec<_>>())
+    }
+
+    /// The daemon was told to stop and goes on: it still needs a successor.
+    pub fn stay(&self) -> io::Result<()> {
+        held(&self.holder).stay()
+    }
+}

@@ -1,0 +1,171 @@
+//! The process that serves a mount.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use front::holder::mount::{READY, say};
+use fuse::abi::InitFlags;
+use fuse::{Mount, Server, Wishes};
+use futures_executor::block_on;
+use gluster_client::{Inode, Volume};
+use gluster_format::rpc::Caller;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use crate::handler::Handler;
+use crate::identity::MOUNT_ID;
+use crate::kept::Store;
+use crate::links::Links;
+use crate::management::{Server as Glusterd, watch};
+use crate::options::Request;
+use crate::start::build;
+
+fn failed(step: &str) -> impl FnOnce(io::Error) -> String {
+    move |why| format!("{step}: {why}")
+}
+
+/// Mounts the volume or takes it over from a predecessor, and serves it until it is unmounted.
+pub fn serve(request: &Request) -> Result<(), String> {
+    let signals = Signals::new([SIGINT, SIGTERM]).map_err(failed("signals"))?;
+    let mut store = Store::open().map_err(failed("holder"))?;
+    let _ = MOUNT_ID.set(store.mount_id().map_err(failed("holder"))?);
+    let text = store.volfile().map_err(failed("holder"))?.map_or_else(|| describe(request), Ok)?;
+    store.keep_volfile(&text).map_err(failed("holder"))?;
+    let links = Links::new(&request.volume).map_err(failed("threads"))?;
+    let (volume, _) = build(&text, &links)?;
+    let (server, root) = match store.session().map_err(failed("resume"))? {
+        Some(server) => (server, None),
+        None => {
+            let root = root(&volume, &request.below).map_err(|why| match links.missing() {
+                missing if missing.is_empty() => why,
+                missing => format!("{why} ({missing})"),
+            })?;
+            (attach(request)?, Some(root))
+        }
+    };
+    let handler = Handler::new(volume, root, request.options, &server, &mut store);
+    let (handler, store) = (Arc::new(handler.map_err(failed("holder"))?), Arc::new(store));
+    if store.is_successor {
+        handler.take_over(server.notifier());
+    } else {
+        store.keep_session(&server).map_err(failed("holder"))?;
+    }
+    say(READY);
+    tracing::info!(
+        pid = std::process::id(),
+        "{} is mounted on {}",
+        request.source,
+        request.directory.display()
+    );
+    if !request.servers.is_empty() {
+        let (request, handler, links, store) =
+            (request.clone(), Arc::clone(&handler), Arc::clone(&links), Arc::clone(&store));
+        std::thread::spawn(move || follow_volfile(&request, text, &handler, &links, &store));
+    }
+    let directory = request.directory.clone();
+    std::thread::spawn(move || unmount_when_told(signals, &directory, &store));
+    let served = server.run(|call| handler.serve(call)).map_err(failed("FUSE"));
+    links.end_others(&[]);
+    served
+}
+
+fn attach(request: &Request) -> Result<Server, String> {
+    let place = Mount {
+        source: &request.source,
+        subtype: "glusterfs",
+        block_bytes: None,
+        flags: request.flags,
+        root_mode: 0o040_755,
+        user: 0,
+        group: 0,
+        allow_other: true,
+        default_permissions: true,
+        max_read_bytes: None,
+    };
+    let device = place.attach(&request.directory).map_err(failed("mount(2)"))?;
+    Server::start(device, &wishes(request.options.has_acl)).map_err(failed("FUSE"))
+}
+
+/// Applies every change of the volfile, which is `text` now.
+fn follow_volfile(request: &Request, text: String, handler: &Handler, links: &Arc<Links>, store: &Store) {
+    let changed = |text: &str| {
+        let (volume, bricks) = build(text, links)?;
+        if let Err(why) = store.keep_volfile(text) {
+            tracing::warn!(%why, "the holder does not take the new volfile");
+        }
+        handler.change(&volume);
+        links.end_others(&bricks);
+        Ok(())
+    };
+    watch(&request.servers, request.port, &request.volume, text, changed);
+}
+
+/// The volume's description, from the first server that gives it, or from a file.
+fn describe(request: &Request) -> Result<String, String> {
+    if request.servers.is_empty() {
+        return std::fs::read_to_string(&request.source).map_err(|why| why.to_string());
+    }
+    let mut refused = Vec::new();
+    for server in &request.servers {
+        let answer = Glusterd::connect(server, request.port)
+            .and_then(|mut glusterd| glusterd.volfile(&request.volume));
+        match answer {
+            Ok(text) => return Ok(text),
+            Err(why) => refused.push(format!("{server}: {why}")),
+        }
+    }
+    Err(refused.join("; "))
+}
+
+/// The directory that is to be the mount's root.
+fn root(volume: &Volume, below: &str) -> Result<Arc<Inode>, String> {
+    let caller = Caller::default();
+    let failed = |errno: gluster_client::Errno| std::io::Error::from_raw_os_error(errno.0).to_string();
+    let (mut inode, _) =
+        block_on(volume.root(&caller)).map_err(|errno| format!("its bricks: {}", failed(errno)))?;
+    for name in below.split('/').filter(|name| !name.is_empty()) {
+        let found = block_on(volume.lookup(&caller, &inode, name.as_bytes()));
+        inode = found.map_err(|errno| format!("/{below}: {}", failed(errno)))?.0;
+    }
+    if inode.is_directory() { Ok(inode) } else { Err(format!("/{below} is no directory")) }
+}
+
+fn wishes(has_acl: bool) -> Wishes {
+    let acl = if has_acl { InitFlags::POSIX_ACL } else { InitFlags::default() };
+    let flags = [
+        InitFlags::ASYNC_READ,
+        InitFlags::ASYNC_DIO,
+        InitFlags::AUTO_INVAL_DATA,
+        InitFlags::PARALLEL_DIROPS,
+        InitFlags::DO_READDIRPLUS,
+        InitFlags::READDIRPLUS_AUTO,
+        InitFlags::POSIX_LOCKS,
+        InitFlags::FLOCK_LOCKS,
+        InitFlags::DONT_MASK,
+        InitFlags::HAS_RESEND,
+        InitFlags::HAS_IOCTL_DIR,
+        InitFlags::DIRECT_IO_ALLOW_MMAP,
+        acl,
+    ];
+    Wishes {
+        flags: flags.into_iter().fold(InitFlags::default(), InitFlags::or),
+        max_write_bytes: 1 << 20,
+        max_readahead_bytes: 1 << 20,
+        max_background: 64,
+        congestion_threshold: 48,
+    }
+}
+
+/// Unmounts the volume on SIGTERM or SIGINT, which ends this process. A mount that is in use stays.
+fn unmount_when_told(mut signals: Signals, directory: &Path, store: &Store) {
+    for _ in signals.forever() {
+        let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
+        if let Err(why) = fuse::unmount(&directory) {
+            if let Err(why) = store.stay() {
+                tracing::error!(%why, "the holder is gone: this daemon has no successor");
+            }
+            tracing::error!("told to end, and not unmounted: {why}; it goes on");
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! `mount.glusterfs` itself: its options, signals, and restarts of its daemon. The checks are Python functions in `mounting/`.
+
+use anyhow::Context;
+
+use super::pair;
+use crate::lockstep;
+use crate::scenario::Scenario;
+use crate::suites::gluster_servers::Maker::{self, Original, Ours};
+use crate::suites::gluster_servers::{Ground, Pool, scenario};
+
+pub const SCENARIOS: &[Scenario<Ground>] = &[
+    scenario("mount-from-fstab", false, |_| check(Original, "fstab")),
+    scenario("mount-from-fstab-on-ours", false, |_| check(Ours, "fstab")),
+    scenario("mount-backup-servers", false, |_| backup_servers(Original)),
+    scenario("mount-backup-servers-on-ours", false, |_| backup_servers(Ours)),
+    scenario("mount-acl", false, |_| check(Original, "acl")),
+    scenario("mount-acl-on-ours", false, |_| check(Ours, "acl")),
+    scenario("mount-direct-io-mode", false, |_| check(Ours, "direct_io")),
+    scenario("mount-timeouts", false, |_| check(Original, "timeouts")),
+    scenario("mount-subdirectory", false, |_| check(Original, "subdirectory")),
+    scenario("mount-subdirectory-on-ours", false, |_| check(Ours, "subdirectory")),
+    scenario("mount-read-only", false, |_| check(Ours, "read_only")),
+    scenario("mount-sigterm", false, |_| check(Ours, "sigterm")),
+    scenario("lock-wait-interrupted", false, |_| check(Original, "interrupted_locks")),
+    scenario("lock-wait-interrupted-on-ours", false, |_| check(Ours, "interrupted_locks")),
+    scenario("lock-wait-300", false, |_| check(Original, "many_waiters")),
+    scenario("lock-wait-300-on-ours", false, |_| check(Ours, "many_waiters")),
+    scenario("lock-wait-and-close", false, |_| check(Ours, "close_beside_a_waiter")),
+    scenario("daemon-killed", false, |_| check(Original, "killed")),
+    scenario("daemon-killed-on-ours", true, |_| check(Ours, "killed")),
+    scenario("daemon-upgraded", false, |_| check(Ours, "upgraded")),
+    scenario("daemon-killed-under-load", false, |_| check(Original, "resent")),
+    scenario("daemon-killed-under-load-on-ours", false, |_| check(Ours, "resent")),
+    scenario("daemon-drops-kernel-caches", false, |_| check(Ours, "caches_are_dropped")),
+    scenario("daemon-keeps-contended-locks", false, |_| check(Ours, "grace_period")),
+    scenario("daemon-reports-a-lost-lock", false, |_| check(Original, "lost_lock")),
+];
+
+const CHECKS: &str = concat!(
+    include_str!("mounting/prelude.py"),
+    include_str!("mounting/options.py"),
+    include_str!("mounting/restarts.py"),
+    "globals()[sys.argv[1]]()"
+);
+
+/// A pool with the 2 x 2 volume `v` on its first two servers, and a client whose mount(8) calls our helper.
+pub fn stage(servers: &[Maker]) -> anyhow::Result<Pool> {
+    let pool = Pool::joined(servers)?;
+    pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} {} force", pair(0), pair(1)))?;
+    pool.run(0, "gluster volume start v")?;
+    pool.wait_for(0, "[ $(gluster volume status v | grep -c '^Brick.* Y ') = 4 ]")?;
+    pool.run_at_client(&format!(
+        "set -e; mkdir -p /run/sbin/upper /run/sbin/work
+        mount -t overlay -o lowerdir=/sbin,upperdir=/run/sbin/upper,workdir=/run/sbin/work sbin /sbin
+        ln -sf {} /sbin/mount.glusterfs
+        cat > /run/checks.py <<'END'\n{CHECKS}\nEND",
+        lockstep::path().display()
+    ))?;
+    Ok(pool)
+}
+
+/// The last lines of every mount's log.
+pub fn logs(pool: &Pool) -> String {
+    pool.run_at_client("tail -n 6 /var/log/glusterfs/*.log").unwrap_or_default()
+}
+
+fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
+    pool.run_at_client(&format!("python3 /run/checks.py {function}")).map(drop).with_context(|| logs(pool))
+}
+
+fn check(servers: Maker, function: &str) -> anyhow::Result<()> {
+    call(&stage(&[servers; 2])?, function)
+}
+
+/// The first volfile server is dead from the start, the second dies under the mount, and in the end all are dead.
+fn backup_servers(servers: Maker) -> anyhow::Result<()> {
+    let pool = stage(&[servers; 3])?;
+    call(&pool, "backup_servers")?;
+    pool.stop_glusterd(2)?;
+    pool.wait_for(0, "gluster volume set v network.ping-timeout 30")?;
+    call(&pool, "volfile_has_changed")?;
+    pool.stop_glusterd(0)?;
+    pool.stop_glusterd(1)?;
+    call(&pool, "restarts_without_glusterd")
+}
