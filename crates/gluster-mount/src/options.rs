@@ -90,6 +90,8 @@ pub struct Request {
     pub options: Options,
     pub log_file: Option<PathBuf>,
     pub log_level: String,
+    /// `mount -f`: everything but mounting.
+    pub is_dry: bool,
 }
 
 /// A mistake in the command line.
@@ -112,13 +114,14 @@ impl Request {
     /// `Mistake`.
     pub fn read(words: &[String]) -> Result<Self, Mistake> {
         let (mut operands, mut options) = (Vec::new(), Vec::new());
-        let mut words = words.iter();
+        let (mut words, mut is_dry) = (words.iter(), false);
         while let Some(word) = words.next() {
             match word.as_str() {
                 "-o" => options.extend(words.next().ok_or(Mistake::Operands)?.split(',')),
                 // mount(8) passes these on, and they say nothing new.
                 "-t" | "-N" => drop(words.next()),
-                "-n" | "-s" | "-v" | "-f" | "-w" => {}
+                "-n" | "-s" | "-v" | "-w" => {}
+                "-f" => is_dry = true,
                 "-r" => options.push("ro"),
                 switch if switch.starts_with('-') => return Err(Mistake::Unknown(switch.to_owned())),
                 _ => operands.push(word),
@@ -156,6 +159,7 @@ impl Request {
                 has_capabilities: false,
                 past_cache: false,
             },
+            is_dry,
             log_file: None,
             log_level: "info".to_owned(),
         };

@@ -104,6 +104,9 @@ fn start(request: &Request, words: &[String]) -> Result<(), Failure> {
         let place = request.directory.display();
         return Err((FAILED, format!("according to mtab, GlusterFS is already mounted on {place}")));
     }
+    if request.is_dry {
+        return Ok(());
+    }
     let mut command = Command::new(std::env::current_exe().map_err(not_started)?);
     command.args([PROGRAM, DAEMON]).args(words);
     launch(command, |_| ())

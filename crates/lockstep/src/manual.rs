@@ -74,6 +74,11 @@ pub const PAGES: &[Page] = &[
         section: 8,
         source: Source::Help("remount a GFS2 file system", || gfs2_mount::USAGE.to_owned()),
     },
+    Page {
+        name: "mount.glusterfs",
+        section: 8,
+        source: Source::Help("mount a GlusterFS volume", || gluster_mount::USAGE.to_owned()),
+    },
     Page { name: "mkfs.gfs2", section: 8, source: Source::CommandLine(gfs2_tools::mkfs_gfs2_command_line) },
     Page { name: "gfs2_grow", section: 8, source: Source::CommandLine(gfs2_tools::gfs2_grow_command_line) },
     Page { name: "gfs2_jadd", section: 8, source: Source::CommandLine(gfs2_tools::gfs2_jadd_command_line) },

@@ -70,7 +70,7 @@ pub const PERSONALITIES: &[Personality] = &[
         name: "mount.glusterfs",
         entry: gluster_mount::mount,
         description: "Mount a GlusterFS volume, for mount(8)",
-        link: None,
+        link: Some("sbin"),
     },
     Personality {
         name: "mkfs.gfs2",

@@ -1,5 +1,6 @@
 //! Our client on real servers, on ours, on both at once, and beside the real client.
 
+mod mounting;
 mod moving;
 
 use std::path::Path;
@@ -60,7 +61,11 @@ const SCRIPTS: &[(&str, &str)] = &[
 
 /// The suite.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
-    servers::run_all(CLIENTS.iter().chain(CASES).collect(), selection, Volumes::of_clients)
+    servers::run_all(
+        CLIENTS.iter().chain(mounting::SCENARIOS).chain(CASES).collect(),
+        selection,
+        Volumes::of_clients,
+    )
 }
 
 fn ours() -> Setup {
