@@ -1,6 +1,7 @@
 //! What `gluster` asks of `glusterd` over the control socket, as plain data. Names of hosts are as typed: `glusterd` finds out whose they
 //! are.
 
+use gluster_format::crawl::Crawl;
 use gluster_format::management::InfoOp;
 use gluster_format::statistics::Period;
 use serde::{Deserialize, Serialize};
@@ -155,6 +156,11 @@ pub enum Request {
         /// At every file, not only at what bricks have noted.
         is_full: bool,
     },
+    /// `volume heal … statistics`.
+    Crawls {
+        /// Which.
+        volume: String,
+    },
     /// `volume profile … start` and `stop`.
     Profile {
         /// Which.
@@ -302,6 +308,8 @@ pub enum Answer {
     Status(Vec<ProcessStatus>),
     /// What bricks that run tell of their work.
     Statistics(Vec<BrickStatistics>),
+    /// The last crawls of each brick, in the order of the volume.
+    Crawls(Vec<(Place, Vec<Crawl>)>),
 }
 
 /// A server as another one sees it.

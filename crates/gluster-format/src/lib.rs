@@ -3,6 +3,7 @@
 //! What is read borrows from the record it came in: a request is looked at in place.
 
 pub mod brick;
+pub mod crawl;
 pub mod dict;
 pub mod fop;
 pub mod handshake;

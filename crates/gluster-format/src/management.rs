@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 use crate::xdr::{Bytes, Reader, Xdr, structures};
 use crate::{Gfid, Malformed};
 
+/// `DEFAULT_GLUSTERD_SOCKFILE`: where programs on a server reach its `glusterd`.
+pub const GLUSTERD_SOCKET: &str = "/var/run/glusterd.socket";
+
 /// `unsigned char uuid[16]`: XDR gives each of the bytes a word of its own.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct SpreadUuid(pub Gfid);

@@ -5,8 +5,9 @@
 //! gets the volume's description from `glusterd` (`management`), has a connection to every brick (`links`), and answers the kernel (`handler`)
 //! with what [`gluster_client::Volume`] does.
 //!
-//! `glustershd` heals a volume, with the same description and connections.
+//! `glustershd` heals a volume, and `glfsheal` lists what is to be healed and resolves split brains, with the same description and connections.
 
+mod glfsheal;
 mod glustershd;
 mod handler;
 mod health;
@@ -20,6 +21,7 @@ mod start;
 mod timers;
 mod worker;
 
+pub use glfsheal::{USAGE as GLFSHEAL_USAGE, glfsheal};
 pub use glustershd::{command_line as glustershd_command_line, glustershd};
 pub use health::{command_line as mount_health_command_line, mount_health};
 pub use options::USAGE;

@@ -16,7 +16,8 @@ pub const PORT: u16 = 24007;
 /// Operating versions that this client understands (`GD_OP_VERSION_MIN`, `GD_OP_VERSION_MAX`).
 const VERSIONS: (i64, i64) = (1, 100_000);
 
-const PATIENCE: Duration = Duration::from_secs(10);
+/// For a connection, and for an answer.
+pub const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A server that says nothing may be gone: it is asked again after so long.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
@@ -62,24 +63,7 @@ impl Server {
     /// # Errors
     /// If there is no answer; with `glusterd`'s own words, if it refuses.
     pub fn volfile(&mut self, volume: &str) -> io::Result<String> {
-        let versions = Dict::from_iter([
-            (&b"min-op-version"[..], Value::Int(VERSIONS.0)),
-            (&b"max-op-version"[..], Value::Int(VERSIONS.1)),
-        ]);
-        let mut arguments = Vec::new();
-        GetSpec { flags: 0, key: volume.as_bytes().into(), xdata: versions.serialize().into() }
-            .write(&mut arguments);
-        let procedure = (HANDSHAKE.0, HANDSHAKE.1, Handshake::GetSpec as u32);
-        let answer = call(&mut self.stream, 1, procedure, &arguments)?;
-        let reply = GetSpecReply::read(&mut Reader::new(&answer)).map_err(broken)?;
-        if reply.result < 0 {
-            let why = io::Error::from_raw_os_error(reply.errno.max(1));
-            return Err(io::Error::new(
-                why.kind(),
-                format!("{} has no volume `{volume}`, or does not give it: {why}", self.host),
-            ));
-        }
-        String::from_utf8(reply.spec.into_owned()).map_err(broken)
+        fetch_volfile(&mut self.stream, &self.host, volume)
     }
 
     /// Waits until it says something, or for a while: then it is to be asked again.
@@ -97,6 +81,35 @@ impl Server {
             Ok(_) => Ok(()),
         }
     }
+}
+
+/// GETSPEC on any connection to the `glusterd` of `host`.
+///
+/// # Errors
+/// As [`Server::volfile`].
+pub fn fetch_volfile(
+    stream: &mut (impl io::Read + io::Write),
+    host: &str,
+    volume: &str,
+) -> io::Result<String> {
+    let versions = Dict::from_iter([
+        (&b"min-op-version"[..], Value::Int(VERSIONS.0)),
+        (&b"max-op-version"[..], Value::Int(VERSIONS.1)),
+    ]);
+    let mut arguments = Vec::new();
+    GetSpec { flags: 0, key: volume.as_bytes().into(), xdata: versions.serialize().into() }
+        .write(&mut arguments);
+    let procedure = (HANDSHAKE.0, HANDSHAKE.1, Handshake::GetSpec as u32);
+    let answer = call(stream, 1, procedure, &arguments)?;
+    let reply = GetSpecReply::read(&mut Reader::new(&answer)).map_err(broken)?;
+    if reply.result < 0 {
+        let why = io::Error::from_raw_os_error(reply.errno.max(1));
+        return Err(io::Error::new(
+            why.kind(),
+            format!("{host} has no volume `{volume}`, or does not give it: {why}"),
+        ));
+    }
+    String::from_utf8(reply.spec.into_owned()).map_err(broken)
 }
 
 /// Tells `changed` of a volume's description whenever that is another one than `text`, for ever.

@@ -5,6 +5,7 @@ mod brick_ops;
 mod consensus;
 mod disks;
 mod folders;
+mod healing;
 mod keeper;
 mod membership;
 mod names;

@@ -54,7 +54,7 @@ impl Options {
             is_script: false,
             is_xml: false,
             is_forced: false,
-            socket: "/var/run/glusterd.socket".into(),
+            socket: gluster_format::management::GLUSTERD_SOCKET.into(),
             timeout: TIMEOUT,
         };
         let mut rest = Vec::new();

@@ -150,6 +150,13 @@ pub const PAGES: &[Page] = &[
         source: Source::CommandLine(gluster_node::glusterfsd_command_line),
     },
     Page {
+        name: "glfsheal",
+        section: 8,
+        source: Source::Help("list pending heals and resolve split brains", || {
+            gluster_mount::GLFSHEAL_USAGE.to_owned()
+        }),
+    },
+    Page {
         name: "glustershd",
         section: 8,
         source: Source::CommandLine(gluster_mount::glustershd_command_line),

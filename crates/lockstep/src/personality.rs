@@ -199,6 +199,12 @@ pub const PERSONALITIES: &[Personality] = &[
         link: Some("sbin"),
     },
     Personality {
+        name: "glfsheal",
+        entry: gluster_mount::glfsheal,
+        description: "List pending heals of a GlusterFS volume and resolve split brains, for gluster",
+        link: None,
+    },
+    Personality {
         name: "glustershd",
         entry: gluster_mount::glustershd,
         description: "Bring bricks of a GlusterFS volume what they have missed, for glusterd",

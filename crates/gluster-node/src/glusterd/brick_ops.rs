@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use gluster_engine::admin::{BrickStatistics, BusyFile, ClientStatus, Place, Wanted};
 use gluster_engine::pool::Volume;
+use gluster_format::crawl::HealOp;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::management::{BrickOp, BrickOpReply, STATUS_CLIENTS};
 use gluster_format::program::{self, Brick};
@@ -18,20 +19,11 @@ use gluster_rpc::caller::{self, broken};
 /// They answer when they have begun.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How much is looked at (`gf_xl_afr_op_t`).
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Extent {
-    /// What bricks have noted.
-    Index = 1,
-    /// Every file.
-    Full = 2,
-}
-
-/// Has the self-heal daemon at `socket` heal these sets of replicas, counted from 0.
+/// Gives the self-heal daemon at `socket` an order for these sets of replicas, counted from 0. Returns a serialized dictionary.
 ///
 /// # Errors
 /// If it does not answer, or does not do it.
-pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], extent: Extent) -> io::Result<()> {
+pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Result<Vec<u8>> {
     let mut input = Dict::default();
     for (place, set) in sets.iter().enumerate() {
         let translator = format!("{}-replicate-{set}", volume.name);
@@ -39,8 +31,8 @@ pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], extent: Extent) -> io:
         input.push(translator.into_bytes(), Value::Int(i64::from(*set)));
     }
     input.push(&b"count"[..], Value::Int(sets.len() as i64));
-    input.push(&b"xl-op"[..], Value::Int(extent as i64));
-    call(socket, Brick::XlatorOp, "", &input).map(drop)
+    input.push(&b"xl-op"[..], Value::Int(op as i64));
+    call(socket, Brick::XlatorOp, "", &input)
 }
 
 /// Who uses the brick whose process listens at `socket`.

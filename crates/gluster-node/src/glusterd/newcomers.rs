@@ -1,29 +1,21 @@
 //! Empty bricks that become copies of others. Before anybody can read from one, the others note that it lacks everything
 //! (`glusterd_handle_replicate_brick_ops`): else an empty folder would count as much as theirs.
 
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::io::Write;
+use std::process::Stdio;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
+use gluster_engine::graph;
 use gluster_engine::pool::{Brick, Change, Volume};
 use rustix::fs::XattrFlags;
-use rustix::mount::{UnmountFlags, unmount};
 
-use super::processes::client_program;
 use super::server::Glusterd;
-
-/// Clients of this number may write an attribute of the volume's root that says which copy is empty (`GF_CLIENT_PID_ADD_REPLICA_MOUNT`).
-const CLIENT: &str = "-12";
 
 /// `trusted.afr.dirty`: entries may be missing.
 const DIRTY: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 
-/// A brick that is new in its set of copies, and the attribute by which the others hear of it.
-fn newcomers<'a>(
-    before: &Volume,
-    volume: &'a Volume,
-    because: &[Change],
-) -> impl Iterator<Item = (&'a Brick, &'static str)> {
+/// The bricks that are new in their set of copies.
+fn newcomers<'a>(before: &Volume, volume: &'a Volume, because: &[Change]) -> impl Iterator<Item = &'a Brick> {
     let mut found = Vec::new();
     let is_reset = |brick: &Brick| {
         because.iter().any(|change| match change {
@@ -39,9 +31,7 @@ fn newcomers<'a>(
     };
     for set in volume.bricks.chunks(volume.replicas.max(1) as usize) {
         if set.iter().any(is_old) {
-            let is_more = before.replicas < volume.replicas;
-            let name = if is_more { "trusted.add-brick" } else { "trusted.replace-brick" };
-            found.extend(set.iter().filter(|brick| !is_old(brick)).map(|brick| (brick, name)));
+            found.extend(set.iter().filter(|brick| !is_old(brick)));
         }
     }
     found.into_iter()
@@ -58,44 +48,29 @@ impl Glusterd {
         volume: &Volume,
         because: &[Change],
     ) -> anyhow::Result<()> {
-        for (brick, attribute) in newcomers(before, volume, because) {
+        for brick in newcomers(before, volume, because) {
             if brick.server == self.id && self.processes.brick(&volume.name, brick).is_none() {
-                self.introduce_one(volume, brick, attribute).with_context(|| format!("brick {brick}"))?;
+                self.introduce_one(volume, brick).with_context(|| format!("brick {brick}"))?;
             }
         }
         Ok(())
     }
 
-    fn introduce_one(&self, volume: &Volume, brick: &Brick, attribute: &str) -> anyhow::Result<()> {
+    fn introduce_one(&self, volume: &Volume, brick: &Brick) -> anyhow::Result<()> {
         rustix::fs::setxattr(&brick.path, "trusted.afr.dirty", &DIRTY, XattrFlags::empty())?;
-        let Some(program) = client_program() else {
-            bail!(
-                "GlusterFS's client is not installed here: nobody can tell the other copies that it is empty"
-            );
-        };
-        let mount = self.settings.run.join(format!("{}-new-copy", volume.name));
-        std::fs::create_dir_all(&mount)?;
-        let status = Command::new(program)
-            .args(["-s", &self.settings.own_host(), "--volfile-server-port", &self.settings.port.to_string()])
-            .args(["--volfile-id", &volume.name, "--client-pid", CLIENT, "-l"])
-            .arg(self.settings.logs.join(format!("{}-new-copy.log", volume.name)))
-            .arg(&mount)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .status()?;
-        ensure!(status.success(), "the volume cannot be mounted: {status}");
-        let noted = note(&mount, attribute, &brick.id);
-        let unmounted = unmount(&mount, UnmountFlags::DETACH);
-        let _ = std::fs::remove_dir(&mount);
-        noted.context("the other copies do not note that it is empty")?;
-        Ok(unmounted?)
+        let mut command = self.processes.personality("glfsheal");
+        command.args([&volume.name, "empty-brick", &brick.to_string(), "volfile-path", "/dev/stdin"]);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        let sent = child.stdin.take().expect("it is piped").write_all(graph::self_heal(volume).as_bytes());
+        let output = child.wait_with_output()?;
+        let said = String::from_utf8_lossy(&output.stdout);
+        ensure!(
+            output.status.success(),
+            "the other copies do not note that it is empty: {}",
+            said.trim_end()
+        );
+        Ok(sent?)
     }
-}
-
-fn note(mount: &Path, attribute: &str, id: &str) -> rustix::io::Result<()> {
-    let value = [id.as_bytes(), &[0]].concat();
-    rustix::fs::setxattr(mount, attribute, &value, XattrFlags::empty())
 }
 
 #[cfg(test)]
@@ -126,21 +101,21 @@ mod tests {
         }
     }
 
-    fn paths(before: &Volume, volume: &Volume, because: &[Change]) -> Vec<(String, &'static str)> {
-        newcomers(before, volume, because).map(|(brick, name)| (brick.path.clone(), name)).collect()
+    fn paths(before: &Volume, volume: &Volume, because: &[Change]) -> Vec<String> {
+        newcomers(before, volume, because).map(|brick| brick.path.clone()).collect()
     }
 
     #[test]
     fn empty_bricks_beside_others_are_new() {
         let two = volume(2, &["/a", "/b"]);
         let replaced = paths(&two, &volume(2, &["/a", "/c"]), &[]);
-        assert_eq!(replaced, [("/c".to_owned(), "trusted.replace-brick")]);
+        assert_eq!(replaced, ["/c"]);
         let third = paths(&two, &volume(3, &["/a", "/b", "/c"]), &[]);
-        assert_eq!(third, [("/c".to_owned(), "trusted.add-brick")]);
-        assert_eq!(paths(&two, &volume(2, &["/a", "/b", "/c", "/d"]), &[]), [], "a set of its own");
-        assert_eq!(paths(&two, &two, &[]), []);
+        assert_eq!(third, ["/c"]);
+        assert_eq!(paths(&two, &volume(2, &["/a", "/b", "/c", "/d"]), &[]), [""; 0], "a set of its own");
+        assert_eq!(paths(&two, &two, &[]), [""; 0]);
         let new = NewBrick { server: Uuid::nil(), host: "a".into(), path: "/b".into() };
         let reset = Change::ReplaceBrick { volume: "v".into(), old: "a:/b".into(), new };
-        assert_eq!(paths(&two, &two, &[reset]), [("/b".to_owned(), "trusted.replace-brick")]);
+        assert_eq!(paths(&two, &two, &[reset]), ["/b"]);
     }
 }

@@ -1,6 +1,5 @@
 //! What `gluster` asks, and what other servers of the pool do.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -9,7 +8,7 @@ use gluster_engine::admin::{Answer, Place, ProcessStatus, Request, Role};
 use gluster_engine::pool::{Change, NewBrick, NewVolume, Pool, State, Volume};
 use uuid::Uuid;
 
-use super::brick_ops::{self, Extent};
+use super::brick_ops;
 use super::peers::{Question, Reply};
 use super::server::Glusterd;
 use super::signals::BrickSignal;
@@ -70,6 +69,7 @@ impl Glusterd {
                 let text = text.ok_or_else(|| Refusal(format!("Volume {volume} does not exist")))?;
                 return Ok(Answer::Done { remark: Some(text) });
             }
+            Request::Crawls { volume } => return self.crawls(&pool, &volume).map(Answer::Crawls),
             Request::Options => return Ok(Answer::Options(pool.options.clone())),
             Request::Status { volume, in_depth } => {
                 return self.status(&pool, &volume, in_depth).map(Answer::Status);
@@ -245,54 +245,6 @@ impl Glusterd {
         Ok(())
     }
 
-    /// Self-heal daemons look for what bricks have missed: each among its own bricks, or one of each set at every file.
-    fn heal(&self, pool: &Pool, name: &str, is_full: bool) -> Result<(), Refusal> {
-        let volume = pool.volume(name)?;
-        if !volume.is_replicated() {
-            return Refusal::new(format!("Volume {name} is not of type replicate or disperse"));
-        }
-        if volume.state != State::Started {
-            return Refusal::new(format!("Volume {name} is not started."));
-        }
-        if !volume.wants_self_heal() {
-            let text = format!("Self-heal-daemon is disabled. Heal will not be triggered on volume {name}");
-            return Refusal::new(text);
-        }
-        let begins = |server: Uuid, sets: Vec<u32>| {
-            let question = Question::Heal { volume: name.to_owned(), sets, is_full };
-            matches!(self.ask(server, question), Ok(Reply::Done))
-        };
-        let sets = (0..).zip(volume.bricks.chunks(volume.replicas as usize));
-        let has_begun = if is_full {
-            // Each looks at its own brick, and finds what others lack: all have to.
-            let all = sets.map(|(number, set)| {
-                let servers: BTreeSet<Uuid> = set.iter().map(|brick| brick.server).collect();
-                servers.into_iter().filter(|server| begins(*server, vec![number])).count() > 0
-            });
-            // One set that nobody can heal keeps no other from it.
-            all.fold(true, |all, begun| all & begun)
-        } else {
-            let mut of_servers: BTreeMap<Uuid, Vec<u32>> = BTreeMap::new();
-            for (number, set) in sets {
-                for brick in set {
-                    of_servers.entry(brick.server).or_default().push(number);
-                }
-            }
-            of_servers.into_iter().filter(|(server, sets)| begins(*server, sets.clone())).count() > 0
-        };
-        if has_begun {
-            return Ok(());
-        }
-        let is_down =
-            |process: &&ProcessStatus| process.pid.is_none() && matches!(process.role, Role::Brick(_));
-        if let Some(ProcessStatus { role: Role::Brick(brick), .. }) =
-            self.processes_of(volume, false).iter().find(is_down)
-        {
-            return Refusal::new(format!("Brick {brick} does not run: its copies are healed when it does."));
-        }
-        Refusal::new("Self-heal daemon is not running. Check self-heal daemon log file.".to_owned())
-    }
-
     /// Waits until this is so for the bricks of all servers that answer; not for ever.
     pub(super) fn wait_for(&self, name: &str, is_so: impl Fn(&ProcessStatus) -> bool) {
         let until = Instant::now() + PATIENCE;
@@ -429,14 +381,9 @@ impl Glusterd {
             Question::Signal { volume, path, signal } => {
                 done(self.signal_own(&volume, path.as_deref(), signal))
             }
-            Question::Heal { volume, sets, is_full } => {
-                let pool = self.pool();
-                let extent = if is_full { Extent::Full } else { Extent::Index };
-                done(pool.volume(&volume).and_then(|volume| {
-                    let socket = self.settings.self_heal(volume).1;
-                    brick_ops::heal(&socket, volume, &sets, extent)
-                        .or_else(|error| Refusal::new(format!("{}: {error}", socket.display())))
-                }))
+            Question::Heal { volume, sets, is_full } => done(self.heal_own(&volume, &sets, is_full)),
+            Question::Crawls { volume } => {
+                self.own_crawls(&volume).map_or_else(Reply::Refused, Reply::Crawls)
             }
             Question::StopBrick { volume, path } => {
                 let pool = self.pool();

@@ -9,6 +9,7 @@ mod seal;
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::{BrickStatistics, Maker, ProcessStatus, Wanted};
+use gluster_format::crawl::Crawl;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -126,6 +127,11 @@ pub enum Question {
         /// At every file, not only at what bricks have noted.
         is_full: bool,
     },
+    /// The last crawls of its self-heal daemon.
+    Crawls {
+        /// Of which volume.
+        volume: String,
+    },
     /// A brick's process is to end.
     StopBrick {
         /// Of which volume.
@@ -161,4 +167,6 @@ pub enum Reply {
     Status(Vec<ProcessStatus>),
     /// Of bricks that run.
     Statistics(Vec<BrickStatistics>),
+    /// For each brick of the volume; empty for those of other servers.
+    Crawls(Vec<Vec<Crawl>>),
 }

@@ -214,6 +214,13 @@ impl Processes {
         let _ = fs::remove_file(self.settings.brick_socket(volume, brick));
     }
 
+    /// This program as one of its personalities that have no link of their own.
+    pub fn personality(&self, name: &str) -> Command {
+        let mut command = Command::new(&self.program);
+        command.arg0("lockstep").arg(name);
+        command
+    }
+
     /// The process that heals a volume.
     pub fn self_heal(&self, volume: &Volume) -> Option<u32> {
         process(&self.settings.self_heal(volume).0, &format!("shd/{}", volume.name)).map(|(pid, _)| pid)
@@ -226,19 +233,9 @@ impl Processes {
         }
         let (pid_file, socket) = self.settings.self_heal(volume);
         let _ = fs::create_dir_all(pid_file.parent().unwrap_or(Path::new("/")));
-        let mut command = if let Some(program) = client_program() {
-            // It heals whoever is there while another brick is away; ours waits for all.
-            let mut command = Command::new(program);
-            command.args(["-N", "--client-pid=-6", "--xlator-option"]);
-            command.arg(format!("*replicate*.node-uuid={own}"));
-            command
-        } else {
-            let mut command = Command::new(&self.program);
-            // It has no link of its own by whose name it could be called.
-            command.arg0("lockstep").args(["glustershd", "--server-id", &own.to_string()]);
-            command
-        };
+        let mut command = self.personality("glustershd");
         command
+            .args(["--server-id", &own.to_string()])
             .args(["-s", &self.settings.own_host(), "--volfile-server-port", &self.settings.port.to_string()])
             .args(["--volfile-id", &format!("shd/{}", volume.name), "--process-name", "glustershd", "-l"])
             .arg(self.settings.logs.join("glustershd.log"))
@@ -266,12 +263,6 @@ impl Processes {
             end(pid);
         }
     }
-}
-
-/// Upstream's client, if it is installed.
-pub fn client_program() -> Option<&'static str> {
-    const PROGRAMS: [&str; 2] = ["/usr/sbin/glusterfs", "/usr/local/sbin/glusterfs"];
-    PROGRAMS.into_iter().find(|program| Path::new(program).exists())
 }
 
 fn listens(address: SocketAddr) -> bool {

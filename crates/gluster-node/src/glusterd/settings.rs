@@ -35,7 +35,7 @@ impl Default for Settings {
             directory: "/var/lib/glusterd".into(),
             run: "/var/run/gluster".into(),
             logs: "/var/log/glusterfs".into(),
-            socket: "/var/run/glusterd.socket".into(),
+            socket: gluster_format::management::GLUSTERD_SOCKET.into(),
             bind: None,
             port: 24007,
             brick_ports: (49152, 60999),

@@ -1,20 +1,15 @@
 //! `volume heal`.
 
+use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use gluster_engine::admin::{Place, ProcessStatus, Request, Role};
+use gluster_engine::admin::{Answer, Place, ProcessStatus, Request, Role};
 use gluster_engine::pool::Healing;
+use gluster_format::crawl::Crawl;
 
 use super::status;
 use crate::bricks;
-use crate::conversation::{Failure, Gluster, misused};
-
-/// Upstream's program that looks at what bricks have noted about each other.
-const GLFSHEAL: [&str; 3] = [
-    "/usr/lib/x86_64-linux-gnu/glusterfs/glfsheal",
-    "/usr/libexec/glusterfs/glfsheal",
-    "/usr/lib/aarch64-linux-gnu/glusterfs/glfsheal",
-];
+use crate::conversation::{Failure, Gluster, misused, out_of_turn};
 
 /// `volume heal VOLUME …`.
 ///
@@ -39,7 +34,9 @@ pub fn heal(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Fai
             glfsheal(gluster, name, &["granular-entry-heal-op"], false)?;
             switched(Healing::Granular, true, "Enable granular entry heal")
         }
-        ["granular-entry-heal", "disable"] => switched(Healing::Granular, false, "Disable granular entry heal"),
+        ["granular-entry-heal", "disable"] => {
+            switched(Healing::Granular, false, "Disable granular entry heal")
+        }
         ["info"] => glfsheal(gluster, name, &[], true),
         ["info", "summary"] => glfsheal(gluster, name, &["info-summary"], true),
         ["info", "split-brain"] => glfsheal(gluster, name, &["split-brain-info"], true),
@@ -50,10 +47,7 @@ pub fn heal(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Fai
             let brick = bricks::one(brick)?.to_string();
             glfsheal(gluster, name, &[&["source-brick", &brick], file].concat(), false)
         }
-        ["statistics"] => Err(Failure::Refused(
-            "heal … statistics is not a part of Lockstep: `gluster volume heal VOLNAME statistics heal-count` says what is to do"
-                .into(),
-        )),
+        ["statistics"] => statistics(gluster, name),
         ["statistics", "heal-count"] => count(gluster, name, None),
         ["statistics", "heal-count", "replica", brick] => count(gluster, name, Some(&bricks::one(brick)?)),
         _ => Err(misused()),
@@ -75,27 +69,45 @@ fn tell(
     }
 }
 
-/// Upstream's program asks the bricks; it gets the volume from `glusterd` like any client.
+/// Runs this program as `glfsheal`, which talks to the bricks and prints what it finds as it goes.
 fn glfsheal(gluster: &Gluster, name: &str, about: &[&str], is_question: bool) -> Result<String, Failure> {
-    let Some(program) = GLFSHEAL.iter().find(|program| std::path::Path::new(program).exists()) else {
-        return Err(Failure::Refused("glfsheal of GlusterFS is not installed on this server".into()));
-    };
-    let mut command = Command::new(program);
-    command.arg(name).args(about);
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("lockstep").args(["glfsheal", name]).args(about);
     if gluster.options.is_xml && is_question {
         command.arg("--xml");
     }
-    let output = command.output().map_err(|error| Failure::Refused(format!("{program}: {error}")))?;
-    let mut said = String::from_utf8_lossy(&output.stdout).into_owned();
-    match output.status.code() {
-        Some(0) => Ok(said),
-        code => {
-            if !gluster.options.is_xml {
-                said += "Volume heal failed.\n";
-            }
-            Err(Failure::Ended(said, code.unwrap_or(1) as u8))
+    command.arg("glusterd-sock").arg(&gluster.options.socket);
+    let status = command.status().map_err(|error| Failure::Refused(format!("glfsheal: {error}")))?;
+    if status.success() {
+        return Ok(String::new());
+    }
+    let said = if gluster.options.is_xml { "" } else { "Volume heal failed.\n" };
+    Err(Failure::Ended(said.to_owned(), status.code().unwrap_or(1) as u8))
+}
+
+/// The last crawls of the self-heal daemons, brick by brick.
+fn statistics(gluster: &Gluster, name: &str) -> Result<String, Failure> {
+    let title = format!("Gathering crawl statistics on volume {name} has been");
+    let bricks = match gluster.ask(&Request::Crawls { volume: name.to_owned() })? {
+        Answer::Crawls(bricks) => bricks,
+        Answer::Refused(refusal) => {
+            return Err(Failure::Refused(format!("{title} unsuccessful:\n{refusal}")));
+        }
+        _ => return Err(out_of_turn()),
+    };
+    let mut text = format!("{title} successful \n");
+    for (number, (Place { host, .. }, crawls)) in bricks.into_iter().enumerate() {
+        text += &format!("{:-<48}\n\nCrawl statistics for brick no {number}\nHostname of brick {host}\n", "");
+        for Crawl { kind, start, end, healed, split, failed } in crawls {
+            let end = end
+                .map_or_else(|| "Crawl is in progress".into(), |end| format!("Ending time of crawl: {end}"));
+            text += &format!(
+                "\nStarting time of crawl: {start}\n{end}\nType of crawl: {kind}\nNo. of entries healed: {healed}\n\
+                 No. of entries in split-brain: {split}\nNo. of heal failed entries: {failed}\n"
+            );
         }
     }
+    Ok(text)
 }
 
 /// How much bricks have noted that others lack: all of them, or those that have the same files as one.

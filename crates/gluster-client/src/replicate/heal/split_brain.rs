@@ -3,6 +3,8 @@
 //! Resolving data or metadata only rewrites the changelogs, so that the chosen brick is the one source. An ordinary heal does the rest, and
 //! can be interrupted like any other.
 
+use std::time::Duration;
+
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
@@ -11,6 +13,9 @@ use crate::Errno;
 use crate::inode::{DIRECTORY, FILE};
 use crate::members::Members;
 use crate::replicate::{Counter, Place, Replicate};
+
+/// Between two attempts to get the healers' lock.
+const RETRY: Duration = Duration::from_millis(100);
 
 /// How an administrator chooses the copy to keep.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -192,14 +197,25 @@ impl Replicate {
         if !matches!(elected, Ok(()) | Err(Unresolved::NotSplit | Unresolved::Metadata)) {
             return elected;
         }
-        match (elected, self.heal(gfid, ALL_KINDS).await) {
-            // AGAIN: the self-heal daemon was quicker.
-            (Ok(()), Ok(_) | Err(Errno::AGAIN)) | (Err(Unresolved::NotSplit), Ok(Healed::Done { .. })) => {
-                Ok(())
-            }
+        // Without a split brain the changelogs would decide, and "healed" would not mean what the administrator asked for.
+        let was_split =
+            elected != Err(Unresolved::NotSplit) || self.split_brain_status(gfid).await?.is_some();
+        match (elected, self.heal_patiently(gfid, [was_split, was_split, true]).await) {
+            (Ok(()), Ok(_)) | (Err(Unresolved::NotSplit), Ok(Healed::Done { .. })) => Ok(()),
             (Err(why), Ok(_)) | (Err(why @ Unresolved::Metadata), _) => Err(why),
             (_, Err(errno)) => Err(errno.into()),
         }
+    }
+
+    /// Heals an inode, after any other healer that is at work on it.
+    async fn heal_patiently(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<Healed, Errno> {
+        // Data heal is the one that takes long. Entry heal may go on failing with AGAIN until another directory is healed.
+        let mut outcome = self.heal(gfid, kinds).await;
+        while outcome == Err(Errno::AGAIN) && self.identify(Place::Inode(gfid)).await?.1 == FILE {
+            let _ = self.port.sleep(RETRY).await;
+            outcome = self.heal(gfid, kinds).await;
+        }
+        outcome
     }
 
     /// The gfid and `S_IFMT` of what is at `place`, whatever its changelogs say. Fails with IO if the bricks disagree.
@@ -232,7 +248,7 @@ impl Replicate {
         self.heal_name_by(&self.job(directory)?, name, Some(resolution)).await?;
         let (gfid, _) = self.identify(Place::Name(directory, name)).await?;
         // The changelogs name the source now: if this fails, the self-heal daemon finishes it.
-        let _ = self.heal(gfid, ALL_KINDS).await;
+        let _ = self.heal_patiently(gfid, ALL_KINDS).await;
         Ok(())
     }
 }

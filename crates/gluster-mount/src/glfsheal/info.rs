@@ -1,0 +1,142 @@
+//! `heal … info`, as text and as XML. Entries are printed as they are found.
+
+use futures_executor::block_on;
+use gluster_client::{Errno, HealEntry, HealStatus, Volume};
+use uuid::Uuid;
+
+use super::{Brick, Failure, say, strerror};
+
+const XML_START: &str =
+    "<?xml version=\"1.0\" encoding=\"UTF-8\" standalone=\"yes\"?>\n<cliOutput>\n  <healInfo>";
+
+const INCOMPLETE: &str = "Failed to process entries completely.";
+
+/// In place of the numbers of a brick that is down.
+const UNKNOWN: &str = "-";
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Listing {
+    All,
+    Summary,
+    SplitBrain,
+}
+
+/// A number below a brick's entries: its label, its XML element, and the status that it counts; none for any.
+type Total = (&'static str, &'static str, Option<HealStatus>);
+
+impl Listing {
+    const fn totals(self) -> &'static [Total] {
+        use HealStatus::{Pending, PossiblyHealing, SplitBrain};
+        match self {
+            Self::All => &[("Number of entries", "numberOfEntries", None)],
+            Self::SplitBrain => &[("Number of entries in split-brain", "numberOfEntries", Some(SplitBrain))],
+            Self::Summary => &[
+                ("Total Number of entries", "totalNumberOfEntries", None),
+                ("Number of entries in heal pending", "numberOfEntriesInHealPending", Some(Pending)),
+                ("Number of entries in split-brain", "numberOfEntriesInSplitBrain", Some(SplitBrain)),
+                (
+                    "Number of entries possibly healing",
+                    "numberOfEntriesPossiblyHealing",
+                    Some(PossiblyHealing),
+                ),
+            ],
+        }
+    }
+
+    /// Passes the entries to be shown to `show`. Returns the brick's status, and the values of [`Self::totals`].
+    fn scan(self, volume: &Volume, brick: &Brick, show: impl Fn(HealEntry)) -> (String, Vec<String>) {
+        let mut counts = vec![0_u64; self.totals().len()];
+        let outcome = block_on(volume.heal_info(brick.place, |entry| {
+            for (count, (_, _, status)) in counts.iter_mut().zip(self.totals()) {
+                *count += u64::from(status.is_none_or(|status| status == entry.status));
+            }
+            if self == Self::All || self == Self::SplitBrain && entry.status == HealStatus::SplitBrain {
+                show(entry);
+            }
+        }));
+        let status = match outcome {
+            Ok(()) => "Connected".to_owned(),
+            Err(errno) if counts[0] == 0 => return (strerror(errno), vec![UNKNOWN.to_owned(); counts.len()]),
+            Err(errno) => format!("{INCOMPLETE} ({})", strerror(errno)),
+        };
+        (status, counts.iter().map(u64::to_string).collect())
+    }
+}
+
+pub fn print(volume: &Volume, bricks: &[Brick], listing: Listing) {
+    for brick in bricks {
+        say(format!("Brick {}", brick.name));
+        let (status, values) = listing.scan(volume, brick, |entry| {
+            let remark = match entry.status {
+                _ if listing == Listing::SplitBrain => "",
+                HealStatus::Pending => " ",
+                HealStatus::SplitBrain => " - Is in split-brain",
+                HealStatus::PossiblyHealing => " - Possibly undergoing heal",
+            };
+            say([&entry.path, remark.as_bytes()].concat());
+        });
+        say(format!("Status: {status}"));
+        for ((label, ..), value) in listing.totals().iter().zip(values) {
+            say(format!("{label}: {value}"));
+        }
+        say("");
+    }
+}
+
+/// XML 1.0 cannot express most control characters at all.
+fn escaped(text: &str) -> String {
+    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    text.replace(|c: char| c < ' ' && !matches!(c, '\t' | '\n'), "\u{fffd}")
+}
+
+fn xml_end(result: i32, errno: i32, error: &str) -> String {
+    format!("  </healInfo>\n  <opRet>{result}</opRet>\n  <opErrno>{errno}</opErrno>\n  {error}\n</cliOutput>")
+}
+
+pub fn xml_failure(errno: Errno, message: &str) -> String {
+    let end = xml_end(-1, errno.0, &format!("<opErrstr>{}</opErrstr>", escaped(message)));
+    format!("{XML_START}\n    <bricks/>\n{end}")
+}
+
+pub fn print_xml(volume: &Volume, bricks: &[Brick], listing: Listing) {
+    say(format!("{XML_START}\n    <bricks>"));
+    let element = |name: &str, text: &str| say(format!("        <{name}>{}</{name}>", escaped(text)));
+    for brick in bricks {
+        let server =
+            block_on(volume.server_of(brick.place)).map_or_else(|| "-".to_owned(), |id| id.to_string());
+        say(format!("      <brick hostUuid=\"{server}\">"));
+        element("name", &brick.name);
+        let (status, values) = listing.scan(volume, brick, |entry| {
+            let path = escaped(&String::from_utf8_lossy(&entry.path));
+            say(format!("        <file gfid=\"{}\">{path}</file>", Uuid::from_bytes(entry.gfid)));
+        });
+        if listing == Listing::Summary && values[0] == UNKNOWN {
+            // Odd, but what parsers of 10.3's output get for a brick that is down.
+            element("status", &format!("{INCOMPLETE} ({status})totalNumberOfEntries0"));
+        } else {
+            element("status", &status);
+            listing.totals().iter().zip(values).for_each(|((_, name, _), value)| element(name, &value));
+        }
+        say("      </brick>");
+    }
+    say(format!("    </bricks>\n{}", xml_end(0, 0, "<opErrstr/>")));
+}
+
+/// Granular entry heal may be enabled only when nothing is pending: names that were missed before are not recorded.
+pub fn check_healed(volume: &Volume, bricks: &[Brick]) -> Result<(), Failure> {
+    let outcome = bricks.iter().try_for_each(|brick| {
+        let mut outcome = Ok(());
+        block_on(volume.heal_info(brick.place, |_| outcome = Err(Errno::AGAIN))).and(outcome)
+    });
+    outcome.map_err(|errno| {
+        let again = "Please execute the command again after";
+        let message = match errno {
+            Errno::AGAIN => format!("One or more entries need heal. {again} there are no entries to be healed"),
+            Errno::NOTCONN => {
+                format!("One or more bricks could be down. {again} bringing all bricks online and finishing any pending heals")
+            }
+            _ => format!("Command failed - {}. Please check the logs for more details", strerror(errno)),
+        };
+        Failure(errno, message)
+    })
+}

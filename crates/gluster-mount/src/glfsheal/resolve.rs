@@ -1,0 +1,88 @@
+//! `heal … split-brain`.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use futures_executor::block_on;
+use gluster_client::{Errno, FileName, HealStatus, Resolution, Unresolved, Volume};
+use uuid::Uuid;
+
+use super::{Brick, Failure, say, strerror};
+
+fn lookup_failed(shown: &str, errno: Errno) -> Failure {
+    // Upstream exits with EINVAL whatever was wrong with a path.
+    let status = if shown.starts_with('/') { Errno::INVAL } else { errno };
+    Failure(status, format!("Lookup failed on {shown}:{}.", strerror(errno)))
+}
+
+/// Resolves one file, given as a path or as `gfid:UUID`.
+pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Failure> {
+    let shown = String::from_utf8_lossy(typed);
+    if let Some(gfid) = typed.strip_prefix(b"gfid:") {
+        let gfid = Uuid::try_parse_ascii(gfid).map_err(|_| lookup_failed(&shown, Errno::INVAL))?;
+        return inode(volume, FileName::Gfid(gfid.into_bytes()), &shown, by);
+    }
+    let path = Path::new(OsStr::from_bytes(typed));
+    if !path.is_absolute() {
+        return Err(Failure::plain(
+            "<FILE> must be absolute path w.r.t. the volume, starting with '/'".into(),
+        ));
+    }
+    if let Some((directory, name)) = path.parent().zip(path.file_name()) {
+        let parent = directory.as_os_str().as_bytes();
+        block_on(volume.names_directory(FileName::Path(parent))).map_err(|errno| {
+            Failure::plain(format!("Lookup failed on {}:{}", directory.display(), strerror(errno)))
+        })?;
+        match block_on(volume.resolve_name(parent, name.as_bytes(), by)) {
+            Ok(()) => {
+                say(format!("GFID split-brain resolved for file {shown}"));
+                return Ok(());
+            }
+            Err(Unresolved::NotSplit) => {}
+            Err(Unresolved::Failed(errno)) => return Err(lookup_failed(&shown, errno)),
+            Err(why) => return Err(Failure::plain(format!("{why} for file {shown}"))),
+        }
+    }
+    inode(volume, FileName::Path(typed), &shown, by)
+}
+
+fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -> Result<(), Failure> {
+    let is_directory = block_on(volume.names_directory(file)).map_err(|errno| lookup_failed(shown, errno))?;
+    match by {
+        Resolution::BiggerFile if is_directory => {
+            return Err(Failure::plain("'bigger-file' not a valid option for directories.".into()));
+        }
+        Resolution::SourceBrick(_) if is_directory => {
+            say(format!(
+                "'source-brick' option used on a directory ({shown}). Performing conservative merge."
+            ));
+        }
+        _ => {}
+    }
+    block_on(volume.resolve_split_brain(file, by)).map_err(|why| match why {
+        Unresolved::Failed(errno) => Failure(errno, format!("Healing {shown} failed:{}.", strerror(errno))),
+        why => Failure::plain(format!("Healing {shown} failed: {why}.")),
+    })?;
+    say(format!("Healed {shown}."));
+    Ok(())
+}
+
+/// Resolves every split brain in a brick's indices in favour of that brick.
+pub fn all(volume: &Volume, brick: &Brick) -> Result<(), Failure> {
+    let mut split = Vec::new();
+    block_on(volume.heal_info(brick.place, |entry| {
+        split.extend((entry.status == HealStatus::SplitBrain).then_some(entry.gfid));
+    }))
+    .map_err(|errno| Failure(errno, format!("Status: {}\nNumber of healed entries: -\n", strerror(errno))))?;
+    let mut healed = 0;
+    for gfid in split {
+        let shown = format!("gfid:{}", Uuid::from_bytes(gfid));
+        match inode(volume, FileName::Gfid(gfid), &shown, Resolution::SourceBrick(&brick.child)) {
+            Ok(()) => healed += 1,
+            Err(Failure(_, message)) => say(message),
+        }
+    }
+    say(format!("Status: Connected\nNumber of healed entries: {healed}\n"));
+    Ok(())
+}

@@ -1,0 +1,111 @@
+//! `volume heal`: orders to the self-heal daemons of the pool.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gluster_engine::Refusal;
+use gluster_engine::admin::{Place, ProcessStatus, Role};
+use gluster_engine::pool::{Pool, State, Volume};
+use gluster_format::crawl::{Crawl, HealOp};
+use gluster_format::dict::Dict;
+use uuid::Uuid;
+
+use super::brick_ops;
+use super::peers::{Question, Reply};
+use super::server::Glusterd;
+
+const NO_DAEMON: &str = "Self-heal daemon is not running. Check self-heal daemon log file.";
+
+/// The volume of this name, if it has self-heal daemons.
+fn with_daemons<'a>(pool: &'a Pool, name: &str) -> Result<&'a Volume, Refusal> {
+    let volume = pool.volume(name)?;
+    if !volume.is_replicated() {
+        return Refusal::new(format!("Volume {name} is not of type replicate or disperse"));
+    }
+    if volume.state != State::Started {
+        return Refusal::new(format!("Volume {name} is not started."));
+    }
+    if !volume.wants_self_heal() {
+        let text = format!("Self-heal-daemon is disabled. Heal will not be triggered on volume {name}");
+        return Refusal::new(text);
+    }
+    Ok(volume)
+}
+
+impl Glusterd {
+    /// Self-heal daemons look for what bricks have missed: each among its own bricks, or one of each set at every file.
+    pub(super) fn heal(&self, pool: &Pool, name: &str, is_full: bool) -> Result<(), Refusal> {
+        let volume = with_daemons(pool, name)?;
+        let begins = |server: Uuid, sets: Vec<u32>| {
+            let question = Question::Heal { volume: name.to_owned(), sets, is_full };
+            matches!(self.ask(server, question), Ok(Reply::Done))
+        };
+        let sets = (0..).zip(volume.bricks.chunks(volume.replicas as usize));
+        let has_begun = if is_full {
+            // Each looks at its own brick, and finds what others lack: all have to.
+            let all = sets.map(|(number, set)| {
+                let servers: BTreeSet<Uuid> = set.iter().map(|brick| brick.server).collect();
+                servers.into_iter().filter(|server| begins(*server, vec![number])).count() > 0
+            });
+            // One set that nobody can heal keeps no other from it.
+            all.fold(true, |all, begun| all & begun)
+        } else {
+            let mut of_servers: BTreeMap<Uuid, Vec<u32>> = BTreeMap::new();
+            for (number, set) in sets {
+                for brick in set {
+                    of_servers.entry(brick.server).or_default().push(number);
+                }
+            }
+            of_servers.into_iter().filter(|(server, sets)| begins(*server, sets.clone())).count() > 0
+        };
+        if has_begun {
+            return Ok(());
+        }
+        let is_down =
+            |process: &&ProcessStatus| process.pid.is_none() && matches!(process.role, Role::Brick(_));
+        if let Some(ProcessStatus { role: Role::Brick(brick), .. }) =
+            self.processes_of(volume, false).iter().find(is_down)
+        {
+            return Refusal::new(format!("Brick {brick} does not run: its copies are healed when it does."));
+        }
+        Refusal::new(NO_DAEMON)
+    }
+
+    /// The last crawls of every brick; none of a brick whose daemon does not answer.
+    pub(super) fn crawls(&self, pool: &Pool, name: &str) -> Result<Vec<(Place, Vec<Crawl>)>, Refusal> {
+        let volume = with_daemons(pool, name)?;
+        let servers: BTreeSet<Uuid> = volume.bricks.iter().map(|brick| brick.server).collect();
+        let mut bricks: Vec<_> = volume.bricks.iter().map(|brick| (Place::from(brick), Vec::new())).collect();
+        let mut has_answer = false;
+        for (_, reply) in self.ask_all(servers.into_iter(), |_| Question::Crawls { volume: name.to_owned() })
+        {
+            if let Ok(Reply::Crawls(told)) = reply {
+                bricks.iter_mut().zip(told).for_each(|((_, crawls), more)| crawls.extend(more));
+                has_answer = true;
+            }
+        }
+        if has_answer { Ok(bricks) } else { Refusal::new(NO_DAEMON) }
+    }
+
+    pub(super) fn heal_own(&self, name: &str, sets: &[u32], is_full: bool) -> Result<(), Refusal> {
+        let op = if is_full { HealOp::Full } else { HealOp::Index };
+        self.order_daemon(self.pool().volume(name)?, sets, op).map(drop)
+    }
+
+    pub(super) fn own_crawls(&self, name: &str) -> Result<Vec<Vec<Crawl>>, Refusal> {
+        let pool = self.pool();
+        let volume = with_daemons(&pool, name)?;
+        let replicas = volume.replicas as usize;
+        let sets: Vec<u32> = (0..).take(volume.bricks.len() / replicas).collect();
+        let output = self.order_daemon(volume, &sets, HealOp::Statistics)?;
+        let output = Dict::deserialize(&output).unwrap_or_default();
+        Ok((0..volume.bricks.len())
+            .map(|at| Crawl::read_all(&output, (at / replicas, at % replicas)))
+            .collect())
+    }
+
+    fn order_daemon(&self, volume: &Volume, sets: &[u32], op: HealOp) -> Result<Vec<u8>, Refusal> {
+        let socket = self.settings.self_heal(volume).1;
+        brick_ops::heal(&socket, volume, sets, op)
+            .map_err(|error| Refusal(format!("{}: {error}", socket.display())))
+    }
+}
