@@ -1,5 +1,6 @@
 //! Our client on real servers, on ours, on both at once, and beside the real client.
 
+mod healing;
 mod mounting;
 mod moving;
 
@@ -62,7 +63,7 @@ const SCRIPTS: &[(&str, &str)] = &[
 /// The suite.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     servers::run_all(
-        CLIENTS.iter().chain(mounting::SCENARIOS).chain(CASES).collect(),
+        CLIENTS.iter().chain(mounting::SCENARIOS).chain(healing::SCENARIOS).chain(CASES).collect(),
         selection,
         Volumes::of_clients,
     )

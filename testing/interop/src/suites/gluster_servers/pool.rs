@@ -139,7 +139,12 @@ impl Pool {
 
     /// Types something at a server, where `gluster` is of the same make as `glusterd`.
     pub fn finish(&self, server: usize, line: &str) -> anyhow::Result<Finished> {
-        self.servers[server].finish(line, SHELL_TIME_MAX, &[])
+        self.finish_within(server, line, SHELL_TIME_MAX)
+    }
+
+    /// The same with another time limit.
+    pub fn finish_within(&self, server: usize, line: &str, limit: Duration) -> anyhow::Result<Finished> {
+        self.servers[server].finish(line, limit, &[])
     }
 
     /// The same; an error with everything it said unless its status is 0.
