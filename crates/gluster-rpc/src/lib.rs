@@ -7,6 +7,7 @@ pub mod caller;
 mod connection;
 mod offer;
 mod server;
+mod stream;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use gluster_format::xdr::Reader;
 pub use connection::Connection;
 pub use offer::Offer;
 pub use server::{Listener, Server};
+pub use stream::{Inbox, Outbox};
 
 /// What a server does with calls.
 pub trait Service: Send + Sync + 'static {
