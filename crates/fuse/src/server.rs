@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
 use std::thread::{self, Scope};
 
 use crate::abi::InitFlags;
@@ -13,7 +14,7 @@ use crate::call::{Call, Way};
 use crate::device::Device;
 use crate::notifier::Notifier;
 use crate::ring;
-use crate::session::{Agreed, Received, Session, Wishes};
+use crate::session::{Agreed, Message, Received, Session, Wishes};
 
 /// One thread for each processor, within these bounds: a request may wait for a disk, and others should not wait with it. It may wait for another
 /// one, too, so there are more as soon as all are busy.
@@ -88,6 +89,29 @@ impl Server {
         Notifier::new(self.sessions[0].transport().clone())
     }
 
+    /// For an event loop in the place of `run`: the first of `descriptors` is readable when `try_next` has a request.
+    ///
+    /// # Errors
+    /// From the device.
+    pub fn stop_blocking(&self) -> io::Result<()> {
+        self.sessions[0].transport().set_nonblocking(true)
+    }
+
+    /// The next request after `stop_blocking`; none when the file system is unmounted.
+    ///
+    /// # Errors
+    /// From the device.
+    pub fn try_next(&mut self) -> io::Result<Poll<Option<Call>>> {
+        let session = &mut self.sessions[0];
+        Ok(match session.receive()? {
+            Received::Message(message) => {
+                call(session, message).map_or(Poll::Pending, |call| Poll::Ready(Some(call)))
+            }
+            Received::Nothing => Poll::Pending,
+            Received::Ended => Poll::Ready(None),
+        })
+    }
+
     /// Gives every request to `handler`, from several threads, until the file system is unmounted. A handler that panics
     /// fails its request and gets the next one; who wants the process to end instead has a panic hook for it.
     ///
@@ -117,6 +141,11 @@ impl Server {
     }
 }
 
+fn call(session: &Session<Arc<Device>>, message: Message) -> Option<Call> {
+    let call = Call::new(message, Way::Device(session.transport().clone()));
+    call.inspect_err(|why| tracing::error!(%why, "the kernel sent no FUSE request")).ok()
+}
+
 /// `idle` counts the threads that wait for a request. One that `is_extra` ends when there are enough of them.
 fn serve<'scope>(
     scope: &'scope Scope<'scope, '_>,
@@ -141,10 +170,9 @@ fn serve<'scope>(
                     // Without it, requests wait until one of the others is done.
                     let _ = thread.spawn_scoped(scope, move || serve(scope, another, idle, handler, true));
                 }
-                match Call::new(message, Way::Device(session.transport().clone())) {
+                if let Some(call) = call(&session, message) {
                     // What a handler shares is its own to keep whole: its locks are poisoned by a panic.
-                    Ok(call) => drop(catch_unwind(AssertUnwindSafe(|| handler(call)))),
-                    Err(why) => tracing::error!(%why, "the kernel sent no FUSE request"),
+                    drop(catch_unwind(AssertUnwindSafe(|| handler(call))));
                 }
             }
             Received::Nothing => {}

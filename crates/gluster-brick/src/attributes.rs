@@ -91,8 +91,23 @@ impl Default for Turns {
 impl Turns {
     /// Waits for its turn, which lasts as long as the guard.
     pub fn take(&self, of: &impl Hash) -> MutexGuard<'_, ()> {
-        let lock = self.hasher.hash_one(of) as usize % self.locks.len();
-        self.locks[lock].lock().unwrap_or_else(PoisonError::into_inner)
+        self.lock(self.place(of))
+    }
+
+    /// The same for several at once, in the order in which all threads take them.
+    pub fn take_all(&self, all: impl Iterator<Item = impl Hash>) -> Vec<MutexGuard<'_, ()>> {
+        let mut places: Vec<usize> = all.map(|of| self.place(&of)).collect();
+        places.sort_unstable();
+        places.dedup();
+        places.into_iter().map(|place| self.lock(place)).collect()
+    }
+
+    fn place(&self, of: &impl Hash) -> usize {
+        self.hasher.hash_one(of) as usize % self.locks.len()
+    }
+
+    fn lock(&self, place: usize) -> MutexGuard<'_, ()> {
+        self.locks[place].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

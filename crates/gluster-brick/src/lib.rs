@@ -15,6 +15,7 @@ mod gate;
 mod health;
 mod index;
 mod interest;
+mod leases;
 mod listing;
 mod locks;
 mod naming;
@@ -34,7 +35,7 @@ mod tests;
 mod tree;
 mod xattrs;
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 
 use gluster_format::iatt::{Iatt, Times};
@@ -46,11 +47,13 @@ use attributes::{Turns, Whose};
 use disk::Fd;
 use index::Index;
 use interest::Interests;
+use leases::{Leases, Preludes};
 use object::Object;
 use opened::{Files, Opened};
 use statistics::Statistics;
 use tree::{Directory, Tree};
 
+pub use leases::{Broken, TICK};
 pub use locks::{ClientId, Locks, Ticket};
 pub use notice::Notice;
 pub use opened::OpenFiles;
@@ -72,6 +75,7 @@ pub struct Brick {
     opened: Opened,
     index: Index,
     locks: Locks,
+    leases: Leases,
     interests: Interests,
     statistics: Statistics,
     /// Its disk has no more room than what is to be kept free.
@@ -79,17 +83,19 @@ pub struct Brick {
 }
 
 /// One of those who use a brick. What it has open and has locked ends with it: `Brick::forget`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Client {
     /// Tells its locks from those of others.
     pub id: ClientId,
-    files: Files,
+    files: Arc<Files>,
+    preludes: Arc<Preludes>,
+    is_gone: Arc<AtomicBool>,
 }
 
 impl Client {
     /// Somebody who has nothing open yet. No two may have the same number.
     pub fn new(id: ClientId) -> Self {
-        Self { id, files: Files::default() }
+        Self { id, files: Arc::default(), preludes: Arc::default(), is_gone: Arc::default() }
     }
 }
 
@@ -185,8 +191,11 @@ impl Brick {
 
     /// A client is gone: its files are closed, its locks are free, and those who waited for them have them.
     pub fn forget(&self, client: &Client) -> Vec<Ticket> {
+        client.is_gone.store(true, Ordering::SeqCst);
         client.files.clear(&self.opened);
-        self.locks.forget(client.id)
+        let mut turns = self.locks.forget(client.id);
+        turns.extend(self.end_leases(client));
+        turns
     }
 }
 

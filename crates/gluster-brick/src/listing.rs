@@ -17,10 +17,10 @@ use crate::opened::OpenFile;
 use crate::{Brick, Call};
 
 /// What upstream counts for each entry beside its name, out of the size that the client has room for (`gf_dirent_t`).
-const ENTRY_BYTES: usize = 256;
+pub const ENTRY_BYTES: usize = 256;
 
 /// The answer's `op_errno` when no entry follows.
-const AT_END: i32 = Errno::NOENT.raw_os_error();
+pub const AT_END: i32 = Errno::NOENT.raw_os_error();
 
 /// Entries, and whether they are the last ones.
 struct Found {

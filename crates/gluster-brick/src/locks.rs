@@ -235,6 +235,14 @@ impl Locks {
         turns
     }
 
+    /// Whether another client holds or waits for an INODELK or ENTRYLK on an inode.
+    pub fn has_others(&self, gfid: &Gfid, client: ClientId) -> bool {
+        self.all().inodes.get(gfid).is_some_and(|inode| {
+            inode.ranges.values().any(|queue| queue.count(|lock| lock.owner.client != client) > 0)
+                || inode.entries.values().any(|queue| queue.count(|lock| lock.owner.client != client) > 0)
+        })
+    }
+
     /// Locks on ranges of an inode that are held or waited for: in one domain, or in the one that has most.
     pub fn ranges_count(&self, gfid: &Gfid, domain: Option<&[u8]>) -> usize {
         let all = self.all();

@@ -111,11 +111,29 @@ const FILES_MAX: usize = 64 << 10;
 
 /// What one client has open, by the numbers that it knows.
 #[derive(Debug, Default)]
-pub struct Files(Mutex<Vec<Option<Arc<OpenFile>>>>);
+pub struct Files {
+    all: Mutex<Vec<Option<Arc<OpenFile>>>>,
+    /// Numbers that the client has chosen for a deferred OPEN, and how that has gone.
+    aliases: Mutex<HashMap<i64, Result<i64>>>,
+}
 
 impl Files {
     fn all(&self) -> MutexGuard<'_, Vec<Option<Arc<OpenFile>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn aliases(&self) -> MutexGuard<'_, HashMap<i64, Result<i64>>> {
+        self.aliases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The client knows a file by a number of its choice. If that could not be opened, each use of the number says why.
+    pub fn alias(&self, chosen: i64, opened: Result<i64>) -> Result<()> {
+        let mut aliases = self.aliases();
+        if aliases.len() >= 2 * FILES_MAX {
+            return Err(Errno::MFILE);
+        }
+        aliases.insert(chosen, opened);
+        Ok(())
     }
 
     /// The lowest free number for an open file.
@@ -136,12 +154,14 @@ impl Files {
 
     /// The file of a number.
     pub fn get(&self, number: i64) -> Result<Arc<OpenFile>> {
+        let number = self.aliases().get(&number).copied().unwrap_or(Ok(number))?;
         let number = usize::try_from(number).map_err(|_| Errno::BADF)?;
         self.all().get(number).cloned().flatten().ok_or(Errno::BADF)
     }
 
     /// The client has closed it.
     pub fn remove(&self, number: i64, opened: &Opened) -> Result<Arc<OpenFile>> {
+        let number = self.aliases().remove(&number).unwrap_or(Ok(number))?;
         let number = usize::try_from(number).map_err(|_| Errno::BADF)?;
         let file = self.all().get_mut(number).and_then(Option::take).ok_or(Errno::BADF)?;
         opened.remove(&file);

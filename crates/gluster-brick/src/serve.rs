@@ -16,7 +16,7 @@ use crate::{Brick, Call, Notice, Ticket};
 /// What a request comes to.
 #[derive(Debug, Default)]
 pub struct Answer {
-    /// The results of the call; none if it waits for a lock.
+    /// The results of the call; none if it waits for a lock, or for a lease to be returned.
     pub reply: Option<Vec<u8>>,
     /// Bytes that follow them.
     pub payload: Vec<u8>,
@@ -39,7 +39,7 @@ fn plain(outcome: Outcome<()>) -> Answer {
 
 impl Brick {
     /// Carries out a request, if the volume's options let it; `payload` is what followed it.
-    pub fn serve(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Answer {
+    pub(crate) fn execute(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Answer {
         let arbitrates = self.policy().is_arbiter;
         let mut answer = match self.forbids(call, request) {
             Some(errno) => refused(request, errno),

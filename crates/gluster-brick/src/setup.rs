@@ -119,6 +119,7 @@ impl Brick {
             opened: Opened::default(),
             index,
             locks: Locks::default(),
+            leases: crate::leases::Leases::default(),
             interests: Interests::default(),
             statistics: Statistics::default(),
             is_full: AtomicBool::new(false),

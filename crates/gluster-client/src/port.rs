@@ -7,10 +7,11 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
+use gluster_format::lease::Survey;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 
-use crate::Errno;
+use crate::{Errno, Session};
 
 /// Something that goes on by itself.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -25,6 +26,14 @@ pub trait Port: Send + Sync {
         request: &Request<'_>,
         payload: &[u8],
     ) -> oneshot::Receiver<Answer>;
+
+    /// Shows the session of a brick and its time, if leases are agreed with it. Then `call` goes through that session.
+    fn with_session(&self, _brick: usize, _look: &mut dyn FnMut(&mut Session, Duration)) {}
+
+    /// Has the session of a brick fetch a page of a directory.
+    fn survey(&self, _brick: usize, _caller: &Caller<'_>, _survey: &Survey) -> oneshot::Receiver<Answer> {
+        oneshot::channel().1
+    }
 
     /// The number of the connection to a brick, if there is one: another one each time.
     fn connection(&self, brick: usize) -> Option<u32>;

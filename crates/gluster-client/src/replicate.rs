@@ -5,6 +5,7 @@
 
 mod change;
 mod heal;
+mod leased;
 mod lock;
 mod read_child;
 mod writing;
@@ -31,7 +32,7 @@ pub(crate) use lock::{Held, Lock, METADATA_START};
 pub(crate) use writing::Writing;
 
 /// `AFR_DIRTY`: somebody is changing it, or has died while he did.
-const DIRTY: &str = "trusted.afr.dirty";
+pub(crate) const DIRTY: &str = "trusted.afr.dirty";
 
 /// How many bricks have to take a change (`quorum-type`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -2,11 +2,13 @@
 
 mod listing;
 mod locks;
+mod reach;
 mod reply;
 mod request;
 
 pub use listing::{Entry, EntryPlus, Listing};
 pub use locks::{ActiveLock, EntryLockCommand, LeaseOf, LockCommand, LockKind, LockRange};
+pub use reach::{Effect, Reach};
 pub use reply::{
     Attributes, Checksum, Created, Linked, OpenedFd, PrePost, ReadReply, Renamed, Reply, SeekOffset, StatFs,
     Target, Values,

@@ -8,6 +8,7 @@ pub mod dict;
 pub mod fop;
 pub mod handshake;
 pub mod iatt;
+pub mod lease;
 mod malformed;
 pub mod management;
 pub mod program;

@@ -126,6 +126,30 @@ impl<'a> Xdr<'a> for Vec<u32> {
     }
 }
 
+/// `bool`.
+impl<'a> Xdr<'a> for bool {
+    fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
+        match u32::read(from)? {
+            number @ (0 | 1) => Ok(number == 1),
+            other => Err(from.malformed(other, "0 or 1")),
+        }
+    }
+    fn write(&self, to: &mut Vec<u8>) {
+        u32::from(*self).write(to);
+    }
+}
+
+/// Optional data, `type *name`.
+impl<'a, T: Xdr<'a>> Xdr<'a> for Option<T> {
+    fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
+        bool::read(from)?.then(|| T::read(from)).transpose()
+    }
+    fn write(&self, to: &mut Vec<u8>) {
+        self.is_some().write(to);
+        self.iter().for_each(|value| value.write(to));
+    }
+}
+
 /// Nothing: the body of an answer that says only how it went.
 impl<'a> Xdr<'a> for () {
     fn read(_from: &mut Reader<'a>) -> Result<Self, Malformed> {

@@ -7,23 +7,25 @@ mod locks;
 mod positions;
 mod resent;
 mod restart;
+mod timeouts;
 
 use std::collections::HashMap;
 use std::os::unix::ffi::OsStrExt;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use fuse::abi::{EntryOut, InitFlags, OpenOut};
+use async_lock::{RwLock, RwLockReadGuard};
+use fuse::abi::{InitFlags, OpenOut};
 use fuse::{Answer, Call, Errno, Operation, Request, Server};
-use futures_executor::block_on;
 use gluster_client::{Handle, Inode, Listing, Volume};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use crate::identity;
 use crate::kept::Store;
+use crate::kernel::{Kernel, Promise};
+use crate::links::Links;
 use crate::nodes::{Nodes, Opened, held};
 use locks::{LockRecords, Waiters};
 use positions::Positions;
@@ -64,14 +66,18 @@ pub struct Handler {
     /// As it is now. Whoever goes by inodes keeps it from becoming another one meanwhile; open files have their own.
     current: RwLock<Arc<Volume>>,
     is_distributed: AtomicBool,
-    nodes: Nodes,
+    links: Arc<Links>,
+    nodes: Arc<Nodes>,
+    kernel: Arc<Kernel>,
+    /// How many the kernel has made.
+    requests: AtomicU64,
     files: Opened<Open<Arc<Handle>>>,
     directories: Opened<Open<Listing>>,
     positions: Mutex<Positions>,
     locks: Mutex<LockRecords>,
     waiters: Mutex<Waiters>,
     /// Held while a predecessor's file is reopened.
-    reclaiming: Mutex<()>,
+    reclaiming: async_lock::Mutex<()>,
     /// Shared by running requests; an upgrade takes it exclusively.
     serving: RwLock<()>,
     /// The kernel can resend requests to a successor.
@@ -87,26 +93,32 @@ fn refusal(errno: gluster_client::Errno) -> Errno {
 impl Handler {
     /// `root` is the mount's root directory; a successor finds it in the `store`.
     pub fn new(
+        links: &Arc<Links>,
         volume: Arc<Volume>,
         root: Option<Arc<Inode>>,
         options: Options,
         server: &Server,
         store: &mut Store,
     ) -> std::io::Result<Self> {
-        let nodes = Nodes::new(store.table("nodes")?);
+        let nodes = Arc::new(Nodes::new(store.table("nodes")?));
+        let kernel = Arc::new(Kernel::new(server, Arc::clone(&nodes)));
+        links.recall_through(&kernel);
         if let Some(root) = root {
             nodes.introduce(root);
         }
         Ok(Self {
             is_distributed: volume.is_distributed().into(),
             current: RwLock::new(volume),
+            links: Arc::clone(links),
             nodes,
+            kernel,
+            requests: AtomicU64::new(0),
             files: Opened::new(store.table("files")?),
             directories: Opened::new(store.table("directories")?),
             positions: Positions::new(store.table("positions")?).into(),
             locks: LockRecords::new(store.table("locks")?).into(),
             waiters: Mutex::default(),
-            reclaiming: Mutex::default(),
+            reclaiming: async_lock::Mutex::default(),
             serving: RwLock::default(),
             can_restart: server.agreed().flags.contains(InitFlags::HAS_RESEND),
             options,
@@ -114,13 +126,13 @@ impl Handler {
         })
     }
 
-    fn volume(&self) -> RwLockReadGuard<'_, Arc<Volume>> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner)
+    async fn volume(&self) -> RwLockReadGuard<'_, Arc<Volume>> {
+        self.current.read().await
     }
 
     /// The volume is another one from now on, and what the kernel knows and has open goes on in it.
-    pub fn change(&self, volume: &Arc<Volume>) {
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+    pub async fn change(&self, volume: &Arc<Volume>) {
+        let mut current = self.current.write().await;
         let before = std::mem::replace(&mut *current, Arc::clone(volume));
         self.is_distributed.store(volume.is_distributed(), Relaxed);
         self.nodes.change(|inode| volume.adopt(&before, inode));
@@ -129,11 +141,11 @@ impl Handler {
             if Arc::ptr_eq(&file.volume, volume) {
                 continue;
             }
-            match block_on(volume.adopt_open(&file.volume, &file.what)) {
+            match volume.adopt_open(&file.volume, &file.what).await {
                 Ok(what) => {
                     self.files.replace(number, Open { volume: Arc::clone(volume), what });
                     // Nobody begins to write by the one before any more.
-                    block_on(file.volume.end_writing(&file.what));
+                    file.volume.end_writing(&file.what).await;
                 }
                 Err(why) => tracing::warn!(?why, "an open file goes on with the bricks that it had"),
             }
@@ -159,30 +171,31 @@ impl Handler {
         groups
     }
 
-    fn inode(&self, volume: &Volume, node: u64) -> Result<Arc<Inode>, Errno> {
-        self.nodes.get(node, |gfid| block_on(volume.resolve(gfid)).map_err(refusal))
+    async fn inode(&self, volume: &Volume, node: u64) -> Result<Arc<Inode>, Errno> {
+        self.nodes.get(node, async |gfid| Box::pin(volume.resolve(gfid)).await.map_err(refusal)).await
     }
 
     /// Answers a request.
-    pub fn serve(self: &Arc<Self>, call: Call) {
+    pub async fn serve(self: Arc<Self>, call: Call) {
         let request = call.request();
         match request.operation {
             Operation::Interrupt(unique) => return held(&self.waiters).interrupt(unique),
-            Operation::Ioctl(asked, _) if asked.cmd == UPGRADE => return self.upgrade(call),
+            Operation::Ioctl(asked, _) if asked.cmd == UPGRADE => return Box::pin(self.upgrade(call)).await,
             _ => {}
         }
-        let _serving = self.serving.read().unwrap_or_else(PoisonError::into_inner);
-        identity::serve(request.unique);
+        self.requests.fetch_add(1, Relaxed);
+        let (serving, promise) = (self.serving.read().await, Promise::new());
         let outcome = match request.operation {
-            Operation::Read(&read) => return self.read(call, &read),
-            Operation::Setlkw(&asked) => return self.lock_or_wait(call, asked),
-            _ if request.unique.is_resent() => self.answer_resent(&request),
-            _ => self.answer(&request),
+            Operation::Read(&read) => return self.read(call, &read).await,
+            Operation::Setlkw(asked) => Box::pin(self.lock_or_wait(&request, asked, serving)).await,
+            _ if request.unique.is_resent() => Box::pin(self.answer_resent(&request, &promise)).await,
+            _ => self.answer(&request, &promise).await,
         };
+        let outcome = self.with_timeouts(&promise, &request, outcome);
         call.answer(outcome);
     }
 
-    fn answer(&self, request: &Request<'_>) -> Outcome {
+    async fn answer(&self, request: &Request<'_>, promise: &Promise) -> Outcome {
         match request.operation {
             Operation::Forget(times) => {
                 self.nodes.forget(request.node, times);
@@ -196,62 +209,58 @@ impl Handler {
             _ => {}
         }
         let caller = &self.caller(request);
-        if let Some(answer) = self.answer_open(caller, request)? {
+        if let Some(answer) = self.answer_open(caller, request).await? {
             return Ok(answer);
         }
-        let volume = &*self.volume();
-        let inode = self.inode(volume, request.node)?;
+        let volume = &*self.volume().await;
+        let inode = self.inode(volume, request.node).await?;
         let made = |(inode, found): (Arc<Inode>, Iatt)| Ok(Answer::Entry(self.entry(inode, &found)));
         match request.operation {
-            Operation::Lookup(name) => match block_on(volume.lookup(caller, &inode, name.as_bytes())) {
-                Ok(found) => made(found),
-                Err(gluster_client::Errno::NOENT) if !self.options.missing.is_zero() => {
-                    Ok(Answer::Entry(EntryOut::absent(self.options.missing)))
-                }
-                Err(errno) => Err(refusal(errno)),
-            },
-            Operation::Getattr(_) => {
-                Ok(self.attributes(&block_on(volume.attributes(caller, &inode)).map_err(refusal)?))
+            Operation::Lookup(name) => {
+                made(volume.lookup(caller, &inode, name.as_bytes()).await.map_err(refusal)?)
             }
-            Operation::Setattr(asked) => self.set_attributes(caller, volume, &inode, asked),
+            Operation::Getattr(_) => {
+                Ok(self.attributes(&volume.attributes(caller, &inode).await.map_err(refusal)?))
+            }
+            Operation::Setattr(asked) => self.set_attributes(caller, volume, &inode, asked).await,
             Operation::Readlink => {
-                Ok(Answer::Bytes(block_on(volume.read_link(caller, &inode)).map_err(refusal)?))
+                Ok(Answer::Bytes(volume.read_link(caller, &inode).await.map_err(refusal)?))
             }
             Operation::Mknod(asked, name) => {
                 let (mode, dev) = ((asked.mode, asked.umask), u64::from(asked.rdev));
-                made(block_on(volume.mknod(caller, &inode, name.as_bytes(), dev, mode)).map_err(refusal)?)
+                made(volume.mknod(caller, &inode, name.as_bytes(), dev, mode).await.map_err(refusal)?)
             }
             Operation::Mkdir(asked, name) => {
                 let mode = (asked.mode, asked.umask);
-                made(block_on(volume.mkdir(caller, &inode, name.as_bytes(), mode)).map_err(refusal)?)
+                made(volume.mkdir(caller, &inode, name.as_bytes(), mode).await.map_err(refusal)?)
             }
             Operation::Symlink { name, target } => {
                 let (name, target) = (name.as_bytes(), target.as_bytes());
-                made(block_on(volume.symlink(caller, &inode, name, target, 0)).map_err(refusal)?)
+                made(volume.symlink(caller, &inode, name, target, 0).await.map_err(refusal)?)
             }
             Operation::Link { old_node, name } => {
-                let file = self.inode(volume, old_node)?;
-                let found = block_on(volume.link(caller, &file, &inode, name.as_bytes())).map_err(refusal)?;
+                let file = self.inode(volume, old_node).await?;
+                let found = volume.link(caller, &file, &inode, name.as_bytes()).await.map_err(refusal)?;
                 made((file, found))
             }
-            Operation::Unlink(name) => done(block_on(volume.unlink(caller, &inode, name.as_bytes()))),
-            Operation::Rmdir(name) => done(block_on(volume.rmdir(caller, &inode, name.as_bytes()))),
+            Operation::Unlink(name) => done(volume.unlink(caller, &inode, name.as_bytes()).await),
+            Operation::Rmdir(name) => done(volume.rmdir(caller, &inode, name.as_bytes()).await),
             Operation::Rename { new_dir, flags, name, new_name } => {
                 if flags != 0 {
                     return Err(Errno::INVAL);
                 }
-                let to = self.inode(volume, new_dir)?;
+                let to = self.inode(volume, new_dir).await?;
                 let (old, new) = ((&*inode, name.as_bytes()), (&*to, new_name.as_bytes()));
-                done(block_on(volume.rename(caller, old, new)))
+                done(volume.rename(caller, old, new).await)
             }
             Operation::Create(asked, name) => {
                 let mode = (asked.mode, asked.umask);
                 let created = volume.create(caller, &inode, name.as_bytes(), asked.flags, mode);
-                let (handle, found) = block_on(created).map_err(refusal)?;
+                let (handle, found) = created.await.map_err(refusal)?;
                 Ok(self.created(volume, request, handle, &found))
             }
             Operation::Open(asked) => {
-                let handle = block_on(volume.open(caller, inode, asked.flags)).map_err(refusal)?;
+                let handle = volume.open(caller, inode, asked.flags).await.map_err(refusal)?;
                 Ok(Answer::Opened(self.open_file(volume, request.unique, request.node, handle)))
             }
             Operation::Opendir(asked) => {
@@ -259,13 +268,15 @@ impl Handler {
                 let fh = self.directories.add(request.unique, request.node, asked.flags, opened);
                 Ok(Answer::Opened(OpenOut { fh, ..OpenOut::default() }))
             }
-            Operation::Readdir(read) => self.list(caller, volume, read, false),
-            Operation::Readdirplus(read) => self.list(caller, volume, read, true),
-            Operation::Statfs => Self::room(caller, volume, &inode),
+            Operation::Readdir(read) => self.list(caller, volume, read, None).await,
+            Operation::Readdirplus(read) => {
+                self.list(caller, volume, read, Some((promise, request.node, &inode))).await
+            }
+            Operation::Statfs => Self::room(caller, volume, &inode).await,
             Operation::Getxattr(..)
             | Operation::Listxattr(_)
             | Operation::Setxattr { .. }
-            | Operation::Removexattr(_) => self.xattr(caller, volume, &inode, request.operation),
+            | Operation::Removexattr(_) => self.xattr(caller, volume, &inode, request.operation).await,
             Operation::Fsyncdir(_) => Ok(Answer::Done),
             _ => Err(Errno::NOSYS),
         }

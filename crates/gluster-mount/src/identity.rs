@@ -16,9 +16,14 @@ thread_local! {
     static SERVED: Cell<Option<Unique>> = const { Cell::new(None) };
 }
 
-/// Inodes that this thread creates from now on are created for `request`.
-pub fn serve(request: Unique) {
-    SERVED.set(Some(request));
+/// Inodes that `work` creates are created for `request`.
+pub fn serving(request: Unique, mut work: impl Future<Output = ()> + Unpin) -> impl Future<Output = ()> {
+    std::future::poll_fn(move |context| {
+        SERVED.set(Some(request));
+        let progress = std::pin::Pin::new(&mut work).poll(context);
+        SERVED.set(None);
+        progress
+    })
 }
 
 fn tag(request: Unique) -> [u8; TAG_BYTES] {

@@ -13,12 +13,14 @@ mod handler;
 mod health;
 mod identity;
 mod kept;
+mod kernel;
 mod links;
 mod management;
 mod nodes;
 mod options;
+mod reactor;
+mod requests;
 mod start;
-mod timers;
 mod worker;
 
 pub use glfsheal::{USAGE as GLFSHEAL_USAGE, glfsheal};

@@ -1,50 +1,46 @@
-//! Connections to bricks. A thread for each reads what comes, and connects again when one is lost.
+//! Connections to bricks. The reactor serves them; a thread for each brick connects, and again when its connection is lost.
 
+mod connection;
+mod leasing;
 mod liveness;
 
-use std::io::{self, BufReader, IoSlice, Read, Write};
-use std::net::{Shutdown, TcpStream};
-use std::os::fd::AsFd;
+use std::io;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_channel::oneshot;
-use futures_executor::ThreadPool;
-use gluster_client::{self as client, Answer, Port, Task};
+use gluster_client::{self as client, Answer, Errand, Port, Session, Task};
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::Request;
 use gluster_format::handshake::{SetVolume, SetVolumeReply};
-use gluster_format::program::{DUMP, Dump, FOP, HANDSHAKE, Handshake};
-use gluster_format::record::{self, MARK_BYTES};
-use gluster_format::rpc::{Call, Caller, Message};
+use gluster_format::lease::{AGREEMENT, Survey};
+use gluster_format::program::{FOP, HANDSHAKE, Handshake};
+use gluster_format::rpc::Caller;
 use gluster_format::volfile::Volume;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::caller::{broken, call};
-use rustc_hash::FxHashMap;
-use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::management::{brick_port, connect};
-use crate::timers::Timers;
+use crate::nodes::held;
+use crate::reactor::Reactor;
+use connection::Connection;
+pub use connection::uptime;
+use leasing::Leasing;
 use liveness::{Liveness, Peer};
 
 /// Between two attempts to reach a brick.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Whoever has not said anything for so long, although he was asked, is asked whether he is there (`GF_DUMP`'s PING).
-const QUIET: Duration = Duration::from_secs(1);
-
-/// Read at once: most answers come whole.
-const AHEAD_BYTES: usize = 64 << 10;
-
 /// All bricks of a volume, and whatever else it needs.
 pub struct Links {
     /// By their numbers, which stay the same, also when the volume changes.
     links: RwLock<Vec<Arc<Link>>>,
-    timers: Timers,
-    tasks: ThreadPool,
+    pub reactor: Arc<Reactor>,
+    /// Set if bricks are asked for leases.
+    leasing: OnceLock<Arc<Leasing>>,
     /// The volume's name.
     name: String,
     /// The same for all bricks and all their connections.
@@ -67,11 +63,7 @@ struct Link {
     why: Mutex<String>,
     /// No connection is made any more.
     ends: AtomicBool,
-    /// What is written to; none while there is no connection.
-    stream: Mutex<Option<TcpStream>>,
-    /// Who waits for which answer.
-    waiting: Mutex<FxHashMap<u32, oneshot::Sender<Answer>>>,
-    next: AtomicU32,
+    current: Mutex<Option<Arc<Connection>>>,
     /// How often it was connected or lost: odd while there is a connection.
     changes: AtomicU32,
 }
@@ -97,8 +89,10 @@ fn place(brick: &Volume) -> (Option<&str>, Option<&str>) {
     (brick.get("remote-host"), brick.get("remote-subvolume"))
 }
 
-fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+impl Drop for Links {
+    fn drop(&mut self) {
+        self.reactor.end();
+    }
 }
 
 impl Links {
@@ -111,8 +105,8 @@ impl Links {
         let (context, process) = (uuid::Uuid::new_v4(), std::process::id());
         let links = Arc::new(Self {
             links: RwLock::default(),
-            timers: Timers::start()?,
-            tasks: ThreadPool::builder().pool_size(1).name_prefix("after").create()?,
+            reactor: Reactor::start()?,
+            leasing: OnceLock::new(),
             name: name.to_owned(),
             identity: format!("CTX_ID:{context}-GRAPH_ID:0-PID:{process}-HOST:{host}-PC_NAME:"),
             above: Mutex::default(),
@@ -125,6 +119,29 @@ impl Links {
 
     fn link(&self, brick: usize) -> Arc<Link> {
         Arc::clone(&self.links.read().unwrap_or_else(PoisonError::into_inner)[brick])
+    }
+
+    fn current(&self, brick: usize) -> Option<Arc<Connection>> {
+        held(&self.links.read().unwrap_or_else(PoisonError::into_inner)[brick].current).clone()
+    }
+
+    fn connections(&self) -> Vec<Arc<Connection>> {
+        self.all().iter().filter_map(|link| held(&link.current).clone()).collect()
+    }
+
+    /// How many calls the present connections have made.
+    pub fn calls(&self) -> u64 {
+        self.connections().iter().map(|connection| connection.calls()).sum()
+    }
+
+    fn send(
+        &self,
+        brick: usize,
+        caller: &Caller<'_>,
+        errand: Errand<'_>,
+        payload: &[u8],
+    ) -> oneshot::Receiver<Answer> {
+        self.current(brick).map_or_else(|| oneshot::channel().1, |to| to.call(caller, errand, payload))
     }
 
     fn all(&self) -> Vec<Arc<Link>> {
@@ -152,9 +169,7 @@ impl Links {
                     is_local: AtomicBool::new(false),
                     why: Mutex::default(),
                     ends: AtomicBool::new(false),
-                    stream: Mutex::default(),
-                    waiting: Mutex::default(),
-                    next: AtomicU32::new(1),
+                    current: Mutex::default(),
                     changes: AtomicU32::new(0),
                 });
                 link.liveness.configure(brick)?;
@@ -188,9 +203,8 @@ impl Links {
             let connected = self.greet(link, count);
             count += 1;
             let why = match connected {
-                Ok(stream) => {
-                    let reader = stream.try_clone();
-                    *held(&link.stream) = Some(stream);
+                Ok(connection) => {
+                    *held(&link.current) = Some(Arc::clone(&connection));
                     if link.ends.load(Acquire) {
                         link.end();
                     }
@@ -199,15 +213,15 @@ impl Links {
                     tracing::info!("connected to {}", link.volume.name);
                     let above = held(&self.above).upgrade();
                     if let Some(volume) = above {
-                        self.tasks.spawn_ok(async move { volume.reopen().await });
+                        self.spawn(Box::pin(async move { volume.reopen().await }));
                     }
-                    let ended = reader.and_then(|reader| link.listen(reader));
+                    let ended = connection.tend(&link.liveness);
                     self.change(link);
                     link.liveness.close();
-                    *held(&link.stream) = None;
+                    *held(&link.current) = None;
                     // Whoever waits hears that there will be no answer, and finds another epoch.
-                    held(&link.waiting).clear();
-                    ended.err().map_or_else(|| "the brick has ended it".to_owned(), |why| why.to_string())
+                    connection.end();
+                    ended.to_string()
                 }
                 Err(why) => why.to_string(),
             };
@@ -234,10 +248,11 @@ impl Links {
     fn change(&self, link: &Link) {
         link.changes.fetch_add(1, AcqRel);
         self.changes.fetch_add(1, AcqRel);
+        self.share_out();
     }
 
     /// Connects to a brick, and says who this is.
-    fn greet(&self, link: &Link, count: u32) -> io::Result<TcpStream> {
+    fn greet(&self, link: &Link, count: u32) -> io::Result<Arc<Connection>> {
         let get = |key: &str| link.volume.get(key).unwrap_or_default();
         let (host, path) = (get("remote-host"), get("remote-subvolume"));
         let port = match get("remote-port").parse() {
@@ -264,107 +279,25 @@ impl Links {
         for (key, value) in &link.volume.options {
             dict.set(key.clone().into_bytes(), Value::text(value));
         }
+        if self.leasing.get().is_some() {
+            dict.set(AGREEMENT.as_bytes(), Value::Int(1));
+        }
         let mut arguments = Vec::new();
         SetVolume { dict: dict.serialize().into() }.write(&mut arguments);
         let answer =
             call(&mut stream, 1, (HANDSHAKE.0, HANDSHAKE.1, Handshake::SetVolume as u32), &arguments)?;
         let reply = SetVolumeReply::read(&mut Reader::new(&answer)).map_err(broken)?;
+        let said = Dict::deserialize(&reply.dict).map_err(broken)?;
         if reply.result < 0 {
-            let said = Dict::deserialize(&reply.dict).map_err(broken)?;
             let why = String::from_utf8_lossy(said.text("ERROR").unwrap_or(b"no reason")).into_owned();
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, format!("it is refused: {why}")));
         }
         link.liveness.attach(&stream)?;
-        Ok(stream)
-    }
-}
-
-impl Link {
-    /// Takes what comes until the connection ends.
-    fn listen(&self, stream: TcpStream) -> io::Result<()> {
-        let mut from = BufReader::with_capacity(AHEAD_BYTES, stream);
-        let mut heard_at = Instant::now();
-        loop {
-            if from.buffer().is_empty() && !is_readable(from.get_ref(), QUIET)? {
-                if held(&self.waiting).is_empty() {
-                    heard_at = Instant::now();
-                } else if self.liveness.ping_timeout().is_some_and(|time| heard_at.elapsed() > QUIET + time) {
-                    return Err(io::Error::new(io::ErrorKind::TimedOut, "the brick does not answer"));
-                } else {
-                    self.ping()?;
-                }
-                continue;
-            }
-            let Some(record) = receive(&mut from)? else { return Ok(()) };
-            heard_at = Instant::now();
-            let mut reader = Reader::new(&record);
-            if let Message::Reply(reply) = Message::read(&mut reader).map_err(broken)? {
-                let results = record.len() - reader.rest().len();
-                let waiter = held(&self.waiting).remove(&reply.xid);
-                // Not served, it is as if there were no answer.
-                if let Some(waiter) = waiter.filter(|_| reply.outcome.is_ok()) {
-                    let _ = waiter.send(Answer { record, results });
-                }
-            }
-        }
-    }
-
-    fn ping(&self) -> io::Result<()> {
-        let xid = self.next.fetch_add(1, Relaxed);
-        let mut bytes = vec![0; MARK_BYTES];
-        Call { xid, procedure: (DUMP.0, DUMP.1, Dump::Ping as u32), caller: None }.write(&mut bytes);
-        self.send(bytes, &[])
-    }
-
-    /// Sends a record, for which `bytes` have room for the mark at their beginning.
-    fn send(&self, mut bytes: Vec<u8>, payload: &[u8]) -> io::Result<()> {
-        let mark = record::mark(bytes.len() - MARK_BYTES + payload.len());
-        bytes[..MARK_BYTES].copy_from_slice(&mark);
-        let stream = held(&self.stream);
-        let mut to = stream.as_ref().ok_or(io::ErrorKind::NotConnected)?;
-        let mut slices = [IoSlice::new(&bytes), IoSlice::new(payload)];
-        let mut rest = &mut slices[..];
-        while !rest.is_empty() {
-            let written = to.write_vectored(rest)?;
-            if written == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
-            }
-            IoSlice::advance_slices(&mut rest, written);
-            while rest.first().is_some_and(|slice| slice.is_empty()) {
-                rest = &mut rest[1..];
-            }
-        }
-        Ok(())
-    }
-}
-
-fn is_readable(stream: &TcpStream, patience: Duration) -> io::Result<bool> {
-    let stream = stream.as_fd();
-    let mut wanted = [PollFd::new(&stream, PollFlags::IN)];
-    let timeout = rustix::event::Timespec { tv_sec: patience.as_secs() as i64, tv_nsec: 0 };
-    match poll(&mut wanted, Some(&timeout)) {
-        Ok(count) => Ok(count > 0),
-        Err(rustix::io::Errno::INTR) => Ok(false),
-        Err(why) => Err(why.into()),
-    }
-}
-
-/// One record; none at the end of the stream.
-fn receive(from: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
-    let mut bytes = Vec::new();
-    loop {
-        let mut mark = [0; MARK_BYTES];
-        if let Err(why) = from.read_exact(&mut mark) {
-            let is_end = why.kind() == io::ErrorKind::UnexpectedEof && bytes.is_empty();
-            return if is_end { Ok(None) } else { Err(why) };
-        }
-        let (length, is_last) = record::unmark(mark, bytes.len()).map_err(broken)?;
-        let there = bytes.len();
-        bytes.resize(there + length, 0);
-        from.read_exact(&mut bytes[there..])?;
-        if is_last {
-            return Ok(Some(bytes));
-        }
+        Connection::start(
+            stream,
+            &self.reactor,
+            self.leasing.get().filter(|_| said.contains(AGREEMENT)).cloned(),
+        )
     }
 }
 
@@ -376,28 +309,15 @@ impl Port for Links {
         request: &Request<'_>,
         payload: &[u8],
     ) -> oneshot::Receiver<Answer> {
-        let link = self.link(brick);
-        let (sender, receiver) = oneshot::channel();
-        let xid = link.next.fetch_add(1, Relaxed);
-        let mut bytes = Vec::with_capacity(1024);
-        bytes.resize(MARK_BYTES, 0);
-        let procedure = (FOP.0, FOP.1, request.procedure() as u32);
-        Call { xid, procedure, caller: Some(caller.clone()) }.write(&mut bytes);
-        request.write(&mut bytes);
-        let Some(connection) = link.connection() else { return receiver };
-        held(&link.waiting).insert(xid, sender);
-        if link.send(bytes, payload).is_err()
-            && let Some(stream) = &*held(&link.stream)
-            && link.connection() == Some(connection)
-        {
-            // Its reader notices, and tells all who wait.
-            let _ = stream.shutdown(Shutdown::Both);
-        }
-        if link.connection() != Some(connection) {
-            // Whoever noticed that it was lost may have told all who waited before.
-            held(&link.waiting).remove(&xid);
-        }
-        receiver
+        self.send(brick, caller, Errand::Request(request), payload)
+    }
+
+    fn with_session(&self, brick: usize, look: &mut dyn FnMut(&mut Session, Duration)) {
+        self.current(brick).and_then(|connection| connection.with_session(|session| look(session, uptime())));
+    }
+
+    fn survey(&self, brick: usize, caller: &Caller<'_>, survey: &Survey) -> oneshot::Receiver<Answer> {
+        self.send(brick, caller, Errand::Survey(survey), &[])
     }
 
     fn connection(&self, brick: usize) -> Option<u32> {
@@ -422,11 +342,11 @@ impl Port for Links {
     }
 
     fn sleep(&self, duration: Duration) -> oneshot::Receiver<()> {
-        self.timers.after(duration)
+        self.reactor.after(duration)
     }
 
     fn spawn(&self, task: Task) {
-        self.tasks.spawn_ok(task);
+        self.reactor.spawn(task);
     }
 
     fn new_gfid(&self) -> Gfid {

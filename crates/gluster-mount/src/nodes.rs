@@ -97,20 +97,21 @@ impl Nodes {
     ///
     /// # Errors
     /// STALE for an unknown id; from `resolve`.
-    pub fn get(
+    pub async fn get(
         &self,
         node: u64,
-        resolve: impl FnOnce(Gfid) -> Result<Arc<Inode>, Errno>,
+        resolve: impl AsyncFnOnce(Gfid) -> Result<Arc<Inode>, Errno>,
     ) -> Result<Arc<Inode>, Errno> {
-        let all = held(&self.0);
-        if let Some(inode) = all.get(node) {
+        if let Some(inode) = held(&self.0).get(node) {
             return Ok(inode);
         }
-        let gfid = all.gfid(node).ok_or(Errno::STALE)?;
-        drop(all);
-        let inode = resolve(gfid)?;
+        let inode = resolve(self.gfid(node).ok_or(Errno::STALE)?).await?;
         held(&self.0).replace(node, Arc::clone(&inode));
         Ok(inode)
+    }
+
+    pub fn gfid(&self, node: u64) -> Option<Gfid> {
+        held(&self.0).gfid(node)
     }
 
     /// The node id of a gfid, if the kernel knows it.

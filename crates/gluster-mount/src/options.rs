@@ -23,6 +23,8 @@ mount(8) calls it for `mount -t glusterfs`. Options beside those that mount(8) k
 
   backup-volfile-servers=SERVER:SERVER…
                             ask these what the volume is made of if the first server does not answer
+  cache-size=MIB            memory for names and attributes under leases, which Lockstep's bricks
+                            grant (128); with 0, or other bricks, the next three options apply
   attribute-timeout=SECONDS believe attributes for so long (1)
   entry-timeout=SECONDS     believe names for so long (1)
   negative-timeout=SECONDS  believe for so long that there is no such name (0)
@@ -88,6 +90,8 @@ pub struct Request {
     pub directory: PathBuf,
     pub flags: MountFlags,
     pub options: Options,
+    /// `cache-size`.
+    pub cache_bytes: usize,
     pub log_file: Option<PathBuf>,
     pub log_level: String,
     /// `mount -f`: everything but mounting.
@@ -160,6 +164,7 @@ impl Request {
                 past_cache: false,
             },
             is_dry,
+            cache_bytes: 128 << 20,
             log_file: None,
             log_level: "info".to_owned(),
         };
@@ -193,6 +198,11 @@ impl Request {
         match name {
             "backup-volfile-servers" | "backupvolfile-server" => {
                 self.servers.extend(value.split(':').filter(|server| !server.is_empty()).map(str::to_owned));
+            }
+            "cache-size" => {
+                self.cache_bytes =
+                    usize::from(value.parse::<u16>().map_err(|_| expected("a number of MiB, up to 65535"))?)
+                        << 20
             }
             "attribute-timeout" => self.options.attributes = seconds()?,
             "entry-timeout" => self.options.names = seconds()?,

@@ -33,6 +33,9 @@ pub fn serve(request: &Request) -> Result<(), String> {
     let text = store.volfile().map_err(failed("holder"))?.map_or_else(|| describe(request), Ok)?;
     store.keep_volfile(&text).map_err(failed("holder"))?;
     let links = Links::new(&request.volume).map_err(failed("threads"))?;
+    if request.cache_bytes > 0 {
+        links.ask_for_leases(request.cache_bytes);
+    }
     let (volume, _) = build(&text, &links)?;
     let (server, root) = match store.session().map_err(failed("resume"))? {
         Some(server) => (server, None),
@@ -44,10 +47,10 @@ pub fn serve(request: &Request) -> Result<(), String> {
             (attach(request)?, Some(root))
         }
     };
-    let handler = Handler::new(volume, root, request.options, &server, &mut store);
+    let handler = Handler::new(&links, volume, root, request.options, &server, &mut store);
     let (handler, store) = (Arc::new(handler.map_err(failed("holder"))?), Arc::new(store));
     if store.is_successor {
-        handler.take_over(server.notifier());
+        block_on(handler.take_over(server.notifier()));
     } else {
         store.keep_session(&server).map_err(failed("holder"))?;
     }
@@ -65,7 +68,8 @@ pub fn serve(request: &Request) -> Result<(), String> {
     }
     let directory = request.directory.clone();
     std::thread::spawn(move || unmount_when_told(signals, &directory, &store));
-    let served = server.run(|call| handler.serve(call)).map_err(failed("FUSE"));
+    let served = crate::requests::serve(server, handler, &links.reactor).map_err(failed("FUSE"));
+    block_on(links.settle());
     links.end_others(&[]);
     served
 }
@@ -94,7 +98,7 @@ fn follow_volfile(request: &Request, text: String, handler: &Handler, links: &Ar
         if let Err(why) = store.keep_volfile(text) {
             tracing::warn!(%why, "the holder does not take the new volfile");
         }
-        handler.change(&volume);
+        block_on(handler.change(&volume));
         links.end_others(&bricks);
         Ok(())
     };
@@ -139,7 +143,8 @@ fn wishes(has_acl: bool) -> Wishes {
         InitFlags::AUTO_INVAL_DATA,
         InitFlags::PARALLEL_DIROPS,
         InitFlags::DO_READDIRPLUS,
-        InitFlags::READDIRPLUS_AUTO,
+        InitFlags::HAS_EXPIRE_ONLY,
+        InitFlags::CACHE_SYMLINKS,
         InitFlags::POSIX_LOCKS,
         InitFlags::FLOCK_LOCKS,
         InitFlags::DONT_MASK,

@@ -19,6 +19,7 @@ use gluster_format::Malformed;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::Request;
 use gluster_format::handshake::{Done, SetLockVersion, SetLockVersionReply, SetVolume, SetVolumeReply};
+use gluster_format::lease;
 use gluster_format::program::{self, Fop};
 use gluster_format::rpc::{Call, Caller, Unserved};
 use gluster_format::xdr::{Reader, Xdr};
@@ -72,6 +73,8 @@ struct Choice {
     brick: Arc<Brick>,
     /// It knows the volume's password: a server of the pool.
     is_trusted: bool,
+    /// Leases and compound calls are agreed.
+    has_leases: bool,
 }
 
 impl Session {
@@ -115,6 +118,15 @@ impl Bricks {
         served.set_terms(Arc::clone(&terms));
         for connection in self.users(number) {
             let is_trusted = connection.session().choice.get().is_some_and(|choice| choice.is_trusted);
+            let has_leases = connection.session().choice.get().is_some_and(|choice| choice.has_leases);
+            if has_leases && terms.squash.is_on() {
+                tracing::info!(
+                    "client {} at {:?} has to go on without leases",
+                    connection.id,
+                    connection.peer
+                );
+                connection.close();
+            }
             if !is_trusted && !terms.access.admits_from(connection.peer) {
                 tracing::info!("client {} at {:?} may not use it any more", connection.id, connection.peer);
                 connection.close();
@@ -190,6 +202,7 @@ impl Bricks {
             Ok(choice) => {
                 let session = connection.session();
                 let id = self.bricks[choice.number].served.volume_id.to_string();
+                let agreed = choice.has_leases.then_some((lease::AGREEMENT, Value::Int(1)));
                 let _ = session.choice.set(choice);
                 let _ = session.op_version.set(asked.number("opversion").unwrap_or_default());
                 connection.is_known.store(true, Ordering::Release);
@@ -201,7 +214,7 @@ impl Bricks {
                     ("clnt-lk-version", Value::Uint(0)),
                     ("transport-ptr", Value::Uint(connection.id)),
                 ];
-                (0, 0, Dict::from_iter(pairs.map(|(key, value)| (key.as_bytes(), value))))
+                (0, 0, pairs.into_iter().chain(agreed).map(|(key, value)| (key.as_bytes(), value)).collect())
             }
             Err((errno, why)) => {
                 tracing::warn!("client at {:?} is refused: {why}", connection.peer);
@@ -236,13 +249,15 @@ impl Bricks {
         if !served.terms().access.admits(connection.peer, asked) {
             return Err((EACCES, "Authentication failed".into()));
         }
-        Ok(Choice { number, brick, is_trusted: asked.text("username").is_some() })
+        // What a squashed user may see and open only the brick can tell.
+        let has_leases = asked.contains(lease::AGREEMENT) && !served.terms().squash.is_on();
+        Ok(Choice { number, brick, is_trusted: asked.text("username").is_some(), has_leases })
     }
 
     fn operate(&self, connection: &Connection<Session>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
         let session = connection.session();
         let choice = session.choice.get().filter(|_| connection.is_known.load(Ordering::Acquire));
-        let Some(Choice { number, brick, is_trusted }) = choice else {
+        let Some(Choice { number, brick, is_trusted, .. }) = choice else {
             return Outcome::Hostile("wants something of a brick before it has named one".into());
         };
         let Some(procedure) = Fop::of(call.procedure.2) else {
@@ -264,6 +279,23 @@ impl Bricks {
         let answer = brick.serve(&asked, call.xid, &request, from.rest());
         brick.count(&request, &answer, begun.elapsed());
         tracing::trace!("{request:?}: {answer:?}");
+        self.deliver(answer)
+    }
+
+    fn compound(&self, connection: &Connection<Session>, call: &Call<'_>, arguments: &[u8]) -> Outcome {
+        let session = connection.session();
+        let Some(Choice { brick, has_leases: true, .. }) = session.choice.get() else {
+            return Outcome::Hostile("makes a compound call, which was not agreed".into());
+        };
+        let nobody = Caller::default();
+        let asked =
+            gluster_brick::Call { caller: call.caller.as_ref().unwrap_or(&nobody), client: &session.client };
+        let (answer, broken) = brick.serve_compound(&asked, call.xid, arguments);
+        let outcome = self.deliver(answer);
+        broken.map_or(outcome, |why| Outcome::Hostile(why.to_string()))
+    }
+
+    fn deliver(&self, answer: gluster_brick::Answer) -> Outcome {
         self.take_turns(answer.turns);
         self.tell(answer.notices);
         answer.reply.map_or(Outcome::Later, |reply| Outcome::Reply(reply, answer.payload))
@@ -288,6 +320,7 @@ impl Service for Bricks {
         let (program, version, procedure) = call.procedure;
         let served = match ((program, version), procedure) {
             (program::FOP, _) => return self.operate(connection, call, from),
+            _ if call.procedure == lease::COMPOUND => return self.compound(connection, call, from.rest()),
             (program::BRICK, procedure) if connection.peer.is_none() => return self.obey(procedure, from),
             (program::DUMP, 1) => Ok(OFFER.dump()),
             (program::DUMP, 2) | (program::HANDSHAKE, 3) => Ok(written(&Done::default())),

@@ -1,7 +1,7 @@
 //! Whose a lock is.
 
 /// A connection of a client, by a number that no other has had.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClientId(pub u64);
 
 /// An owner of locks: for a client, whatever it says tells its owners apart (`lk_owner`).

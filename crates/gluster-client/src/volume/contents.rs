@@ -81,10 +81,14 @@ impl Volume {
                 self.subvolumes[at].refuse_split_brain(&inode).await?;
             }
             let connected = self.subvolumes[at].connected();
-            let fds = if flags & (ACCESS | TRUNCATES) == 0 {
-                vec![ANONYMOUS_FD; self.subvolumes[at].size()]
-            } else {
+            let fds = if flags & (ACCESS | TRUNCATES) != 0 {
                 self.open_on_all(caller, at, &inode, flags).await?
+            } else if self.subvolumes[at].has_leases() {
+                // It costs no call, and the file stays readable when another client removes it. As root, as on an anonymous
+                // descriptor: the caller may only have the right to execute it.
+                self.open_on_all(&Caller::default(), at, &inode, flags).await?
+            } else {
+                vec![ANONYMOUS_FD; self.subvolumes[at].size()]
             };
             Ok(((Fds::new(at, fds), connected), None))
         };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use futures_util::lock::Mutex;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
@@ -14,11 +15,11 @@ use super::Volume;
 use super::listed_once::ListedOnce;
 use super::names::is_directory;
 use super::rebalance::RECORD;
-use crate::Errno;
 use crate::inode::Inode;
 use crate::layout::{LINK, Layout};
 use crate::members::Members;
 use crate::replicate::{Counter, RESCUED, is_link};
+use crate::{Errno, Listed};
 
 /// Asked of a brick at once.
 const BYTES: u32 = 128 << 10;
@@ -35,6 +36,8 @@ pub struct Named {
     pub kind: u32,
     /// Those of a directory are on all subvolumes, and have to be looked up.
     pub attributes: Iatt,
+    /// It comes from a session, which can also look it up without a call.
+    pub is_leased: bool,
     at: usize,
     /// It only says where the contents are.
     pub(super) is_link: bool,
@@ -60,6 +63,8 @@ pub(super) struct Cursor {
     first: u64,
     batch: Vec<Named>,
     once: ListedOnce,
+    /// The last batch was all that its subvolume has.
+    was_whole: bool,
 }
 
 impl Cursor {
@@ -138,7 +143,7 @@ impl Volume {
         cursor.batch.clear();
         cursor.once.observe(layout);
         while cursor.subvolume < self.subvolumes.len() {
-            match self.fetch(caller, directory, cursor).await {
+            match self.next_batch(caller, directory, cursor).await {
                 Ok(Some(mut names)) => {
                     names.retain(|named| {
                         self.is_shown(layout, named)
@@ -162,6 +167,39 @@ impl Volume {
             }
         }
         Ok(false)
+    }
+
+    /// As `fetch`, but from a session if that knows all of the subvolume's entries.
+    async fn next_batch(
+        &self,
+        caller: &Caller<'_>,
+        directory: &Inode,
+        cursor: &mut Cursor,
+    ) -> Result<Option<Vec<Named>>, Errno> {
+        let at = cursor.subvolume;
+        if std::mem::take(&mut cursor.was_whole) {
+            return Ok(None);
+        }
+        if cursor.open.is_some() {
+            return self.fetch(caller, directory, cursor).await;
+        }
+        if at == 0 {
+            join_all(self.subvolumes.iter().map(|subvolume| subvolume.survey(caller, &directory.gfid))).await;
+        }
+        let Some(all) = self.subvolumes[at].listing(caller, directory).await else {
+            return self.fetch(caller, directory, cursor).await;
+        };
+        cursor.was_whole = true;
+        let named = |Listed { name, attributes, has_link }| Named {
+            name,
+            kind: attributes.mode >> 12,
+            is_link: has_link && is_link(&attributes),
+            is_in_migration: has_link && !is_link(&attributes),
+            attributes,
+            is_leased: true,
+            at,
+        };
+        Ok(Some(all.into_iter().map(named).collect()))
     }
 
     /// What comes next on the cursor's subvolume; none at its end.
@@ -200,6 +238,7 @@ impl Volume {
             is_in_migration: entry.values.contains(RECORD)
                 || entry.values.contains(LINK) && !is_link(&entry.attributes),
             attributes: entry.attributes,
+            is_leased: false,
             at,
         };
         Ok(Some(entries.into_iter().map(named).collect()))
@@ -231,7 +270,7 @@ impl Volume {
         let mut links = Vec::new();
         for subvolume in 0..self.subvolumes.len() {
             let mut cursor = Cursor::on(subvolume);
-            while let Some(names) = self.fetch(caller, directory, &mut cursor).await? {
+            while let Some(names) = self.next_batch(caller, directory, &mut cursor).await? {
                 let mut rest = names.into_iter().filter(|named| !named.is_dot()).peekable();
                 if rest.peek().is_some_and(|named| !named.is_link) {
                     self.close(directory, &mut cursor);

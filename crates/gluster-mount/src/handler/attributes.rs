@@ -3,19 +3,22 @@
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use fuse::abi::{
     Attr, AttrOut, EntryOut, FATTR_ATIME, FATTR_ATIME_NOW, FATTR_FH, FATTR_GID, FATTR_MODE, FATTR_MTIME,
     FATTR_MTIME_NOW, FATTR_SIZE, FATTR_UID, SetattrIn, StatfsOut,
 };
 use fuse::{Answer, Errno, Operation};
-use futures_executor::block_on;
 use gluster_client::{Inode, SetAttributes, Volume};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::{Handler, Outcome, done, refusal};
-use crate::nodes::number;
+use crate::nodes::{held, number};
+
+/// Tells how many requests the kernel has made, and how many calls have gone over the present connections to bricks.
+const COUNTS: &str = "lockstep.counts";
 
 /// Attributes that hold access lists.
 const ACCESS_LISTS: &[u8] = b"system.posix_acl_";
@@ -43,14 +46,7 @@ fn attr(found: &Iatt) -> Attr {
 
 impl Handler {
     pub(super) fn entry(&self, inode: Arc<Inode>, found: &Iatt) -> EntryOut {
-        let out = EntryOut::found(self.attr(found), 0, self.options.attributes);
-        let names = self.options.names;
-        EntryOut {
-            nodeid: self.nodes.introduce(inode),
-            entry_valid: names.as_secs(),
-            entry_valid_nsec: names.subsec_nanos(),
-            ..out
-        }
+        EntryOut { nodeid: self.nodes.introduce(inode), attr: self.attr(found), ..EntryOut::default() }
     }
 
     /// Attributes that the kernel and `ls` ask for again and again, and that are not there unless somebody wants them.
@@ -71,10 +67,10 @@ impl Handler {
     }
 
     pub(super) fn attributes(&self, found: &Iatt) -> Answer {
-        Answer::Attr(AttrOut::new(self.attr(found), self.options.attributes))
+        Answer::Attr(AttrOut::new(self.attr(found), Duration::ZERO))
     }
 
-    pub(super) fn set_attributes(
+    pub(super) async fn set_attributes(
         &self,
         caller: &Caller<'_>,
         volume: &Volume,
@@ -86,8 +82,8 @@ impl Handler {
         if is(FATTR_SIZE) {
             let file = if is(FATTR_FH) { self.files.get(asked.fh).ok() } else { None };
             found = Some(match file {
-                Some(file) => block_on(file.volume.truncate_open(caller, &file.what, asked.size)),
-                None => block_on(volume.truncate(caller, inode, asked.size)),
+                Some(file) => file.volume.truncate_open(caller, &file.what, asked.size).await,
+                None => volume.truncate(caller, inode, asked.size).await,
             });
         }
         let now = || {
@@ -106,13 +102,13 @@ impl Handler {
         };
         let found = match found.transpose().map_err(refusal)? {
             Some(found) if changes == SetAttributes::default() => found,
-            _ => block_on(volume.set_attributes(caller, inode, &changes)).map_err(refusal)?,
+            _ => volume.set_attributes(caller, inode, &changes).await.map_err(refusal)?,
         };
         Ok(self.attributes(&found))
     }
 
-    pub(super) fn room(caller: &Caller<'_>, volume: &Volume, inode: &Inode) -> Outcome {
-        let found = block_on(volume.room(caller, inode)).map_err(refusal)?;
+    pub(super) async fn room(caller: &Caller<'_>, volume: &Volume, inode: &Inode) -> Outcome {
+        let found = volume.room(caller, inode).await.map_err(refusal)?;
         Ok(Answer::Statfs(StatfsOut {
             blocks: found.blocks,
             bfree: found.bfree,
@@ -126,7 +122,7 @@ impl Handler {
         }))
     }
 
-    pub(super) fn xattr(
+    pub(super) async fn xattr(
         &self,
         caller: &Caller<'_>,
         volume: &Volume,
@@ -145,23 +141,31 @@ impl Handler {
             Operation::Getxattr(asked, name) if name == crate::health::XATTR => {
                 sized(crate::health::of(volume).into_bytes(), asked.size)
             }
+            Operation::Getxattr(asked, name) if name == COUNTS => {
+                let (requests, calls) = (self.requests.load(Relaxed), self.links.calls());
+                let waiters = held(&self.waiters).count();
+                sized(
+                    format!("requests={requests} calls={calls} lock-waiters={waiters}").into_bytes(),
+                    asked.size,
+                )
+            }
             Operation::Getxattr(asked, name) => {
-                let found = block_on(volume.xattrs(caller, inode, name.as_bytes())).map_err(refusal)?;
+                let found = volume.xattrs(caller, inode, name.as_bytes()).await.map_err(refusal)?;
                 let value = found.into_iter().find(|(key, _)| key == name.as_bytes()).ok_or(Errno::NODATA)?.1;
                 sized(value, asked.size)
             }
             Operation::Listxattr(asked) => {
-                let found = block_on(volume.xattrs(caller, inode, b"")).map_err(refusal)?;
+                let found = volume.xattrs(caller, inode, b"").await.map_err(refusal)?;
                 sized(
                     found.into_iter().flat_map(|(name, _)| name.into_iter().chain([0])).collect(),
                     asked.size,
                 )
             }
             Operation::Setxattr { name, value, flags, .. } => {
-                done(block_on(volume.set_xattr(caller, inode, name.as_bytes(), Some(value), flags)))
+                done(volume.set_xattr(caller, inode, name.as_bytes(), Some(value), flags).await)
             }
             Operation::Removexattr(name) => {
-                done(block_on(volume.set_xattr(caller, inode, name.as_bytes(), None, 0)))
+                done(volume.set_xattr(caller, inode, name.as_bytes(), None, 0).await)
             }
             _ => Err(Errno::NOSYS),
         }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use fuse::abi::{CreateOut, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FallocateIn, OpenOut, ReadIn};
 use fuse::{Answer, Call, Errno, Operation, Request, Unique};
-use futures_executor::block_on;
 use gluster_client::{Allocation, Handle, Volume};
 use gluster_format::fop::LockCommand;
 use gluster_format::iatt::Iatt;
@@ -50,20 +49,21 @@ impl Handler {
     }
 
     /// Closes a file, and releases the locks that belong to it (flock(2), OFD locks).
-    pub(super) fn release(&self, node: u64, fh: u64) {
+    pub(super) async fn release(&self, node: u64, fh: u64) {
         let file = self.files.remove(fh);
         held(&self.locks).set(node, fh, &[]);
         if let Some(file) = file {
-            block_on(file.volume.unlock_all(&file.what));
-            block_on(file.volume.release(&file.what));
+            file.volume.unlock_all(&file.what).await;
+            file.volume.release(&file.what).await;
         }
     }
 
-    pub(super) fn read(&self, call: Call, read: &ReadIn) {
+    pub(super) async fn read(&self, call: Call, read: &ReadIn) {
         let caller = self.caller(&call.request());
-        let done = self.file(read.fh).and_then(|file| {
-            block_on(file.volume.read(&caller, &file.what, read.offset, read.size)).map_err(refusal)
-        });
+        let done = match self.file(read.fh).await {
+            Ok(file) => file.volume.read(&caller, &file.what, read.offset, read.size).await.map_err(refusal),
+            Err(errno) => Err(errno),
+        };
         match done {
             Ok(read) => call.answer_bytes(&[IoSlice::new(read.bytes())]),
             Err(errno) => call.answer(Err(errno)),
@@ -71,50 +71,50 @@ impl Handler {
     }
 
     /// What is asked of something open; none if it is something else.
-    pub(super) fn answer_open(
+    pub(super) async fn answer_open(
         &self,
         caller: &Caller<'_>,
         request: &Request<'_>,
     ) -> Result<Option<Answer>, Errno> {
         let answer = match request.operation {
             Operation::Releasedir(asked) => {
-                self.release_directory(asked.fh);
+                self.release_directory(asked.fh).await;
                 Ok(Answer::Done)
             }
             Operation::Write(write, bytes) => {
-                let file = self.file(write.fh)?;
-                block_on(file.volume.write(caller, &file.what, write.offset, bytes)).map_err(refusal)?;
+                let file = self.file(write.fh).await?;
+                file.volume.write(caller, &file.what, write.offset, bytes).await.map_err(refusal)?;
                 Ok(Answer::Written(write.size))
             }
             Operation::Flush(asked) => {
-                let file = self.file(asked.fh)?;
+                let file = self.file(asked.fh).await?;
                 let owner = Caller { lock_owner: owner(asked.lock_owner), ..caller.clone() };
-                let flushed = block_on(file.volume.flush(&owner, &file.what));
+                let flushed = file.volume.flush(&owner, &file.what).await;
                 self.record_locks(request.node, asked.fh);
                 done(flushed)
             }
             Operation::Fsync(asked) => {
-                let file = self.file(asked.fh)?;
-                done(block_on(file.volume.sync(caller, &file.what, asked.fsync_flags & 1 != 0)))
+                let file = self.file(asked.fh).await?;
+                done(file.volume.sync(caller, &file.what, asked.fsync_flags & 1 != 0).await)
             }
             Operation::Release(asked) => {
-                self.release(request.node, asked.fh);
+                self.release(request.node, asked.fh).await;
                 Ok(Answer::Done)
             }
-            Operation::Fallocate(asked) => self.allocate(caller, asked),
+            Operation::Fallocate(asked) => self.allocate(caller, asked).await,
             Operation::Lseek(asked) if matches!(asked.whence, SEEK_DATA | SEEK_HOLE) => {
-                let file = self.file(asked.fh)?;
+                let file = self.file(asked.fh).await?;
                 let found = file.volume.seek(caller, &file.what, asked.offset, asked.whence == SEEK_HOLE);
-                Ok(Answer::Offset(block_on(found).map_err(refusal)?))
+                Ok(Answer::Offset(found.await.map_err(refusal)?))
             }
-            Operation::Getlk(asked) => self.lock(caller, request.node, asked, LockCommand::Get),
-            Operation::Setlk(asked) => self.lock(caller, request.node, asked, LockCommand::Set),
+            Operation::Getlk(asked) => self.lock(caller, request.node, asked, LockCommand::Get).await,
+            Operation::Setlk(asked) => self.lock(caller, request.node, asked, LockCommand::Set).await,
             _ => return Ok(None),
         };
         answer.map(Some)
     }
 
-    fn allocate(&self, caller: &Caller<'_>, asked: &FallocateIn) -> Outcome {
+    async fn allocate(&self, caller: &Caller<'_>, asked: &FallocateIn) -> Outcome {
         let what = match asked.mode {
             0 => Allocation::Room { keeps_size: false },
             FALLOC_KEEP_SIZE => Allocation::Room { keeps_size: true },
@@ -123,7 +123,7 @@ impl Handler {
             mode if mode == FALLOC_KEEP_SIZE | FALLOC_ZERO_RANGE => Allocation::Zeroes { keeps_size: true },
             _ => return Err(Errno::OPNOTSUPP),
         };
-        let file = self.file(asked.fh)?;
-        done(block_on(file.volume.allocate(caller, &file.what, what, (asked.offset, asked.length))))
+        let file = self.file(asked.fh).await?;
+        done(file.volume.allocate(caller, &file.what, what, (asked.offset, asked.length)).await)
     }
 }

@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use async_lock::RwLockReadGuard;
 use front::holder::{Slot, Table};
 use fuse::abi::{FileLock, LK_FLOCK, LkIn};
-use fuse::{Answer, Call, Errno, Unique};
+use fuse::{Answer, Errno, Request, Unique};
 use futures_channel::oneshot;
-use futures_executor::block_on;
 use gluster_format::fop::{LockCommand, LockKind, LockRange};
 use gluster_format::rpc::Caller;
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -24,7 +24,7 @@ const EARLY_INTERRUPTS_MAX: usize = 4096;
 pub(super) struct Waiters {
     /// Dropping a sender interrupts the wait.
     waiting: FxHashMap<u64, oneshot::Sender<()>>,
-    /// An INTERRUPT may overtake its request, which another thread has read.
+    /// An INTERRUPT may come while its request still tries to lock without waiting.
     early: VecDeque<u64>,
 }
 
@@ -35,6 +35,10 @@ impl Waiters {
             self.waiting.insert(request.number(), sender);
         }
         receiver
+    }
+
+    pub fn count(&self) -> usize {
+        self.waiting.len()
     }
 
     pub fn interrupt(&mut self, request: Unique) {
@@ -109,10 +113,16 @@ impl Handler {
     }
 
     /// GETLK and SETLK.
-    pub(super) fn lock(&self, caller: &Caller<'_>, node: u64, asked: &LkIn, command: LockCommand) -> Outcome {
-        let (file, range) = (self.file(asked.fh)?, range(asked));
+    pub(super) async fn lock(
+        &self,
+        caller: &Caller<'_>,
+        node: u64,
+        asked: &LkIn,
+        command: LockCommand,
+    ) -> Outcome {
+        let (file, range) = (self.file(asked.fh).await?, range(asked));
         let caller = Caller { lock_owner: range.owner.clone(), ..caller.clone() };
-        let found = block_on(file.volume.lock(&caller, &file.what, command, &range)).map_err(refusal);
+        let found = file.volume.lock(&caller, &file.what, command, &range).await.map_err(refusal);
         if command != LockCommand::Get {
             self.record_locks(node, asked.fh);
             return found.map(|_| Answer::Done);
@@ -128,36 +138,36 @@ impl Handler {
         Ok(Answer::Lock(FileLock { start: found.start, end, kind: kind as u32, pid: found.pid }))
     }
 
-    /// SETLKW. A request that has to wait gets its own thread, so waiters never occupy the threads that read from the kernel.
-    pub(super) fn lock_or_wait(self: &Arc<Self>, call: Call, asked: LkIn) {
-        let request = call.request();
-        let (caller, node, unique) = (self.caller(&request), request.node, request.unique);
-        match self.lock(&caller, node, &asked, LockCommand::Set) {
-            Err(Errno::AGAIN) => {}
-            outcome => return call.answer(outcome),
+    /// SETLKW. A request that has to wait gives up `serving`: it holds up no upgrade, after which it is resent.
+    pub(super) async fn lock_or_wait(
+        &self,
+        request: &Request<'_>,
+        asked: &LkIn,
+        serving: RwLockReadGuard<'_, ()>,
+    ) -> Outcome {
+        let caller = self.caller(request);
+        match self.lock(&caller, request.node, asked, LockCommand::Set).await {
+            Err(Errno::AGAIN) => drop(serving),
+            outcome => return outcome,
         }
-        let handler = Arc::clone(self);
-        let wait = move || call.answer(handler.wait_for_lock(caller, node, unique, &asked));
-        if let Err(why) = std::thread::Builder::new().name("lock".to_owned()).spawn(wait) {
-            tracing::error!(%why, "no thread to wait for a lock: the request fails");
-        }
+        self.wait_for_lock(caller, request.node, request.unique, asked).await
     }
 
-    fn wait_for_lock(&self, caller: Caller<'_>, node: u64, unique: Unique, asked: &LkIn) -> Outcome {
-        let (file, range) = (self.file(asked.fh)?, range(asked));
+    async fn wait_for_lock(&self, caller: Caller<'_>, node: u64, unique: Unique, asked: &LkIn) -> Outcome {
+        let (file, range) = (self.file(asked.fh).await?, range(asked));
         let caller = Caller { lock_owner: range.owner.clone(), ..caller };
         if asked.lk_flags & LK_FLOCK != 0 && !file.what.locks().is_empty() {
             // flock(2) drops a shared lock before it waits for an exclusive one; otherwise two upgrades deadlock.
             let unlock = LkIn { lk: FileLock { kind: libc::F_UNLCK as u32, ..asked.lk }, ..*asked };
-            self.lock(&caller, node, &unlock, LockCommand::Set)?;
+            self.lock(&caller, node, &unlock, LockCommand::Set).await?;
         }
         let interrupt = held(&self.waiters).add(unique);
-        let outcome = block_on(file.volume.wait_for_lock(&caller, &file.what, &range, interrupt));
+        let outcome = file.volume.wait_for_lock(&caller, &file.what, &range, interrupt).await;
         held(&self.waiters).waiting.remove(&unique.number());
         outcome.map_err(refusal)?;
-        if !Arc::ptr_eq(&file, &self.file(asked.fh)?) {
+        if !Arc::ptr_eq(&file, &self.file(asked.fh).await?) {
             // The volume has changed meanwhile, and the new handle does not know the lock.
-            return self.lock(&caller, node, asked, LockCommand::Set);
+            return self.lock(&caller, node, asked, LockCommand::Set).await;
         }
         self.record_locks(node, asked.fh);
         Ok(Answer::Done)

@@ -9,77 +9,86 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
 use fuse::{Answer, Errno, Operation, Request};
-use futures_executor::block_on;
 use gluster_client::{Inode, Volume};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::{Handler, Outcome, refusal};
 use crate::identity::is_created_by;
+use crate::kernel::Promise;
 
 impl Handler {
-    pub(super) fn answer_resent(&self, request: &Request<'_>) -> Outcome {
-        if let Some(answer) = self.earlier_answer(request)? {
+    pub(super) async fn answer_resent(&self, request: &Request<'_>, promise: &Promise) -> Outcome {
+        if let Some(answer) = self.earlier_answer(request).await? {
             return Ok(answer);
         }
-        match (self.answer(request), request.operation) {
+        match (self.answer(request, promise).await, request.operation) {
             (Err(Errno::NODATA), Operation::Removexattr(_)) => Ok(Answer::Done),
             // A brick may have been working on the predecessor's call until now.
-            (Err(errno @ (Errno::EXIST | Errno::NOENT)), _) => self.earlier_answer(request)?.ok_or(errno),
+            (Err(errno @ (Errno::EXIST | Errno::NOENT)), _) => {
+                self.earlier_answer(request).await?.ok_or(errno)
+            }
             (outcome, _) => outcome,
         }
     }
 
     /// The answer to a request that has taken effect and must not be repeated.
-    fn earlier_answer(&self, request: &Request<'_>) -> Result<Option<Answer>, Errno> {
+    async fn earlier_answer(&self, request: &Request<'_>) -> Result<Option<Answer>, Errno> {
         match request.operation {
             Operation::Write(write, bytes) => {
-                let file = self.file(write.fh)?;
+                let file = self.file(write.fh).await?;
                 let is_done = file.what.flags & libc::O_APPEND as u32 != 0
-                    && block_on(file.volume.finish_append(&file.what, write.offset, bytes))
-                        .map_err(refusal)?;
+                    && file.volume.finish_append(&file.what, write.offset, bytes).await.map_err(refusal)?;
                 Ok(is_done.then_some(Answer::Written(write.size)))
             }
             Operation::Open(_) | Operation::Create(..) => {
                 // The kernel has never heard of this handle.
-                self.release(request.node, request.unique.number());
-                self.earlier_change(&self.volume(), request)
+                self.release(request.node, request.unique.number()).await;
+                self.earlier_change(&*self.volume().await, request).await
             }
-            _ => self.earlier_change(&self.volume(), request),
+            _ => self.earlier_change(&*self.volume().await, request).await,
         }
     }
 
-    fn earlier_change(&self, volume: &Arc<Volume>, request: &Request<'_>) -> Result<Option<Answer>, Errno> {
-        let named = |name| self.named(volume, request.node, name);
-        let created = |name| {
-            named(name).map(|found| found.filter(|(inode, _)| is_created_by(&inode.gfid, request.unique)))
+    async fn earlier_change(
+        &self,
+        volume: &Arc<Volume>,
+        request: &Request<'_>,
+    ) -> Result<Option<Answer>, Errno> {
+        let named = async |name| self.named(volume, request.node, name).await;
+        let created = async |name| {
+            named(name)
+                .await
+                .map(|found| found.filter(|(inode, _)| is_created_by(&inode.gfid, request.unique)))
         };
         let entry = |(inode, found): (Arc<Inode>, Iatt)| Answer::Entry(self.entry(inode, &found));
         let is_known = |gfid: &_| self.nodes.find(gfid).is_some();
         Ok(match request.operation {
             Operation::Mkdir(_, name) | Operation::Mknod(_, name) | Operation::Symlink { name, .. } => {
-                created(name)?.map(entry)
+                created(name).await?.map(entry)
             }
             Operation::Create(asked, name) => {
-                let Some((inode, found)) = created(name)? else { return Ok(None) };
-                let handle = block_on(volume.reclaim(inode, asked.flags, &[])).map_err(refusal)?;
+                let Some((inode, found)) = created(name).await? else { return Ok(None) };
+                let handle = volume.reclaim(inode, asked.flags, &[]).await.map_err(refusal)?;
                 Some(self.created(volume, request, handle, &found))
             }
-            Operation::Link { old_node, name } => {
-                named(name)?.filter(|(inode, _)| self.nodes.find(&inode.gfid) == Some(old_node)).map(entry)
-            }
+            Operation::Link { old_node, name } => named(name)
+                .await?
+                .filter(|(inode, _)| self.nodes.find(&inode.gfid) == Some(old_node))
+                .map(entry),
             Operation::Unlink(name) | Operation::Rmdir(name) => {
-                named(name)?.is_none_or(|(inode, _)| !is_known(&inode.gfid)).then_some(Answer::Done)
+                named(name).await?.is_none_or(|(inode, _)| !is_known(&inode.gfid)).then_some(Answer::Done)
             }
             Operation::Rename { new_dir, flags: 0, name, new_name } => {
-                let (from, to) = (self.inode(volume, request.node)?, self.inode(volume, new_dir)?);
+                let (from, to) =
+                    (self.inode(volume, request.node).await?, self.inode(volume, new_dir).await?);
                 let finished =
                     volume.finish_rename((&from, name.as_bytes()), (&to, new_name.as_bytes()), is_known);
-                block_on(finished).map_err(refusal)?.then_some(Answer::Done)
+                finished.await.map_err(refusal)?.then_some(Answer::Done)
             }
             Operation::Setxattr { name, value, flags, .. } if flags == libc::XATTR_CREATE as u32 => {
-                let inode = self.inode(volume, request.node)?;
-                let found = block_on(volume.xattrs(&Caller::default(), &inode, name.as_bytes()));
+                let inode = self.inode(volume, request.node).await?;
+                let found = volume.xattrs(&Caller::default(), &inode, name.as_bytes()).await;
                 found.is_ok_and(|found| found.iter().any(|(_, set)| set == value)).then_some(Answer::Done)
             }
             _ => None,
@@ -87,9 +96,14 @@ impl Handler {
     }
 
     /// The lookup also heals a name that only some replicas or subvolumes have.
-    fn named(&self, volume: &Volume, parent: u64, name: &OsStr) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
-        let parent = self.inode(volume, parent)?;
-        match block_on(volume.lookup(&Caller::default(), &parent, name.as_bytes())) {
+    async fn named(
+        &self,
+        volume: &Volume,
+        parent: u64,
+        name: &OsStr,
+    ) -> Result<Option<(Arc<Inode>, Iatt)>, Errno> {
+        let parent = self.inode(volume, parent).await?;
+        match volume.lookup(&Caller::default(), &parent, name.as_bytes()).await {
             Err(gluster_client::Errno::NOENT) => Ok(None),
             found => found.map(Some).map_err(refusal),
         }

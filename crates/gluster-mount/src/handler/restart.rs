@@ -1,10 +1,9 @@
 //! Replacing the daemon under a live mount.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fuse::{Answer, Call, Device, Errno, Notifier};
-use futures_executor::block_on;
 use gluster_client::Handle;
 
 use super::{Handler, Open, refusal};
@@ -18,21 +17,26 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Handler {
     /// An open file, which is reopened first if it is a predecessor's. The caller must not hold `volume()`.
-    pub(super) fn file(&self, fh: u64) -> Result<Arc<Open<Arc<Handle>>>, Errno> {
-        self.files.get(fh).or_else(|_| {
-            let _one_at_a_time = held(&self.reclaiming);
-            if let Some((node, flags)) = self.files.inherited(fh) {
-                let volume = &*self.volume();
-                let (inode, locks) = (self.inode(volume, node)?, held(&self.locks).of(node, fh));
-                let what = block_on(volume.reclaim(inode, flags, &locks)).map_err(refusal)?;
-                self.files.replace(fh, Open { volume: Arc::clone(volume), what });
-            }
-            self.files.get(fh)
-        })
+    pub(super) async fn file(&self, fh: u64) -> Result<Arc<Open<Arc<Handle>>>, Errno> {
+        match self.files.get(fh) {
+            Err(_) => Box::pin(self.reclaim(fh)).await,
+            file => file,
+        }
+    }
+
+    async fn reclaim(&self, fh: u64) -> Result<Arc<Open<Arc<Handle>>>, Errno> {
+        let _one_at_a_time = self.reclaiming.lock().await;
+        if let Some((node, flags)) = self.files.inherited(fh) {
+            let volume = &*self.volume().await;
+            let (inode, locks) = (self.inode(volume, node).await?, held(&self.locks).of(node, fh));
+            let what = volume.reclaim(inode, flags, &locks).await.map_err(refusal)?;
+            self.files.replace(fh, Open { volume: Arc::clone(volume), what });
+        }
+        self.files.get(fh)
     }
 
     /// Takes over from a predecessor, before any request is served.
-    pub fn take_over(&self, notifier: Notifier<Arc<Device>>) {
+    pub async fn take_over(&self, notifier: Notifier<Arc<Device>>) {
         // The predecessor's leases ended with its connections, so nothing that the kernel has cached can be trusted. A kernel
         // that cannot expire all names (before FUSE 7.44) keeps them until their timeout.
         let _ = notifier.expire_all();
@@ -43,14 +47,14 @@ impl Handler {
             nodes.iter().for_each(|node| drop(notifier.invalidate_inode(*node, 0, 0)))
         });
         for fh in self.files.handles() {
-            if let Err(why) = self.file(fh) {
+            if let Err(why) = self.file(fh).await {
                 tracing::warn!(%why, "a file cannot be reopened; its next use tries again");
             }
         }
     }
 
     /// Exits without answering: the successor gets the request again, and answers it.
-    pub(super) fn upgrade(&self, call: Call) {
+    pub(super) async fn upgrade(&self, call: Call) {
         let request = call.request();
         if request.uid != 0 {
             return call.answer(Err(Errno::PERM));
@@ -66,11 +70,12 @@ impl Handler {
             std::thread::sleep(DRAIN_TIMEOUT);
             front::holder::restart()
         });
-        let _drained = self.serving.write().unwrap_or_else(PoisonError::into_inner);
+        let _drained = self.serving.write().await;
         for (_, file) in self.files.each() {
             // A delayed post-op would leave the file marked for healing.
-            block_on(file.volume.end_writing(&file.what));
+            file.volume.end_writing(&file.what).await;
         }
+        self.links.settle().await;
         front::holder::restart()
     }
 }

@@ -48,7 +48,7 @@ pub(super) enum Peer {
 /// The timeouts of one link.
 #[derive(Default)]
 pub(super) struct Liveness {
-    /// A duplicate of the link's socket: a sender that is blocked on a dead server holds the lock of the original.
+    /// A duplicate of the link's socket.
     socket: Mutex<Option<TcpStream>>,
     ping_timeout_s: AtomicU32,
 }
@@ -71,7 +71,7 @@ impl Liveness {
         self.set_timeouts(held(&self.socket).insert(stream.try_clone()?))
     }
 
-    /// Closes the connection, which wakes its reader and blocked senders.
+    /// Closes the connection, which the reactor then notices.
     pub fn close(&self) {
         if let Some(socket) = held(&self.socket).take() {
             let _ = socket.shutdown(Shutdown::Both);
@@ -83,9 +83,7 @@ impl Liveness {
         sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
         sockopt::set_tcp_keepintvl(socket, KEEPALIVE)?;
         sockopt::set_tcp_keepcnt(socket, seconds.clamp(DEAD_ATTEMPTS.into(), PROBES_MAX))?;
-        sockopt::set_socket_keepalive(socket, seconds != 0)?;
-        socket.set_read_timeout(self.ping_timeout())?;
-        socket.set_write_timeout(self.ping_timeout())
+        Ok(sockopt::set_socket_keepalive(socket, seconds != 0)?)
     }
 
     /// None without a connection.

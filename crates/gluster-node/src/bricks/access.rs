@@ -48,11 +48,16 @@ pub struct Squash {
 }
 
 impl Squash {
+    /// Whether any user is squashed.
+    pub const fn is_on(&self) -> bool {
+        self.root || self.all
+    }
+
     /// The caller to go on with, if it is another one. Servers of the pool do their own work as root (`GF_CLIENT_PID_*`).
     pub fn apply<'a>(&self, caller: &Caller<'a>, is_trusted: bool) -> Option<Caller<'a>> {
         /// Rebalance, georeplication, quota, self-heal, and who asks for it.
         const EXEMPT: [i32; 5] = [-1, -3, -4, -5, -6];
-        if !(self.root || self.all) || is_trusted && EXEMPT.contains(&caller.pid) {
+        if !self.is_on() || is_trusted && EXEMPT.contains(&caller.pid) {
             return None;
         }
         let (user, group) = self.user;

@@ -19,6 +19,8 @@ impl Bricks {
     pub fn look_after(server: &Arc<Server<Self>>) {
         for number in 0..server.service.bricks.len() {
             let (space, health) = (Arc::downgrade(server), Arc::downgrade(server));
+            let leases = Arc::downgrade(server);
+            std::thread::spawn(move || look_at_leases(&leases, number));
             std::thread::spawn(move || look_at_space(&space, number));
             std::thread::spawn(move || look_at_health(&health, number));
         }
@@ -27,6 +29,23 @@ impl Bricks {
 
 fn brick(server: &Weak<Server<Bricks>>, number: usize) -> Option<Arc<Brick>> {
     server.upgrade()?.service.bricks[number].brick()
+}
+
+fn look_at_leases(server: &Weak<Server<Bricks>>, number: usize) {
+    loop {
+        std::thread::sleep(gluster_brick::TICK);
+        let (Some(brick), Some(server)) = (brick(server, number), server.upgrade()) else { return };
+        let (notices, overdue) = brick.tick();
+        server.service.tell(notices);
+        for connection in overdue.into_iter().filter_map(|client| server.connection(client.0)) {
+            tracing::warn!(
+                "client {} at {:?} does not return a lease: it is disconnected",
+                connection.id,
+                connection.peer
+            );
+            connection.close();
+        }
+    }
 }
 
 fn look_at_space(server: &Weak<Server<Bricks>>, number: usize) {

@@ -9,6 +9,9 @@ use crate::suites::gluster_servers::Maker::{self, Original, Ours};
 use crate::suites::gluster_servers::{Ground, Pool, scenario};
 
 pub const SCENARIOS: &[Scenario<Ground>] = &[
+    scenario("calls-within-budget", true, |_| check(Ours, "call_budget")),
+    scenario("calls-beside-the-real-client", false, |_| check(Original, "calls_beside_the_real_client")),
+    scenario("leases-outlast-timeouts", false, |_| check(Ours, "leases_outlast_timeouts")),
     scenario("mount-from-fstab", false, |_| check(Original, "fstab")),
     scenario("mount-from-fstab-on-ours", false, |_| check(Ours, "fstab")),
     scenario("mount-backup-servers", false, |_| backup_servers(Original)),
@@ -38,6 +41,7 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
 
 const CHECKS: &str = concat!(
     include_str!("mounting/prelude.py"),
+    include_str!("mounting/calls.py"),
     include_str!("mounting/options.py"),
     include_str!("mounting/restarts.py"),
     "globals()[sys.argv[1]]()"
@@ -65,7 +69,9 @@ pub fn logs(pool: &Pool) -> String {
 }
 
 fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
-    pool.run_at_client(&format!("python3 /run/checks.py {function}")).map(drop).with_context(|| logs(pool))
+    pool.run_at_client(&format!("python3 /run/checks.py {function}"))
+        .map(|said| print!("{said}"))
+        .with_context(|| logs(pool))
 }
 
 fn check(servers: Maker, function: &str) -> anyhow::Result<()> {

@@ -58,9 +58,13 @@ def finish(*processes):
         process.join(60)
         assert process.exitcode == 0, process.exitcode
 
+def counts(place):
+    pairs = (pair.split('=') for pair in os.getxattr(place, 'lockstep.counts').decode().split())
+    return {name: int(number) for name, number in pairs}
+
 def waiters(place):
     """How many requests wait for a lock."""
-    return int(sh(f'cat /proc/{daemon(place)}/task/*/comm 2>/dev/null | grep -cx lock || true'))
+    return counts(place)['lock-waiters']
 
 def is_locked(path, start):
     with open(path, 'r+') as file:

@@ -1,0 +1,123 @@
+//! What a brick tells a lease holder. It is read from the disk after the request: the client infers nothing.
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Effect, Listing, OpenDir, Reach, ReadDir, Request};
+use gluster_format::lease::{Binding, Facts, Grant, Page, Statement, Survey, is_stated};
+use gluster_format::{Gfid, brick};
+use rustix::fs::FileType;
+use rustix::io::{Errno, Result};
+
+use super::Asked;
+use crate::listing::{AT_END, ENTRY_BYTES};
+use crate::object::Object;
+use crate::{Brick, Call};
+
+/// Names on one page at most.
+const NAMES_MAX: u32 = 2048;
+
+impl Brick {
+    /// Completes the grants for a request that has been carried out.
+    pub(super) fn state(
+        &self,
+        asked: &Asked<'_>,
+        reach: &Reach<'_>,
+        grants: Vec<Grant<'static>>,
+    ) -> Statement<'static> {
+        let mut statement = Statement { grants: Listing(grants), ..Statement::default() };
+        if matches!(reach.effect, Effect::Reads | Effect::Locks) {
+            return statement;
+        }
+        statement.grants.0.iter_mut().for_each(|grant| self.add_facts(grant));
+        statement.names.0.extend(reach.names().filter_map(|(directory, name)| {
+            Some(Binding {
+                directory,
+                name: name.to_vec().into(),
+                gfid: self.resolve(&directory, name).ok()?,
+            })
+        }));
+        if let (Request::MkDir(_), [Binding { gfid: Some(made), .. }]) =
+            (asked.request, &statement.names.0[..])
+        {
+            let survey = Survey { directory: *made, offset: 0, names_max: 0 };
+            statement.page = self.page(asked.call, &survey, &mut statement.grants.0).ok();
+        }
+        statement
+    }
+
+    fn add_facts(&self, grant: &mut Grant<'static>) {
+        if grant.is_leased {
+            let object = self.opened.object(&grant.gfid).map_or_else(|| self.tree.object(&grant.gfid), Ok);
+            grant.facts = object.and_then(|object| self.facts(&object, grant.gfid)).unwrap_or_default();
+        }
+    }
+
+    /// None for an inode that has no name or no handle, or that waits to be healed: administrators mend those on the brick by hand.
+    fn facts(&self, object: &Object, gfid: Gfid) -> Result<Option<Facts<'static>>> {
+        let attributes = self.attributes(object, gfid)?;
+        if attributes.nlink == 0 {
+            return Ok(None);
+        }
+        let mut facts = Facts { attributes, xattrs: Dict::default(), has_other_xattrs: false };
+        for name in object.xattr_names()? {
+            if !is_stated(name.as_bytes()) {
+                facts.has_other_xattrs |= !brick::is_identity(&name) && name != brick::MDATA;
+                continue;
+            }
+            let value = object.xattr(&name)?.ok_or(Errno::NODATA)?;
+            if name.starts_with("trusted.afr.")
+                && name != "trusted.afr.dirty"
+                && value.iter().any(|byte| *byte != 0)
+            {
+                return Ok(None);
+            }
+            facts.xattrs.push(name.into_bytes(), Value::Binary(value.into()));
+        }
+        Ok(Some(facts))
+    }
+
+    /// Adds a page of a directory, unless that cannot be leased or read: the client then lists it as on any other brick.
+    pub(super) fn survey(&self, call: &Call<'_>, survey: &Survey, statement: &mut Statement<'static>) {
+        let mut grant = self.grant(call.client.id, survey.directory);
+        self.add_facts(&mut grant);
+        let is_known = grant.facts.is_some();
+        statement.grants.0.push(grant);
+        if is_known {
+            statement.page = self.page(call, survey, &mut statement.grants.0).ok();
+        }
+    }
+
+    fn page(
+        &self,
+        call: &Call<'_>,
+        survey: &Survey,
+        grants: &mut Vec<Grant<'static>>,
+    ) -> Result<Page<'static>> {
+        let &Survey { directory: gfid, offset, names_max } = survey;
+        let directory = self.directory(&gfid)?;
+        let fd = self
+            .open_directory(call, &OpenDir { gfid, ..OpenDir::default() })
+            .map_err(|why| why.errno)?
+            .body
+            .fd;
+        // With room for `.` and `..`, and for the longest name.
+        let size = (names_max.min(NAMES_MAX) + 4) * ENTRY_BYTES as u32;
+        let read = self.read_dir(call, &ReadDir { gfid, fd, offset, size, ..ReadDir::default() });
+        call.client.files.remove(fd, &self.opened)?;
+        let read = read.map_err(|why| why.errno)?;
+        let next = read.body.0.last().map(|entry| entry.offset).filter(|_| read.errno != AT_END);
+        let mut page = Page { directory: gfid, offset, names: Listing::default(), next };
+        for entry in read.body.0.into_iter().filter(|entry| !matches!(&*entry.name, b"." | b"..")) {
+            let (object, found) = self.tree.entry(&directory, &entry.name)?;
+            let found = found.ok_or(Errno::NODATA)?;
+            let mut grant = self.grant(call.client.id, found);
+            // A directory whose handle a power cut has taken is left to LOOKUP, which mends that.
+            let is_directory = FileType::from_raw_mode(entry.kind << 12).is_dir();
+            if grant.is_leased && (!is_directory || self.tree.directory(&found).is_ok()) {
+                grant.facts = self.facts(&object, found).unwrap_or_default();
+            }
+            grants.push(grant);
+            page.names.0.push(Binding { directory: gfid, name: entry.name, gfid: Some(found) });
+        }
+        Ok(page)
+    }
+}

@@ -1,0 +1,262 @@
+//! Which client holds which lease, and which calls wait for one to be returned. Data only.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use gluster_format::Gfid;
+use gluster_format::fop::Effect;
+use gluster_format::lease::{Deferred, Grant, PATIENCE};
+use gluster_format::program::Callback;
+
+use crate::{Client, ClientId, Notice};
+
+/// Leases of one client at most.
+const LEASES_MAX: usize = 512 << 10;
+
+/// Requests and payloads of one client that wait for recalls, at most.
+const PARKED_BYTES_MAX: usize = 256 << 20;
+
+/// A recalled inode is not leased again until it has been left unchanged, or to one client, for this long.
+const CALM: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+struct Holder {
+    client: ClientId,
+    is_delegate: bool,
+    is_recalled: bool,
+}
+
+/// Use of an inode since its last recall.
+#[derive(Debug)]
+struct Contention {
+    last_client: ClientId,
+    shared_at: Duration,
+    changed_at: Duration,
+}
+
+/// A call that waits until leases on an inode are returned.
+#[derive(Debug)]
+pub struct Parked {
+    pub client: Client,
+    pub xid: u32,
+    pub call: Deferred<'static>,
+    pub is_compound: bool,
+}
+
+#[derive(Debug, Default)]
+struct Usage {
+    leases: usize,
+    parked_bytes: usize,
+}
+
+/// All leases of a brick.
+#[derive(Debug, Default)]
+pub struct Table {
+    now: Duration,
+    holders: HashMap<Gfid, Vec<Holder>>,
+    usage: HashMap<ClientId, Usage>,
+    /// Changes and lock requests that are being carried out: a few for each serving thread.
+    busy: Vec<(Gfid, ClientId)>,
+    contended: HashMap<Gfid, Contention>,
+    /// When each unanswered recall was made.
+    recalls: BTreeMap<(ClientId, Gfid), Duration>,
+    parked: BTreeMap<Gfid, Vec<Parked>>,
+    /// To be sent.
+    pub notices: Vec<Notice>,
+}
+
+impl Table {
+    /// Recalls the leases of other clients that are in the way of a request; whether there are any.
+    pub fn recall(&mut self, client: ClientId, gfid: Gfid, effect: Effect) -> bool {
+        let holders = self.holders.get_mut(&gfid).into_iter().flatten();
+        let mut is_held = false;
+        for holder in holders.filter(|h| h.client != client && (h.is_delegate || effect == Effect::Changes)) {
+            is_held = true;
+            if !std::mem::replace(&mut holder.is_recalled, true) {
+                self.recalls.insert((holder.client, gfid), self.now);
+                self.notices.push(Notice::new(holder.client, Callback::RecallLease, &gfid));
+            }
+        }
+        if is_held {
+            self.contend(client, gfid);
+        }
+        is_held
+    }
+
+    fn contend(&mut self, last_client: ClientId, gfid: Gfid) {
+        self.contended.insert(gfid, Contention { last_client, shared_at: self.now, changed_at: self.now });
+    }
+
+    /// Notes a use of an inode; whether it is contended.
+    fn touch(&mut self, client: ClientId, gfid: &Gfid, changes: bool) -> bool {
+        let Some(contention) = self.contended.get_mut(gfid) else { return false };
+        if std::mem::replace(&mut contention.last_client, client) != client {
+            contention.shared_at = self.now;
+        }
+        if changes {
+            contention.changed_at = self.now;
+        }
+        true
+    }
+
+    /// A client begins to change or lock inodes: until `leave` no other one gets a lease on them.
+    pub fn enter(&mut self, client: ClientId, inodes: &[Gfid]) {
+        for gfid in inodes {
+            self.touch(client, gfid, true);
+            self.busy.push((*gfid, client));
+        }
+    }
+
+    pub fn leave(&mut self, client: ClientId, inodes: &[Gfid]) {
+        for gfid in inodes {
+            let at = self.busy.iter().position(|busy| *busy == (*gfid, client)).expect("it has entered");
+            self.busy.swap_remove(at);
+        }
+    }
+
+    /// Gives a client what it can have of an inode. `may_delegate`: no other client has a lock on it.
+    pub fn grant(&mut self, client: ClientId, gfid: Gfid, may_delegate: bool) -> Grant<'static> {
+        let is_wanted = self.touch(client, &gfid, false)
+            || self.busy.iter().any(|(busy, by)| *busy == gfid && *by != client)
+            || self.parked.contains_key(&gfid);
+        let leases = &mut self.usage.entry(client).or_default().leases;
+        let holders = self.holders.get(&gfid).map_or(&[][..], Vec::as_slice);
+        let may_delegate = may_delegate && !is_wanted && !holders.iter().any(|holder| holder.is_delegate);
+        let own = holders.iter().position(|holder| holder.client == client);
+        if own.map_or(is_wanted || *leases >= LEASES_MAX, |own| holders[own].is_recalled) {
+            return Grant { gfid, ..Grant::default() };
+        }
+        let holders = self.holders.entry(gfid).or_insert_with(|| Vec::with_capacity(1));
+        let own = own.unwrap_or_else(|| {
+            *leases += 1;
+            holders.push(Holder { client, is_delegate: false, is_recalled: false });
+            holders.len() - 1
+        });
+        holders[own].is_delegate |= may_delegate;
+        Grant { gfid, is_leased: true, is_delegated: holders[own].is_delegate, facts: None }
+    }
+
+    /// Keeps a call until a lease on the inode ends; false if its client has too much waiting.
+    pub fn park(&mut self, gfid: Gfid, parked: Parked) -> bool {
+        let bytes = &mut self.usage.entry(parked.client.id).or_default().parked_bytes;
+        if *bytes > PARKED_BYTES_MAX {
+            return false;
+        }
+        *bytes += parked.call.call.len();
+        self.parked.entry(gfid).or_default().push(parked);
+        true
+    }
+
+    /// A lease ends; gives the calls that are to be tried again.
+    pub fn take_back(&mut self, client: ClientId, gfid: Gfid) -> Vec<Parked> {
+        let Some(holders) = self.holders.get_mut(&gfid) else { return Vec::new() };
+        let Some(at) = holders.iter().position(|holder| holder.client == client) else { return Vec::new() };
+        holders.remove(at);
+        if holders.is_empty() {
+            self.holders.remove(&gfid);
+        }
+        self.usage.entry(client).and_modify(|usage| usage.leases -= 1);
+        if self.recalls.remove(&(client, gfid)).is_some() {
+            // However long the recall took, the calls that waited come before the next lease.
+            self.contend(client, gfid);
+        }
+        let parked = self.parked.remove(&gfid).unwrap_or_default();
+        for Parked { client, call, .. } in &parked {
+            self.usage.entry(client.id).and_modify(|usage| usage.parked_bytes -= call.call.len());
+        }
+        parked
+    }
+
+    /// A client is gone with its leases and its parked calls; gives the calls of others that are to be tried again.
+    pub fn forget(&mut self, client: ClientId) -> Vec<Parked> {
+        if self.usage.remove(&client).is_none() {
+            return Vec::new();
+        }
+        self.parked.retain(|_, calls| {
+            calls.retain(|parked| parked.client.id != client);
+            !calls.is_empty()
+        });
+        let held = self.holders.iter().filter(|(_, all)| all.iter().any(|holder| holder.client == client));
+        let mut held: Vec<Gfid> = held.map(|(gfid, _)| *gfid).collect();
+        // The order of a hash table would make a simulation differ from run to run.
+        held.sort_unstable();
+        held.into_iter().flat_map(|gfid| self.take_back(client, gfid)).collect()
+    }
+
+    /// Time has passed; gives the clients that have left a recall unanswered for too long.
+    pub fn advance(&mut self, by: Duration) -> Vec<ClientId> {
+        self.now += by;
+        let now = self.now;
+        self.contended.retain(|_, contention| now <= contention.shared_at.min(contention.changed_at) + CALM);
+        let overdue = self.recalls.iter().filter(|(_, since)| now > **since + PATIENCE);
+        let mut overdue: Vec<ClientId> = overdue.map(|((client, _), _)| *client).collect();
+        overdue.dedup();
+        overdue
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gluster_format::ROOT;
+
+    use super::*;
+
+    const A: ClientId = ClientId(1);
+    const B: ClientId = ClientId(2);
+    const C: ClientId = ClientId(3);
+
+    fn told(table: &mut Table) -> Vec<ClientId> {
+        table.notices.drain(..).map(|notice| notice.client).collect()
+    }
+
+    #[test]
+    fn a_lock_recalls_the_delegate_and_a_change_all_other_holders() {
+        let mut table = Table::default();
+        assert!(table.grant(A, ROOT, true).is_delegated);
+        let second = table.grant(B, ROOT, true);
+        assert!(second.is_leased && !second.is_delegated);
+        assert!(!table.recall(A, ROOT, Effect::Locks));
+        assert!(table.recall(C, ROOT, Effect::Locks));
+        assert_eq!(told(&mut table), [A]);
+        assert!(table.recall(C, ROOT, Effect::Changes));
+        assert_eq!(told(&mut table), [B]);
+        assert!(!table.grant(B, ROOT, true).is_leased);
+    }
+
+    #[test]
+    fn nothing_is_leased_while_another_client_changes_it() {
+        let mut table = Table::default();
+        table.enter(A, &[ROOT]);
+        assert!(!table.grant(B, ROOT, true).is_leased);
+        table.leave(A, &[ROOT]);
+        assert!(table.grant(B, ROOT, true).is_leased);
+    }
+
+    #[test]
+    fn a_shared_inode_is_leased_again_when_changes_end() {
+        let mut table = Table::default();
+        table.grant(A, ROOT, true);
+        table.recall(B, ROOT, Effect::Changes);
+        table.take_back(A, ROOT);
+        for _ in 0..10 {
+            table.advance(CALM / 2);
+            table.enter(B, &[ROOT]);
+            table.leave(B, &[ROOT]);
+            assert!(!table.grant(A, ROOT, true).is_leased);
+        }
+        table.advance(2 * CALM);
+        assert!(table.grant(A, ROOT, true).is_leased);
+    }
+
+    #[test]
+    fn a_silent_holder_is_given_up_only_after_its_term() {
+        let mut table = Table::default();
+        table.grant(A, ROOT, true);
+        assert_eq!(table.advance(10 * PATIENCE), []);
+        table.recall(B, ROOT, Effect::Changes);
+        assert_eq!(table.advance(gluster_format::lease::TERM + CALM), []);
+        assert_eq!(table.advance(2 * CALM), [A]);
+        table.forget(A);
+        assert!(!table.recall(B, ROOT, Effect::Changes));
+    }
+}

@@ -1,0 +1,329 @@
+//! The leases of one session, with what the brick has stated under them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::FXattrOp;
+use gluster_format::iatt::Iatt;
+use gluster_format::lease::{Facts, Grant, Statement, Survey};
+use gluster_format::rpc::Caller;
+use gluster_format::xdr::{Reader, Xdr};
+use gluster_format::{Gfid, ROOT, brick};
+use lru::LruCache;
+use rustc_hash::FxBuildHasher;
+
+use super::names::Names;
+use super::traffic::{Moment, Traffic};
+use super::{Cover, Sent};
+use crate::layout::LINK;
+use crate::replicate::DIRTY;
+
+/// For this long at most a session's user relies on an answer without asking again: the kernel's timeouts.
+pub const HANDED_ON_MAX: Duration = Duration::from_secs(1);
+
+/// Memory for a lease beside its facts and names, and for the names of a directory beside each of them.
+const LEASE_BYTES: usize = 160;
+const DIRECTORY_BYTES: usize = 512;
+
+/// The lookup that is the so-manieth to miss in a directory brings its first names along.
+const MISSES_BEFORE_SURVEY: u32 = 4;
+const NAMES_UNASKED: u32 = 256;
+const NAMES_OF_A_PAGE: u32 = 2048;
+
+/// `NAME_MAX`
+const NAME_BYTES_MAX: usize = 255;
+
+/// An entry of a directory on one brick.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Listed {
+    /// Its name.
+    pub name: Vec<u8>,
+    /// Its attributes.
+    pub attributes: Iatt,
+    /// It names another subvolume (`trusted.glusterfs.dht.linkto`).
+    pub has_link: bool,
+}
+
+#[derive(Debug, Default)]
+struct Lease {
+    is_delegated: bool,
+    /// As on the wire, which is their smallest form.
+    facts: Option<Box<[u8]>>,
+    names: Option<Box<Names>>,
+}
+
+impl Lease {
+    fn bytes(&self) -> usize {
+        let names = self.names.as_ref().map_or(0, |names| DIRECTORY_BYTES + names.bytes);
+        LEASE_BYTES + self.facts.as_ref().map_or(0, |facts| facts.len()) + names
+    }
+
+    fn facts(&self) -> Option<Facts<'_>> {
+        Facts::read(&mut Reader::new(self.facts.as_ref()?)).ok()
+    }
+
+    fn names(&mut self) -> &mut Names {
+        self.names.get_or_insert_default()
+    }
+}
+
+fn packed(facts: &Facts<'_>) -> Box<[u8]> {
+    let mut bytes = Vec::with_capacity(512);
+    facts.write(&mut bytes);
+    bytes.as_slice().into()
+}
+
+#[derive(Debug)]
+pub(super) struct Cache {
+    leases: LruCache<Gfid, Lease, FxBuildHasher>,
+    bytes: usize,
+    pub bytes_max: usize,
+    traffic: Traffic,
+    /// Recalled and not yet returned.
+    recalled: BTreeSet<Gfid>,
+    /// Leases that the brick has granted and that are of no use, and since when.
+    dropped: BTreeMap<Gfid, Duration>,
+}
+
+impl Default for Cache {
+    fn default() -> Self {
+        Self {
+            leases: LruCache::unbounded_with_hasher(FxBuildHasher),
+            bytes: 0,
+            bytes_max: 16 << 20,
+            traffic: Traffic::default(),
+            recalled: BTreeSet::new(),
+            dropped: BTreeMap::new(),
+        }
+    }
+}
+
+impl Cache {
+    pub fn is_empty(&self) -> bool {
+        self.leases.is_empty() && self.dropped.is_empty()
+    }
+
+    pub fn is_delegated(&self, gfid: &Gfid) -> bool {
+        self.leases.peek(gfid).is_some_and(|lease| lease.is_delegated)
+    }
+
+    /// A lease under which nothing is being changed: other clients may have seen such a change before its answer is here.
+    fn settled(&mut self, gfid: &Gfid) -> Option<&Lease> {
+        self.leases.get(gfid).filter(|_| self.traffic[gfid].changing == 0)
+    }
+
+    pub fn facts(&mut self, gfid: &Gfid) -> Option<Facts<'_>> {
+        self.settled(gfid)?.facts()
+    }
+
+    /// The same, unless the brick may refuse this caller by an access list. The mount's kernel has checked the mode.
+    pub fn facts_for(&mut self, caller: &Caller<'_>, gfid: &Gfid) -> Option<Facts<'_>> {
+        self.facts(gfid).filter(|facts| caller.uid == 0 || !facts.has_other_xattrs)
+    }
+
+    /// The inode of a name, or that there is none; if either is known.
+    pub fn name(&mut self, caller: &Caller<'_>, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
+        let is_refused =
+            name.len() > NAME_BYTES_MAX || *directory == ROOT && name == brick::PRIVATE.as_bytes();
+        self.facts_for(caller, directory).filter(|_| !is_refused && !matches!(name, b"." | b".."))?;
+        self.leases.peek(directory)?.names.as_ref()?.get(name)
+    }
+
+    pub fn listing(&mut self, caller: &Caller<'_>, directory: &Gfid) -> Option<Vec<Listed>> {
+        self.facts_for(caller, directory)?;
+        let listed = |(name, gfid): (&[u8], Gfid)| {
+            let facts = self.leases.peek(&gfid).filter(|_| self.traffic[&gfid].changing == 0)?.facts()?;
+            Some(Listed {
+                name: name.to_vec(),
+                has_link: facts.xattrs.contains(LINK),
+                attributes: facts.attributes,
+            })
+        };
+        self.leases.peek(directory)?.names.as_ref()?.all()?.map(listed).collect()
+    }
+
+    pub fn next_page(&mut self, directory: &Gfid, is_first: bool) -> Option<Survey> {
+        let page = |offset| Survey { directory: *directory, offset, names_max: NAMES_OF_A_PAGE };
+        let Some(names) = self.leases.peek(directory).and_then(|lease| lease.names.as_ref()) else {
+            return is_first.then(|| page(0));
+        };
+        let is_unknown = |gfid: Gfid| self.leases.peek(&gfid).is_none_or(|lease| lease.facts.is_none());
+        if is_first
+            && names.all().is_some_and(|all| all.map(|(_, gfid)| gfid).chain([*directory]).any(is_unknown))
+        {
+            self.edit(directory, |lease| lease.names().survey_anew());
+            return Some(page(0));
+        }
+        names.next_offset().map(page)
+    }
+
+    /// A lookup in a directory goes to the brick; gives the survey that it is to take along.
+    pub fn missed_in(&mut self, directory: &Gfid) -> Option<Survey> {
+        let names = self.leases.peek_mut(directory)?.names.as_mut()?;
+        names.misses = names.misses.saturating_add(1);
+        let offset = names.next_offset().filter(|_| names.misses == MISSES_BEFORE_SURVEY)?;
+        Some(Survey { directory: *directory, offset, names_max: NAMES_UNASKED })
+    }
+
+    /// Applies a pre-op or post-op that blames no brick to a delegated inode; gives the counters that the brick will then have.
+    pub fn add_to_dirty_mark(&mut self, mark: &FXattrOp<'_>) -> Option<Dict<'static>> {
+        /// `GF_XATTROP_ADD_ARRAY`
+        const ADD: u32 = 0;
+        let lease = self.settled(&mark.gfid).filter(|lease| lease.is_delegated)?;
+        let mut facts = lease.facts().filter(|_| mark.flags == ADD && mark.xdata.pairs.is_empty())?;
+        let mut sums = Dict::default();
+        for (key, change) in &mark.values.pairs {
+            let change = <[u8; 12]>::try_from(change.as_bytes()?).ok()?;
+            let mut sum =
+                facts.xattrs.get(key).map_or(Some([0; 12]), |old| old.as_bytes()?.try_into().ok())?;
+            if change != [0; 12] {
+                (**key == *DIRTY.as_bytes()).then_some(())?;
+                for (word, change) in sum.as_chunks_mut().0.iter_mut().zip(change.as_chunks().0) {
+                    *word = u32::from_be_bytes(*word).wrapping_add(u32::from_be_bytes(*change)).to_be_bytes();
+                }
+                facts.xattrs.set(key.to_vec(), Value::Binary(sum.to_vec().into()));
+            }
+            sums.push(key.to_vec(), Value::Binary(sum.to_vec().into()));
+        }
+        let facts = packed(&facts);
+        self.edit(&mark.gfid, |lease| lease.facts = Some(facts));
+        self.traffic[&mark.gfid].changed = Moment::now();
+        Some(sums)
+    }
+
+    fn edit(&mut self, gfid: &Gfid, edit: impl FnOnce(&mut Lease)) {
+        if let Some(lease) = self.leases.get_mut(gfid) {
+            self.bytes -= lease.bytes();
+            edit(lease);
+            self.bytes += lease.bytes();
+        }
+    }
+
+    /// A call leaves.
+    pub fn expect(&mut self, sent: &mut Sent) {
+        let named =
+            |(directory, name): &(Gfid, Vec<u8>)| self.leases.peek(directory)?.names.as_ref()?.get(name)?;
+        sent.inodes.extend(sent.names.iter().filter_map(named));
+        for gfid in sent.inodes.iter().filter(|_| sent.is_change) {
+            self.traffic[gfid].changing += 1;
+        }
+    }
+
+    /// Its answer has come.
+    pub fn learn(&mut self, now: Duration, sent: &Sent, statement: &Statement<'_>) {
+        let Statement { grants, names, page } = statement;
+        let changed = || {
+            let touched = sent.inodes.iter().chain(grants.0.iter().map(|grant| &grant.gfid));
+            touched.take_while(|_| sent.is_change)
+        };
+        for gfid in sent.inodes.iter().filter(|_| sent.is_change) {
+            self.traffic[gfid].changing -= 1;
+        }
+        changed().for_each(|gfid| self.edit(gfid, |lease| lease.facts = None));
+        // Names are read through their directory: if that has changed meanwhile, facts may be another inode's.
+        let is_steady =
+            page.as_ref().is_none_or(|page| self.traffic[&page.directory].is_quiet_since(sent.moment));
+        grants.0.iter().for_each(|grant| self.accept(now, sent.moment, grant, is_steady));
+        let is_stated = |cache: &Self, directory: &Gfid| {
+            let grant = grants.0.iter().find(|grant| grant.gfid == *directory);
+            grant.is_some_and(|grant| grant.is_leased) && cache.traffic[directory].is_quiet_since(sent.moment)
+        };
+        for (directory, name) in &sent.names {
+            if !is_stated(self, directory)
+                || !names.0.iter().any(|it| (&it.directory, &*it.name) == (directory, name))
+            {
+                self.edit(directory, |lease| lease.names().doubt(name));
+            }
+        }
+        for binding in &names.0 {
+            if is_stated(self, &binding.directory) {
+                self.edit(&binding.directory, |lease| lease.names().set(&binding.name, binding.gfid));
+            }
+        }
+        if let Some(page) = page.as_ref().filter(|page| is_stated(self, &page.directory)) {
+            self.edit(&page.directory, |lease| lease.names().add(page));
+        }
+        changed().for_each(|gfid| self.traffic[gfid].changed = Moment::now());
+        self.make_room(now, sent, statement);
+    }
+
+    fn accept(&mut self, now: Duration, sent: Moment, grant: &Grant<'_>, is_steady: bool) {
+        let gfid = &grant.gfid;
+        if !grant.is_leased || self.traffic[gfid].ended > sent || self.recalled.contains(gfid) {
+            self.traffic[gfid].uncovered = Moment::now();
+            if grant.is_leased && !self.leases.contains(gfid) {
+                self.dropped.insert(*gfid, now);
+            }
+            return;
+        }
+        if !self.leases.contains(gfid) {
+            self.dropped.remove(gfid);
+            self.leases.put(*gfid, Lease::default());
+            self.bytes += LEASE_BYTES;
+        }
+        let facts = grant.facts.as_ref().filter(|_| is_steady && self.traffic[gfid].is_quiet_since(sent));
+        self.edit(gfid, |lease| {
+            lease.is_delegated |= grant.is_delegated;
+            lease.facts = facts.map(packed).or(lease.facts.take());
+        });
+    }
+
+    /// Drops the leases on inodes that a call has removed, and the least recently used beyond the limit.
+    fn make_room(&mut self, now: Duration, sent: &Sent, statement: &Statement<'_>) {
+        let is_named =
+            |gfid| statement.names.0.iter().any(|name| name.directory == gfid || name.gfid == Some(gfid));
+        for grant in statement.grants.0.iter().filter(|grant| !sent.names.is_empty() && grant.is_leased) {
+            if grant.facts.is_none() && !is_named(grant.gfid) {
+                self.remove(&grant.gfid);
+                self.dropped.insert(grant.gfid, now);
+            }
+        }
+        while let Some((&gfid, _)) = self.leases.peek_lru().filter(|_| self.bytes > self.bytes_max) {
+            self.remove(&gfid);
+            self.dropped.insert(gfid, now);
+        }
+    }
+
+    fn remove(&mut self, gfid: &Gfid) {
+        self.bytes -= self.leases.pop(gfid).map_or(0, |lease| lease.bytes());
+    }
+
+    /// Dropped leases that nothing relies on any more.
+    pub fn spent(&self, now: Duration, count_max: usize) -> Vec<Gfid> {
+        let is_spent = |gfid, since| now > since + 2 * HANDED_ON_MAX && !self.recalled.contains(gfid);
+        self.dropped
+            .iter()
+            .filter(|(gfid, since)| is_spent(*gfid, **since))
+            .map(|(gfid, _)| *gfid)
+            .take(count_max)
+            .collect()
+    }
+
+    pub fn recall(&mut self, gfid: Gfid) -> bool {
+        self.end(&gfid);
+        self.recalled.insert(gfid)
+    }
+
+    pub fn give_back(&mut self, gfid: Gfid) {
+        self.end(&gfid);
+        self.recalled.remove(&gfid);
+    }
+
+    fn end(&mut self, gfid: &Gfid) {
+        self.remove(gfid);
+        self.dropped.remove(gfid);
+        self.traffic[gfid].ended = Moment::now();
+    }
+
+    pub fn cover(&self, gfid: &Gfid, since: Moment, until: Duration) -> Cover {
+        let slot = &self.traffic[gfid];
+        if slot.ended.max(slot.uncovered) > since || self.dropped.contains_key(gfid) {
+            Cover::Uncovered
+        } else if self.leases.contains(gfid) {
+            Cover::Until(until)
+        } else {
+            Cover::Unconcerned
+        }
+    }
+}

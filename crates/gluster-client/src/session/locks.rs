@@ -1,0 +1,139 @@
+//! This client's INODELKs and ENTRYLKs on one brick. On a delegated inode there are no others, so a lock that conflicts with none of
+//! these is granted here, and the brick hears of it only if the delegation ends first.
+
+use gluster_format::Gfid;
+use gluster_format::fop::{EntryLockCommand, LockKind, LockRange, Request};
+use gluster_format::lease::Deferred;
+use gluster_format::rpc::Caller;
+use rustc_hash::FxHashMap;
+
+use crate::replicate::METADATA_START;
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+enum Extent {
+    /// Start and length.
+    Range(u64, u64),
+    /// Empty for all names.
+    Name(Vec<u8>),
+}
+
+/// What a lock request and its unlock have in common.
+#[derive(Clone, Debug, Eq, PartialEq)]
+struct Key {
+    owner: Vec<u8>,
+    domain: Vec<u8>,
+    extent: Extent,
+}
+
+/// A request for a lock or an unlock.
+#[derive(Clone, Debug)]
+pub(super) struct Asked {
+    gfid: Gfid,
+    key: Key,
+    kind: LockKind,
+}
+
+impl Asked {
+    fn of(caller: &Caller<'_>, request: &Request<'_>) -> Option<Self> {
+        let range = |range: &LockRange<'_>| {
+            Some((Extent::Range(range.start, range.length), LockKind::of(range.kind)?))
+        };
+        let name = |name: &[u8], command| {
+            let is_unlock = command == EntryLockCommand::Unlock as u32;
+            (Extent::Name(name.to_vec()), if is_unlock { LockKind::Unlock } else { LockKind::Write })
+        };
+        let (gfid, domain, (extent, kind)) = match request {
+            Request::InodeLk(r) => (r.gfid, &r.domain, range(&r.range)?),
+            Request::FInodeLk(r) => (r.gfid, &r.domain, range(&r.range)?),
+            Request::EntryLk(r) => (r.gfid, &r.domain, name(&r.name, r.command)),
+            Request::FEntryLk(r) => (r.gfid, &r.domain, name(&r.name, r.command)),
+            _ => return None,
+        };
+        Some(Self {
+            gfid,
+            key: Key { owner: caller.lock_owner.to_vec(), domain: domain.to_vec(), extent },
+            kind,
+        })
+    }
+
+    /// Errs on the side of a conflict, which only leaves the decision to the brick.
+    fn may_conflict(&self, other: &Self) -> bool {
+        const METADATA: Extent = Extent::Range(METADATA_START, 0);
+        let overlaps = match (&self.key.extent, &other.key.extent) {
+            (Extent::Name(a), Extent::Name(b)) => a == b || a.is_empty() || b.is_empty(),
+            (a @ Extent::Range(..), b @ Extent::Range(..)) => (*a == METADATA) == (*b == METADATA),
+            _ => false,
+        };
+        overlaps
+            && self.key.domain == other.key.domain
+            && (self.kind, other.kind) != (LockKind::Read, LockKind::Read)
+    }
+}
+
+#[derive(Debug)]
+struct Lock {
+    asked: Asked,
+    /// The request, as long as the brick knows nothing of it.
+    unannounced: Option<Deferred<'static>>,
+}
+
+/// Every lock from when it is asked for until the brick has refused or released it.
+#[derive(Debug, Default)]
+pub(super) struct Locks(FxHashMap<Gfid, Vec<Lock>>);
+
+impl Locks {
+    /// Grants a lock on a delegated inode, unless one of this client's may be in its way.
+    pub fn take(&mut self, caller: &Caller<'_>, request: &Request<'_>) -> bool {
+        let Some(asked) = Asked::of(caller, request) else { return false };
+        let locks = self.0.entry(asked.gfid).or_default();
+        let is_free = !locks.iter().any(|lock| lock.asked.may_conflict(&asked));
+        if is_free {
+            locks.push(Lock { asked, unannounced: Some(Deferred::new(caller, request, &[])) });
+        }
+        is_free
+    }
+
+    /// Whether a request unlocks what the brick knows nothing of; that is done then.
+    pub fn release(&mut self, caller: &Caller<'_>, request: &Request<'_>) -> bool {
+        Asked::of(caller, request)
+            .is_some_and(|asked| asked.kind == LockKind::Unlock && self.remove(&asked, false))
+    }
+
+    fn remove(&mut self, asked: &Asked, is_announced: bool) -> bool {
+        let Some(locks) = self.0.get_mut(&asked.gfid) else { return false };
+        let is_meant =
+            |lock: &Lock| lock.asked.key == asked.key && lock.unannounced.is_none() == is_announced;
+        let Some(at) = locks.iter().position(is_meant) else { return false };
+        locks.remove(at);
+        if locks.is_empty() {
+            self.0.remove(&asked.gfid);
+        }
+        true
+    }
+
+    /// A request goes to the brick. If it is for a lock, the brick has to know the inode's other locks first.
+    pub fn ask(
+        &mut self,
+        caller: &Caller<'_>,
+        request: &Request<'_>,
+        prelude: &mut Vec<Deferred<'static>>,
+    ) -> Option<Asked> {
+        let asked = Asked::of(caller, request)?;
+        if asked.kind != LockKind::Unlock {
+            self.announce(&asked.gfid, prelude);
+            self.0.entry(asked.gfid).or_default().push(Lock { asked: asked.clone(), unannounced: None });
+        }
+        Some(asked)
+    }
+
+    pub fn answered(&mut self, asked: &Asked, has_succeeded: bool) {
+        if has_succeeded == (asked.kind == LockKind::Unlock) {
+            self.remove(asked, true);
+        }
+    }
+
+    /// Has the brick take the locks that were granted here.
+    pub fn announce(&mut self, gfid: &Gfid, prelude: &mut Vec<Deferred<'static>>) {
+        prelude.extend(self.0.get_mut(gfid).into_iter().flatten().filter_map(|lock| lock.unannounced.take()));
+    }
+}

@@ -1,0 +1,64 @@
+//! Answers that a session gives in the brick's place.
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Attributes, Lookup, PrePost, Reply, Request, Values};
+use gluster_format::lease::is_stated;
+use gluster_format::rpc::Caller;
+use gluster_format::xdr::Xdr;
+
+use super::cache::Cache;
+use crate::Errno;
+use crate::port::Answer;
+
+/// Extended attributes that programs ask for and that a brick never makes up.
+const PLAIN: [&[u8]; 3] = [b"user.", b"system.posix_acl_", b"security."];
+
+fn written<'a, B: Xdr<'a>>(reply: &Reply<'a, B>) -> Answer {
+    let mut record = Vec::with_capacity(512);
+    reply.write(&mut record);
+    Answer { record, results: 0 }
+}
+
+pub(super) fn success<'a>(body: impl Xdr<'a>) -> Answer {
+    written(&Reply { result: 0, errno: 0, xdata: Dict::ABSENT, body })
+}
+
+fn failure<'a, B: Xdr<'a> + Default>(errno: Errno) -> Answer {
+    written(&Reply { result: -1, errno: errno.0, xdata: Dict::ABSENT, body: B::default() })
+}
+
+pub(super) fn from_cache(cache: &mut Cache, caller: &Caller<'_>, request: &Request<'_>) -> Option<Answer> {
+    match request {
+        Request::Lookup(request) => lookup(cache, caller, request),
+        Request::Stat(request) if request.xdata.pairs.is_empty() => {
+            Some(success(Attributes { attributes: cache.facts(&request.gfid)?.attributes }))
+        }
+        // Programs see none of GlusterFS's own attributes, which are all that there are.
+        Request::GetXattr(request) if caller.pid > 0 && !cache.facts(&request.gfid)?.has_other_xattrs => {
+            if request.name.is_empty() {
+                return Some(success(Values::default()));
+            }
+            let is_plain = PLAIN.iter().any(|prefix| request.name.starts_with(prefix));
+            is_plain.then(|| failure::<Values<'_>>(Errno::NODATA))
+        }
+        _ => None,
+    }
+}
+
+fn lookup(cache: &mut Cache, caller: &Caller<'_>, request: &Lookup<'_>) -> Option<Answer> {
+    let is_known =
+        |(key, _): &(std::borrow::Cow<'_, [u8]>, Value<'_>)| is_stated(key) && !key.contains(&b'*');
+    if !request.xdata.pairs.iter().all(is_known) {
+        return None;
+    }
+    let gfid = if request.name.is_empty() {
+        Some(request.gfid)
+    } else {
+        cache.name(caller, &request.parent, &request.name)?
+    };
+    let Some(gfid) = gfid else { return Some(failure::<PrePost>(Errno::NOENT)) };
+    let mut facts = cache.facts(&gfid)?;
+    facts.xattrs.pairs.retain(|(key, _)| request.xdata.contains(key));
+    let body = PrePost { pre: facts.attributes, ..PrePost::default() };
+    Some(written(&Reply { result: 0, errno: 0, xdata: facts.xattrs, body }))
+}

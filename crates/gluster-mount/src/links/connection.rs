@@ -1,0 +1,284 @@
+//! One connection to a brick, from SETVOLUME to its end: calls out, answers and recalls in. Its socket never blocks.
+
+use std::io;
+use std::net::{Shutdown, TcpStream};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_channel::oneshot;
+use gluster_client::{Answer, Errand, Sent, Session};
+use gluster_format::Gfid;
+use gluster_format::lease::COMPOUND;
+use gluster_format::program::{CALLBACK, Callback, DUMP, Dump, FOP};
+use gluster_format::rpc::{Call, Caller, Message};
+use gluster_format::xdr::{Reader, Xdr};
+use gluster_rpc::caller::broken;
+use gluster_rpc::{Inbox, Outbox};
+use rustc_hash::FxHashMap;
+use rustix::time::{ClockId, clock_gettime};
+
+use super::Leasing;
+use super::liveness::Liveness;
+use crate::nodes::held;
+use crate::reactor::{Reactor, Source, Start};
+
+/// A brick that owes an answer and has been silent for this long is pinged.
+const QUIET: Duration = Duration::from_secs(1);
+
+/// A call with a payload up to this is copied, to go out together with others.
+const BATCHED_BYTES_MAX: usize = 16 << 10;
+
+/// The time of sessions.
+pub fn uptime() -> Duration {
+    clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
+}
+
+pub struct Connection {
+    socket: TcpStream,
+    reactor: Arc<Reactor>,
+    leasing: Option<Arc<Leasing>>,
+    state: Mutex<State>,
+    /// Wakes `tend`.
+    stirred: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    session: Option<Session>,
+    inbox: Inbox,
+    outbox: Outbox,
+    /// The socket has no room.
+    is_congested: bool,
+    waiting: FxHashMap<u32, (oneshot::Sender<Answer>, Option<Sent>)>,
+    xid: u32,
+    /// Calls that have carried a request, deferred or not.
+    calls: u64,
+    has_heard: bool,
+    /// `tend` looks after deferred requests.
+    is_lingering: bool,
+    failure: Option<io::Error>,
+    has_ended: bool,
+}
+
+impl AsFd for Connection {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
+}
+
+impl Connection {
+    /// With `leasing` if the brick has agreed to it.
+    pub fn start(
+        socket: TcpStream,
+        reactor: &Arc<Reactor>,
+        leasing: Option<Arc<Leasing>>,
+    ) -> io::Result<Arc<Self>> {
+        let state =
+            Mutex::new(State { session: leasing.as_ref().map(|_| Session::default()), ..State::default() });
+        let connection =
+            Arc::new(Self { socket, reactor: Arc::clone(reactor), leasing, state, stirred: Condvar::new() });
+        reactor.watch(Arc::clone(&connection) as _)?;
+        Ok(connection)
+    }
+
+    pub fn has_leases(&self) -> bool {
+        self.leasing.is_some()
+    }
+
+    /// Looks at its session; none if leases are not agreed, or it has ended.
+    pub fn with_session<T>(&self, look: impl FnOnce(&mut Session) -> T) -> Option<T> {
+        held(&self.state).session.as_mut().map(look)
+    }
+
+    /// How many calls it has made, pings and bare renewals aside.
+    pub fn calls(&self) -> u64 {
+        held(&self.state).calls
+    }
+
+    /// Makes a call, unless the session knows the answer. That never comes if the connection ends first.
+    pub fn call(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        errand: Errand<'_>,
+        payload: &[u8],
+    ) -> oneshot::Receiver<Answer> {
+        let state = &mut *held(&self.state);
+        if let (Some(session), Errand::Request(request)) = (&mut state.session, errand)
+            && let Some(answer) = session.answer(uptime(), caller, request)
+        {
+            if session.has_prelude() && !std::mem::replace(&mut state.is_lingering, true) {
+                self.stirred.notify_one();
+            }
+            let (sender, receiver) = oneshot::channel();
+            let _ = sender.send(answer);
+            return receiver;
+        }
+        self.send(state, caller, errand, payload)
+    }
+
+    fn send(
+        self: &Arc<Self>,
+        state: &mut State,
+        caller: &Caller<'_>,
+        errand: Errand<'_>,
+        payload: &[u8],
+    ) -> oneshot::Receiver<Answer> {
+        let (sender, receiver) = oneshot::channel();
+        let xid = state.xid.wrapping_add(1).max(1);
+        let header = |procedure| Call { xid, procedure, caller: Some(caller.clone()) };
+        let mut bytes = Vec::with_capacity(1024);
+        let is_bare =
+            matches!(errand, Errand::Renewal) && !state.session.as_ref().is_some_and(Session::has_prelude);
+        let sent = match (&mut state.session, errand) {
+            (Some(session), errand) => {
+                header(COMPOUND).write(&mut bytes);
+                Some(session.send(uptime(), caller, errand, &mut bytes))
+            }
+            (None, Errand::Request(request)) if !state.has_ended => {
+                header((FOP.0, FOP.1, request.procedure() as u32)).write(&mut bytes);
+                request.write(&mut bytes);
+                None
+            }
+            (None, _) => return receiver,
+        };
+        (state.xid, state.calls) = (xid, state.calls + u64::from(!is_bare));
+        state.waiting.insert(xid, (sender, sent));
+        self.write(state, &bytes, payload);
+        receiver
+    }
+
+    fn write(self: &Arc<Self>, state: &mut State, bytes: &[u8], payload: &[u8]) {
+        let was_empty = state.outbox.is_empty();
+        if payload.len() <= BATCHED_BYTES_MAX {
+            state.outbox.queue(&[bytes, payload]);
+        } else if let Err(why) = state.outbox.send(&self.socket, &[bytes, payload]) {
+            return self.fail(state, why.into());
+        }
+        if was_empty && !state.outbox.is_empty() {
+            self.reactor.flush_soon(Arc::clone(self) as _);
+        }
+    }
+
+    fn drain(&self, state: &mut State) {
+        if let Err(why) = state.outbox.flush(&self.socket) {
+            self.fail(state, why.into());
+        } else if state.is_congested == state.outbox.is_empty() {
+            state.is_congested = !state.is_congested;
+            self.reactor.watch_room(self, state.is_congested);
+        }
+    }
+
+    /// The brick may have forgotten the leases already. Callers are told by `end`, when the epoch is another.
+    fn fail(&self, state: &mut State, why: io::Error) {
+        state.session = None;
+        state.failure.get_or_insert(why);
+        let _ = self.socket.shutdown(Shutdown::Both);
+        self.reactor.unwatch(self);
+        self.stirred.notify_one();
+    }
+
+    /// Hands answers to their callers, and collects the inodes whose leases are recalled.
+    fn read(&self, state: &mut State, recalled: &mut Vec<Gfid>) -> io::Result<()> {
+        state.inbox.receive(&self.socket)?;
+        state.has_heard = true;
+        while let Some(record) = state.inbox.take_record(&mut Vec::new()).map_err(broken)? {
+            let mut reader = Reader::new(&record);
+            match (Message::read(&mut reader).map_err(broken)?, &mut state.session) {
+                (Message::Reply(reply), session) => {
+                    let Some((waiter, sent)) = state.waiting.remove(&reply.xid) else { continue };
+                    let mut answer = Answer { results: record.len() - reader.rest().len(), record };
+                    if let Some((session, sent)) = session.as_mut().zip(sent) {
+                        answer = session.receive(uptime(), sent, answer).map_err(broken)?;
+                    }
+                    // Not served, it is as if there were no answer.
+                    if reply.outcome.is_ok() {
+                        let _ = waiter.send(answer);
+                    }
+                }
+                (Message::Call(call), Some(session))
+                    if call.procedure == (CALLBACK.0, CALLBACK.1, Callback::RecallLease as u32) =>
+                {
+                    let gfid = Gfid::read(&mut reader).map_err(broken)?;
+                    recalled.extend(session.recall(gfid).then_some(gfid));
+                }
+                (Message::Call(_), _) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn give_back(self: &Arc<Self>, gfid: Gfid) {
+        self.with_session(|session| session.give_back(gfid));
+        drop(self.call(&Caller::default(), Errand::Renewal, &[]));
+    }
+
+    /// Until the connection fails: renews leases, sends what no call has come to take along, and pings a brick that is silent.
+    pub fn tend(self: &Arc<Self>, liveness: &Liveness) -> io::Error {
+        let mut state = held(&self.state);
+        let [mut renewed_at, mut heard_at] = [Instant::now(); 2];
+        loop {
+            let (xid, was_lingering) = (state.xid, state.is_lingering);
+            let pause = if was_lingering { Session::LINGER } else { QUIET };
+            let is_calm = |state: &mut State| state.failure.is_none() && state.is_lingering == was_lingering;
+            state = self
+                .stirred
+                .wait_timeout_while(state, pause, is_calm)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
+            if std::mem::take(&mut state.has_heard) || state.waiting.is_empty() {
+                heard_at = Instant::now();
+            } else if liveness.ping_timeout().is_some_and(|time| heard_at.elapsed() > QUIET + time) {
+                self.fail(&mut state, io::Error::new(io::ErrorKind::TimedOut, "the brick does not answer"));
+            } else if heard_at.elapsed() >= QUIET && state.outbox.is_empty() {
+                let mut ping = Vec::new();
+                Call { xid: 0, procedure: (DUMP.0, DUMP.1, Dump::Ping as u32), caller: None }
+                    .write(&mut ping);
+                self.write(&mut state, &ping, &[]);
+            }
+            if let Some(why) = state.failure.take() {
+                return why;
+            }
+            let is_left = was_lingering && state.xid == xid;
+            state.is_lingering &= !is_left;
+            let is_due = renewed_at.elapsed() >= Session::RENEWAL;
+            if state
+                .session
+                .as_ref()
+                .is_some_and(|session| is_left && session.has_prelude() || is_due && !session.is_idle())
+            {
+                drop(self.send(&mut state, &Caller::default(), Errand::Renewal, &[]));
+                renewed_at = Instant::now();
+            }
+        }
+    }
+
+    /// All that wait hear that there will be no answer.
+    pub fn end(&self) {
+        let ended = std::mem::replace(&mut *held(&self.state), State { has_ended: true, ..State::default() });
+        drop(ended);
+        self.leasing.iter().for_each(|leasing| leasing.forget(None, || {}));
+    }
+}
+
+impl Source for Connection {
+    fn ready(self: Arc<Self>, _start: Start<'_>) {
+        let (mut state, mut recalled) = (held(&self.state), Vec::new());
+        if state.is_congested {
+            self.drain(&mut state);
+        }
+        if let Err(why) = self.read(&mut state, &mut recalled) {
+            self.fail(&mut state, why);
+        }
+        drop(state);
+        let Some(leasing) = &self.leasing else { return };
+        for gfid in recalled {
+            let connection = Arc::clone(&self);
+            leasing.forget(Some(gfid), move || connection.give_back(gfid));
+        }
+    }
+
+    fn flush(&self) {
+        self.drain(&mut held(&self.state));
+    }
+}

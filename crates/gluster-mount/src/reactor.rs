@@ -1,0 +1,191 @@
+//! The one thread that reads the kernel's requests and the bricks' answers, and runs everything in between.
+//!
+//! A wake-up of another thread costs more than most requests do, so a request never changes threads. Nothing here may block.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
+
+use futures_channel::oneshot;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use gluster_client::Task;
+use rustc_hash::FxHashMap;
+use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use rustix::event::{EventfdFlags, Timespec, eventfd};
+
+use crate::nodes::held;
+
+/// After an event the next one is polled for this long: a program's next request, or a nearby brick's answer, comes sooner than a
+/// sleeping processor wakes up.
+const SPIN: Duration = Duration::from_micros(100);
+
+/// Starts a task on the reactor's own thread.
+pub type Start<'a> = &'a mut dyn FnMut(LocalBoxFuture<'static, ()>);
+
+/// A descriptor that is watched.
+pub trait Source: AsFd + Send + Sync {
+    /// There is something to read, or room to write.
+    fn ready(self: Arc<Self>, start: Start<'_>);
+
+    /// All tasks wait: the time to send what they have queued.
+    fn flush(&self) {}
+}
+
+#[derive(Default)]
+struct Orders {
+    sources: FxHashMap<u64, Arc<dyn Source>>,
+    to_flush: Vec<Arc<dyn Source>>,
+    spawned: Vec<Task>,
+    timers: BTreeMap<Instant, Vec<oneshot::Sender<()>>>,
+}
+
+pub struct Reactor {
+    epoll: OwnedFd,
+    /// Ends its sleep.
+    bell: OwnedFd,
+    has_work: AtomicBool,
+    is_asleep: AtomicBool,
+    has_ended: AtomicBool,
+    orders: Mutex<Orders>,
+}
+
+impl Wake for Reactor {
+    fn wake(self: Arc<Self>) {
+        self.ring();
+    }
+}
+
+fn key(fd: &(impl AsFd + ?Sized)) -> EventData {
+    EventData::new_u64(fd.as_fd().as_raw_fd() as u64)
+}
+
+impl Reactor {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// From the system.
+    pub fn start() -> io::Result<Arc<Self>> {
+        let (epoll, bell) = (epoll::create(CreateFlags::CLOEXEC)?, eventfd(0, EventfdFlags::CLOEXEC)?);
+        epoll::add(&epoll, &bell, key(&bell), EventFlags::IN | EventFlags::ET)?;
+        let (has_work, is_asleep, has_ended, orders) = Default::default();
+        let reactor = Arc::new(Self { epoll, bell, has_work, is_asleep, has_ended, orders });
+        let running = Arc::clone(&reactor);
+        std::thread::Builder::new()
+            .name("reactor".to_owned())
+            .stack_size(16 << 20)
+            .spawn(move || running.run())?;
+        Ok(reactor)
+    }
+
+    /// Ends the thread, with all tasks.
+    pub fn end(&self) {
+        self.has_ended.store(true, SeqCst);
+        self.ring();
+    }
+
+    fn ring(&self) {
+        if !self.has_work.swap(true, SeqCst) && self.is_asleep.load(SeqCst) {
+            let _ = rustix::io::write(&self.bell, &1u64.to_ne_bytes());
+        }
+    }
+
+    /// Calls a source whenever it has something to read, until `unwatch`.
+    ///
+    /// # Errors
+    /// From the system.
+    pub fn watch(&self, source: Arc<dyn Source>) -> io::Result<()> {
+        let mut orders = held(&self.orders);
+        epoll::add(&self.epoll, source.as_fd(), key(&*source), EventFlags::IN)?;
+        orders.sources.insert(key(&*source).u64(), source);
+        Ok(())
+    }
+
+    /// Whether it is also called when it has room to write.
+    pub fn watch_room(&self, source: &impl Source, is_wanted: bool) {
+        let flags = if is_wanted { EventFlags::IN | EventFlags::OUT } else { EventFlags::IN };
+        // It is not watched any more if this fails.
+        let _ = epoll::modify(&self.epoll, source, key(source), flags);
+    }
+
+    pub fn unwatch(&self, source: &impl Source) {
+        let _ = epoll::delete(&self.epoll, source);
+        let removed = held(&self.orders).sources.remove(&key(source).u64());
+        drop(removed);
+    }
+
+    /// Has [`Source::flush`] called once.
+    pub fn flush_soon(&self, source: Arc<dyn Source>) {
+        held(&self.orders).to_flush.push(source);
+        self.ring();
+    }
+
+    pub fn spawn(&self, task: Task) {
+        held(&self.orders).spawned.push(task);
+        self.ring();
+    }
+
+    /// Something comes after so long.
+    pub fn after(&self, duration: Duration) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        held(&self.orders).timers.entry(Instant::now() + duration).or_default().push(sender);
+        self.ring();
+        receiver
+    }
+
+    fn run(self: &Arc<Self>) {
+        // A task that panics fails its own request only.
+        let guarded = |task: LocalBoxFuture<'static, ()>| AssertUnwindSafe(task).catch_unwind();
+        let (mut tasks, mut events) = (FuturesUnordered::new(), Vec::with_capacity(64));
+        let waker = Waker::from(Arc::clone(self));
+        let mut may_spin = false;
+        while !self.has_ended.load(SeqCst) {
+            self.has_work.store(false, SeqCst);
+            let mut orders = held(&self.orders);
+            let now = Instant::now();
+            while let Some(due) = orders.timers.first_entry().filter(|first| *first.key() <= now) {
+                due.remove().into_iter().for_each(|timer| _ = timer.send(()));
+            }
+            tasks.extend(orders.spawned.drain(..).map(|task| guarded(task)));
+            let next_timer = orders.timers.first_key_value().map(|(due, _)| *due);
+            drop(orders);
+            while let Poll::Ready(Some(_)) = tasks.poll_next_unpin(&mut Context::from_waker(&waker)) {}
+            let to_flush = std::mem::take(&mut held(&self.orders).to_flush);
+            to_flush.iter().for_each(|source| source.flush());
+            may_spin = self.wait(&mut events, next_timer, may_spin);
+            for event in events.drain(..) {
+                let source = held(&self.orders).sources.get(&{ event.data }.u64()).cloned();
+                source.into_iter().for_each(|source| source.ready(&mut |task| tasks.push(guarded(task))));
+            }
+        }
+    }
+
+    /// Waits for events, work or a timer; whether that was so short that spinning pays next time.
+    fn wait(&self, events: &mut Vec<Event>, until: Option<Instant>, may_spin: bool) -> bool {
+        let mut has_events = |timeout: Option<Duration>| {
+            let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+            epoll::wait(&self.epoll, rustix::buffer::spare_capacity(events), timeout.as_ref())
+                .is_ok_and(|count| count > 0)
+        };
+        let begun = Instant::now();
+        while may_spin && begun.elapsed() < SPIN || self.has_work.load(SeqCst) {
+            if has_events(Some(Duration::ZERO)) || self.has_work.load(SeqCst) {
+                return may_spin;
+            }
+            std::thread::yield_now();
+        }
+        self.is_asleep.store(true, SeqCst);
+        if !self.has_work.load(SeqCst) {
+            has_events(until.map(|until| until.saturating_duration_since(Instant::now())));
+        }
+        self.is_asleep.store(false, SeqCst);
+        begun.elapsed() < 4 * SPIN
+    }
+}

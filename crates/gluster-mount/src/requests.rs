@@ -1,0 +1,69 @@
+//! The kernel's requests, as tasks of the reactor.
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+
+use fuse::Server;
+
+use crate::handler::Handler;
+use crate::identity;
+use crate::nodes::held;
+use crate::reactor::{Reactor, Source, Start};
+
+/// Requests that are read before any of them is begun: their calls go to the bricks together.
+const BATCH_MAX: usize = 32;
+
+struct Requests {
+    device: OwnedFd,
+    server: Mutex<Server>,
+    handler: Arc<Handler>,
+    reactor: Arc<Reactor>,
+    ended: Sender<io::Result<()>>,
+}
+
+/// Has the reactor serve a mount, and waits until that is unmounted.
+pub fn serve(server: Server, handler: Arc<Handler>, reactor: &Arc<Reactor>) -> io::Result<()> {
+    server.stop_blocking()?;
+    let device = server.descriptors().next().expect("a session has a descriptor").try_clone_to_owned()?;
+    let (ended, end) = channel();
+    let device = fuse::raise(device);
+    reactor.watch(Arc::new(Requests {
+        device,
+        server: server.into(),
+        handler,
+        reactor: Arc::clone(reactor),
+        ended,
+    }))?;
+    end.recv().map_err(io::Error::other)?
+}
+
+impl AsFd for Requests {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.device.as_fd()
+    }
+}
+
+impl Source for Requests {
+    fn ready(self: Arc<Self>, start: Start<'_>) {
+        let mut server = held(&self.server);
+        for _ in 0..BATCH_MAX {
+            match server.try_next() {
+                Ok(Poll::Ready(Some(call))) => {
+                    let unique = call.request().unique;
+                    start(Box::pin(identity::serving(
+                        unique,
+                        Box::pin(Arc::clone(&self.handler).serve(call)),
+                    )));
+                }
+                Ok(Poll::Pending) => return,
+                end => {
+                    self.reactor.unwatch(&*self);
+                    return drop(self.ended.send(end.map(drop)));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,100 @@
+
+# Calls to bricks and FUSE requests for each operation, on a 2 x 2 volume with a warm path.
+
+def put(path, flags):
+    fd = os.open(path, os.O_WRONLY | flags)
+    os.write(fd, bytes(4096))
+    os.close(fd)
+
+def create(path): put(path, os.O_CREAT)
+
+def long_listing(path):
+    assert len([entry.stat(follow_symlinks=False) for entry in os.scandir(path)]) == 20
+
+# What, the budgets of calls and of requests, what comes before, and the operation.
+OPERATIONS = [
+    ('stat', 0, 0, create, os.stat),
+    ('missing name', 0, 0, os.path.exists, os.path.exists),
+    ('create, write 4 KiB, close', 6, 6, None, create),
+    ('overwrite 4 KiB', 4, 5, create, lambda path: put(path, 0)),
+    ('mkdir', 8, 2, None, os.mkdir),
+    ('unlink', 4, 2, create, os.unlink),
+    ('rename', 8, 2, create, lambda path: os.rename(path, f'{path}.new')),
+]
+
+def counts_of_real(place):
+    sent = sh(f"cat {place}/.meta/graphs/active/v-client-*/private | sed -n 's/^msgs_sent *= *//p'")
+    return {'calls': sum(map(int, sent.split())), 'requests': 0}
+
+def cost(place, count, operation, path):
+    """Calls and requests, with those that are deferred."""
+    root = os.open(place, os.O_RDONLY)
+    counted = (lambda: counts(root)) if count is counts else lambda: count(place)
+    time.sleep(0.06)
+    os.stat(path.parent)
+    before = counted()
+    operation(path)
+    time.sleep(0.06)
+    after = counted()
+    os.close(root)
+    # Reading the counts is a request.
+    return after['calls'] - before['calls'], after['requests'] - before['requests'] - 1
+
+def worst_cost(place, count, prepare, operation, budget):
+    """Of several names, which hash to different subvolumes. Each has three tries: a kernel timeout may run out in the middle."""
+    directory = Path(tempfile.mkdtemp(dir=place))
+    worst = (0, 0)
+    for name in 'abcd':
+        path, tries = directory / name, []
+        while len(tries) < 3 and not any(calls <= budget[0] and requests <= budget[1] for calls, requests in tries):
+            sh(f'rm -rf {path} {path}.new')
+            if prepare: prepare(path), os.path.exists(path)
+            tries.append(cost(place, count, operation, path))
+        worst = tuple(map(max, worst, min(tries)))
+    return worst
+
+def twenty_files():
+    """Made through another mount, so that nothing of them is cached."""
+    other = mount('other', 'cache-size=0')
+    for name in 'abc':
+        (other / name).mkdir()
+        for number in range(20): create(other / name / str(number))
+
+def listing_cost(place, count):
+    return min((os.stat(place / name), cost(place, count, long_listing, place / name))[1] for name in 'abc')
+
+def call_budget():
+    twenty_files()
+    place = mount('v')
+    rows = [(what, worst_cost(place, counts, *work, (calls, requests)), calls, requests) for what, calls, requests, *work in OPERATIONS]
+    rows += [('ls -l of 20 files', listing_cost(place, counts), 4, 5), ('the same again', listing_cost(place, counts), 0, 5)]
+    for what, (calls, requests), *budget in rows:
+        print(f'{what:28} {calls:2} calls (budget {budget[0]}), {requests} FUSE requests (budget {budget[1]})')
+    assert all(spent[0] <= calls and spent[1] <= requests for _, spent, calls, requests in rows)
+
+def calls_beside_the_real_client():
+    twenty_files()
+    sh(f'mkdir /mnt/real; glusterfs -s {SERVER} --volfile-id v /mnt/real')
+    clients = [(Path('/mnt/real'), counts_of_real), (mount('v'), counts)]
+    rows = [(what, *(worst_cost(*client, *work, (0, 0))[0] for client in clients)) for what, _, _, *work in OPERATIONS]
+    rows.append(('ls -l of 20 files', *(listing_cost(*client)[0] for client in clients)))
+    for what, real, ours in rows: print(f'{what:28} the real client {real:2} calls, ours {ours:2}')
+    assert sum(ours for _, _, ours in rows) <= sum(real for _, real, _ in rows)
+
+def leases_outlast_timeouts():
+    """Longer than a lease's term nothing is asked again, and then another client's changes show at once."""
+    place, real = mount('v'), mount_real('real')
+    (place / 'd').mkdir()
+    (place / 'd/f').write_text('one')
+    look = lambda: (sorted(os.listdir(place / 'd')), (place / 'd/f').read_text(), (place / 'd/g').exists())
+    assert look() == look() == (['f'], 'one', False)
+    time.sleep(7)
+    before = counts(place)['calls']
+    assert look() == (['f'], 'one', False)
+    assert counts(place)['calls'] == before
+    with open(place / 'd/f', 'rb', 0) as reader:
+        for name in 'fg':
+            with open(real / 'd/new', 'w') as new: new.write('two'), new.flush(), os.fsync(new)
+            os.rename(real / 'd/new', real / 'd' / name)
+        assert look() == (['f', 'g'], 'two', True)
+        assert reader.read() == b'one', 'an open file outlives its name'
