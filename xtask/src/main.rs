@@ -122,7 +122,7 @@ enum Command {
     },
     /// Measured side by side with others on this machine
     Bench {
-        /// What: drbd, uml, lab, gluster
+        /// What: drbd, uml, lab, cluster, gfs2, gfs2-shared, gluster, gluster-servers, gluster-memory
         name: String,
         /// Write the results there as well
         #[arg(long, value_name = "FILE")]

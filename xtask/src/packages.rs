@@ -152,7 +152,7 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "bench",
-        packages: &["fio", "qemu-utils", "nbdkit", "fuse2fs"],
+        packages: &["fio", "qemu-utils", "nbdkit", "fuse2fs", "nginx"],
         includes: &["lab", "interop-drbd", "interop-cluster", "gluster"],
         crates: &[],
     },

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 /// One row of a table.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct Beside {
     /// As printed.
     pub what: &'static str,
@@ -17,6 +17,10 @@ pub struct Beside {
     pub original: Vec<f64>,
     /// The same of ours.
     pub ours: Vec<f64>,
+    /// The same of a bare disk, if it was measured.
+    pub disk: Vec<f64>,
+    /// The same of a file system in memory behind FUSE.
+    pub floor: Vec<f64>,
 }
 
 impl Beside {
@@ -37,8 +41,7 @@ impl Beside {
 }
 
 /// What the columns are.
-pub const HEAD: &str =
-    "                                      original    (best)      ours          times as good, as the best";
+pub const HEAD: &str = "                                          disk      FUSE  original    (best)      ours          times as good, as the best";
 
 impl std::fmt::Display for Beside {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -46,10 +49,14 @@ impl std::fmt::Display for Beside {
         let median = |values: &[f64]| values.get(values.len() / 2).copied().unwrap_or(f64::NAN);
         let best = original.first().copied().unwrap_or(f64::NAN);
         let (theirs, ours) = (median(&original), median(&ours));
-        let decimals = if theirs < 100.0 { 2 } else { 0 };
+        let decimals = if theirs < 100.0 { 3 } else { 0 };
+        let [disk, floor] = [&self.disk, &self.floor].map(|values| match median(&self.sorted(values)) {
+            value if value.is_nan() => String::new(),
+            value => format!("{value:.decimals$}"),
+        });
         write!(
             f,
-            "{:36} {theirs:9.decimals$} {best:9.decimals$} {ours:9.decimals$} {:7} {:6.2} {:6.2} (goal: {})",
+            "{:36} {disk:>9} {floor:>9} {theirs:9.decimals$} {best:9.decimals$} {ours:9.decimals$} {:7} {:6.2} {:6.2} (goal: {})",
             self.what,
             self.unit,
             self.ratio(ours, theirs),
@@ -72,15 +79,16 @@ mod tests {
             goal: 1.0,
             original: original.into(),
             ours: vec![20.0, 10.0, 90.0],
+            ..Beside::default()
         };
         let told = |row: Beside| row.to_string().split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         assert_eq!(
             told(row(false, [40.0, 30.0, 50.0])),
-            ["40.00", "30.00", "20.00", "2.00", "1.50", "(goal:", "1)"]
+            ["40.000", "30.000", "20.000", "2.00", "1.50", "(goal:", "1)"]
         );
         assert_eq!(
             told(row(true, [40.0, 30.0, 50.0])),
-            ["40.00", "50.00", "20.00", "0.50", "0.40", "(goal:", "1)"]
+            ["40.000", "50.000", "20.000", "0.50", "0.40", "(goal:", "1)"]
         );
     }
 }

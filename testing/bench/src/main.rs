@@ -48,10 +48,12 @@ enum What {
     Drbd,
     /// The mirror beside the kernel's DRBD, in User Mode Linux
     Uml,
-    /// Our GlusterFS servers beside the original's, below the real client
+    /// Our GlusterFS client and servers beside the original's, a bare disk and the floor of FUSE
     Gluster,
-    /// Our GlusterFS client and servers beside the original's
-    GlusterClient,
+    /// Our GlusterFS servers beside the original's, below the real client
+    GlusterServers,
+    /// The memory of our GlusterFS mount over a million files
+    GlusterMemory,
     /// Servers that come up, and the lab's store beside plain loop devices
     Lab,
     /// GFS2 through FUSE beside fuse2fs, ext4 and what FUSE itself costs
@@ -90,8 +92,9 @@ fn main() -> ExitCode {
     let (name, run) = match &cli.what {
         What::Drbd => ("drbd", drbd::run as fn(Effort) -> anyhow::Result<Report>),
         What::Uml => ("uml", uml::run as _),
-        What::Gluster => ("gluster", gluster::servers as _),
-        What::GlusterClient => ("gluster-client", gluster::clients as _),
+        What::Gluster => ("gluster", gluster::whole as _),
+        What::GlusterServers => ("gluster-servers", gluster::servers as _),
+        What::GlusterMemory => ("gluster-memory", gluster::memory as _),
         What::Lab => ("lab", store::run as _),
         What::Gfs2 => ("gfs2", gfs2::run as _),
         What::Gfs2Shared => ("gfs2-shared", gfs2_shared::run as _),

@@ -1,0 +1,189 @@
+//! A client that has one contender at /mnt/webData.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use interop::suites::gluster_servers::{Maker, Pool};
+
+use super::steps::{COLD, Measure, STEPS, Step};
+use crate::Effort;
+use crate::fio::{self, Subject};
+
+/// As many as the tutorial has.
+const SERVERS: usize = 4;
+
+const HEAL_TIME_MAX: Duration = Duration::from_secs(150);
+
+/// The pids of a server's bricks and of the client's mount, whoever made them. The brackets keep the shell itself out.
+const BRICKS: &str = "pids=$(grep -lE '(^|/)glusterfs[d]' /proc/[0-9]*/cmdline | cut -d / -f 3)";
+const MOUNT: &str = "pids=$(grep -lE 'glusterf[s]' /proc/[0-9]*/cmdline | cut -d / -f 3)";
+
+const RESIDENT_KIB: &str = "grep VmRSS /proc/$pid/status | tr -dc '0-9\\n'";
+
+/// What is measured.
+#[derive(Clone, Copy, Debug)]
+pub enum Contender {
+    /// One brick's file system, mounted by the client itself.
+    Disk,
+    /// A file system in memory behind FUSE.
+    Floor,
+    /// Four servers of one make.
+    Volume { servers: Maker, client: Maker },
+}
+
+pub struct Deployment {
+    pool: Pool,
+    contender: Contender,
+}
+
+impl Deployment {
+    /// `at_servers` is typed at each before it gets its brick below /srv.
+    pub fn start(contender: Contender, at_servers: &str) -> anyhow::Result<Self> {
+        let local = |mount: &str| {
+            let pool = Pool::start(&[])?;
+            pool.run_at_client(&format!("set -e; mkdir /mnt/webData; {mount}"))?;
+            Ok(Self { pool, contender })
+        };
+        let (servers, client) = match contender {
+            Contender::Disk => {
+                return local(
+                    "truncate -s 1G /run/disk; mkfs.ext4 -qF /run/disk; mount -o loop /run/disk /mnt/webData",
+                );
+            }
+            Contender::Floor => {
+                let serve = format!("{} floor /mnt/webData", std::env::current_exe()?.display());
+                return local(&format!(
+                    "{serve} > /run/floor.log 2>&1 & until mountpoint -q /mnt/webData; do sleep 0.1; done"
+                ));
+            }
+            Contender::Volume { servers, client } => (servers, client),
+        };
+        let pool = Pool::joined(&[servers; SERVERS])?;
+        (0..SERVERS).try_for_each(|server| pool.run(server, at_servers).map(drop))?;
+        let bricks: Vec<String> =
+            (0..SERVERS).map(|server| format!("gluster-{server:02}-servers:/srv/brick")).collect();
+        pool.run(0, &format!("gluster --mode=script volume create webData replica 2 {}", bricks.join(" ")))?;
+        pool.run(0, "gluster volume start webData")?;
+        pool.mount("webData", client)?;
+        Ok(Self { pool, contender })
+    }
+
+    /// A value for each step; of a volume then the seconds for healing and for `heal info`.
+    pub fn measure(&self, effort: Effort, with_client: bool) -> anyhow::Result<Vec<f64>> {
+        let (mut values, mut processor_s) = (Vec::new(), 0.0);
+        for step in STEPS {
+            if let (COLD, Contender::Volume { client, .. }) = (step.before, self.contender) {
+                self.pool.run_at_client("umount /mnt/webData")?;
+                self.pool.mount("webData", client)?;
+            }
+            self.pool.run_at_client(&format!("cd /mnt/webData; {}", step.before)).context(step.what)?;
+            let before = self.processor_s(with_client)?;
+            values.push(self.step(step, effort, processor_s).context(step.what)?);
+            processor_s = self.processor_s(with_client)? - before;
+        }
+        if matches!(self.contender, Contender::Volume { .. }) {
+            values.push(self.heal()?);
+            let begun = Instant::now();
+            self.pool.run(0, "gluster volume heal webData info")?;
+            values.push(begun.elapsed().as_secs_f64());
+        }
+        Ok(values)
+    }
+
+    fn step(&self, step: &Step, effort: Effort, processor_s: f64) -> anyhow::Result<f64> {
+        match &step.measure {
+            Measure::Processor => Ok(processor_s),
+            Measure::Seconds => self.seconds(step.script),
+            Measure::Rate(amount, _) => Ok(amount / self.seconds(step.script)?),
+            Measure::Fio(work, words) => {
+                let fio = fio::measuring(&Subject::Path("/mnt/webData/big".into()), *work, effort.seconds)
+                    .join(" ");
+                Ok(fio::read_answer(
+                    &self.pool.run_at_client(&format!("fio {fio} {}", words.join(" ")))?,
+                    *work,
+                )?
+                .iops)
+            }
+            Measure::Siege => {
+                let siege =
+                    format!("{} bench siege -t{}S", interop::program_under_test().display(), effort.seconds);
+                let report = self.pool.run_at_client(&format!("{siege} {}", step.script))?;
+                let report: serde_json::Value = serde_json::from_str(&report)?;
+                ensure!(
+                    report["transactions"] == report["successful_transactions"],
+                    "requests have failed: {report}"
+                );
+                report["throughput"].as_f64().context("siege's throughput")
+            }
+        }
+    }
+
+    /// How long a script takes in the volume.
+    pub fn seconds(&self, script: &str) -> anyhow::Result<f64> {
+        let timed = format!(
+            "cd /mnt/webData; b=$(date +%s%N)\n{{ {script}\n}} > /run/said\necho $(($(date +%s%N) - b))"
+        );
+        let ns: f64 = self.pool.run_at_client(&timed)?.trim().parse().context("nanoseconds")?;
+        Ok(ns / 1e9)
+    }
+
+    /// From the moment when a brick comes back until nothing is left of what it missed. The index says that; `heal info` would take
+    /// locks and time.
+    fn heal(&self) -> anyhow::Result<f64> {
+        self.pool.run(1, &format!("{BRICKS}; kill -9 $pids"))?;
+        self.pool.run_at_client(
+            "cd /mnt/webData; mkdir healed; for f in $(seq 1000); do printf %4096s x > healed/$f; done",
+        )?;
+        let left = "ls /srv/brick/.glusterfs/indices/xattrop | grep -vc ^xattrop- || true";
+        let missed = self.pool.run(0, left)?;
+        ensure!(missed.trim() != "0", "the brick missed nothing while it was dead");
+        let begun = Instant::now();
+        self.pool.run(0, "gluster volume start webData force")?;
+        let until = begun + HEAL_TIME_MAX;
+        while self.pool.run(0, left)?.trim() != "0" {
+            ensure!(Instant::now() < until, "nothing heals the brick that was dead");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        Ok(begun.elapsed().as_secs_f64())
+    }
+
+    /// What all bricks have taken so far, and the client if it is compared.
+    fn processor_s(&self, with_client: bool) -> anyhow::Result<f64> {
+        const TICKS: &str = "cut -d ' ' -f 14,15 /proc/$pid/stat";
+        if !matches!(self.contender, Contender::Volume { .. }) {
+            return Ok(f64::NAN);
+        }
+        let client = if with_client { self.sum_at_client(TICKS)? } else { 0.0 };
+        Ok((self.sum(TICKS)? + client) / rustix::param::clock_ticks_per_second() as f64)
+    }
+
+    /// What a brick has in memory.
+    pub fn resident_mib(&self) -> anyhow::Result<f64> {
+        Ok(self.sum(RESIDENT_KIB)? / 1024.0 / SERVERS as f64)
+    }
+
+    /// What the mount's processes have in memory.
+    pub fn client_mib(&self) -> anyhow::Result<f64> {
+        Ok(self.sum_at_client(RESIDENT_KIB)? / 1024.0)
+    }
+
+    /// All numbers that a command says of each brick.
+    fn sum(&self, command: &str) -> anyhow::Result<f64> {
+        (0..SERVERS).map(|server| total(&self.pool.run(server, &for_each(BRICKS, command))?)).sum()
+    }
+
+    fn sum_at_client(&self, command: &str) -> anyhow::Result<f64> {
+        total(&self.pool.run_at_client(&for_each(MOUNT, command))?)
+    }
+}
+
+fn for_each(pids: &str, command: &str) -> String {
+    format!("{pids}; [ -n \"$pids\" ] && for pid in $pids; do {command}; done")
+}
+
+fn total(numbers: &str) -> anyhow::Result<f64> {
+    numbers
+        .split_whitespace()
+        .map(|word| word.parse::<f64>().with_context(|| format!("{word:?} is no number")))
+        .sum()
+}
