@@ -24,6 +24,7 @@ mod object;
 mod opened;
 mod pending;
 mod policy;
+mod reclaim;
 mod requested;
 mod serve;
 mod setting;

@@ -80,6 +80,7 @@ struct All {
     inodes: HashMap<Gfid, OfInode>,
     /// How many locks each client has or waits for.
     counts: HashMap<ClientId, usize>,
+    mounts: HashMap<ClientId, u64>,
 }
 
 /// All locks of a brick.
@@ -100,7 +101,7 @@ impl Locks {
         run: impl FnOnce(&mut OfInode) -> Result<T, Errno>,
     ) -> Result<T, Errno> {
         let mut all = self.all();
-        let All { inodes, counts } = &mut *all;
+        let All { inodes, counts, .. } = &mut *all;
         let count = counts.entry(client).or_default();
         if is_taken && *count >= LOCKS_MAX {
             return Err(Errno::NOLCK);
@@ -177,7 +178,8 @@ impl Locks {
         let kind = LockKind::of(wanted.kind).ok_or(Errno::INVAL)?;
         let range = Range::of(wanted).ok_or(Errno::INVAL)?;
         let (client, is_taken) = (owner.client, kind != LockKind::Unlock);
-        let wanted = Held { owner, range, kind, pid: wanted.pid, fd };
+        let mount = self.all().mounts.get(&client).copied();
+        let wanted = Held { owner, range, kind, pid: wanted.pid, fd, mount };
         self.on(gfid, client, is_taken, |inode| match command {
             LockCommand::Get => Ok((Verdict::Done(Vec::new()), inode.program.in_the_way(&wanted).cloned())),
             command => {
@@ -196,21 +198,26 @@ impl Locks {
 
     /// FLUSH: a program closes a file, and with it all its locks there are gone (fcntl(2)).
     pub fn flush(&self, gfid: &Gfid, owner: &Owner) -> Vec<Ticket> {
-        self.forget_of_programs(gfid, owner.client, |lock| lock.owner == *owner)
+        let is_meant = |lock: &Held| lock.owner == *owner;
+        self.on(*gfid, owner.client, false, |inode| Ok(inode.program.release(is_meant))).unwrap_or_default()
     }
 
     /// RELEASE: the last descriptor of an open file is closed, and with it its locks are gone (flock(2)).
     pub fn release(&self, gfid: &Gfid, client: ClientId, fd: i64) -> Vec<Ticket> {
-        self.forget_of_programs(gfid, client, |lock| lock.owner.client == client && lock.fd == fd)
+        let is_meant = |lock: &Held| lock.owner.client == client && lock.fd == fd;
+        self.on(*gfid, client, false, |inode| Ok(inode.program.forget(is_meant))).unwrap_or_default()
     }
 
-    fn forget_of_programs(
-        &self,
-        gfid: &Gfid,
-        client: ClientId,
-        is_meant: impl Fn(&Held) -> bool,
-    ) -> Vec<Ticket> {
-        self.on(*gfid, client, false, |inode| Ok(inode.program.forget(is_meant))).unwrap_or_default()
+    /// A client belongs to a mount.
+    pub(crate) fn identify(&self, client: ClientId, mount: u64) {
+        self.all().mounts.insert(client, mount);
+    }
+
+    /// Moves the locks that a client holds for programs to another; returns how many, or None if it belongs to no mount.
+    pub(crate) fn hand_over(&self, from: ClientId, to: ClientId) -> Option<usize> {
+        let mut all = self.all();
+        all.mounts.get(&from)?;
+        Some(all.inodes.values_mut().map(|inode| inode.program.hand_over(from, to)).sum())
     }
 
     /// A client is gone, and with it all that it had and waited for; whose turn it is now.
@@ -219,6 +226,7 @@ impl Locks {
         let is_gone = |owner: &Owner| owner.client == client;
         let mut all = self.all();
         all.counts.remove(&client);
+        all.mounts.remove(&client);
         for inode in all.inodes.values_mut() {
             for queue in inode.ranges.values_mut() {
                 turns.extend(queue.forget(|lock| is_gone(&lock.owner)));

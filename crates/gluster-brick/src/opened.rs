@@ -168,6 +168,15 @@ impl Files {
         Ok(file)
     }
 
+    /// Moves some files to another client; returns how many.
+    pub fn hand_over(&self, to: &Self, is_meant: impl Fn(&OpenFile) -> bool) -> usize {
+        let moved: Vec<_> =
+            self.all().iter_mut().filter_map(|file| file.take_if(|file| is_meant(file))).collect();
+        let count = moved.len();
+        to.all().extend(moved.into_iter().map(Some));
+        count
+    }
+
     /// The client is gone.
     pub fn clear(&self, opened: &Opened) {
         for file in std::mem::take(&mut *self.all()).into_iter().flatten() {

@@ -5,6 +5,8 @@ use std::sync::OnceLock;
 
 use fuse::Unique;
 use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::handshake::MOUNT_ID_KEY;
 
 /// A random number that all daemons of one mount share. Other clients (healers, rebalance) have none.
 pub static MOUNT_ID: OnceLock<u64> = OnceLock::new();
@@ -14,6 +16,13 @@ const TAG_BYTES: usize = 6;
 
 thread_local! {
     static SERVED: Cell<Option<Unique>> = const { Cell::new(None) };
+}
+
+/// Adds the mount id to a SETVOLUME, for which our bricks grant a grace period after a disconnect.
+pub fn introduce(handshake: &mut Dict<'_>) {
+    if let Some(id) = MOUNT_ID.get() {
+        handshake.set(MOUNT_ID_KEY.as_bytes(), Value::Int(*id as i64));
+    }
 }
 
 /// Inodes that `work` creates are created for `request`.

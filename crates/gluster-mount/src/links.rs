@@ -275,6 +275,7 @@ impl Links {
             ]
             .map(|(key, value)| (key.as_bytes().to_vec(), value)),
         );
+        crate::identity::introduce(&mut dict);
         // Whom it wants, and the name and password of the pool's own.
         for (key, value) in &link.volume.options {
             dict.set(key.clone().into_bytes(), Value::text(value));

@@ -2,13 +2,16 @@
 
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
+use front::holder::Table;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{GetSpec, GetSpecReply, PortByBrick, PortByBrickReply};
 use gluster_format::program::{HANDSHAKE, Handshake, PORTMAP, Portmap};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::caller::{broken, call, receive};
+use xxhash_rust::xxh64::xxh64;
 
 /// Where `glusterd` listens.
 pub const PORT: u16 = 24007;
@@ -142,11 +145,30 @@ pub fn watch(
     }
 }
 
-/// The port of a brick, by its path on the host.
+/// The ports that a mount has learnt; a record is a hash of the brick's name, and its port.
+pub static BRICK_PORTS: OnceLock<Mutex<Table<2>>> = OnceLock::new();
+
+/// The port of a brick, by its path on the host. Bricks outlive `glusterd`, so without one a mount tries the last known port.
 ///
 /// # Errors
 /// If nobody answers there, or the brick does not run.
 pub fn brick_port(host: &str, path: &str) -> io::Result<u16> {
+    let asked = ask_port_map(host, path);
+    let Some(mut ports) = BRICK_PORTS.get().map(crate::nodes::held) else { return asked };
+    let brick = xxh64(format!("{host}:{path}").as_bytes(), 0).max(1);
+    let known = ports.iter().find(|(_, record)| record[0] == brick);
+    match (&asked, known) {
+        (Ok(port), Some((slot, _))) => ports.set(slot, 1, (*port).into()),
+        (Ok(port), None) => _ = ports.insert([brick, (*port).into()]),
+        (Err(why), Some((_, [_, port]))) if why.kind() == io::ErrorKind::ConnectionRefused => {
+            return Ok(port as u16);
+        }
+        (Err(_), _) => {}
+    }
+    asked
+}
+
+fn ask_port_map(host: &str, path: &str) -> io::Result<u16> {
     let mut stream = connect(host, PORT)?;
     let mut arguments = Vec::new();
     PortByBrick { brick: path.as_bytes().into() }.write(&mut arguments);

@@ -17,7 +17,7 @@ use crate::handler::Handler;
 use crate::identity::MOUNT_ID;
 use crate::kept::Store;
 use crate::links::Links;
-use crate::management::{Server as Glusterd, watch};
+use crate::management::{BRICK_PORTS, Server as Glusterd, watch};
 use crate::options::Request;
 use crate::start::build;
 
@@ -30,6 +30,7 @@ pub fn serve(request: &Request) -> Result<(), String> {
     let signals = Signals::new([SIGINT, SIGTERM]).map_err(failed("signals"))?;
     let mut store = Store::open().map_err(failed("holder"))?;
     let _ = MOUNT_ID.set(store.mount_id().map_err(failed("holder"))?);
+    let _ = BRICK_PORTS.set(store.table("ports").map_err(failed("holder"))?.into());
     let text = store.volfile().map_err(failed("holder"))?.map_or_else(|| describe(request), Ok)?;
     store.keep_volfile(&text).map_err(failed("holder"))?;
     let links = Links::new(&request.volume).map_err(failed("threads"))?;
@@ -68,7 +69,8 @@ pub fn serve(request: &Request) -> Result<(), String> {
     }
     let directory = request.directory.clone();
     std::thread::spawn(move || unmount_when_told(signals, &directory, &store));
-    let served = crate::requests::serve(server, handler, &links.reactor).map_err(failed("FUSE"));
+    let served = crate::requests::serve(server, Arc::clone(&handler), &links.reactor).map_err(failed("FUSE"));
+    block_on(handler.close_all());
     block_on(links.settle());
     links.end_others(&[]);
     served

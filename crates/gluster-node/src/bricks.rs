@@ -2,6 +2,7 @@
 
 mod access;
 mod care;
+mod grace;
 #[cfg(test)]
 mod hostile;
 mod orders;
@@ -18,7 +19,9 @@ use gluster_brick::{Brick, Client, ClientId, Notice, Ticket};
 use gluster_format::Malformed;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::Request;
-use gluster_format::handshake::{Done, SetLockVersion, SetLockVersionReply, SetVolume, SetVolumeReply};
+use gluster_format::handshake::{
+    Done, MOUNT_ID_KEY, SetLockVersion, SetLockVersionReply, SetVolume, SetVolumeReply,
+};
 use gluster_format::lease;
 use gluster_format::program::{self, Fop};
 use gluster_format::rpc::{Call, Caller, Unserved};
@@ -201,6 +204,9 @@ impl Bricks {
         let (result, errno, answer) = match self.admit(connection, &asked) {
             Ok(choice) => {
                 let session = connection.session();
+                if let Some(mount) = asked.number(MOUNT_ID_KEY) {
+                    choice.brick.identify(&session.client, mount as u64);
+                }
                 let id = self.bricks[choice.number].served.volume_id.to_string();
                 let agreed = choice.has_leases.then_some((lease::AGREEMENT, Value::Int(1)));
                 let _ = session.choice.set(choice);
@@ -341,6 +347,7 @@ impl Service for Bricks {
     fn disconnected(&self, connection: &Connection<Session>) {
         let session = connection.session();
         if let Some(choice) = session.choice.get() {
+            self.begin_grace(&choice.brick, &session.client);
             self.take_turns(choice.brick.forget(&session.client));
         }
     }

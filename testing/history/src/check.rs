@@ -31,7 +31,7 @@ impl Object for Register {
 
     fn after(&self, (act, outcome): &Done) -> Option<Self> {
         match (act, outcome) {
-            (Act::Write(_, value) | Act::Store(_, value), _) => Some(Self(*value)),
+            (Act::Write(_, value) | Act::Store(_, value) | Act::Chown(_, value), _) => Some(Self(*value)),
             // A number that was read and counted up.
             (Act::Count(_), Some(Outcome::Value(before))) => (*before == self.0).then(|| Self(before + 1)),
             (Act::Count(_), _) => Some(Self(self.0 + 1)),
@@ -58,6 +58,10 @@ impl Object for Names {
                     Outcome::Done
                 }
             },
+            Act::Replace(name, value) => {
+                names.insert(name, value);
+                Outcome::Done
+            }
             Act::Remove(name) => names.remove(&name).map_or(Outcome::Refused, |_| Outcome::Done),
             Act::Rename(_, to) if names.contains_key(&to) => Outcome::Refused,
             Act::Rename(from, to) => match names.remove(&from) {
@@ -85,16 +89,17 @@ pub fn check(events: &[Event], broken: &[u32]) -> anyhow::Result<Summary> {
         let object = match span.operation.0 {
             Act::Write(file, _) | Act::Read(file) => (0, file),
             Act::Store(file, _) | Act::Load(file) => (1, file),
-            Act::Make(..) | Act::Remove(_) | Act::Rename(..) | Act::Look(_) => (2, 0),
+            Act::Make(..) | Act::Replace(..) | Act::Remove(_) | Act::Rename(..) | Act::Look(_) => (2, 0),
             Act::Append(_) | Act::ReadLog => (3, 0),
             Act::Enter(_) | Act::Leave(_) | Act::List => (4, 0),
             Act::Count(shelter) => (5, shelter as u32),
+            Act::Chown(file, _) | Act::Stat(file) => (6, file),
         };
         objects.entry(object).or_default().push(span.clone());
     }
     for ((kind, number), spans) in objects {
         let explained = match kind {
-            0 | 1 | 5 => explain(Register(0), &spans),
+            0 | 1 | 5 | 6 => explain(Register(0), &spans),
             2 => explain(Names::default(), &spans),
             3 => {
                 log(&spans)?;

@@ -35,12 +35,18 @@ pub enum Act {
     Store(u32, u64),
     /// It is looked at there.
     Load(u32),
+    /// A file gets the value as its user and group.
+    Chown(u32, u64),
+    /// They are read.
+    Stat(u32),
     /// A value is appended to the log.
     Append(u64),
     /// All of the log is read.
     ReadLog,
     /// A name gets a value.
     Make(u32, u64),
+    /// A name gets a value by a rename that replaces what it had.
+    Replace(u32, u64),
     /// It is removed.
     Remove(u32),
     /// It becomes another one that is not there.

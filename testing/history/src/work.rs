@@ -3,7 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, symlink};
+use std::os::unix::fs::{FileExt, MetadataExt, chown, symlink};
 use std::path::{Path, PathBuf};
 use std::ptr::NonNull;
 use std::sync::atomic::AtomicU64;
@@ -29,6 +29,10 @@ pub enum Kind {
     Log,
     /// Names that come, go and become others.
     Names,
+    /// Names that come, go and are replaced; needs no `RENAME_NOREPLACE`.
+    Replace,
+    /// Owners of files that root has made are changed and read.
+    Owner,
     /// A directory that is listed while names come and go.
     Listing,
     /// A number that is counted up in the shelter of a lock.
@@ -196,17 +200,21 @@ impl<'a> Thread<'a> {
 
     fn choose(&mut self) -> Act {
         let (file, name) = (fastrand::u32(0..FILES), fastrand::u32(0..NAMES));
-        match self.work.kinds[fastrand::usize(0..self.work.kinds.len())] {
+        let kind = self.work.kinds[fastrand::usize(0..self.work.kinds.len())];
+        match kind {
             Kind::Data if fastrand::bool() => Act::Write(file, self.new_value()),
             Kind::Data => Act::Read(file),
             Kind::Mapped if fastrand::bool() => Act::Store(file, self.new_value()),
             Kind::Mapped => Act::Load(file),
             Kind::Log if fastrand::u8(0..4) > 0 => Act::Append(self.new_value()),
             Kind::Log => Act::ReadLog,
-            Kind::Names => match fastrand::u8(0..8) {
+            Kind::Owner if fastrand::bool() => Act::Chown(file, self.new_value()),
+            Kind::Owner => Act::Stat(file),
+            Kind::Names | Kind::Replace => match fastrand::u8(0..8) {
                 0..3 => Act::Look(name),
                 3..5 => Act::Make(name, self.new_value()),
                 5 => Act::Remove(name),
+                _ if kind == Kind::Replace => Act::Replace(name, self.new_value()),
                 _ => Act::Rename(name, (name + 1) % NAMES),
             },
             Kind::Listing => match fastrand::u8(0..4) {
@@ -267,6 +275,15 @@ impl<'a> Thread<'a> {
                 }
             }
             Act::Load(file) => return Ok(Outcome::Value(self.mapped[file as usize].number().load(SeqCst))),
+            Act::Chown(file, value) => {
+                let path = self.work.path("data", file);
+                chown(path, Some((value >> 32) as u32), Some(value as u32))?;
+                self.sync(&self.readers[file as usize])?;
+            }
+            Act::Stat(file) => {
+                let found = self.work.path("data", file).metadata()?;
+                return Ok(Outcome::Value(u64::from(found.uid()) << 32 | u64::from(found.gid())));
+            }
             Act::Append(value) => {
                 let mut file = OpenOptions::new().append(true).open(top.join("log"))?;
                 file.write_all(&value.to_le_bytes())?;
@@ -274,6 +291,11 @@ impl<'a> Thread<'a> {
             }
             Act::ReadLog => return Ok(Outcome::Values(numbers(&std::fs::read(top.join("log"))?))),
             Act::Make(number, value) => return named(symlink(value.to_string(), name(number))),
+            Act::Replace(number, value) => {
+                let draft = top.join(format!("names/draft-{value}"));
+                symlink(value.to_string(), &draft)?;
+                return named(std::fs::rename(draft, name(number)));
+            }
             Act::Remove(number) => return named(std::fs::remove_file(name(number))),
             Act::Rename(from, to) => {
                 // One that replaces is more than one step to the kernel: where both names have turned out to be the same file, it has nothing to do.
@@ -284,6 +306,8 @@ impl<'a> Thread<'a> {
                 return match std::fs::read_link(name(number)) {
                     Ok(target) => parse(&target).map(Outcome::Value),
                     Err(why) if why.kind() == ErrorKind::NotFound => Ok(Outcome::Refused),
+                    // The link went between the kernel's lookup and its readlink, twice. That says nothing about the name.
+                    Err(why) if why.kind() == ErrorKind::StaleNetworkFileHandle => self.act(act),
                     Err(why) => Err(why),
                 };
             }

@@ -6,7 +6,7 @@ use gluster_format::fop::LockKind;
 use rustix::io::Errno;
 
 use super::range::Range;
-use super::{Owner, Ticket, Verdict};
+use super::{ClientId, Owner, Ticket, Verdict};
 
 /// A lock that is held.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -21,11 +21,18 @@ pub struct Held {
     pub pid: u32,
     /// The client's number of the open file through which it was taken.
     pub fd: i64,
+    /// The mount that the owner's client belongs to, if it has said so.
+    pub mount: Option<u64>,
 }
 
 impl Held {
+    fn has_owner_of(&self, other: &Self) -> bool {
+        let is_same_mount = self.mount.is_some() && self.mount == other.mount;
+        self.owner.name == other.owner.name && (is_same_mount || self.owner.client == other.owner.client)
+    }
+
     fn conflicts(&self, other: &Self) -> bool {
-        self.owner != other.owner
+        !self.has_owner_of(other)
             && self.range.overlaps(other.range)
             && (self.kind == LockKind::Write || other.kind == LockKind::Write)
     }
@@ -67,7 +74,7 @@ impl ProgramLocks {
     fn replace(&mut self, mut new: Held) {
         let mut kept = Vec::with_capacity(self.held.len() + 2);
         for old in std::mem::take(&mut self.held) {
-            if old.owner != new.owner || !old.range.overlaps(new.range) {
+            if !old.has_owner_of(&new) || !old.range.overlaps(new.range) {
                 kept.push(old);
                 continue;
             }
@@ -92,9 +99,24 @@ impl ProgramLocks {
 
     /// Drops all that are meant, held or waiting.
     pub fn forget(&mut self, is_meant: impl Fn(&Held) -> bool) -> Vec<Ticket> {
-        self.held.retain(|lock| !is_meant(lock));
         self.waiting.retain(|(lock, _)| !is_meant(lock));
+        self.release(is_meant)
+    }
+
+    /// Drops the held locks that are meant; requests go on waiting.
+    pub fn release(&mut self, is_meant: impl Fn(&Held) -> bool) -> Vec<Ticket> {
+        self.held.retain(|lock| !is_meant(lock));
         self.serve()
+    }
+
+    /// Moves a client's held locks to another client; returns how many.
+    pub fn hand_over(&mut self, from: ClientId, to: ClientId) -> usize {
+        let mut count = 0;
+        for lock in self.held.iter_mut().filter(|lock| lock.owner.client == from) {
+            lock.owner.client = to;
+            count += 1;
+        }
+        count
     }
 
     /// Those that are meant wait no longer.
@@ -125,11 +147,10 @@ impl ProgramLocks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::locks::ClientId;
 
     fn lock(kind: LockKind, first: u64, last: u64, fd: i64) -> Held {
         let owner = Owner { client: ClientId(1), name: vec![7] };
-        Held { owner, range: Range { first, last }, kind, pid: 9, fd }
+        Held { owner, range: Range { first, last }, kind, pid: 9, fd, mount: None }
     }
 
     fn held(locks: &ProgramLocks) -> Vec<(u64, u64)> {

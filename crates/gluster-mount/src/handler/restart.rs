@@ -53,6 +53,14 @@ impl Handler {
         }
     }
 
+    /// An unmount discards RELEASEs that are still queued, and bricks would keep those files' locks for a grace period.
+    pub async fn close_all(&self) {
+        for (_, file) in self.files.each() {
+            file.volume.unlock_all(&file.what).await;
+            file.volume.release(&file.what).await;
+        }
+    }
+
     /// Exits without answering: the successor gets the request again, and answers it.
     pub(super) async fn upgrade(&self, call: Call) {
         let request = call.request();

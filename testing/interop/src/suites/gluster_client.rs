@@ -1,8 +1,10 @@
 //! Our client on real servers, on ours, on both at once, and beside the real client.
 
 mod healing;
+mod linearizable;
 mod mounting;
 mod moving;
+mod workloads;
 
 use std::path::Path;
 use std::process::Command;
@@ -63,7 +65,14 @@ const SCRIPTS: &[(&str, &str)] = &[
 /// The suite.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     servers::run_all(
-        CLIENTS.iter().chain(mounting::SCENARIOS).chain(healing::SCENARIOS).chain(CASES).collect(),
+        CLIENTS
+            .iter()
+            .chain(mounting::SCENARIOS)
+            .chain(linearizable::SCENARIOS)
+            .chain(workloads::SCENARIOS)
+            .chain(healing::SCENARIOS)
+            .chain(CASES)
+            .collect(),
         selection,
         Volumes::of_clients,
     )

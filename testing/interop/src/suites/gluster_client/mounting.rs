@@ -37,6 +37,8 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("daemon-drops-kernel-caches", false, |_| check(Ours, "caches_are_dropped")),
     scenario("daemon-keeps-contended-locks", false, |_| check(Ours, "grace_period")),
     scenario("daemon-reports-a-lost-lock", false, |_| check(Original, "lost_lock")),
+    scenario("leases-show-the-real-clients-changes", false, |_| check(Ours, "real_clients_changes")),
+    scenario("leases-of-a-stopped-daemon-end", false, |_| check(Ours, "stopped_holder")),
 ];
 
 const CHECKS: &str = concat!(
@@ -44,6 +46,7 @@ const CHECKS: &str = concat!(
     include_str!("mounting/calls.py"),
     include_str!("mounting/options.py"),
     include_str!("mounting/restarts.py"),
+    include_str!("mounting/leases.py"),
     "globals()[sys.argv[1]]()"
 );
 

@@ -15,7 +15,8 @@ use super::volume::{Maker, Setup, Volume};
 use crate::program;
 use crate::scenario::{Need, Scenario};
 
-const NEEDS: &[Need] = &[
+/// What the cases call.
+pub const NEEDS: &[Need] = &[
     Need::All(super::NEEDS),
     Need::Program("python3"),
     Need::Program("git"),

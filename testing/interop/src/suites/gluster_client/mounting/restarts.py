@@ -74,7 +74,7 @@ def grace_period():
     until(lambda: waiters(a) == waiters(b) == 1)
     kill(a), kill(a)
     # Longer than bricks keep what a dead daemon had.
-    rivals[1].join(12)
+    rivals[1].join(17)
     assert all(rival.is_alive() for rival in rivals), 'a rival has got the lock'
     unlinked.write(b' after'), locked.write(b'mine')
     assert os.pread(unlinked.fileno(), 99, 0) == b'before after'

@@ -1,0 +1,85 @@
+//! Four mounts of a 2 x 2 volume work on the same files, and `history` checks that there is one order that explains what they saw.
+
+use anyhow::ensure;
+use history::{Event, check};
+
+use super::mounting::{logs, stage};
+use crate::scenario::Scenario;
+use crate::suites::gluster_servers::Maker::{self, Original, Ours};
+use crate::suites::gluster_servers::{Ground, Pool, scenario};
+
+pub const SCENARIOS: &[Scenario<Ground>] = &[
+    scenario("linearizable-on-ours", false, |_| run(Ours, [DEFAULT; 4], None)),
+    scenario("linearizable-on-real-bricks", false, |_| run(Original, [UNCACHED; 4], None)),
+    scenario("linearizable-beside-the-real-client", false, |_| {
+        run(Ours, [DEFAULT, REAL, DEFAULT, DEFAULT], None)
+    }),
+    scenario("linearizable-with-a-brick-killed", false, |_| run(Ours, [DEFAULT; 4], Some(KILL_BRICK))),
+];
+
+const MOUNTS: usize = 4;
+
+/// Ways to mount the volume, before the mount point.
+const DEFAULT: &str = "mount -t glusterfs gluster-00-servers:/v";
+const UNCACHED: &str = "mount -t glusterfs -o attribute-timeout=0,entry-timeout=0 gluster-00-servers:/v";
+const REAL: &str = "glusterfs -s gluster-00-servers --volfile-id v --attribute-timeout=0 --entry-timeout=0 --direct-io-mode=enable";
+
+/// The real client's translators that cache or delay.
+const REAL_CACHES: &str = "write-behind open-behind quick-read stat-prefetch";
+
+/// On the first server: one brick of each pair dies.
+const KILL_BRICK: &str =
+    "kill -9 $(gluster volume status v | awk '/^Brick gluster-00/ { print $NF }' | sort -u)";
+
+/// Each kind of work runs alone first, which gives the most contention, and then all together.
+const KINDS: &str = "data,log,replace,listing,locks,owner";
+const ALONE_MS: u32 = 1500;
+const TOGETHER_MS: u32 = 4000;
+
+/// Fewer operations prove nothing.
+const OPERATIONS_MIN: usize = 20;
+
+fn run(servers: Maker, mounts: [&str; MOUNTS], fault: Option<&str>) -> anyhow::Result<()> {
+    let pool = stage(&[servers; 2])?;
+    if mounts.contains(&REAL) {
+        pool.run(
+            0,
+            &format!(
+                "set -e; for cache in {REAL_CACHES}; do gluster volume set v performance.$cache off; done"
+            ),
+        )?;
+    }
+    for (number, mount) in mounts.iter().enumerate() {
+        pool.run_at_client(&format!("mkdir /mnt/{number} && {mount} /mnt/{number}"))?;
+    }
+    let alone = KINDS.split(',').filter(|_| fault.is_none()).map(|kind| (kind, ALONE_MS));
+    let failure = |(kinds, ms)| round(&pool, kinds, ms, fault).err().map(|why| format!("{kinds}: {why:#}"));
+    let failures: Vec<_> = alone.chain([(KINDS, TOGETHER_MS)]).filter_map(failure).collect();
+    ensure!(failures.is_empty(), "{}\n{}", logs(&pool), failures.join("\n"));
+    Ok(())
+}
+
+fn round(pool: &Pool, kinds: &str, ms: u32, fault: Option<&str>) -> anyhow::Result<()> {
+    let program = std::env::current_exe()?.display().to_string();
+    pool.run_at_client(&format!("{program} prepare /mnt/0/{kinds}"))?;
+    let work = &|number: usize| -> anyhow::Result<Vec<Event>> {
+        let line =
+            format!("{program} work /mnt/{number}/{kinds} --worker {number} --ms {ms} --kinds {kinds}");
+        pool.run_at_client(&line)?.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
+    };
+    let events = std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..MOUNTS).map(|number| scope.spawn(move || work(number))).collect();
+        if let Some(fault) = fault {
+            pool.run_at_client(&format!(
+                "timeout 60 sh -c 'until [ -s /mnt/0/{kinds}/log ]; do sleep 0.5; done'"
+            ))?;
+            pool.run(0, fault)?;
+            ensure!(!workers.iter().all(|worker| worker.is_finished()), "the fault came after the work");
+        }
+        workers.into_iter().map(|worker| worker.join().expect("no panic")).collect::<anyhow::Result<Vec<_>>>()
+    })?;
+    let done = check(&events.concat(), &[])?.done;
+    println!("    {kinds}: {done} operations");
+    ensure!(done >= OPERATIONS_MIN, "only {done} operations");
+    Ok(())
+}

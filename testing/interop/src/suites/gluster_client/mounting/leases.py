@@ -1,0 +1,33 @@
+# What mounts with default options cache under leases of our bricks.
+
+def view(place):
+    """Names, attributes and contents."""
+    there = [place / name for name in 'fgh' if (place / name).exists()]
+    about = lambda file: (file.name, file.stat().st_mode, file.stat().st_nlink, file.stat().st_size, os.listxattr(file), file.read_text())
+    return sorted(os.listdir(place)), [about(file) for file in there]
+
+def real_clients_changes():
+    ours, real, local = [mount('a'), mount('b')], mount_real('real'), Path('/run/local')
+    local.mkdir()
+    for change in 5 * [
+        'echo one > f; sync f', 'echo two 1<> f; sync f', 'echo more >> f; sync f', 'chmod 600 f', 'ln f g', 'truncate -s 2 g',
+        'touch -r f /run/time; printf TW 1<> f; sync f; touch -r /run/time f', 'setfattr -n user.a -v b f',
+        'mv g h', 'echo new > g; sync g', 'mv g f', 'mkdir d', 'rmdir d', 'rm f h',
+    ]:
+        sh(f'cd {local}; {change}'), sh(f'cd {real}; {change}')
+        for place in ours * 2: assert view(place) == view(local), (change, view(place), view(local))
+
+def stopped_holder():
+    a, b = mount('a'), mount('b')
+    (a / 'f').write_text('old')
+    writer = open(a / 'g', 'wb', 0)
+    view(a), writer.write(b'a')
+    os.kill(daemon(a), signal.SIGSTOP)
+    began = time.monotonic()
+    for name in 'fgh': (b / name).write_text('new')
+    # Each pair of bricks waits once for the lease.
+    assert time.monotonic() - began < 30, time.monotonic() - began
+    os.kill(daemon(a), signal.SIGCONT)
+    assert view(a) == view(b), (view(a), view(b))
+    writer.write(b'o')
+    assert (b / 'g').read_text() == 'now'
