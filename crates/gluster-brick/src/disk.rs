@@ -3,6 +3,7 @@
 //! A server runs on `Local`. The simulation has a file system in memory behind the same trait, which loses what was not synced.
 
 mod local;
+mod xattr_at;
 
 use std::any::Any;
 use std::fmt::Debug;

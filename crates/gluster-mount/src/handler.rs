@@ -27,6 +27,7 @@ use crate::kept::Store;
 use crate::kernel::{Kernel, Promise};
 use crate::links::Links;
 use crate::nodes::{Nodes, Opened, held};
+use crate::pruning::Pruning;
 use locks::{LockRecords, Waiters};
 use positions::Positions;
 pub use restart::UPGRADE;
@@ -53,6 +54,8 @@ pub struct Options {
     pub has_capabilities: bool,
     /// `direct-io-mode`: files are read and written past the kernel's cache.
     pub past_cache: bool,
+    /// `lru-limit`: inodes that the kernel may keep beside those in use; 0 for any number.
+    pub inodes_max: usize,
 }
 
 /// Something open, and the volume it was opened in.
@@ -100,7 +103,10 @@ impl Handler {
         server: &Server,
         store: &mut Store,
     ) -> std::io::Result<Self> {
-        let nodes = Arc::new(Nodes::new(store.table("nodes")?));
+        let nodes = Arc::new(Nodes::new(
+            store.table("nodes")?,
+            Pruning::start(options.inodes_max, server.notifier())?,
+        ));
         let kernel = Arc::new(Kernel::new(server, Arc::clone(&nodes)));
         links.recall_through(&kernel);
         if let Some(root) = root {

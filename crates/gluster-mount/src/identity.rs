@@ -14,6 +14,9 @@ pub static MOUNT_ID: OnceLock<u64> = OnceLock::new();
 /// The leading bytes of a gfid that name the request which created it. 74 random bits remain, among them the inode number.
 const TAG_BYTES: usize = 6;
 
+/// Request numbers whose inodes have their handles side by side: some 70 files, which fill one block of a directory.
+const RUN: u64 = 1024;
+
 thread_local! {
     static SERVED: Cell<Option<Unique>> = const { Cell::new(None) };
 }
@@ -36,9 +39,13 @@ pub fn serving(request: Unique, mut work: impl Future<Output = ()> + Unpin) -> i
 }
 
 fn tag(request: Unique) -> [u8; TAG_BYTES] {
-    // Bricks spread their handles over directories by the first two bytes, which the multiplication keeps uniform.
-    let mixed = (MOUNT_ID.get().unwrap_or(&0) ^ request.number()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    std::array::from_fn(|at| mixed.to_be_bytes()[at])
+    let mix = |number: u64| {
+        (MOUNT_ID.get().unwrap_or(&0) ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes()
+    };
+    // The first two bytes choose one of a brick's 65,536 directories of handles. A run of inodes shares one, which is then made, read
+    // and written once; over many runs all are used alike.
+    let ([a, b, ..], [c, d, e, f, ..]) = (mix(request.number() / RUN), mix(request.number()));
+    [a, b, c, d, e, f]
 }
 
 /// The gfid for a new inode.

@@ -18,6 +18,7 @@ mod links;
 mod management;
 mod nodes;
 mod options;
+mod pruning;
 mod reactor;
 mod requests;
 mod start;

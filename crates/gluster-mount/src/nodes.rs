@@ -10,6 +10,8 @@ use gluster_format::{Gfid, ROOT};
 use rustc_hash::FxHashMap;
 use uuid::Uuid;
 
+use crate::pruning::Pruning;
+
 /// Locks a mutex, also one that a panicking request has poisoned.
 pub fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -54,7 +56,10 @@ impl<T, const WORDS: usize> Mirrored<T, WORDS> {
 }
 
 /// The inodes that the kernel knows. A record is the node id, the two halves of the gfid, and the lookup count.
-pub struct Nodes(Mutex<Mirrored<Inode, 4>>);
+pub struct Nodes {
+    all: Mutex<Mirrored<Inode, 4>>,
+    pruning: Mutex<Pruning>,
+}
 
 const LOOKUPS: usize = 3;
 
@@ -79,17 +84,18 @@ impl Mirrored<Inode, 4> {
 }
 
 impl Nodes {
-    pub fn new(records: Table<4>) -> Self {
-        Self(Mirrored::new(records).into())
+    pub fn new(records: Table<4>, pruning: Pruning) -> Self {
+        Self { all: Mirrored::new(records).into(), pruning: pruning.into() }
     }
 
     /// Counts a lookup of an inode; returns its node id.
     pub fn introduce(&self, inode: Arc<Inode>) -> u64 {
-        let mut all = held(&self.0);
+        let mut all = held(&self.all);
         let (node, (high, low)) = (all.id(&inode.gfid), Uuid::from_bytes(inode.gfid).as_u64_pair());
         let slot = all.put([node, high, low, 0], inode);
         let lookups = all.records.get(slot)[LOOKUPS];
         all.records.set(slot, LOOKUPS, lookups + 1);
+        held(&self.pruning).looked_up(node);
         node
     }
 
@@ -102,42 +108,45 @@ impl Nodes {
         node: u64,
         resolve: impl AsyncFnOnce(Gfid) -> Result<Arc<Inode>, Errno>,
     ) -> Result<Arc<Inode>, Errno> {
-        if let Some(inode) = held(&self.0).get(node) {
+        if let Some(inode) = held(&self.all).get(node) {
             return Ok(inode);
         }
         let inode = resolve(self.gfid(node).ok_or(Errno::STALE)?).await?;
-        held(&self.0).replace(node, Arc::clone(&inode));
+        held(&self.all).replace(node, Arc::clone(&inode));
         Ok(inode)
     }
 
     pub fn gfid(&self, node: u64) -> Option<Gfid> {
-        held(&self.0).gfid(node)
+        held(&self.all).gfid(node)
     }
 
     /// The node id of a gfid, if the kernel knows it.
     pub fn find(&self, gfid: &Gfid) -> Option<u64> {
-        let all = held(&self.0);
+        let all = held(&self.all);
         Some(all.id(gfid)).filter(|node| all.objects.contains_key(node))
     }
 
     /// All node ids.
     pub fn ids(&self) -> Vec<u64> {
-        held(&self.0).objects.keys().copied().collect()
+        held(&self.all).objects.keys().copied().collect()
     }
 
     /// Replaces every inode by its counterpart in a changed volume.
     pub fn change(&self, adopt: impl Fn(&Inode) -> Option<Arc<Inode>>) {
-        for (_, inode) in held(&self.0).objects.values_mut() {
+        for (_, inode) in held(&self.all).objects.values_mut() {
             *inode = inode.take().and_then(|inode| adopt(&inode));
         }
     }
 
     /// The kernel gives back so many lookups.
     pub fn forget(&self, node: u64, times: u64) {
-        let mut all = held(&self.0);
+        let mut all = held(&self.all);
         let Some(&(slot, _)) = all.objects.get(&node) else { return };
         match all.records.get(slot)[LOOKUPS].saturating_sub(times) {
-            0 if node != ROOT_ID => drop(all.remove(node)),
+            0 if node != ROOT_ID => {
+                all.remove(node);
+                held(&self.pruning).forgotten(node);
+            }
             lookups => all.records.set(slot, LOOKUPS, lookups),
         }
     }

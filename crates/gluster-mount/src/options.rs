@@ -29,6 +29,7 @@ mount(8) calls it for `mount -t glusterfs`. Options beside those that mount(8) k
   entry-timeout=SECONDS     believe names for so long (1)
   negative-timeout=SECONDS  believe for so long that there is no such name (0)
   direct-io-mode=yes        read and write past the kernel's cache
+  lru-limit=NUMBER          unused inodes that the kernel may keep, from Linux 6.18 on; 0: any (65536)
   log-file=FILE             write messages there (/var/log/glusterfs/DIRECTORY.log)
   log-level=LEVEL           TRACE, DEBUG, INFO, WARNING, ERROR or NONE (INFO)
   server-port=PORT          where the servers' glusterd listens (24007)
@@ -57,7 +58,6 @@ const ACCEPTED: &[&str] = &[
     "fopen-keep-cache",
     "gid-timeout",
     "invalidate-limit",
-    "lru-limit",
     "mem-accounting",
     "oom-score-adj",
     "process-name",
@@ -162,6 +162,7 @@ impl Request {
                 has_labels: false,
                 has_capabilities: false,
                 past_cache: false,
+                inodes_max: 64 << 10,
             },
             is_dry,
             cache_bytes: 128 << 20,
@@ -213,6 +214,9 @@ impl Request {
                     "no" | "disable" | "off" | "false" | "auto" => false,
                     _ => return Err(expected("yes or no")),
                 };
+            }
+            "lru-limit" => {
+                self.options.inodes_max = value.parse().map_err(|_| expected("a number of inodes"))?
             }
             "acl" => self.options.has_acl = true,
             "selinux" => (self.options.has_labels, self.options.has_capabilities) = (true, true),

@@ -10,16 +10,20 @@ use fuse::{Mount, Server, Wishes};
 use futures_executor::block_on;
 use gluster_client::{Inode, Volume};
 use gluster_format::rpc::Caller;
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::handler::Handler;
+use crate::handler::{Handler, Options};
 use crate::identity::MOUNT_ID;
 use crate::kept::Store;
 use crate::links::Links;
 use crate::management::{BRICK_PORTS, Server as Glusterd, watch};
 use crate::options::Request;
 use crate::start::build;
+
+/// Two READs of the largest size.
+const READ_AHEAD_KIB: u32 = 2048;
 
 fn failed(step: &str) -> impl FnOnce(io::Error) -> String {
     move |why| format!("{step}: {why}")
@@ -90,7 +94,19 @@ fn attach(request: &Request) -> Result<Server, String> {
         max_read_bytes: None,
     };
     let device = place.attach(&request.directory).map_err(failed("mount(2)"))?;
-    Server::start(device, &wishes(request.options.has_acl)).map_err(failed("FUSE"))
+    let server = Server::start(device, &wishes(&request.options)).map_err(failed("FUSE"))?;
+    if let Err(why) = widen_read_ahead(&request.directory) {
+        tracing::info!(%why, "the kernel reads ahead 128 KiB only");
+    }
+    Ok(server)
+}
+
+/// INIT can only lower the kernel's read-ahead.
+fn widen_read_ahead(directory: &Path) -> io::Result<()> {
+    // Asks for nothing that the daemon would have to answer.
+    let found = statx(CWD, directory, AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
+    let setting = format!("/sys/class/bdi/{}:{}/read_ahead_kb", found.stx_dev_major, found.stx_dev_minor);
+    std::fs::write(setting, READ_AHEAD_KIB.to_string())
 }
 
 /// Applies every change of the volfile, which is `text` now.
@@ -137,8 +153,11 @@ fn root(volume: &Volume, below: &str) -> Result<Arc<Inode>, String> {
     if inode.is_directory() { Ok(inode) } else { Err(format!("/{below} is no directory")) }
 }
 
-fn wishes(has_acl: bool) -> Wishes {
-    let acl = if has_acl { InitFlags::POSIX_ACL } else { InitFlags::default() };
+fn wishes(options: &Options) -> Wishes {
+    // Otherwise the kernel asks for a file's capabilities before each write.
+    let privileges =
+        if options.has_capabilities { InitFlags::default() } else { InitFlags::HANDLE_KILLPRIV_V2 };
+    let acl = if options.has_acl { InitFlags::POSIX_ACL } else { InitFlags::default() };
     let flags = [
         InitFlags::ASYNC_READ,
         InitFlags::ASYNC_DIO,
@@ -154,6 +173,7 @@ fn wishes(has_acl: bool) -> Wishes {
         InitFlags::HAS_IOCTL_DIR,
         InitFlags::DIRECT_IO_ALLOW_MMAP,
         acl,
+        privileges,
     ];
     Wishes {
         flags: flags.into_iter().fold(InitFlags::default(), InitFlags::or),

@@ -13,7 +13,7 @@ use rustix::fs::{
 };
 use rustix::io::{Errno, Result};
 
-use crate::disk::{Descriptor, DirEntry, Fd, Flush, ITSELF};
+use crate::disk::{Descriptor, DirEntry, Fd, Flush, ITSELF, xattr_at};
 
 /// Room for the entries of one getdents64(2).
 const LISTING_BYTES: usize = 32 << 10;
@@ -105,7 +105,8 @@ impl Descriptor for Local {
         match path {
             ITSELF if self.is_path_only() => fs::getxattr(self.proc_link(), name, value),
             ITSELF => fs::fgetxattr(&self.fd, name, value),
-            _ => fs::lgetxattr(self.absolute(path), name, value),
+            _ => xattr_at::get(&self.fd, path, name, value)
+                .unwrap_or_else(|| fs::lgetxattr(self.absolute(path), name, value)),
         }
     }
 
@@ -113,7 +114,8 @@ impl Descriptor for Local {
         match path {
             ITSELF if self.is_path_only() => fs::listxattr(self.proc_link(), list),
             ITSELF => fs::flistxattr(&self.fd, list),
-            _ => fs::llistxattr(self.absolute(path), list),
+            _ => xattr_at::list(&self.fd, path, list)
+                .unwrap_or_else(|| fs::llistxattr(self.absolute(path), list)),
         }
     }
 
@@ -152,7 +154,12 @@ impl Descriptor for Local {
     fn link(&self, path: &[u8], to: &dyn Descriptor, to_path: &[u8]) -> Result<()> {
         match path {
             // `AT_EMPTY_PATH` takes a capability that a thread loses while it acts for a user.
-            ITSELF => fs::linkat(CWD, self.proc_link(), local(to)?, to_path, AtFlags::SYMLINK_FOLLOW),
+            ITSELF => match fs::linkat(&self.fd, ITSELF, local(to)?, to_path, AtFlags::EMPTY_PATH) {
+                Err(Errno::NOENT) => {
+                    fs::linkat(CWD, self.proc_link(), local(to)?, to_path, AtFlags::SYMLINK_FOLLOW)
+                }
+                linked => linked,
+            },
             _ => fs::linkat(&self.fd, path, local(to)?, to_path, AtFlags::empty()),
         }
     }

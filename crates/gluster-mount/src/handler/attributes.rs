@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use fuse::abi::{
-    Attr, AttrOut, EntryOut, FATTR_ATIME, FATTR_ATIME_NOW, FATTR_FH, FATTR_GID, FATTR_MODE, FATTR_MTIME,
-    FATTR_MTIME_NOW, FATTR_SIZE, FATTR_UID, SetattrIn, StatfsOut,
+    Attr, AttrOut, EntryOut, FATTR_ATIME, FATTR_ATIME_NOW, FATTR_FH, FATTR_GID, FATTR_KILL_SUIDGID,
+    FATTR_MODE, FATTR_MTIME, FATTR_MTIME_NOW, FATTR_SIZE, FATTR_UID, SetattrIn, StatfsOut,
 };
 use fuse::{Answer, Errno, Operation};
 use gluster_client::{Inode, SetAttributes, Volume};
@@ -104,7 +104,28 @@ impl Handler {
             Some(found) if changes == SetAttributes::default() => found,
             _ => volume.set_attributes(caller, inode, &changes).await.map_err(refusal)?,
         };
+        // An empty SETATTR precedes an unprivileged write to a set-ID file.
+        let is_empty = changes == SetAttributes::default() && !is(FATTR_SIZE);
+        if is(FATTR_KILL_SUIDGID) || is_empty && !self.options.has_capabilities {
+            return Ok(self.attributes(&self.drop_privileges(volume, inode, found).await?));
+        }
         Ok(self.attributes(&found))
+    }
+
+    /// Clears the set-ID bits of a file that has these attributes, which `HANDLE_KILLPRIV_V2` leaves to the daemon.
+    pub(super) async fn drop_privileges(
+        &self,
+        volume: &Volume,
+        inode: &Arc<Inode>,
+        found: Iatt,
+    ) -> Result<Iatt, Errno> {
+        let mode = self.attr(&found).mode & 0o7777;
+        let bits = if mode & libc::S_IXGRP == 0 { libc::S_ISUID } else { libc::S_ISUID | libc::S_ISGID };
+        if mode & bits == 0 || inode.is_directory() {
+            return Ok(found);
+        }
+        let changes = SetAttributes { mode: Some(mode & !bits), ..SetAttributes::default() };
+        Box::pin(volume.set_attributes(&Caller::default(), inode, &changes)).await.map_err(refusal)
     }
 
     pub(super) async fn room(caller: &Caller<'_>, volume: &Volume, inode: &Inode) -> Outcome {

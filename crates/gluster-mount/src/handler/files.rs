@@ -3,7 +3,9 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use fuse::abi::{CreateOut, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FallocateIn, OpenOut, ReadIn};
+use fuse::abi::{
+    CreateOut, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FallocateIn, OpenOut, ReadIn, WRITE_KILL_SUIDGID,
+};
 use fuse::{Answer, Call, Errno, Operation, Request, Unique};
 use gluster_client::{Allocation, Handle, Volume};
 use gluster_format::fop::LockCommand;
@@ -83,7 +85,11 @@ impl Handler {
             }
             Operation::Write(write, bytes) => {
                 let file = self.file(write.fh).await?;
-                file.volume.write(caller, &file.what, write.offset, bytes).await.map_err(refusal)?;
+                let found =
+                    file.volume.write(caller, &file.what, write.offset, bytes).await.map_err(refusal)?;
+                if write.write_flags & WRITE_KILL_SUIDGID != 0 {
+                    self.drop_privileges(&file.volume, &file.what.inode, found).await?;
+                }
                 Ok(Answer::Written(write.size))
             }
             Operation::Flush(asked) => {

@@ -1,0 +1,66 @@
+//! getxattrat(2) and listxattrat(2) of Linux 6.13, which spare the walk through /proc. Each gives none where the kernel has no such call.
+
+use std::ffi::c_long;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::LazyLock;
+
+use rustix::io::{Errno, Result};
+use rustix::path::Arg;
+
+/// The same on all architectures but Alpha and MIPS.
+const GETXATTRAT: c_long = 464;
+const LISTXATTRAT: c_long = 465;
+
+/// `struct xattr_args`
+#[repr(C)]
+struct Arguments {
+    value: u64,
+    size: u32,
+    flags: u32,
+}
+
+/// An old kernel says ENOSYS, and a seccomp filter whatever it likes.
+static EXISTS: LazyLock<bool> = LazyLock::new(|| {
+    // SAFETY: the path is a C string, and the list has no room.
+    unsafe { libc::syscall(LISTXATTRAT, libc::AT_FDCWD, c"/".as_ptr(), 0, 0usize, 0usize) >= 0 }
+});
+
+fn length(returned: c_long) -> Result<usize> {
+    usize::try_from(returned)
+        .map_err(|_| Errno::from_io_error(&std::io::Error::last_os_error()).unwrap_or(Errno::IO))
+}
+
+pub fn get(directory: &OwnedFd, path: &[u8], name: &str, value: &mut [u8]) -> Option<Result<usize>> {
+    let arguments = Arguments { value: value.as_mut_ptr() as u64, size: value.len() as u32, flags: 0 };
+    let (directory, flags, size) = (directory.as_raw_fd(), libc::AT_SYMLINK_NOFOLLOW, size_of::<Arguments>());
+    EXISTS.then(|| {
+        path.into_with_c_str(|path| {
+            name.into_with_c_str(|name| {
+                // SAFETY: both strings and the arguments outlive the call, which writes no more than `value` has room for.
+                length(unsafe {
+                    libc::syscall(
+                        GETXATTRAT,
+                        directory,
+                        path.as_ptr(),
+                        flags,
+                        name.as_ptr(),
+                        &raw const arguments,
+                        size,
+                    )
+                })
+            })
+        })
+    })
+}
+
+pub fn list(directory: &OwnedFd, path: &[u8], list: &mut [u8]) -> Option<Result<usize>> {
+    let (directory, flags) = (directory.as_raw_fd(), libc::AT_SYMLINK_NOFOLLOW);
+    EXISTS.then(|| {
+        path.into_with_c_str(|path| {
+            // SAFETY: the string outlives the call, which writes no more than `list` has room for.
+            length(unsafe {
+                libc::syscall(LISTXATTRAT, directory, path.as_ptr(), flags, list.as_mut_ptr(), list.len())
+            })
+        })
+    })
+}

@@ -1,0 +1,45 @@
+//! `lru-limit`: the kernel keeps inodes until it runs short of memory, and the daemon has to keep as many.
+
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+
+use fuse::{Device, Notifier};
+use lru::LruCache;
+use rustc_hash::FxBuildHasher;
+
+/// Node ids in one notification.
+const BATCH: usize = 512;
+
+/// The kernel's node ids in the order of their last lookups. A name in use is looked up again at each timeout.
+pub struct Pruning {
+    limit: usize,
+    order: LruCache<u64, (), FxBuildHasher>,
+    batches: SyncSender<Vec<u64>>,
+}
+
+impl Pruning {
+    /// Keeps the kernel to `limit` inodes beside those in use; 0 for any number.
+    pub fn start(limit: usize, notifier: Notifier<Arc<Device>>) -> std::io::Result<Self> {
+        let (batches, asked) = sync_channel::<Vec<u64>>(64);
+        std::thread::Builder::new().name("pruning".to_owned()).spawn(move || {
+            if let Err(why) = asked.into_iter().try_for_each(|batch| notifier.prune(&batch)) {
+                tracing::info!(%why, "lru-limit needs Linux 6.18: this kernel forgets inodes when it needs their memory");
+            }
+        })?;
+        Ok(Self { limit, order: LruCache::unbounded_with_hasher(FxBuildHasher), batches })
+    }
+
+    pub fn looked_up(&mut self, node: u64) {
+        if self.limit > 0
+            && self.order.put(node, ()).is_none()
+            && self.order.len() >= self.limit.saturating_add(BATCH)
+        {
+            let oldest = std::iter::from_fn(|| Some(self.order.pop_lru()?.0)).take(BATCH).collect();
+            let _ = self.batches.try_send(oldest);
+        }
+    }
+
+    pub fn forgotten(&mut self, node: u64) {
+        self.order.pop(&node);
+    }
+}
