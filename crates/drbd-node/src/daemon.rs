@@ -102,7 +102,7 @@ fn hold() -> ExitCode {
     };
     let _guard = start_log();
     leave_limits(&run_directory());
-    match supervise(&program, &["drbd".into(), "worker".into()], &|_| {}) {
+    match supervise(&program, &["drbd".into(), "worker".into()], &|_| front::holder::Stuck::Wait) {
         Ok(front::holder::Ended::Exited(0) | front::holder::Ended::Stopped) => ExitCode::SUCCESS,
         Ok(front::holder::Ended::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(1)),
         Err(lost) => {

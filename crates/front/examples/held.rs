@@ -18,7 +18,7 @@ const LOOP: &str = "loop";
 
 fn hold(words: &[OsString]) -> Result<(), Box<dyn Error>> {
     let arguments: Vec<_> = [OsString::from("work")].into_iter().chain(words.iter().cloned()).collect();
-    match supervise(&std::env::current_exe()?, &arguments, &|_| {})? {
+    match supervise(&std::env::current_exe()?, &arguments, &|_| front::holder::Stuck::Wait)? {
         Ended::Exited(0) => Ok(()),
         ended => Err(format!("the worker ended: {ended:?}").into()),
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use rustix::net::sockopt::{self, Timeout};
 
 use message::{Kind, Message};
-pub use supervise::{Ended, Lost, supervise};
+pub use supervise::{Ended, Lost, Stuck, supervise};
 pub use table::{Slot, Table};
 
 /// Tells the worker the number of its descriptor to the holder.

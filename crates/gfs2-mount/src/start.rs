@@ -130,6 +130,7 @@ fn hold(args: &[OsString]) -> ExitCode {
         {
             let _ = fuse::abort((major(found.st_rdev), minor(found.st_rdev)));
         }
+        front::holder::Stuck::Wait
     };
     exit_code(supervise(&program, &words, &stuck))
 }

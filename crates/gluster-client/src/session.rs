@@ -7,6 +7,8 @@ mod cache;
 mod locks;
 mod names;
 mod replies;
+#[cfg(test)]
+mod tests;
 mod traffic;
 
 use std::time::Duration;

@@ -6,6 +6,7 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::ffi::OsStr;
+use std::os::fd::AsRawFd;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -58,6 +59,8 @@ impl Told {
 /// The kernel's caches of one mount.
 pub struct Kernel {
     notifier: Notifier<Arc<Device>>,
+    /// The notifier's descriptor.
+    device: u32,
     can_expire: bool,
     nodes: Arc<Nodes>,
     /// About the last second's, oldest first.
@@ -67,7 +70,8 @@ pub struct Kernel {
 impl Kernel {
     pub fn new(server: &Server, nodes: Arc<Nodes>) -> Self {
         let can_expire = server.agreed().flags.contains(InitFlags::HAS_EXPIRE_ONLY);
-        Self { notifier: server.notifier(), can_expire, nodes, told: Mutex::default() }
+        let device = server.descriptors().next().expect("a session has a descriptor").as_raw_fd() as u32;
+        Self { notifier: server.notifier(), device, can_expire, nodes, told: Mutex::default() }
     }
 
     /// The timeout for a node's attributes, or for a name in it; none if not all bricks grant leases.
@@ -107,11 +111,33 @@ impl Kernel {
         if self.timeout(links, promise, node, Some(name)) == Some(Duration::ZERO)
             && held(&self.told).iter().any(is_old)
         {
-            let (kernel, name) = (Arc::clone(self), name.to_owned());
-            in_background(move || {
-                kernel.expire(node, &name);
-            });
+            let name = name.to_owned();
+            self.notifying(move |kernel| _ = kernel.expire(node, &name));
         }
+    }
+
+    /// Has the kernel forget the attributes and pages of all inodes: a predecessor's leases have ended with its connections. Names are
+    /// left to their timeouts, as expiring all at once would unmount what is mounted on them.
+    pub fn forget_inodes(self: &Arc<Self>) {
+        let nodes = self.nodes.ids();
+        nodes.iter().for_each(|node| drop(self.notifier.invalidate_inode(*node, -1, 0)));
+        self.notifying(move |kernel| {
+            nodes.iter().for_each(|node| drop(kernel.notifier.invalidate_inode(*node, 0, 0)))
+        });
+    }
+
+    /// Sends notifications that may wait, unkillably, for a request. If the daemon dies then, only its successor can answer that, and
+    /// needs the locks that the bricks keep as long as the old sockets are open. So `work` has the notifier's descriptor and no other.
+    fn notifying(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
+        let kernel = Arc::clone(self);
+        in_background(move || {
+            for (first, last) in [(kernel.device + 1, u32::MAX), (3, kernel.device - 1)] {
+                // SAFETY: this closes copies in a table of this thread's own, which uses none of them. The kernel lives as long as
+                // the process, so the thread drops no owner of a descriptor either.
+                unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) };
+            }
+            work(&kernel);
+        });
     }
 
     /// False on a kernel before 6.2, whose only way to drop a name unmounts what is mounted below it.
@@ -134,7 +160,7 @@ impl Kernel {
                 told.iter().map(|told| *told.answered_at.wait() + SETTLE).max().unwrap_or_default();
             std::thread::sleep(settled_at.saturating_sub(uptime()));
             let (done, wait) = channel();
-            in_background(move || {
+            kernel.notifying(move |kernel| {
                 if kernel.notify(&told, with_pages) {
                     let _ = done.send(());
                 }

@@ -27,6 +27,11 @@ use crate::nodes::held;
 /// sleeping processor wakes up.
 const SPIN: Duration = Duration::from_micros(100);
 
+/// A thread that yields to a long-running one waits for its whole time slice, while one that sleeps is woken ahead of it. So when a
+/// yield has taken this long, nothing is polled for a while.
+const CROWDED: Duration = Duration::from_millis(1);
+const CROWDED_PAUSE: Duration = Duration::from_millis(50);
+
 /// Starts a task on the reactor's own thread.
 pub type Start<'a> = &'a mut dyn FnMut(LocalBoxFuture<'static, ()>);
 
@@ -145,7 +150,7 @@ impl Reactor {
         let guarded = |task: LocalBoxFuture<'static, ()>| AssertUnwindSafe(task).catch_unwind();
         let (mut tasks, mut events) = (FuturesUnordered::new(), Vec::with_capacity(64));
         let waker = Waker::from(Arc::clone(self));
-        let mut may_spin = false;
+        let mut spins_from = Instant::now();
         while !self.has_ended.load(SeqCst) {
             self.has_work.store(false, SeqCst);
             let mut orders = held(&self.orders);
@@ -159,7 +164,7 @@ impl Reactor {
             while let Poll::Ready(Some(_)) = tasks.poll_next_unpin(&mut Context::from_waker(&waker)) {}
             let to_flush = std::mem::take(&mut held(&self.orders).to_flush);
             to_flush.iter().for_each(|source| source.flush());
-            may_spin = self.wait(&mut events, next_timer, may_spin);
+            self.wait(&mut events, next_timer, &mut spins_from);
             for event in events.drain(..) {
                 let source = held(&self.orders).sources.get(&{ event.data }.u64()).cloned();
                 source.into_iter().for_each(|source| source.ready(&mut |task| tasks.push(guarded(task))));
@@ -167,25 +172,31 @@ impl Reactor {
         }
     }
 
-    /// Waits for events, work or a timer; whether that was so short that spinning pays next time.
-    fn wait(&self, events: &mut Vec<Event>, until: Option<Instant>, may_spin: bool) -> bool {
+    /// Waits for events, work or a timer.
+    fn wait(&self, events: &mut Vec<Event>, until: Option<Instant>, spins_from: &mut Instant) {
         let mut has_events = |timeout: Option<Duration>| {
             let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
             epoll::wait(&self.epoll, rustix::buffer::spare_capacity(events), timeout.as_ref())
                 .is_ok_and(|count| count > 0)
         };
         let begun = Instant::now();
-        while may_spin && begun.elapsed() < SPIN || self.has_work.load(SeqCst) {
+        while begun >= *spins_from && begun.elapsed() < SPIN || self.has_work.load(SeqCst) {
             if has_events(Some(Duration::ZERO)) || self.has_work.load(SeqCst) {
-                return may_spin;
+                return;
             }
             std::thread::yield_now();
+            if begun.elapsed() > CROWDED {
+                *spins_from = Instant::now() + CROWDED_PAUSE;
+            }
         }
         self.is_asleep.store(true, SeqCst);
         if !self.has_work.load(SeqCst) {
             has_events(until.map(|until| until.saturating_duration_since(Instant::now())));
         }
         self.is_asleep.store(false, SeqCst);
-        begun.elapsed() < 4 * SPIN
+        if begun.elapsed() > 4 * SPIN {
+            // Events are far apart: the next wait is not polled either.
+            *spins_from = (*spins_from).max(Instant::now() + SPIN);
+        }
     }
 }

@@ -75,7 +75,7 @@ fn hold(request: &Request, base: &Path, words: &[String]) -> Result<ExitCode, Fa
     std::env::set_current_dir("/").map_err(not_started)?;
     let mut arguments = vec![PROGRAM.into(), WORKER.into(), base.into()];
     arguments.extend(words.iter().map(OsString::from));
-    Ok(exit_code(supervise(&program, &arguments, &|_| ())))
+    Ok(exit_code(supervise(&program, &arguments, &|_| front::holder::Stuck::GoOn)))
 }
 
 /// Replaces the worker of a mount by the program that is installed now.

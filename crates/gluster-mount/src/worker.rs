@@ -55,7 +55,7 @@ pub fn serve(request: &Request) -> Result<(), String> {
     let handler = Handler::new(&links, volume, root, request.options, &server, &mut store);
     let (handler, store) = (Arc::new(handler.map_err(failed("holder"))?), Arc::new(store));
     if store.is_successor {
-        block_on(handler.take_over(server.notifier()));
+        block_on(handler.take_over());
     } else {
         store.keep_session(&server).map_err(failed("holder"))?;
     }

@@ -47,6 +47,15 @@ pub enum Ended {
     Stopped,
 }
 
+/// What is done about a dead worker of which a thread is stuck in the kernel.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Stuck {
+    /// No successor runs beside it: its last write may be on its way.
+    Wait,
+    /// The successor starts, and frees that thread by answering what it waits for.
+    GoOn,
+}
+
 /// Why there is no worker any more although there should be. What was kept is closed.
 #[derive(Debug, Error)]
 pub enum Lost {
@@ -81,22 +90,28 @@ type Store = BTreeMap<String, (Vec<u8>, Vec<OwnedFd>)>;
 /// after SIGTERM or SIGINT, which are passed on, unless it has said that it stays. When it dies otherwise it is started again, at once the first time and
 /// then with growing delays. The program is looked up each time, so a replaced file is what runs next.
 ///
-/// A successor never runs beside what is left of its predecessor, whose last write may be on its way. `stuck` is called, with the names under which something
-/// is kept, if a dead worker does not come to its end.
+/// `stuck` is asked, with the names under which something is kept, if a dead worker does not come to its end.
 ///
 /// To be called from a process with one thread that does nothing else.
 ///
 /// # Errors
 /// See `Lost`.
-pub fn supervise(program: &Path, arguments: &[OsString], stuck: &dyn Fn(&[&str])) -> Result<Ended, Lost> {
+pub fn supervise(
+    program: &Path,
+    arguments: &[OsString],
+    stuck: &dyn Fn(&[&str]) -> Stuck,
+) -> Result<Ended, Lost> {
     let mut signals = Signals::new()?;
     let mut store = Store::new();
     let mut deaths = 0;
+    let mut unreaped = Vec::new();
     loop {
         let started = Instant::now();
         let start = |source| Lost::Start { program: program.to_owned(), source };
         let (mut child, socket) = spawn(program, arguments).map_err(start)?;
         let status = attend(&mut child, &socket, &mut signals, &mut store, stuck)?;
+        unreaped.push(child);
+        unreaped.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         match status.code() {
             Some(EXIT_RESTART) if !signals.told_to_stop => continue,
             Some(code) if code != EXIT_PANIC => return Ok(Ended::Exited(code)),
@@ -141,7 +156,7 @@ fn attend(
     socket: &OwnedFd,
     signals: &mut Signals,
     store: &mut Store,
-    stuck: &dyn Fn(&[&str]),
+    stuck: &dyn Fn(&[&str]) -> Stuck,
 ) -> io::Result<ExitStatus> {
     let pid = Pid::from_child(child);
     let death = rustix::process::pidfd_open(pid, THREAD)
@@ -173,7 +188,7 @@ fn attend(
 }
 
 /// Waits for the end of a worker whose first thread is gone. Another one may be in the kernel and wait for an answer that only the worker could give.
-fn end_of(child: &mut Child, stuck: impl FnOnce()) -> io::Result<ExitStatus> {
+fn end_of(child: &mut Child, stuck: impl FnOnce() -> Stuck) -> io::Result<ExitStatus> {
     let patience_ends = Instant::now() + LAST_BREATH;
     while Instant::now() < patience_ends {
         if let Some(status) = child.try_wait()? {
@@ -181,8 +196,10 @@ fn end_of(child: &mut Child, stuck: impl FnOnce()) -> io::Result<ExitStatus> {
         }
         std::thread::sleep(Duration::from_millis(1));
     }
-    stuck();
-    child.wait()
+    match stuck() {
+        Stuck::Wait => child.wait(),
+        Stuck::GoOn => Ok(ExitStatus::from_raw(rustix::process::Signal::KILL.as_raw())),
+    }
 }
 
 /// Takes one message and answers it.

@@ -49,15 +49,6 @@ impl Handler {
         EntryOut { nodeid: self.nodes.introduce(inode), attr: self.attr(found), ..EntryOut::default() }
     }
 
-    /// Attributes that the kernel and `ls` ask for again and again, and that are not there unless somebody wants them.
-    fn is_unseen(&self, xattr: &[u8]) -> bool {
-        match xattr {
-            b"security.selinux" => !self.options.has_labels,
-            b"security.capability" => !self.options.has_capabilities,
-            _ => false,
-        }
-    }
-
     pub(super) fn attr(&self, found: &Iatt) -> Attr {
         /// Both of these bits on a file say that it is being moved to another subvolume (`DHT_STRIP_PHASE1_FLAGS`).
         const MOVES: u32 = 0o3000;
@@ -158,7 +149,15 @@ impl Handler {
             {
                 Err(Errno::OPNOTSUPP)
             }
-            Operation::Getxattr(_, name) if self.is_unseen(name.as_bytes()) => Err(Errno::NODATA),
+            // After this answer ls(1) does not ask for each file's label.
+            Operation::Getxattr(_, name) if name == "security.selinux" && !self.options.has_labels => {
+                Err(Errno::OPNOTSUPP)
+            }
+            Operation::Getxattr(_, name)
+                if name == "security.capability" && !self.options.has_capabilities =>
+            {
+                Err(Errno::NODATA)
+            }
             Operation::Getxattr(asked, name) if name == crate::health::XATTR => {
                 sized(crate::health::of(volume).into_bytes(), asked.size)
             }

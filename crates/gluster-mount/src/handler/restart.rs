@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fuse::{Answer, Call, Device, Errno, Notifier};
+use fuse::{Answer, Call, Errno};
 use gluster_client::Handle;
 
 use super::{Handler, Open, refusal};
@@ -36,16 +36,8 @@ impl Handler {
     }
 
     /// Takes over from a predecessor, before any request is served.
-    pub async fn take_over(&self, notifier: Notifier<Arc<Device>>) {
-        // The predecessor's leases ended with its connections, so nothing that the kernel has cached can be trusted. A kernel
-        // that cannot expire all names (before FUSE 7.44) keeps them until their timeout.
-        let _ = notifier.expire_all();
-        let nodes = self.nodes.ids();
-        nodes.iter().for_each(|node| drop(notifier.invalidate_inode(*node, -1, 0)));
-        // Dropping pages waits for READs in progress, which this process has yet to answer.
-        std::thread::spawn(move || {
-            nodes.iter().for_each(|node| drop(notifier.invalidate_inode(*node, 0, 0)))
-        });
+    pub async fn take_over(&self) {
+        self.kernel.forget_inodes();
         for fh in self.files.handles() {
             if let Err(why) = self.file(fh).await {
                 tracing::warn!(%why, "a file cannot be reopened; its next use tries again");

@@ -3,6 +3,7 @@
 use gluster_format::dict::Dict;
 use gluster_format::fop::Request;
 use gluster_format::handshake::SetVolume;
+use gluster_format::lease;
 use gluster_format::management::{BrickOp, CliRequest};
 use gluster_format::program::{self, Fop};
 use gluster_format::rpc::Message;
@@ -28,6 +29,13 @@ pub fn run(input: &[u8]) {
             };
             let once = written(&mut from);
             assert_eq!(written(&mut Reader::new(&once)), once);
+        }
+        _ if call.procedure == lease::COMPOUND => {
+            let _ = lease::Statement::take(&mut from.clone());
+            let Ok(compound) = lease::Compound::read(&mut from) else { return };
+            for (_, request, _) in compound.deferred.0.iter().flat_map(|deferred| deferred.unpack()) {
+                assert!(request.reach().is_none_or(|reach| reach.inodes().count() > 0));
+            }
         }
         program::HANDSHAKE => dictionary(SetVolume::read(&mut from).map(|request| request.dict)),
         program::BRICK => dictionary(BrickOp::read(&mut from).map(|request| request.input)),

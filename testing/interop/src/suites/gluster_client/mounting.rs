@@ -11,6 +11,9 @@ use crate::suites::gluster_servers::{Ground, Pool, scenario};
 pub const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("calls-within-budget", true, |_| check(Ours, "call_budget")),
     scenario("calls-beside-the-real-client", false, |_| check(Original, "calls_beside_the_real_client")),
+    scenario("daemon-killed-in-a-recall", false, |_| check(Ours, "killed_in_a_recall")),
+    scenario("mount-set-id-bits", false, |_| check(Ours, "set_id_bits")),
+    scenario("leases-evicted", false, |_| check(Ours, "small_caches")),
     scenario("leases-outlast-timeouts", false, |_| check(Ours, "leases_outlast_timeouts")),
     scenario("mount-from-fstab", false, |_| check(Original, "fstab")),
     scenario("mount-from-fstab-on-ours", false, |_| check(Ours, "fstab")),

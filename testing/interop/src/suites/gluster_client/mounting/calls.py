@@ -98,3 +98,34 @@ def leases_outlast_timeouts():
             os.rename(real / 'd/new', real / 'd' / name)
         assert look() == (['f', 'g'], 'two', True)
         assert reader.read() == b'one', 'an open file outlives its name'
+
+def killed_in_a_recall():
+    """The daemon dies while its notification waits for a directory that one of its own requests has locked."""
+    place, stopped, third = mount('v'), mount('stopped'), mount('third', 'cache-size=0')
+    (place / 'd').mkdir()
+    os.listdir(stopped / 'd')
+    os.kill(daemon(stopped), signal.SIGSTOP)
+    creators = [spawn(create, place / 'd/f')]
+    time.sleep(0.2)
+    creators.append(spawn(create, third / 'd/g'))
+    until(lambda: '(recall) D' in sh(f'cat /proc/{daemon(place)}/task/*/stat || true'), 6)
+    kill(place)
+    os.kill(daemon(stopped), signal.SIGCONT)
+    finish(*creators)
+    assert sorted(os.listdir(place / 'd')) == ['f', 'g']
+
+def set_id_bits():
+    """Each change of contents by another user clears them."""
+    for place in mount('v'), mount('direct', 'direct-io-mode=yes'):
+        for change in 'echo x >>', 'truncate -s 1', ': >', 'fallocate -l 8192':
+            create(place / 'f')
+            os.chmod(place / 'f', 0o6777)
+            sh(f"setpriv --reuid 1 --regid 1 --clear-groups sh -c '{change} {place}/f'")
+            assert os.stat(place / 'f').st_mode & 0o7777 == 0o777, (place, change)
+
+def small_caches():
+    """Far more files than sessions and the kernel may keep; what was evicted is not believed."""
+    place, other = mount('v', 'cache-size=1,lru-limit=100'), mount('other')
+    for number in range(3000): (place / str(number)).touch()
+    for number in range(0, 3000, 100): os.truncate(other / str(number), 1)
+    assert sum(entry.stat().st_size for entry in os.scandir(place)) == 30

@@ -61,6 +61,9 @@ def caches_are_dropped():
     (b / 'changed').write_text('new'), (b / 'removed').unlink(), (b / 'made').touch()
     os.kill(daemon(a, '--daemon'), signal.SIGCONT)
     os.statvfs(a)
+    assert look()[0] == 'new'
+    # Under leases a name's timeout is a second, whatever the options say.
+    time.sleep(1.1)
     assert look() == ('new', False, True), look()
 
 def grace_period():
