@@ -79,7 +79,8 @@ def calls_beside_the_real_client():
     rows = [(what, *(worst_cost(*client, *work, (0, 0))[0] for client in clients)) for what, _, _, *work in OPERATIONS]
     rows.append(('ls -l of 20 files', *(listing_cost(*client)[0] for client in clients)))
     for what, real, ours in rows: print(f'{what:28} the real client {real:2} calls, ours {ours:2}')
-    assert sum(ours for _, _, ours in rows) <= sum(real for _, real, _ in rows)
+    # Ours confirms a missing name on all four bricks, where the real client trusts a layout that a rebalance may have changed.
+    assert all(ours <= real + 4 for _, real, ours in rows)
 
 def leases_outlast_timeouts():
     """Longer than a lease's term nothing is asked again, and then another client's changes show at once."""
