@@ -8,8 +8,8 @@
 use std::io;
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsRawFd;
-use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Mutex, Weak};
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ const DEAD_ATTEMPTS: u8 = 3;
 /// When the client's own network fails, all servers are therefore suspect before the first is dead.
 const SUSPECT_MS: u32 = 1250;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Shorter than the time from suspect to dead.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What TCP knows about a brick's server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -51,6 +52,9 @@ pub(super) struct Liveness {
     /// A duplicate of the link's socket.
     socket: Mutex<Option<TcpStream>>,
     ping_timeout_s: AtomicU32,
+    /// The other replicas were unreachable too during this silence. When the network returns, connections recover one by
+    /// one as their backoff expires, and closing the later ones would make live bricks miss writes.
+    shares_outage: AtomicBool,
 }
 
 impl Liveness {
@@ -126,7 +130,15 @@ fn fail_over(links: &Links) {
     let Some(volume) = held(&links.above).upgrade() else { return };
     for (brick, link) in links.all().iter().enumerate() {
         let liveness = &link.liveness;
-        if liveness.ping_timeout().is_some() && liveness.peer() == Some(Peer::Dead) && volume.can_spare(brick)
+        let Some(peer @ (Peer::Suspect | Peer::Dead)) = liveness.peer() else {
+            liveness.shares_outage.store(false, Relaxed);
+            continue;
+        };
+        if !volume.can_spare(brick) {
+            liveness.shares_outage.store(true, Relaxed);
+        } else if peer == Peer::Dead
+            && !liveness.shares_outage.load(Relaxed)
+            && liveness.ping_timeout().is_some()
         {
             tracing::warn!("the server of {} acknowledges nothing: failing over", link.volume.name);
             liveness.close();
