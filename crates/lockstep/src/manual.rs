@@ -34,6 +34,7 @@ pub const PAGES: &[Page] = &[
         source: Source::Help("clustered storage in user space", crate::overview),
     },
     Page { name: "nova", section: 1, source: Source::CommandLine(lab::nova_command_line) },
+    Page { name: "lockstep-bench", section: 1, source: Source::CommandLine(siege::command_line) },
     Page { name: "lockstep-lab", section: 1, source: Source::CommandLine(lab::lab_command_line) },
     Page {
         name: "lockstep-scenario",
@@ -283,6 +284,7 @@ mod tests {
             ("lockstep.1", &["drbdadm", "nova", "\\-\\-names"][..]),
             ("nova.1", &["volume\\-attach", "\\-\\-display\\-name", "v4\\-fixed\\-ip"]),
             ("lockstep-lab.1", &["fault", "power\\-cut", "\\-\\-all"]),
+            ("lockstep-bench.1", &["siege", "\\-\\-concurrent", "Exit status"]),
             ("lockstep-scenario.5", &["within TIME..TIME", "one\\-of", "power\\-cut $1"]),
             ("drbdadm.8", &["create\\-md", "\\-\\-overwrite\\-data\\-of\\-peer", "SEE ALSO"]),
             ("drbdsetup.8", &["c\\-max\\-rate", "Highest pace of a resync", "discard\\-zero\\-changes"]),

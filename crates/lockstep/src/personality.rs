@@ -225,7 +225,13 @@ pub const PERSONALITIES: &[Personality] = &[
     Personality {
         name: "lab",
         entry: lab::lab,
-        description: "Labs of such servers: `lab ps|show|fault|play|record|forward|down`",
+        description: "Labs of such servers: `lab ps|show|fault|play|record|forward|entry|down`",
+        link: None,
+    },
+    Personality {
+        name: "bench",
+        entry: siege::bench,
+        description: "Put load on a web server: `bench siege`",
         link: None,
     },
 ];

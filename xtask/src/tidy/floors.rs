@@ -79,6 +79,7 @@ const CELLS: &[Cell] = &[
     cell("gluster-node", Floor::Top, Product::Gluster),
     cell("gluster-tools", Floor::Top, Product::Gluster),
     cell("lab", Floor::Top, Product::Ground),
+    cell("siege", Floor::Top, Product::Ground),
     cell("lockstep", Floor::Binary, Product::Ground),
     cell("bench", Floor::Test, Product::Ground),
     cell("fuzz", Floor::Test, Product::Ground),
@@ -94,7 +95,7 @@ const CELLS: &[Cell] = &[
     cell("sim", Floor::Test, Product::Ground),
     cell("history", Floor::Test, Product::Ground),
     cell("tree", Floor::Test, Product::Ground),
-    cell("xtask", Floor::Test, Product::Ground),
+    Cell { name: "xtask", floor: Floor::Test, product: Product::Ground, beside: &["testing-lab"] },
 ];
 
 fn of(name: &str) -> Option<&'static Cell> {

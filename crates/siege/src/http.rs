@@ -1,0 +1,131 @@
+//! One request on a connection of its own. `ureq-proto` speaks the protocol; the socket is ours because siege's timeout
+//! limits silence, not the whole transfer.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+use ureq_proto::BodyMode;
+use ureq_proto::client::state::{Prepare, RecvBody, Redirect};
+use ureq_proto::client::{Call, RecvBodyResult, RecvResponseResult, SendRequestResult};
+use ureq_proto::http::{Response, Uri};
+
+/// siege's default `timeout`.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Read at once; also the limit of a response's header.
+const BUFFER_BYTES: usize = 128 << 10;
+
+pub type Error = Box<dyn std::error::Error>;
+
+/// A complete response.
+pub struct Fetched {
+    pub head: Response<()>,
+    pub body_bytes: u64,
+    pub redirect: Option<Call<Redirect>>,
+}
+
+/// One user's buffers.
+pub struct Client {
+    input: Vec<u8>,
+    /// The part of `input` that is received and not parsed.
+    unparsed: std::ops::Range<usize>,
+    output: Vec<u8>,
+}
+
+/// Host and port of a URL that can be requested.
+pub fn address(url: &Uri) -> Result<(&str, u16), &'static str> {
+    let authority =
+        url.authority().filter(|_| url.scheme_str() == Some("http")).ok_or("only http:// is supported")?;
+    let host = authority.host();
+    let port = authority.port_u16().or(authority.as_str().ends_with(host).then_some(80));
+    Ok((host.trim_matches(['[', ']']), port.ok_or("the port is not a number below 65536")?))
+}
+
+fn connect(url: &Uri) -> Result<TcpStream, Error> {
+    let mut connected = Err(io::Error::other("the host has no address"));
+    for address in address(url)?.to_socket_addrs()? {
+        connected = connected.or_else(|_| TcpStream::connect_timeout(&address, SILENCE_MAX));
+    }
+    let stream = connected?;
+    stream.set_read_timeout(Some(SILENCE_MAX))?;
+    stream.set_write_timeout(Some(SILENCE_MAX))?;
+    Ok(stream)
+}
+
+impl Client {
+    pub fn new() -> Self {
+        Self { input: vec![0; BUFFER_BYTES], unparsed: 0..0, output: vec![0; BUFFER_BYTES] }
+    }
+
+    /// Sends a request, and reads and discards the response's body.
+    pub fn fetch(&mut self, call: Call<Prepare>) -> Result<Fetched, Error> {
+        let mut stream = connect(call.uri())?;
+        self.unparsed = 0..0;
+        let mut call = call.proceed();
+        while !call.can_proceed() {
+            let bytes = call.write(&mut self.output)?;
+            stream.write_all(&self.output[..bytes])?;
+        }
+        let Some(SendRequestResult::RecvResponse(mut call)) = call.proceed()? else {
+            return Err("the request's headers announce a body".into());
+        };
+        let head = loop {
+            let (used, head) = call.try_response(&self.input[self.unparsed.clone()], false)?;
+            self.unparsed.start += used;
+            match head {
+                Some(head) if call.can_proceed() => break head,
+                _ if used > 0 || self.receive(&mut stream)? => {}
+                _ => return Err("connection closed without a response".into()),
+            }
+        };
+        let (body_bytes, redirect) = match call.proceed() {
+            Some(RecvResponseResult::RecvBody(call)) => self.drain(call, &mut stream)?,
+            Some(RecvResponseResult::Redirect(call)) => (0, Some(call)),
+            _ => (0, None),
+        };
+        Ok(Fetched { head, body_bytes, redirect })
+    }
+
+    fn drain(
+        &mut self,
+        mut call: Call<RecvBody>,
+        stream: &mut TcpStream,
+    ) -> Result<(u64, Option<Call<Redirect>>), Error> {
+        let ends_by_close = call.body_mode() == BodyMode::CloseDelimited;
+        let mut body_bytes = 0;
+        while ends_by_close || !call.can_proceed() {
+            let (used, decoded) = call.read(&self.input[self.unparsed.clone()], &mut self.output)?;
+            self.unparsed.start += used;
+            body_bytes += decoded as u64;
+            if used == 0 && !self.receive(stream)? {
+                break;
+            }
+        }
+        match call.proceed() {
+            Some(RecvBodyResult::Redirect(call)) => Ok((body_bytes, Some(call))),
+            Some(RecvBodyResult::Cleanup(_)) => Ok((body_bytes, None)),
+            None => Err(format!("the body is truncated after {body_bytes} bytes").into()),
+        }
+    }
+
+    /// Reads more input; false at the end of the stream.
+    fn receive(&mut self, stream: &mut TcpStream) -> Result<bool, Error> {
+        self.input.copy_within(self.unparsed.clone(), 0);
+        self.unparsed = 0..self.unparsed.len();
+        if self.unparsed.end == BUFFER_BYTES {
+            return Err(format!("a header is longer than {BUFFER_BYTES} bytes").into());
+        }
+        match stream.read(&mut self.input[self.unparsed.end..]) {
+            Ok(bytes) => {
+                self.unparsed.end += bytes;
+                Ok(bytes > 0)
+            }
+            Err(why) if why.kind() == ErrorKind::Interrupted => Ok(true),
+            Err(why) if why.kind() == ErrorKind::WouldBlock => {
+                Err(format!("silent for {SILENCE_MAX:?}").into())
+            }
+            Err(why) => Err(why.into()),
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! `lockstep bench siege`: HTTP load with the flags and the report of siege 4.0.7.
+//!
+//! `options` reads the command line, `run` has one thread per user, `http` makes one request on a connection of its own,
+//! and `report` counts as siege does.
+
+mod http;
+mod options;
+mod report;
+mod run;
+#[cfg(test)]
+mod tests;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use clap::{CommandFactory, Parser};
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use options::Options;
+use run::End;
+
+/// Put load on a service and report how it held up
+#[derive(Debug, Parser)]
+#[command(name = "lockstep bench", disable_help_subcommand = true)]
+enum Bench {
+    Siege(Options),
+}
+
+/// The command line of `lockstep bench`, for its manual page.
+pub fn command_line() -> clap::Command {
+    Bench::command()
+}
+
+/// The personality `bench`.
+pub fn bench(args: Vec<OsString>) -> ExitCode {
+    let Bench::Siege(options) = Bench::parse_from([OsString::from("lockstep bench")].into_iter().chain(args));
+    siege(&options).map_or_else(
+        |why| {
+            eprintln!("lockstep bench siege: {why}");
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}
+
+fn siege(options: &Options) -> Result<(), String> {
+    let urls = options.urls()?;
+    let stop = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::clone(&stop)).map_err(|why| format!("signals: {why}"))?;
+    }
+    if !options.is_quiet() {
+        eprintln!("** Preparing {} concurrent users for battle.", options.concurrent);
+        eprintln!("The server is now under siege...");
+    }
+    let (report, end) =
+        run::run(options, urls, stop).map_err(|why| format!("cannot start all users: {why}"))?;
+    if options.json_output {
+        print!("{}", report.json());
+    } else if !options.quiet {
+        // On stderr, where scripts that were written for siege look for it.
+        eprint!(
+            "\n{}{}",
+            if end == End::Lifted { "Lifting the server siege...\n" } else { "" },
+            report.text()
+        );
+    }
+    match end {
+        End::Aborted => Err(format!("aborted after {} failed transactions", report.failed)),
+        End::Finished | End::Lifted => Ok(()),
+    }
+}

@@ -1,0 +1,131 @@
+//! The users, a thread each.
+
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use ureq_proto::client::{Call, RedirectAuthHeaders};
+use ureq_proto::http::header::{ACCEPT, ACCEPT_ENCODING, CONNECTION, USER_AGENT};
+use ureq_proto::http::{HeaderValue, Request, Uri};
+
+use crate::http::{Client, Error, Fetched};
+use crate::options::{Options, Repetitions};
+use crate::report::Report;
+
+/// siege's default `failures`.
+const FAILURES_MAX: u64 = 1024;
+
+const REDIRECTS_MAX: usize = 10;
+
+/// How often the end is checked for: the resolution of the report.
+const POLL: Duration = Duration::from_millis(10);
+
+/// Why a run ended.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum End {
+    /// All repetitions are done.
+    Finished,
+    /// The time is up, or a signal came.
+    Lifted,
+    /// Too many failures.
+    Aborted,
+}
+
+struct Siege {
+    options: Options,
+    urls: Vec<Uri>,
+    report: Mutex<Report>,
+    stop: Arc<AtomicBool>,
+}
+
+/// Runs until the options or `stop` end it. Users in the middle of a request are not waited for.
+pub fn run(options: &Options, urls: Vec<Uri>, stop: Arc<AtomicBool>) -> io::Result<(Report, End)> {
+    let siege = Arc::new(Siege { options: options.clone(), urls, report: Mutex::default(), stop });
+    let begun = Instant::now();
+    let start = |user| {
+        let siege = Arc::clone(&siege);
+        thread::Builder::new().spawn(move || siege.browse(user))
+    };
+    let users = (0..options.concurrent.into()).map(start).collect::<io::Result<Vec<_>>>()?;
+    let is_lifted = || siege.stop.load(Relaxed) || options.time.is_some_and(|time| begun.elapsed() >= time);
+    while !is_lifted() && !siege.is_aborted() && !users.iter().all(JoinHandle::is_finished) {
+        thread::sleep(POLL);
+    }
+    let end = if siege.is_aborted() {
+        End::Aborted
+    } else if is_lifted() {
+        End::Lifted
+    } else {
+        End::Finished
+    };
+    siege.stop.store(true, Relaxed);
+    let mut report = *siege.report();
+    report.elapsed = begun.elapsed();
+    Ok((report, end))
+}
+
+impl Siege {
+    fn report(&self) -> MutexGuard<'_, Report> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_aborted(&self) -> bool {
+        self.report().failed >= FAILURES_MAX
+    }
+
+    fn browse(&self, user: usize) {
+        let Self { options, urls, .. } = self;
+        let requests = match options.reps {
+            Some(Repetitions::Count(count)) => count,
+            Some(Repetitions::Once) => urls.len(),
+            None => usize::MAX,
+        };
+        // Users start spread over the list.
+        let first = user * urls.len() / usize::from(options.concurrent);
+        let mut client = Client::new();
+        for turn in (0..requests).take_while(|_| !self.stop.load(Relaxed) && !self.is_aborted()) {
+            if turn > 0 && !options.benchmark {
+                thread::sleep(options.delay.mul_f64(fastrand::f64()));
+            }
+            let index = if options.internet { fastrand::usize(..) } else { first + turn };
+            let url = &urls[index % urls.len()];
+            if let Err(why) = self.visit(&mut client, url) {
+                self.report().failed += 1;
+                eprintln!("[error] {url}: {why}");
+            }
+        }
+    }
+
+    fn request(&self, url: &Uri) -> Result<Request<()>, Error> {
+        let mut request = Request::get(url).body(())?;
+        let headers = request.headers_mut();
+        headers.extend(self.options.header.iter().cloned());
+        headers.entry(USER_AGENT).or_insert(self.options.user_agent.clone());
+        for (name, value) in [(ACCEPT, "*/*"), (ACCEPT_ENCODING, "gzip, deflate"), (CONNECTION, "close")] {
+            headers.entry(name).or_insert(HeaderValue::from_static(value));
+        }
+        Ok(request)
+    }
+
+    /// Requests a URL; each redirect is a transaction of its own.
+    fn visit(&self, client: &mut Client, url: &Uri) -> Result<(), Error> {
+        let mut call = Call::new(self.request(url)?)?;
+        for _ in 0..=REDIRECTS_MAX {
+            let (begun, url) = (Instant::now(), call.uri().clone());
+            let Fetched { head, body_bytes, redirect } = client.fetch(call)?;
+            let (status, time) = (head.status().as_u16(), begun.elapsed());
+            self.report().count(status, body_bytes, time);
+            if self.options.verbose && !self.options.is_quiet() && !self.stop.load(Relaxed) {
+                let (version, seconds, path) = (head.version(), time.as_secs_f64(), url.path());
+                println!("{version:?} {status} {seconds:8.2} secs: {body_bytes:7} bytes ==> GET  {path}");
+            }
+            let Some(mut redirect) = redirect.filter(|_| !self.options.no_follow) else { return Ok(()) };
+            let Some(next) = redirect.as_new_call(RedirectAuthHeaders::SameHost)? else { return Ok(()) };
+            call = next;
+        }
+        Err(format!("more than {REDIRECTS_MAX} redirects").into())
+    }
+}
