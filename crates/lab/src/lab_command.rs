@@ -15,7 +15,7 @@ use crate::init::{self, End};
 use crate::place::Lab;
 use crate::scenario::play::PlayCommand;
 use crate::supervisor::{self, INIT_SOCKET};
-use crate::{api, down, fault, forward, fstab, inventory, record, scenario, store, topology, wire};
+use crate::{api, down, entry, fault, forward, fstab, inventory, record, scenario, store, topology, wire};
 
 /// What a cloud does not offer: an overview, faults, removal
 #[derive(Debug, Parser)]
@@ -52,6 +52,8 @@ enum Verb {
     Record(record::Order),
     /// Let a port of this machine's loopback lead to a port of a server
     Forward(forward::Order),
+    /// Balance HTTP over web heads with HAProxy, leaving out those whose GlusterFS mount is degraded
+    Entry(entry::Order),
     /// Let every server reach the cloud that it is in, to turn others off and on: for fence agents
     Api(api::Order),
     /// Serve the lab's volumes
@@ -106,6 +108,7 @@ pub fn run(command: LabCommand) -> Result<ExitCode> {
         Verb::Down { all: true } => Lab::all().iter().map(down::down).fold(Ok(()), Result::and)?,
         Verb::Down { all: false } => down::down(&lab)?,
         Verb::Fault(command) => print(&fault::command::run(&lab, &command)?),
+        Verb::Entry(order) => print(&entry::run(&lab, &order)?),
         Verb::Api(order) => api::run(&lab, &order)?,
         Verb::Forward(order) => forward::run(&lab, &order)?,
         Verb::Play(command) => return scenario::play::run(&lab, &command),

@@ -19,6 +19,7 @@ mod copying;
 pub mod disk;
 pub mod down;
 pub mod enter;
+mod entry;
 pub mod era;
 pub mod error;
 pub mod events;

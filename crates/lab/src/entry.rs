@@ -1,0 +1,207 @@
+//! `lockstep lab entry`: HAProxy in one server, in front of the web heads whose mounts are healthy.
+
+use std::io::{self, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+
+use crate::error::{Doing, Error, Result};
+use crate::life::Life;
+use crate::place::Lab;
+use crate::root::PROGRAM;
+use crate::state::{Init, Records, Server};
+use crate::{bandwidth, table};
+
+/// Where `lockstep mount-health` listens in each head.
+const HEALTH_PORT: u16 = 24080;
+
+const HEALTH_UNIT: &str = "lockstep-mount-health.service";
+
+/// HAProxy's runtime API, in the entry.
+const SOCKET: &str = "/run/haproxy-entry.sock";
+
+/// For heads behind a flavor's bandwidth limit: larger windows overflow its queue, and the losses starve single responses.
+const SMALL_WINDOWS: &str = "    tune.rcvbuf.server 8192\n";
+
+/// For HAProxy to load a configuration and check every head once.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+const POLL: Duration = Duration::from_millis(50);
+
+/// The arguments of `lockstep lab entry`.
+#[derive(Debug, clap::Args)]
+pub struct Order {
+    /// The server that takes requests on port 80
+    server: String,
+    /// All web heads from now on; requests in progress are not disturbed. Without any, only show their state
+    #[arg(requires = "mount")]
+    heads: Vec<String>,
+    /// The GlusterFS mount that the heads serve from
+    #[arg(long, value_name = "DIRECTORY", requires = "heads", value_parser = mount_point)]
+    mount: Option<String>,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    json: bool,
+}
+
+/// A head as HAProxy sees it.
+#[derive(Debug, Serialize)]
+struct Head {
+    name: String,
+    /// `UP` or `DOWN`.
+    status: String,
+    /// Since the heads were last set.
+    requests: u64,
+    /// The result of the latest check; none before the first.
+    check: Option<String>,
+}
+
+/// The path goes into a unit file, where these characters have a meaning.
+fn mount_point(path: &str) -> std::result::Result<String, &'static str> {
+    let is_plain = path.starts_with('/') && !path.contains(|c: char| c.is_control() || "\"\\$%".contains(c));
+    is_plain.then(|| path.to_owned()).ok_or("expected an absolute path without \", \\, $ or %")
+}
+
+/// Sets the heads if any are named, and returns their state as it is to be printed.
+pub fn run(lab: &Lab, order: &Order) -> Result<String> {
+    let records = Records::load(lab)?;
+    let entry = records.server("entry", &order.server)?;
+    let life = running(lab, entry)?;
+    let heads = if let Some(mount) = &order.mount {
+        let heads =
+            order.heads.iter().map(|name| records.server("entry", name)).collect::<Result<Vec<_>>>()?;
+        if !life.path_in("usr/sbin/haproxy").exists() {
+            return Err(Error::refused(
+                "entry: servers have the host's packages, and `haproxy` is not installed",
+            ));
+        }
+        configure(lab, entry, &heads, mount)?;
+        await_checks(&life, &heads)?
+    } else {
+        let name = &entry.name;
+        state(&life).doing(|| {
+            format!(
+                "entry: ask HAProxy in {name} (`lockstep lab entry {name} --mount DIRECTORY HEAD…` starts it)"
+            )
+        })?
+    };
+    if order.json {
+        return Ok(serde_json::to_string_pretty(&heads).unwrap_or_default() + "\n");
+    }
+    let row =
+        |head: Head| vec![head.name, head.status, head.requests.to_string(), head.check.unwrap_or_default()];
+    Ok(table::render(
+        &["Head", "Status", "Requests", "Last check"],
+        &heads.into_iter().map(row).collect::<Vec<_>>(),
+    ))
+}
+
+fn running(lab: &Lab, server: &Server) -> Result<Life> {
+    let refused = |why| Error::refused(format!("entry: server {} {why}", server.name));
+    if server.init != Init::Systemd {
+        return Err(refused("needs systemd, and was booted with `--init tiny`"));
+    }
+    Life::running(lab, server.id)?.filter(|life| !life.paused).ok_or_else(|| refused("is off or paused"))
+}
+
+fn configure(lab: &Lab, entry: &Server, heads: &[&Server], mount: &str) -> Result<()> {
+    let configuration = configuration(entry, heads)?;
+    heads.iter().try_for_each(|head| running(lab, head).map(drop))?;
+    let unit = format!(
+        "[Unit]\nDescription=Health of {mount}, for the HTTP entry\n\n\
+         [Service]\nExecStart={PROGRAM} mount-health --listen 0.0.0.0:{HEALTH_PORT} \"{mount}\"\nRestart=always\n\n\
+         [Install]\nWantedBy=multi-user.target\n"
+    );
+    for head in heads {
+        install(lab, head, &format!("/etc/systemd/system/{HEALTH_UNIT}"), &unit, HEALTH_UNIT)?;
+    }
+    install(lab, entry, "/etc/haproxy/haproxy.cfg", &configuration, "haproxy.service")
+}
+
+/// haproxy.cfg. A head is reached over the first network that it shares with the entry.
+fn configuration(entry: &Server, heads: &[&Server]) -> Result<String> {
+    let mut servers = String::new();
+    let mut tuning = "";
+    for (index, head) in heads.iter().enumerate() {
+        let refused = |why| Error::refused(format!("entry: server {} {why}", head.name));
+        if head.id == entry.id || heads[..index].iter().any(|other| other.name == head.name) {
+            return Err(refused("is named twice"));
+        }
+        let shared = head.nics.iter().find(|nic| entry.nics.iter().any(|own| own.network == nic.network));
+        let nic = shared.ok_or_else(|| refused("shares no network with the entry"))?;
+        if bandwidth::limit(head, nic).is_some() {
+            tuning = SMALL_WINDOWS;
+        }
+        servers += &format!("    server {} {}:80\n", head.name, nic.address);
+    }
+    Ok(include_str!("entry/haproxy.cfg")
+        .replace("@SOCKET@", SOCKET)
+        .replace("@HEALTH_PORT@", &HEALTH_PORT.to_string())
+        .replace("@TUNING@", tuning)
+        .replace("@SERVERS@", &servers))
+}
+
+/// Writes a file in a server and has a unit run with it, also after reboots. An unchanged unit is not restarted.
+fn install(lab: &Lab, server: &Server, path: &str, text: &str, unit: &str) -> Result<()> {
+    let script = format!(
+        "set -e; cat > {path}.new <<'END'\n{text}END\n\
+         if cmp -s {path}.new {path}; then rm {path}.new; exec systemctl start {unit}; fi\n\
+         mv {path}.new {path}; systemctl --quiet enable {unit}; systemctl reload-or-restart {unit}"
+    );
+    // A process can enter one server only.
+    let ssh = std::env::current_exe().and_then(|program| {
+        let words = ["nova", "ssh", &server.id.to_string(), &script];
+        Command::new(program).args(words).env("LOCKSTEP_LAB", lab.name()).stdin(Stdio::null()).output()
+    });
+    let done = ssh.and_then(|output| {
+        let said = String::from_utf8_lossy(&output.stderr);
+        if output.status.success() { Ok(()) } else { Err(io::Error::other(said.trim_end())) }
+    });
+    done.doing(|| format!("entry: start {unit} in {}", server.name))
+}
+
+/// The state once HAProxy, whose reload is asynchronous, has checked exactly these heads.
+fn await_checks(entry: &Life, wanted: &[&Server]) -> Result<Vec<Head>> {
+    let is_current = |heads: &Vec<Head>| {
+        heads.iter().map(|head| &head.name).eq(wanted.iter().map(|head| &head.name))
+            && heads.iter().all(|head| head.check.is_some())
+    };
+    let begun = Instant::now();
+    while begun.elapsed() < PATIENCE {
+        if let Some(heads) = state(entry).ok().filter(is_current) {
+            return Ok(heads);
+        }
+        std::thread::sleep(POLL);
+    }
+    Err(Error::refused("entry: HAProxy has not taken the heads; see `journalctl -u haproxy` in the entry"))
+}
+
+fn state(entry: &Life) -> io::Result<Vec<Head>> {
+    let mut socket = UnixStream::connect(entry.path_in(SOCKET.trim_start_matches('/')))?;
+    socket.set_read_timeout(Some(PATIENCE))?;
+    // Every (-1) server (4) of the backend: a line `S.PROXY.SERVER.POSITION.FIELD.PROCESS:TAGS:TYPE:VALUE` per field.
+    socket.write_all(b"show stat heads 4 -1 typed\n")?;
+    let mut text = String::new();
+    socket.read_to_string(&mut text)?;
+    let head = |lines: &str| {
+        let field = |name: &str| {
+            let line = lines.lines().find(|line| line.split('.').nth(4) == Some(name))?;
+            line.splitn(4, ':').nth(3)
+        };
+        // `* ` marks a check in progress.
+        let check = match field("check_status")?.trim_start_matches("* ") {
+            "INI" => None,
+            "L7OK" => Some("healthy"),
+            _ => field("last_chk").filter(|said| !said.is_empty()).or(field("check_desc")),
+        };
+        Some(Head {
+            name: field("svname")?.to_owned(),
+            status: field("status")?.split(' ').next()?.to_owned(),
+            requests: field("stot")?.parse().ok()?,
+            check: check.map(|said| said.trim().to_owned()),
+        })
+    };
+    Ok(text.split(".pxname.").filter_map(head).collect())
+}
