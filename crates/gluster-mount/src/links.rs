@@ -8,7 +8,7 @@ use std::io;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_channel::oneshot;
 use gluster_client::{self as client, Answer, Errand, Port, Session, Task};
@@ -30,6 +30,9 @@ use connection::Connection;
 pub use connection::uptime;
 use leasing::Leasing;
 use liveness::{Liveness, Peer};
+
+/// How long a changed volume waits for its added bricks: `glusterd` announces them before they listen.
+const BRICK_START: Duration = Duration::from_secs(3);
 
 /// Between two attempts to reach a brick.
 const RETRY: Duration = Duration::from_millis(500);
@@ -154,6 +157,7 @@ impl Links {
     /// From the system, if there can be no further threads.
     pub fn connect(self: &Arc<Self>, bricks: &[Volume]) -> io::Result<Vec<usize>> {
         let mut numbers = Vec::with_capacity(bricks.len());
+        let (known, begun) = (self.all().len(), Instant::now());
         for brick in bricks {
             let all = self.all();
             let is_known = |link: &Arc<Link>| link.place() == place(brick) && !link.ends.load(Acquire);
@@ -179,7 +183,11 @@ impl Links {
                 thread.spawn(move || links.keep(&link))?;
             }
         }
-        while numbers.iter().any(|number| !self.link(*number).was_tried.load(Acquire)) {
+        let is_starting = |number| {
+            known > 0 && number >= known && self.connection(number).is_none() && begun.elapsed() < BRICK_START
+        };
+        while numbers.iter().any(|&number| !self.link(number).was_tried.load(Acquire) || is_starting(number))
+        {
             std::thread::sleep(Duration::from_millis(1));
         }
         Ok(numbers)
