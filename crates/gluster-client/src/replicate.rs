@@ -440,6 +440,9 @@ impl Replicate {
             epoch,
         };
         let Iatt { gfid, mode, .. } = replies[0].1.body.pre;
+        if kind(mode) == FILE {
+            readable.data = without_short_copies(readable.data, &replies);
+        }
         self.review(gfid, mode, there, &mut readable);
         let choice = readable.is_split().then(|| self.split_brain_choice(&gfid)).flatten();
         let rank = |at: usize| (choice != Some(at), !readable.data.has(at), !readable.metadata.has(at));
@@ -545,6 +548,17 @@ impl Replicate {
         }
         Err(Errno::NOTCONN)
     }
+}
+
+/// Appends are not flushed before the post-op, so a power cut can leave a short copy that no changelog accuses
+/// (`afr_accuse_smallfiles`). The size of a dirty copy proves nothing: a write or a truncation may be under way.
+fn without_short_copies(readable: Members, replies: &[(usize, Reply<'_, PrePost>)]) -> Members {
+    let copies = replies.iter().filter(|(member, _)| readable.has(*member));
+    let clean = copies.clone().filter(|(_, reply)| {
+        !Counter::Data.is_set(reply.xdata.get(DIRTY).and_then(Value::as_bytes).unwrap_or_default())
+    });
+    let size = clean.map(|(_, reply)| reply.body.pre.size).max().unwrap_or(0);
+    copies.filter(|(_, reply)| reply.body.pre.size >= size).map(|(member, _)| *member).collect()
 }
 
 /// `IS_DHT_LINKFILE_MODE`: it is a link if it says where to, too. One to which contents are being copied has their size.

@@ -45,6 +45,7 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
     story!("quorum-of-two", ALL),
     story!("quorum-with-arbiter", ALL),
     story!("read-child", ALL),
+    story!("lost-appends", ALL),
     scenario("afr-read-local", false, |_| reads_local_brick()),
 ];
 
