@@ -25,7 +25,7 @@ fn what_bricks_have_to_do() {
     lab.inside(
         "a",
         "gluster --mode=script volume create v replica 2 10.1.0.2:/bricks/v 10.1.0.3:/bricks/v force
-         gluster volume start v && mkdir -p /mnt/v && mount -t glusterfs 10.1.0.2:/v /mnt/v",
+         gluster volume start v && mkdir -p /mnt/v && glusterfs -s 10.1.0.2 --volfile-id v /mnt/v",
     );
 
     let refused = lab.refused("a", "gluster volume profile v info", 1);

@@ -41,12 +41,12 @@ fn a_pool_of_two() {
     // The real client tells of it now or at the first look.
     lab.inside(
         "client",
-        "mkdir /v && ! (mount -t glusterfs 10.1.0.2:/v /v && ls /v); umount /v 2>&1 || true",
+        "mkdir /v && ! (glusterfs -s 10.1.0.2 --volfile-id v /v && ls /v); umount /v 2>&1 || true",
     );
     lab.within(PATIENCE, "a", "grep 'Authentication failed' /var/log/glusterfs/bricks/bricks-v.log");
     let allow = "gluster volume set v auth.allow 10.1.0.4 && gluster --mode=script volume stop v && gluster volume start v";
     lab.inside("a", allow);
-    lab.inside("client", "mount -t glusterfs 10.1.0.2:/v /v && echo kept > /v/kept");
+    lab.inside("client", "glusterfs -s 10.1.0.2 --volfile-id v /v && echo kept > /v/kept");
 
     let fill = "fallocate -l 850M /v/big && dd if=/dev/zero of=/v/rest bs=1M count=200 conv=fsync";
     let full = lab.refused("client", fill, 1);

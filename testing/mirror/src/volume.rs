@@ -51,7 +51,7 @@ impl Volume {
             "glusterd && gluster peer probe 10.1.0.2 && gluster peer probe 10.1.0.3 && \
              gluster --mode=script volume create v replica 2 10.1.0.2:/bricks/v 10.1.0.3:/bricks/v && \
              gluster volume set v network.ping-timeout 3 && gluster volume start v && \
-             mkdir -p {MOUNT} && mount -t glusterfs 10.1.0.2:/v {MOUNT}"
+             mkdir -p {MOUNT} && glusterfs -s 10.1.0.2 --volfile-id v {MOUNT}"
         );
         lab.inside(CLIENT, &words);
         Self { lab }
