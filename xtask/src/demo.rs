@@ -1,5 +1,5 @@
 //! `cargo xtask demo`: the tutorial's part one in two servers of a lab of its own, then a power cut and the way back: of the one
-//! that has the disk mounted, or of one of two.
+//! that has the disk mounted, or of one of two. Or its part two: a GlusterFS volume and web heads under siege.
 
 mod lab;
 mod moments;
@@ -45,6 +45,7 @@ pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool
     let needs = match plot {
         Plot::Mirror => "demo",
         Plot::Gfs2 => "demo-gfs2",
+        Plot::Gluster => "demo-gluster",
     };
     if !setup::quietly(needs)? {
         println!("The demo needs the packages above.");
@@ -68,7 +69,7 @@ pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool
         Ok(()) => {
             moments.print(&screen);
             if keep {
-                screen.own(&lab.how_to_look_around());
+                screen.own(&lab.how_to_look_around(plot));
             } else {
                 lab.take_down(&screen)?;
             }
@@ -80,8 +81,8 @@ pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool
         }
         Err(error) => {
             screen.failure(&format!("{error:#}"));
-            print_logs(&lab, &screen);
-            screen.own(&lab.how_to_look_around());
+            print_logs(&lab, &screen, plot);
+            screen.own(&lab.how_to_look_around(plot));
             Ok(false)
         }
     }
@@ -114,11 +115,15 @@ fn obstacle() -> Option<String> {
     None
 }
 
-fn print_logs(lab: &Lab, screen: &Screen) {
-    for server in tutorial::SERVERS {
-        screen.own(&format!("The last lines of {}'s daemon:", server.name));
-        let line = format!("{} --lines {LOG_LINES}", tutorial::LOG);
-        match lab.run(lab.ssh(server.name, &line)) {
+fn print_logs(lab: &Lab, screen: &Screen, plot: Plot) {
+    let (servers, log) = match plot {
+        Plot::Mirror | Plot::Gfs2 => (tutorial::SERVERS.map(|server| server.name), tutorial::LOG),
+        Plot::Gluster => (["webHead0", "webHead1"], tutorial::MOUNT_LOG),
+    };
+    for server in servers {
+        screen.own(&format!("The last lines of {server}'s daemon:"));
+        let line = format!("{log} --lines {LOG_LINES}");
+        match lab.run(lab.ssh(server, &line)) {
             Ok((_, log)) => screen.output(&log),
             Err(error) => screen.output(&format!("{error:#}")),
         }

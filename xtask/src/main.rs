@@ -35,9 +35,9 @@ enum Command {
         #[arg(long)]
         list: bool,
     },
-    /// Two servers, one mirrored disk, a power cut: the tutorial's part one
+    /// The tutorial in a lab, and a power cut
     Demo {
-        /// How it goes on once the disk is mirrored
+        /// Which part of it
         #[arg(value_enum, default_value_t = demo::Plot::Mirror)]
         plot: demo::Plot,
         /// Leave the lab up, and say how to look around

@@ -47,6 +47,12 @@ pub const NEEDS: &[Need] = &[
     Need { what: "demo", packages: &[], includes: &["lab"], crates: &[] },
     Need { what: "demo-gfs2", packages: &["nginx", "curl", "gfs2-utils"], includes: &["demo"], crates: &[] },
     Need {
+        what: "demo-gluster",
+        packages: &["nginx", "curl", "haproxy", "siege"],
+        includes: &["demo"],
+        crates: &[],
+    },
+    Need {
         what: "interop-drbd",
         packages: &["user-mode-linux", "kmod", "iproute2", "util-linux", "e2fsprogs"],
         includes: &["interop-drbdmeta"],
@@ -158,7 +164,7 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "test",
-        packages: &["nginx", "curl", "siege", "python3", "udev", "xfsprogs", "glusterfs-client"],
+        packages: &["nginx", "curl", "haproxy", "siege", "python3", "udev", "xfsprogs", "glusterfs-client"],
         includes: &[
             "lab",
             "originals",

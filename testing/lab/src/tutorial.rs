@@ -3,6 +3,19 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+/// Servers that several rows are for.
+pub const GROUPS: &[(&str, &[&str])] = &[
+    ("both", &["drbd0", "drbd1"]),
+    ("bricks", &["gluster-00", "gluster-01", "gluster-02", "gluster-03"]),
+    ("webs", &["webHead0", "webHead1"]),
+    ("new-bricks", &["gluster-04", "gluster-05"]),
+    ("all-webs", &["webHead0", "webHead1", "webHead2"]),
+    ("visitor", &["visitor"]),
+];
+
+/// Prompts whose answers are the rows behind the program's own.
+const PROMPTS: &[&str] = &["fdisk", "mkfs.gfs2"];
+
 /// What a row says about today.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Now {
@@ -26,6 +39,8 @@ pub type Line = String;
 pub struct Row {
     /// Its line number in the document, for messages.
     pub number: usize,
+    /// The `### ` heading above it; empty if there is none.
+    pub chapter: String,
     /// `cloud`, a server, a group of servers, or the prompt of a program.
     pub place: String,
     /// As the tutorial has it; none if it has no such line, or names an editor.
@@ -39,6 +54,20 @@ pub struct Row {
 }
 
 impl Row {
+    /// The servers that it is typed in; none for `cloud`.
+    pub fn servers(&self) -> Vec<&str> {
+        match GROUPS.iter().find(|(name, _)| *name == self.place) {
+            Some((_, servers)) => servers.to_vec(),
+            None if self.place == "cloud" => Vec::new(),
+            None => vec![&self.place],
+        }
+    }
+
+    /// Whether it answers a prompt of the program in an earlier row.
+    pub fn is_at_prompt(&self) -> bool {
+        PROMPTS.contains(&self.place.as_str())
+    }
+
     /// What the line that decides must print.
     pub fn says(&self) -> Vec<&str> {
         after(&self.about, "Says `")
@@ -48,6 +77,26 @@ impl Row {
     pub fn waits_for(&self) -> Vec<&str> {
         after(&self.about, "ait until it says `")
     }
+}
+
+/// A command, with the rows that answer its prompts.
+#[derive(Debug)]
+pub struct Step<'a> {
+    /// The command's row.
+    pub row: &'a Row,
+    /// Its standard input.
+    pub answers: String,
+    /// What all these rows say that it prints.
+    pub says: Vec<&'a str>,
+}
+
+/// The commands of these rows, in order.
+pub fn steps(rows: &[Row]) -> impl Iterator<Item = Step<'_>> {
+    rows.chunk_by(|_, next| next.is_at_prompt()).map(|rows| Step {
+        row: &rows[0],
+        answers: rows[1..].iter().filter_map(|row| Some(row.today.clone()? + "\n")).collect(),
+        says: rows.iter().flat_map(Row::says).collect(),
+    })
 }
 
 fn after<'a>(text: &'a str, marker: &str) -> Vec<&'a str> {
@@ -75,13 +124,16 @@ pub fn parts() -> Vec<Vec<Row>> {
     let text = document();
     let blocks = blocks(&text);
     let mut parts = Vec::new();
+    let mut chapter = "";
     for (index, line) in text.lines().enumerate() {
         if line.starts_with("## ") {
             parts.push(Vec::new());
+            chapter = "";
         }
+        chapter = line.strip_prefix("### ").unwrap_or(chapter);
         let header = line.starts_with("| where |") || line.starts_with("|---");
         if let (true, false, Some(part)) = (line.starts_with("| "), header, parts.last_mut()) {
-            part.push(row(index + 1, line, &blocks));
+            part.push(row(index + 1, chapter, line, &blocks));
         }
     }
     parts
@@ -98,7 +150,7 @@ fn blocks(text: &str) -> BTreeMap<&str, Line> {
     blocks
 }
 
-fn row(number: usize, line: &str, blocks: &BTreeMap<&str, Line>) -> Row {
+fn row(number: usize, chapter: &str, line: &str, blocks: &BTreeMap<&str, Line>) -> Row {
     // A bar within a cell stands behind a backslash.
     let cells: Vec<String> = line
         .trim_matches('|')
@@ -131,5 +183,13 @@ fn row(number: usize, line: &str, blocks: &BTreeMap<&str, Line>) -> Row {
         "—" => None,
         cell => Some(typed(cell).unwrap_or_else(|| panic!("line {number}: what is typed?"))),
     };
-    Row { number, place: place.clone(), tutorial, today, now, about: about.clone() }
+    Row {
+        number,
+        chapter: chapter.to_owned(),
+        place: place.clone(),
+        tutorial,
+        today,
+        now,
+        about: about.clone(),
+    }
 }

@@ -7,22 +7,11 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use testing_lab::tutorial::{Now, Row, parts};
+use testing_lab::tutorial::{GROUPS, Now, Row, Step, parts, steps};
 use testing_lab::{TestLab, can_run, program};
 
 /// For what the document lets its reader wait for: a full sync of 1 GB above all.
 const PATIENCE: Duration = Duration::from_secs(120);
-
-/// Servers that several rows are for.
-const GROUPS: &[(&str, &[&str])] = &[
-    ("both", &["drbd0", "drbd1"]),
-    ("bricks", &["gluster-00", "gluster-01", "gluster-02", "gluster-03"]),
-    ("webs", &["webHead0", "webHead1"]),
-    ("visitor", &["visitor"]),
-];
-
-/// Prompts whose answers are the rows behind the program's own.
-const PROMPTS: &[&str] = &["fdisk", "mkfs.gfs2"];
 
 /// What a line answered; both streams, since a reader sees both.
 struct Said {
@@ -114,9 +103,7 @@ impl Reader {
         if row.place == "cloud" {
             return [("cloud".to_owned(), self.in_the_cloud(&self.with_ids(line)))].into();
         }
-        let group = GROUPS.iter().find(|(name, _)| *name == row.place).map(|(_, servers)| *servers);
-        let place = [row.place.as_str()];
-        let servers = group.unwrap_or(&place);
+        let servers = row.servers();
         std::thread::scope(|scope| {
             let threads: Vec<_> = servers
                 .iter()
@@ -152,10 +139,7 @@ impl Reader {
     }
 
     fn follows(&self, rows: &[Row]) {
-        for (index, row) in rows.iter().enumerate().filter(|(_, row)| !at_prompt(row)) {
-            let prompts: Vec<&Row> = rows[index + 1..].iter().take_while(|row| at_prompt(row)).collect();
-            let answers: String = prompts.iter().filter_map(|row| Some(row.today.clone()? + "\n")).collect();
-            let says: Vec<&str> = [row.says(), prompts.iter().flat_map(|row| row.says()).collect()].concat();
+        for Step { row, answers, says } in steps(rows) {
             let begun = Instant::now();
             if row.now == Now::Instead {
                 let line = row.tutorial.as_ref().expect("a line to mend");
@@ -176,10 +160,6 @@ impl Reader {
     }
 }
 
-fn at_prompt(row: &Row) -> bool {
-    PROMPTS.contains(&row.place.as_str())
-}
-
 #[test]
 fn every_row_is_typed_or_says_why_not() {
     let rows = parts().concat();
@@ -187,7 +167,7 @@ fn every_row_is_typed_or_says_why_not() {
     for row in rows {
         let at = format!("docs/tutorial.md:{}", row.number);
         let known = GROUPS.iter().any(|(name, servers)| *name == row.place || servers.contains(&&*row.place));
-        assert!(known || row.place == "cloud" || at_prompt(&row), "{at}: where is {}?", row.place);
+        assert!(known || row.place == "cloud" || row.is_at_prompt(), "{at}: where is {}?", row.place);
         let works = matches!(row.now, Now::Yes | Now::Instead);
         assert!(row.today.is_some() || !works, "{at}: works, and is not typed");
         assert!(row.today.is_none() || row.now != Now::NotNeeded, "{at}: not needed, and typed");
@@ -209,7 +189,7 @@ fn part_b() {
         return;
     }
     // The servers have the host's programs.
-    for program in ["nginx", "curl", "siege", "iptables-restore", "glusterfs"] {
+    for program in ["nginx", "curl", "siege", "iptables-restore", "haproxy"] {
         let found =
             ["/usr/sbin", "/usr/bin", "/sbin"].iter().any(|place| Path::new(place).join(program).exists());
         if !found {
@@ -217,5 +197,11 @@ fn part_b() {
             return;
         }
     }
-    Reader::new("tutorial-b").follows(&parts()[1]);
+    let mut rows = parts().swap_remove(1);
+    // The first siege only measures; the one that has to hold lasts as long as the faults take.
+    for line in rows.iter_mut().filter_map(|row| row.today.as_mut()) {
+        *line = line
+            .replace("-c30 http://g.niko.im/2mbR -i --time=30S", "-c2 http://g.niko.im/2mbR -i --time=3S");
+    }
+    Reader::new("tutorial-b").follows(&rows);
 }

@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 
 use crate::demo::screen::Screen;
+use crate::demo::story::Plot;
+use crate::demo::tutorial::LOG;
 use crate::process;
 
 /// No single command of the story takes nearly as long.
@@ -68,6 +70,19 @@ impl Lab {
         let child = command.spawn().with_context(|| format!("cannot run `{}`", process::typed(&command)))?;
         self.beside.lock().unwrap_or_else(PoisonError::into_inner).push(child);
         Ok(())
+    }
+
+    /// A line as typed in the host's shell, where `lockstep` and `nova` are this lab's.
+    pub fn shell(&self, line: &str) -> Command {
+        let script =
+            format!("lockstep() {{ command \"$0\" \"$@\"; }}; nova() {{ lockstep nova \"$@\"; }}\n{line}");
+        let mut command = Command::new("bash");
+        command
+            .args(["-ec", &script])
+            .arg(&self.lockstep)
+            .env("LOCKSTEP_LAB", &self.name)
+            .stdin(Stdio::null());
+        command
     }
 
     /// A line as typed in a server's shell.
@@ -172,22 +187,33 @@ impl Lab {
     }
 
     /// The lines to type in a lab that is left up.
-    pub fn how_to_look_around(&self) -> String {
+    pub fn how_to_look_around(&self, plot: Plot) -> String {
+        let sights = match plot {
+            Plot::Mirror | Plot::Gfs2 => [
+                "lockstep nova ssh drbd0                   # a shell in it; drbd1 likewise",
+                "lockstep nova ssh drbd0 lockstep proc drbd",
+                "lockstep nova ssh drbd0 drbdadm status",
+                &format!("lockstep nova ssh drbd0 {LOG}"),
+            ]
+            .join("\n  "),
+            Plot::Gluster => [
+                "lockstep nova ssh webHead0                # a shell in it; the volume is /webData",
+                "lockstep nova ssh gluster-00 gluster volume status",
+                "lockstep lab entry balancer               # which heads are in use",
+                "lockstep lab forward 8080 balancer:80     # then browse http://127.0.0.1:8080",
+            ]
+            .join("\n  "),
+        };
         let programs = self.lockstep.parent().unwrap_or(&self.lockstep).display();
         format!(
             "The lab `{}` is left up. To look around:\n\
              \x20 export LOCKSTEP_LAB={} PATH={programs}:$PATH\n\
              \x20 lockstep nova list\n\
-             \x20 lockstep nova ssh drbd0                   # a shell in it; drbd1 likewise\n\
-             \x20 lockstep nova ssh drbd0 lockstep proc drbd\n\
-             \x20 lockstep nova ssh drbd0 drbdadm status\n\
-             \x20 lockstep nova ssh drbd0 {}\n\
+             \x20 {sights}\n\
              \x20 lockstep lab fault --help                 # more to break\n\
              and to take it down:\n\
              \x20 lockstep lab down",
-            self.name,
-            self.name,
-            crate::demo::tutorial::LOG,
+            self.name, self.name,
         )
     }
 }

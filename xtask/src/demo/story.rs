@@ -4,6 +4,7 @@ mod cluster;
 mod fencing;
 mod loss;
 mod mirror;
+mod web;
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -26,13 +27,15 @@ const POLL: Duration = Duration::from_millis(100);
 /// Without a terminal, the bar is a line each so many tenths of a percent.
 const BAR_STEP_PERMILLE: u32 = 200;
 
-/// What is told once the mirror is in sync.
+/// What is told.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum Plot {
     /// One server has the disk mounted and loses its power; the other takes over
     Mirror,
     /// Both have it mounted, with GFS2; one loses its power, is fenced, and comes back
     Gfs2,
+    /// Web heads on a GlusterFS volume; under siege it grows, and a server loses its power
+    Gluster,
 }
 
 /// The telling of it; an error is the first thing that did not come out as it must.
@@ -53,17 +56,22 @@ impl<'a> Story<'a> {
 
     /// Tells all of it.
     pub fn tell(mut self, plot: Plot) -> anyhow::Result<()> {
-        self.servers_and_volumes()?;
-        self.partitions()?;
-        self.resource()?;
-        self.first_sync()?;
         match plot {
             Plot::Mirror => self.one_has_it(),
             Plot::Gfs2 => self.both_have_it(),
+            Plot::Gluster => self.web_heads(),
         }
     }
 
+    fn mirror(&mut self) -> anyhow::Result<()> {
+        self.servers_and_volumes()?;
+        self.partitions()?;
+        self.resource()?;
+        self.first_sync()
+    }
+
     fn one_has_it(&mut self) -> anyhow::Result<()> {
+        self.mirror()?;
         self.files()?;
         self.swap_roles()?;
         let acknowledged = self.power_cut()?;
@@ -80,6 +88,7 @@ impl<'a> Story<'a> {
     }
 
     fn both_have_it(&mut self) -> anyhow::Result<()> {
+        self.mirror()?;
         self.two_primaries()?;
         self.cluster()?;
         self.file_system()?;

@@ -25,6 +25,25 @@ pub const IMAGE: &str = "5cebb13a-f783-4f8c-8058-c4182c724ccd";
 /// Prints what a server's daemon did since the server has booted.
 pub const LOG: &str = "journalctl --boot --output cat --no-pager --unit lockstep-drbd --unit corosync";
 
+/// Prints the end of the log of a web head's mount.
+pub const MOUNT_LOG: &str = "tail /var/log/glusterfs/webData.log";
+
+/// The report of its first `siege -c30 --time=30S`: label, value, unit.
+pub const SIEGE: [(&str, &str, &str); 12] = [
+    ("Transactions", "89", "hits"),
+    ("Availability", "100.00", "%"),
+    ("Elapsed time", "29.05", "secs"),
+    ("Data transferred", "178.00", "MB"),
+    ("Response time", "7.38", "secs"),
+    ("Transaction rate", "3.06", "trans/sec"),
+    ("Throughput", "6.13", "MB/sec"),
+    ("Concurrency", "22.60", ""),
+    ("Successful transactions", "89", ""),
+    ("Failed transactions", "0", ""),
+    ("Longest transaction", "20.67", "secs"),
+    ("Shortest transaction", "3.80", "secs"),
+];
+
 /// The tutorial's edit of global_common.conf but for the number: 1 GB at its 30M takes half a minute.
 pub const RATE: &str = "sed -i 's/syncer {/& rate 1G;/' /etc/drbd.d/global_common.conf";
 

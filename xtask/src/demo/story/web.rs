@@ -1,0 +1,113 @@
+//! Part B, typed from the tables of docs/tutorial.md: a GlusterFS volume and its web heads under siege.
+
+use std::thread;
+use std::time::Instant;
+
+use anyhow::{Context, anyhow, ensure};
+use testing_lab::tutorial::{Now, Step, parts, steps};
+
+use crate::demo::story::{POLL, STATE_TIME_MAX, Story};
+use crate::demo::tutorial::{self, SIEGE};
+
+/// Left out of `nova boot`: the user may have no key, and `nova ssh` needs none.
+const KEY: &str = " --file /root/.ssh/authorized_keys=$HOME/.ssh/id_rsa.pub";
+
+/// What each siege of part B is called in the closing table.
+const SIEGES: [&str; 2] = ["two heads", "growth, power cut"];
+
+impl Story<'_> {
+    pub(super) fn web_heads(&mut self) -> anyhow::Result<()> {
+        let parts = parts();
+        let mut reports = Vec::new();
+        for chapter in parts[1].chunk_by(|one, next| one.chapter == next.chapter) {
+            self.screen.chapter(&chapter[0].chapter);
+            for step in steps(chapter) {
+                let Some(line) = &step.row.today else { continue };
+                let output = self.step(&step, line.replace(KEY, "").trim_end())?;
+                if figure(&output, "Transactions").is_some() {
+                    reports.push(output);
+                }
+            }
+            self.moments.note(&chapter[0].chapter, "");
+        }
+        self.compare_sieges(&reports)
+    }
+
+    /// Types a line and holds it to its row. Returns what the first server printed.
+    fn step(&self, step: &Step<'_>, line: &str) -> anyhow::Result<String> {
+        let (row, begun) = (step.row, Instant::now());
+        let servers = row.servers();
+        self.screen.typed(&if servers.is_empty() { ">".to_owned() } else { format!("{}#", row.place) }, line);
+        let mut expected = row.waits_for();
+        let mut results = self.run_step(step, line)?;
+        while results.iter().any(|(_, output)| expected.iter().any(|text| !output.contains(text)))
+            && begun.elapsed() < STATE_TIME_MAX
+        {
+            thread::sleep(POLL);
+            results = self.run_step(step, line)?;
+        }
+        // What a mended row says is the refusal of the tutorial's own line.
+        if row.now != Now::Instead {
+            expected.extend(&step.says);
+        }
+        for (index, (succeeded, output)) in results.iter().enumerate() {
+            // A reboot may end the connection before the command does.
+            let succeeded = *succeeded || line.ends_with("reboot");
+            let missing = expected.iter().find(|text| !output.contains(**text));
+            // Of a group the first server is shown, and nova's tables of what it has created are not.
+            if !succeeded || missing.is_some() || (index == 0 && !output.contains("| Property ")) {
+                self.screen.output(&tutorial::dialogue(output, &step.answers.lines().collect::<Vec<_>>()));
+            }
+            let place = servers.get(index).unwrap_or(&"the host");
+            ensure!(succeeded, "`{line}` did not succeed on {place}");
+            missing.map_or(Ok(()), |text| Err(anyhow!("`{line}` did not say `{text}` on {place}")))?;
+        }
+        Ok(results.swap_remove(0).1)
+    }
+
+    /// Runs a line on the host, or in all of the row's servers at once.
+    fn run_step(&self, step: &Step<'_>, line: &str) -> anyhow::Result<Vec<(bool, String)>> {
+        let (lab, servers) = (self.lab, step.row.servers());
+        if servers.is_empty() {
+            return Ok(vec![lab.run(lab.shell(line))?]);
+        }
+        thread::scope(|scope| {
+            let start = |server| scope.spawn(move || lab.run_with(lab.ssh(server, line), &step.answers));
+            let threads: Vec<_> = servers.into_iter().map(start).collect();
+            threads
+                .into_iter()
+                .map(|thread| thread.join().map_err(|_| anyhow!("`{line}` broke off"))?)
+                .collect()
+        })
+    }
+
+    fn compare_sieges(&self, reports: &[String]) -> anyhow::Result<()> {
+        self.screen.chapter("siege -c30, a file of 2 MiB");
+        self.screen.output(&format!(
+            "{:24}{:>14}{}",
+            "",
+            "the tutorial",
+            SIEGES.map(|name| format!("{name:>19}")).concat()
+        ));
+        for (label, theirs, unit) in SIEGE {
+            let mut line = format!("{label:24}{theirs:>14}");
+            for report in reports.iter().take(SIEGES.len()) {
+                line += &format!(
+                    "{:>19}",
+                    figure(report, label).with_context(|| format!("siege has not reported `{label}`"))?
+                );
+            }
+            self.screen.output(&format!("{line}  {unit}"));
+        }
+        self.screen.own(
+            "As in 2013, each head's public interface is limited to 30 Mb/s, and that bounds the throughput.\n\
+             `cargo xtask bench gluster` measures the storage.",
+        );
+        Ok(())
+    }
+}
+
+/// The number on a line of siege's report.
+fn figure<'a>(report: &'a str, label: &str) -> Option<&'a str> {
+    report.lines().find_map(|line| line.strip_prefix(label)?.strip_prefix(':')?.split_whitespace().next())
+}
