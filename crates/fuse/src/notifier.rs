@@ -8,7 +8,8 @@ use rustix::io::Errno;
 use zerocopy::IntoBytes;
 
 use crate::abi::{
-    EXPIRE_ONLY, NotifyDeleteOut, NotifyInvalEntryOut, NotifyInvalInodeOut, NotifyPruneOut, notify,
+    EXPIRE_ONLY, NotifyDeleteOut, NotifyInvalEntryOut, NotifyInvalInodeOut, NotifyPruneOut, NotifyStoreOut,
+    notify,
 };
 use crate::device::Transport;
 use crate::session::send;
@@ -39,6 +40,15 @@ impl<T: Transport> Notifier<T> {
     pub fn invalidate_inode(&self, node: u64, offset: i64, length: i64) -> io::Result<()> {
         let out = NotifyInvalInodeOut { ino: node, off: offset, len: length };
         self.tell(notify::INVAL_INODE, [out.as_bytes(), &[], &[]])
+    }
+
+    /// Raises the cached size of `node` to `size` bytes, by storing no bytes there.
+    ///
+    /// # Errors
+    /// From the transport.
+    pub fn extend(&self, node: u64, size: u64) -> io::Result<()> {
+        let out = NotifyStoreOut { nodeid: node, offset: size, ..NotifyStoreOut::default() };
+        self.tell(notify::STORE, [out.as_bytes(), &[], &[]])
     }
 
     /// Whether the kernel has `node` in memory, in use or not. Its cached attributes are dropped.

@@ -4,6 +4,7 @@ mod attributes;
 mod files;
 mod listing;
 mod locks;
+mod pages;
 mod positions;
 mod resent;
 mod restart;
@@ -85,6 +86,10 @@ pub struct Handler {
     serving: RwLock<()>,
     /// The kernel can resend requests to a successor.
     can_restart: bool,
+    /// The kernel allows shared mappings of files that bypass its cache (Linux 6.6).
+    can_map_uncached: bool,
+    /// Nodes that may have pages which no recall will drop, with the size at their last read if that is known.
+    unleased_pages: Mutex<rustc_hash::FxHashMap<u64, Option<u64>>>,
     options: Options,
     groups: Mutex<HashMap<u32, (Instant, Vec<u32>)>>,
 }
@@ -127,6 +132,8 @@ impl Handler {
             reclaiming: async_lock::Mutex::default(),
             serving: RwLock::default(),
             can_restart: server.agreed().flags.contains(InitFlags::HAS_RESEND),
+            can_map_uncached: server.agreed().flags.contains(InitFlags::DIRECT_IO_ALLOW_MMAP),
+            unleased_pages: Mutex::default(),
             options,
             groups: Mutex::default(),
         })
@@ -191,12 +198,13 @@ impl Handler {
         }
         self.requests.fetch_add(1, Relaxed);
         let (serving, promise) = (self.serving.read().await, Promise::new());
-        let outcome = match request.operation {
-            Operation::Read(&read) => return self.read(call, &read).await,
+        let mut outcome = match request.operation {
+            Operation::Read(&read) => return self.read(call, &read, &promise).await,
             Operation::Setlkw(asked) => Box::pin(self.lock_or_wait(&request, asked, serving)).await,
             _ if request.unique.is_resent() => Box::pin(self.answer_resent(&request, &promise)).await,
             _ => self.answer(&request, &promise).await,
         };
+        self.check_pages(&promise, &request, &mut outcome).await;
         let outcome = self.with_timeouts(&promise, &request, outcome);
         call.answer(outcome);
     }
@@ -204,11 +212,11 @@ impl Handler {
     async fn answer(&self, request: &Request<'_>, promise: &Promise) -> Outcome {
         match request.operation {
             Operation::Forget(times) => {
-                self.nodes.forget(request.node, times);
+                self.forget(request.node, times);
                 return Ok(Answer::Done);
             }
             Operation::BatchForget(all) => {
-                all.iter().for_each(|one| self.nodes.forget(one.nodeid, one.nlookup));
+                all.iter().for_each(|one| self.forget(one.nodeid, one.nlookup));
                 return Ok(Answer::Done);
             }
             Operation::Destroy => return Ok(Answer::Done),

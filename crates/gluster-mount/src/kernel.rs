@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use fuse::abi::InitFlags;
 use fuse::{Device, Notifier, Server};
+use futures_channel::oneshot;
 use gluster_client::{HANDED_ON_MAX, Moment};
 use gluster_format::Gfid;
 
@@ -97,6 +98,33 @@ impl Kernel {
             });
         }
         Some(timeout)
+    }
+
+    /// How much longer a node is leased; none if not all bricks grant leases.
+    pub fn lease_left(&self, links: &Links, promise: &Promise, node: u64) -> Option<Duration> {
+        Some(links.leased_until(&self.nodes.gfid(node)?, promise.since)?.saturating_sub(uptime()))
+    }
+
+    /// Has the kernel forget a node's attributes. Never waits.
+    pub fn forget_attributes(&self, node: u64) {
+        let _ = self.notifier.invalidate_inode(node, -1, 0);
+    }
+
+    /// Has the kernel drop the pages of a file of this size; completes when it has.
+    pub fn drop_pages(self: &Arc<Self>, node: u64, size: u64) -> oneshot::Receiver<()> {
+        let (kernel, (dropped, completion)) = (Arc::clone(self), oneshot::channel());
+        // A notifying thread has no descriptor to wake the reactor with.
+        in_background(move || {
+            let (done, wait) = channel();
+            kernel.notifying(move |kernel| {
+                // The kernel ignores the size in an answer that a notification has overtaken.
+                let _ = kernel.notifier.extend(node, size);
+                let _ = done.send(kernel.notifier.invalidate_inode(node, 0, 0));
+            });
+            let _ = wait.recv();
+            let _ = dropped.send(());
+        });
+        completion
     }
 
     /// A rename takes the kernel's entry to another name, with the timeout that it has. Without a lease there, that has to end.

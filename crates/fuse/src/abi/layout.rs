@@ -138,6 +138,8 @@ layouts! {
     ExtHeader = 8 { size: u32, kind: u32 }
     /// `struct fuse_secctx`.
     Secctx = 8 { size: u32, padding: u32 }
+    /// `struct fuse_notify_store_out`.
+    NotifyStoreOut = 24 { nodeid: u64, offset: u64, size: u32, padding: u32 }
     /// `struct fuse_notify_inval_inode_out`.
     NotifyInvalInodeOut = 24 { ino: u64, off: i64, len: i64 }
     /// `struct fuse_notify_inval_entry_out`.

@@ -9,6 +9,7 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{LockCommand, LockRange, Read, ReadReply, Request, Write};
 use gluster_format::rpc::Caller;
 
+use super::instance::optional;
 use super::names::is_directory;
 use super::renaming::Entry;
 use super::reopening::ONCE;
@@ -157,18 +158,18 @@ impl Volume {
         let Some((has, _)) = news.iter().filter(is_same).find(is_source) else { return Ok(false) };
         if is_directory(&source.attributes) {
             for (at, _) in olds.iter().filter(is_same) {
-                self.rename_at(caller, *at, &old, &new, None, &Dict::default()).await?;
+                optional(self.rename_at(caller, *at, &old, &new, None, &Dict::default()).await)?;
             }
             return Ok(true);
         }
         for (at, _) in news.iter().filter(|copy| !is_same(copy)) {
-            self.remove_name(caller, *at, new.parent, new.name, Dict::default()).await?;
+            optional(self.remove_name(caller, *at, new.parent, new.name, Dict::default()).await)?;
         }
         if *has != new.belongs {
             self.make_link((new.belongs, *has), gfid, new.parent, new.name).await?;
         }
         for (at, _) in olds.iter().filter(is_same) {
-            self.remove_name(caller, *at, old.parent, old.name, Dict::default()).await?;
+            optional(self.remove_name(caller, *at, old.parent, old.name, Dict::default()).await)?;
         }
         Ok(true)
     }

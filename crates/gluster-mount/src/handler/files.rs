@@ -3,9 +3,7 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use fuse::abi::{
-    CreateOut, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FallocateIn, OpenOut, ReadIn, WRITE_KILL_SUIDGID,
-};
+use fuse::abi::{CreateOut, FallocateIn, OpenOut, ReadIn, WRITE_KILL_SUIDGID};
 use fuse::{Answer, Call, Errno, Operation, Request, Unique};
 use gluster_client::{Allocation, Handle, Volume};
 use gluster_format::fop::LockCommand;
@@ -14,6 +12,7 @@ use gluster_format::rpc::Caller;
 
 use super::locks::owner;
 use super::{Handler, Open, Outcome, done, refusal};
+use crate::kernel::Promise;
 use crate::nodes::held;
 
 /// linux/falloc.h, linux/fs.h and unistd.h.
@@ -31,9 +30,8 @@ impl Handler {
         node: u64,
         what: Arc<Handle>,
     ) -> OpenOut {
-        let open_flags = if self.options.past_cache { FOPEN_DIRECT_IO } else { FOPEN_KEEP_CACHE };
         let fh = self.files.add(request, node, what.flags, Open { volume: Arc::clone(volume), what });
-        OpenOut { fh, open_flags, ..OpenOut::default() }
+        OpenOut { fh, ..OpenOut::default() }
     }
 
     pub(super) fn created(
@@ -60,12 +58,13 @@ impl Handler {
         }
     }
 
-    pub(super) async fn read(&self, call: Call, read: &ReadIn) {
+    pub(super) async fn read(&self, call: Call, read: &ReadIn, promise: &Promise) {
         let caller = self.caller(&call.request());
         let done = match self.file(read.fh).await {
             Ok(file) => file.volume.read(&caller, &file.what, read.offset, read.size).await.map_err(refusal),
             Err(errno) => Err(errno),
         };
+        self.note_read(promise, call.request().node, read);
         match done {
             Ok(read) => call.answer_bytes(&[IoSlice::new(read.bytes())]),
             Err(errno) => call.answer(Err(errno)),
@@ -88,7 +87,11 @@ impl Handler {
                 let found =
                     file.volume.write(caller, &file.what, write.offset, bytes).await.map_err(refusal)?;
                 if write.write_flags & WRITE_KILL_SUIDGID != 0 {
-                    self.drop_privileges(&file.volume, &file.what.inode, found).await?;
+                    let mode = found.mode;
+                    if self.drop_privileges(&file.volume, &file.what.inode, found).await?.mode != mode {
+                        // After a write past its cache the kernel would still execute the file as set-ID.
+                        self.kernel.forget_attributes(request.node);
+                    }
                 }
                 Ok(Answer::Written(write.size))
             }

@@ -20,7 +20,7 @@ impl Handler {
             (request.node, |name| self.kernel.timeout(&self.links, promise, request.node, name));
         match (&mut outcome, request.operation) {
             (Ok(Answer::Attr(out)), _) => {
-                *out = AttrOut::new(out.attr, timeout(None).unwrap_or(self.options.attributes))
+                *out = AttrOut::new(out.attr, self.attribute_timeout(promise, node))
             }
             (Err(Errno::NOENT), Operation::Lookup(name)) => {
                 return Ok(Answer::Entry(EntryOut::absent(
@@ -47,7 +47,7 @@ impl Handler {
     pub(super) fn set_timeouts(&self, promise: &Promise, directory: u64, name: &OsStr, entry: &mut EntryOut) {
         let timeout = |node, name| self.kernel.timeout(&self.links, promise, node, name);
         let of_name = timeout(directory, Some(name)).unwrap_or(self.options.names);
-        let of_attributes = timeout(entry.nodeid, None).unwrap_or(self.options.attributes);
+        let of_attributes = self.attribute_timeout(promise, entry.nodeid);
         (entry.entry_valid, entry.entry_valid_nsec) = (of_name.as_secs(), of_name.subsec_nanos());
         (entry.attr_valid, entry.attr_valid_nsec) = (of_attributes.as_secs(), of_attributes.subsec_nanos());
     }

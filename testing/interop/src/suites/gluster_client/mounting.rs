@@ -41,6 +41,7 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("daemon-keeps-contended-locks", false, |_| check(Ours, "grace_period")),
     scenario("daemon-reports-a-lost-lock", false, |_| check(Original, "lost_lock")),
     scenario("leases-show-the-real-clients-changes", false, |_| check(Ours, "real_clients_changes")),
+    scenario("leases-and-an-open-reader", false, |_| check(Ours, "open_reader")),
     scenario("leases-of-a-stopped-daemon-end", false, |_| check(Ours, "stopped_holder")),
 ];
 
@@ -69,9 +70,9 @@ pub fn stage(servers: &[Maker]) -> anyhow::Result<Pool> {
     Ok(pool)
 }
 
-/// The last lines of every mount's log.
+/// The last complaints in the mounts' logs.
 pub fn logs(pool: &Pool) -> String {
-    pool.run_at_client("tail -n 6 /var/log/glusterfs/*.log").unwrap_or_default()
+    pool.run_at_client("grep -E ' (WARN|ERROR|E) ' /var/log/glusterfs/*.log | tail").unwrap_or_default()
 }
 
 fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {

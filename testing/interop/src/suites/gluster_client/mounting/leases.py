@@ -17,6 +17,17 @@ def real_clients_changes():
         sh(f'cd {local}; {change}'), sh(f'cd {real}; {change}')
         for place in ours * 2: assert view(place) == view(local), (change, view(place), view(local))
 
+def open_reader():
+    """A file that stays open follows changes that leave the mtime as it was."""
+    a, b = mount('a'), mount('b')
+    (a / 'f').write_text('first')
+    reader = os.open(a / 'f', os.O_RDONLY)
+    for text in b'one', b'two', b'longer', b'LONGER', b'x', b'y', b'z':
+        (b / 'f').write_bytes(text), os.utime(b / 'f', (1, 1))
+        # By then the file is leased again.
+        if text == b'z': time.sleep(2), (a / 'f').stat()
+        assert (os.pread(reader, 99, 0), os.lseek(reader, 0, os.SEEK_END)) == (text, len(text)), text
+
 def stopped_holder():
     a, b = mount('a'), mount('b')
     (a / 'f').write_text('old')
@@ -28,6 +39,10 @@ def stopped_holder():
     # Each pair of bricks waits once for the lease.
     assert time.monotonic() - began < 30, time.monotonic() - began
     os.kill(daemon(a), signal.SIGCONT)
+    # Until it has reconnected it may fail, but not answer from its cache.
+    try: assert (a / 'f').read_text() == 'new'
+    except OSError as why: assert why.errno == errno.ENOTCONN
+    until(lambda: log(a).count('connected to') == 4 + log(a).count('no connection to') > 4)
     assert view(a) == view(b), (view(a), view(b))
     writer.write(b'o')
     assert (b / 'g').read_text() == 'now'
