@@ -1,6 +1,6 @@
 //! Files that are being moved to this brick while others change them.
 
-use gluster_format::brick::CHANGED;
+use gluster_format::brick::{CHANGED, LINK_TO};
 use gluster_format::dict::{Dict, Value};
 use rustix::fs::XattrFlags;
 use rustix::io::{Errno, Result};
@@ -28,4 +28,9 @@ pub fn begin(object: &Object, wishes: &Dict<'_>) {
         // As a rule there is nothing to forget.
         let _ = object.remove_xattr(CHANGED);
     }
+}
+
+/// Whether a file only points at another subvolume. The source of a migration has the attribute too, but not the mode.
+pub fn is_link_file(object: &Object) -> Result<bool> {
+    Ok(object.stat()?.st_mode & 0o7777 == 0o1000 && object.xattr(LINK_TO)?.is_some())
 }

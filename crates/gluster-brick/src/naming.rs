@@ -11,6 +11,7 @@ use uuid::Uuid;
 use crate::acting::Acting;
 use crate::answer::{Done, Outcome};
 use crate::attributes::{self, Whose};
+use crate::copying::is_link_file;
 use crate::interest::{MOVED, NAMED};
 use crate::object::Object;
 use crate::tree::Directory;
@@ -172,8 +173,7 @@ impl Brick {
         }
         let (object, gfid) = self.tree.entry(directory, name)?;
         let stat = object.stat()?;
-        let is_pointer =
-            stat.st_mode & 0o7777 == 0o1000 && object.xattr("trusted.glusterfs.dht.linkto")?.is_some();
+        let is_pointer = is_link_file(&object)?;
         if is_pointer {
             self.remove_file(directory, name, gfid, stat.st_nlink)?;
         }
@@ -219,10 +219,7 @@ impl Brick {
         {
             return Err(Errno::BUSY.into());
         }
-        let is_pointer = || object.xattr("trusted.glusterfs.dht.linkto").is_ok_and(|value| value.is_some());
-        if request.xdata.contains("unlink-only-if-dht-linkto-file")
-            && !(stat.st_mode & 0o7777 == 0o1000 && is_pointer())
-        {
+        if request.xdata.contains("unlink-only-if-dht-linkto-file") && !is_link_file(&object)? {
             return Err(Errno::BUSY.into());
         }
         {

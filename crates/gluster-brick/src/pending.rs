@@ -17,6 +17,9 @@ const ADD: u32 = 0;
 const ADD_64: u32 = 1;
 const GET_AND_SET: u32 = 4;
 
+/// `DHT_MODE_IN_XDATA_KEY`: by the mode a client sees that the file is being moved, and repeats the addition on the destination.
+const WITH_MODE: &str = "dht-get-mode-in-xattr";
+
 impl Brick {
     /// XATTROP.
     pub(crate) fn add_up(&self, call: &Call<'_>, request: &XattrOp<'_>) -> Outcome<Values<'static>> {
@@ -67,7 +70,10 @@ impl Brick {
                 self.changed_by(call.client.id, gfid, VOID, &Iatt::default(), &[]);
             }
         }
-        let xdata = if wishes.is_absent { Dict::ABSENT } else { Dict::default() };
+        let mut xdata = if wishes.is_absent { Dict::ABSENT } else { Dict::default() };
+        if wishes.contains(WITH_MODE) {
+            xdata.push(WITH_MODE.as_bytes(), Value::Int(object.stat()?.st_mode.into()));
+        }
         Ok(Done::with(Values { values, ..Values::default() }, xdata))
     }
 }

@@ -89,6 +89,8 @@ impl Brick {
                 Ok(times) => self.merge_times(object, gfid, &times),
                 Err(_) => Err(Errno::INVAL),
             },
+            // Clients repeat it on the destination of a migration, which would lose the mode that marks it as incomplete.
+            "system.posix_acl_access" if crate::copying::is_link_file(object)? => Ok(()),
             LABEL if self.policy().keeps_labels => object.set_xattr(KEPT_LABEL, value, flags),
             key if PATHINFO.contains(&key.as_bytes()) => Err(Errno::ACCESS),
             key if key.starts_with(brick::GFID2PATH) => Err(Errno::OPNOTSUPP),

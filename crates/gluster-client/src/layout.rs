@@ -9,7 +9,7 @@ pub(crate) const LAYOUT: &str = "trusted.glusterfs.dht";
 /// On the directory of the subvolume whose owner, mode and attributes count.
 pub(crate) const METADATA: &str = "trusted.glusterfs.dht.mds";
 /// On a file without contents: the subvolume that has it.
-pub(crate) const LINK: &str = "trusted.glusterfs.dht.linkto";
+pub(crate) const LINK: &str = gluster_format::brick::LINK_TO;
 
 /// On the root, in decimal: the volume's commit hash. A layout whose parts all have it is committed: every name of the directory is on its
 /// hashed subvolume, as a file or a link file.

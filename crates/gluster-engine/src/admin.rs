@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use crate::Refusal;
 use crate::pool::{Brick, Healing, Volume};
+use crate::rebalance::{Mode, NodeReport, RemovalStep};
 
 /// Whose program serves a brick.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -112,6 +113,36 @@ pub enum Request {
         bricks: Vec<Place>,
         /// Also where it is unwise.
         force: bool,
+    },
+    /// `volume remove-brick`.
+    RemoveBricks {
+        /// Which.
+        volume: String,
+        /// The ones that go.
+        bricks: Vec<Place>,
+        /// `replica`, if it is given.
+        replicas: Option<u32>,
+        /// The last word.
+        step: RemovalStep,
+    },
+    /// `volume rebalance … start`.
+    StartRebalance {
+        /// Which.
+        volume: String,
+        /// What it does to files.
+        mode: Mode,
+    },
+    /// `volume rebalance … status` and `stop`.
+    RebalanceStatus {
+        /// Which.
+        volume: String,
+        /// Stop it first.
+        stops: bool,
+    },
+    /// `volume status … tasks`.
+    Task {
+        /// Which.
+        volume: String,
     },
     /// `volume replace-brick … commit force`.
     ReplaceBrick {
@@ -304,6 +335,8 @@ pub enum Answer {
     Volumes(Vec<Volume>),
     /// Keys and values.
     Options(Vec<(String, String)>),
+    /// The progress of a volume's task, by server.
+    Task(Vec<NodeReport>),
     /// A volume's processes.
     Status(Vec<ProcessStatus>),
     /// What bricks that run tell of their work.

@@ -11,7 +11,7 @@ use crate::options::{self, Default, TABLE};
 use crate::pool::Volume;
 
 pub use brick::{BrickPlace, brick};
-pub use client::{client, self_heal};
+pub use client::{client, rebalance, self_heal};
 
 /// Who is to read the graph of a client.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -5,6 +5,7 @@ pub mod admin;
 pub mod graph;
 pub mod options;
 pub mod pool;
+pub mod rebalance;
 pub mod store;
 
 /// Why something is not done, in upstream's words where it has them: scripts match them.

@@ -4,10 +4,12 @@ mod bricks;
 mod change;
 mod create;
 mod set;
+mod tasks;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::rebalance::Task;
 use crate::{Refusal, options};
 
 pub use change::{Change, Healing};
@@ -89,6 +91,9 @@ pub struct Volume {
     pub state: State,
     /// Counts the changes.
     pub version: u32,
+    /// Its latest rebalance, or its uncommitted `remove-brick`.
+    #[serde(default)]
+    pub task: Option<Task>,
 }
 
 /// A folder of a server that holds a part of a volume.

@@ -6,6 +6,7 @@ use uuid::Uuid;
 use crate::Refusal;
 use crate::options;
 use crate::pool::{Brick, Peer, Pool, State, Volume};
+use crate::rebalance::{Mode, Task};
 
 /// `GD_OP_VERSION_10_0`.
 pub const OP_VERSION: u32 = 100_000;
@@ -122,7 +123,7 @@ pub struct BrickFacts {
 }
 
 /// `vols/VOLUME/bricks/HOST:-PATH`.
-pub fn brick(brick: &Brick, facts: &BrickFacts) -> StoreFile {
+pub fn brick(volume: &Volume, brick: &Brick, facts: &BrickFacts) -> StoreFile {
     let mut file = StoreFile::default();
     file.push("uuid", brick.server);
     file.push("hostname", &brick.host);
@@ -130,25 +131,11 @@ pub fn brick(brick: &Brick, facts: &BrickFacts) -> StoreFile {
     file.push("real_path", &facts.real_path);
     file.push("listen-port", facts.port);
     file.push("rdma.listen-port", 0);
-    file.push("decommissioned", 0);
+    file.push("decommissioned", u8::from(volume.is_decommissioned(brick)));
     file.push("brick-id", &brick.id);
     file.push("mount_dir", &facts.mount_directory);
     file.push("snap-status", 0);
     file.push("brick-fsid", facts.file_system);
-    file
-}
-
-/// `vols/VOLUME/node_state.info` of a volume that is not rebalanced.
-pub fn node_state() -> StoreFile {
-    let mut file = StoreFile::default();
-    for key in ["rebalance_status", "status", "rebalance_op"] {
-        file.push(key, 0);
-    }
-    file.push("rebalance-id", Uuid::nil());
-    for key in ["rebalanced-files", "size", "scanned", "failures", "skipped"] {
-        file.push(key, 0);
-    }
-    file.push("run-time", "0.000000");
     file
 }
 
@@ -197,7 +184,7 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
             line == format!("{host}:{}", path_in_name(path))
         })
     };
-    let mut found = Vec::new();
+    let (mut found, mut leaving) = (Vec::new(), Vec::new());
     for index in 0..number("count")? {
         let line = text(&format!("brick-{index}"))?;
         let file =
@@ -208,6 +195,9 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
                 .ok_or_else(|| Refusal(format!("vols/{name}/bricks: {line}: `{key}=` is missing")))
         };
         let server = Uuid::try_parse(&value("uuid")?);
+        if file.get("decommissioned") == Some("1") {
+            leaving.push(value("brick-id")?);
+        }
         found.push(Brick {
             server: server.map_err(|_| Refusal(format!("vols/{name}/bricks: {line}: `uuid=` is none")))?,
             host: value("hostname")?,
@@ -216,7 +206,7 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
         });
     }
     let is_option = |key: &str| !FIELDS.contains(&key) && !key.starts_with("brick-");
-    Ok(Volume {
+    let mut volume = Volume {
         name: name.to_owned(),
         id: Uuid::try_parse(&text("volume-id")?).map_err(|_| missing("volume-id"))?,
         replicas: number("replica_count")?.max(1),
@@ -231,5 +221,11 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
             _ => State::Stopped,
         },
         version: number("version")?,
-    })
+        task: None,
+    };
+    if !leaving.is_empty() {
+        // Upstream's removal can be committed or stopped, but is not continued: its mover may still run.
+        volume.task = Some(Task { is_stopped: true, ..Task::new(&volume, volume.id, Mode::Force, leaving) });
+    }
+    Ok(volume)
 }

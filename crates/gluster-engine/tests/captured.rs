@@ -87,7 +87,10 @@ fn store_files_and_back() {
     let (_, volume) = web_data();
     let info = store::volume(&volume);
     assert_eq!(info.to_string(), captured!("info"));
-    assert_eq!(store::node_state().to_string(), captured!("node_state.info"));
+    assert_eq!(
+        gluster_engine::rebalance::NodeState::default().store().to_string(),
+        captured!("node_state.info")
+    );
     assert_eq!(store::identity(id(SERVERS[0])).to_string(), captured!("glusterd.info"));
     let facts = BrickFacts {
         port: 57723,
@@ -95,9 +98,10 @@ fn store_files_and_back() {
         mount_directory: "/".into(),
         file_system: 3_373_047_791_485_158_857,
     };
-    let first = store::brick(&volume.bricks[0], &facts);
+    let first = store::brick(&volume, &volume.bricks[0], &facts);
     assert_eq!(first.to_string(), captured!("brick-gluster-00-servers_-exports-glusterlv00"));
-    let files: Vec<StoreFile> = volume.bricks.iter().map(|brick| store::brick(brick, &facts)).collect();
+    let files: Vec<StoreFile> =
+        volume.bricks.iter().map(|brick| store::brick(&volume, brick, &facts)).collect();
     assert_eq!(store::read_volume("webData", &info, &files), Ok(volume));
     assert!(store::read_volume("webData", &info, &files[1..]).is_err());
 }

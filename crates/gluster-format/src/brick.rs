@@ -26,6 +26,12 @@ pub const CHANGED: &str = "trusted.glusterfs.protect.writes";
 /// The folder in a brick's root that belongs to GlusterFS.
 pub const PRIVATE: &str = ".glusterfs";
 
+/// `AFR_ANON_DIR_PREFIX`: in this folder a brick keeps what has lost its name there, and has another one elsewhere.
+pub const RESCUED: &str = ".glusterfs-anonymous-inode-";
+
+/// On a link file: the subvolume that has the contents. On a file that is being moved: its destination.
+pub const LINK_TO: &str = "trusted.glusterfs.dht.linkto";
+
 /// The place of an inode's handle below the brick's root: a hard link for files, a symbolic link for directories.
 pub fn handle(gfid: &Gfid) -> String {
     let name = Uuid::from_bytes(*gfid).hyphenated().to_string();

@@ -8,11 +8,13 @@ mod folders;
 mod healing;
 mod keeper;
 mod membership;
+mod movers;
 mod names;
 mod newcomers;
 mod orders;
 mod peers;
 mod processes;
+mod rebalancing;
 mod replacing;
 mod server;
 mod service;
@@ -217,6 +219,8 @@ fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
     glusterd.set_consensus(Consensus::start(kept, Ear(Arc::clone(&glusterd)))?);
     let follower = Arc::clone(&glusterd);
     std::thread::Builder::new().name("keeper".into()).spawn(move || keeper::follow(&follower, &follows))?;
+    let supervisor = Arc::clone(&glusterd);
+    std::thread::Builder::new().name("movers".into()).spawn(move || movers::supervise(&supervisor))?;
     let listeners = vec![Listener::Tcp(port), Listener::Unix(local)];
     let server = Arc::new(Server::new(Programs(Arc::clone(&glusterd)), listeners)?);
     if let Some(path) = &arguments.pid_file {

@@ -7,6 +7,7 @@ mod handover;
 mod names;
 mod patterns;
 mod peer;
+mod tasks;
 pub mod text;
 mod volume;
 pub mod xml;

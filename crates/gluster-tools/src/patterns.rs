@@ -38,6 +38,14 @@ pub const VOLUME: &[(&str, &str)] = &[
         "how often clients call bricks, and how long that takes",
     ),
     (
+        "volume rebalance <VOLNAME> {{fix-layout start} | {start [force]|stop|status}}",
+        "spread files over all bricks; with fix-layout, only files created from now on",
+    ),
+    (
+        "volume remove-brick <VOLNAME> [replica <COUNT>] <BRICK> ... <start|stop|status|commit|force>",
+        "move files off bricks and then remove the bricks, or reduce the replica count",
+    ),
+    (
         "volume replace-brick <VOLNAME> <SOURCE-BRICK> <NEW-BRICK> {commit force}",
         "another folder for a brick",
     ),
@@ -105,8 +113,6 @@ const UNLISTED: &[(&str, &str)] = &[
 
 /// Commands of 10.3 that are missing here, and what that means.
 const MISSING: &[(&str, &str)] = &[
-    ("volume rebalance", "files stay on the bricks where they are"),
-    ("volume remove-brick", "a volume keeps its bricks; `volume replace-brick` changes one for another"),
     ("volume quota", "directories have no limits"),
     ("volume inode-quota", "directories have no limits"),
     ("volume bitrot", "bricks do not check what they keep"),
@@ -211,7 +217,7 @@ mod tests {
             matches!(find(&words), Err(Failure::Refused(text)) if text.contains("is not a part of Lockstep"))
         };
         assert!(
-            refused("volume rebalance web start")
+            refused("volume bitrot web enable")
                 && refused("snapshot create a web")
                 && refused("volume quota")
         );

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use gluster_engine::admin::{BrickStatistics, PeerStatus, ProcessStatus, Role};
 use gluster_engine::pool::{Volume, standard_options};
+use gluster_engine::rebalance::NodeState;
 use gluster_format::statistics::{Calls, OPERATIONS, Period};
 
 /// Columns of a brick in `volume status` (`CLI_VOL_STATUS_BRICK_LEN`).
@@ -123,9 +124,10 @@ pub fn status(name: &str, processes: &[ProcessStatus]) -> String {
     text
 }
 
-/// `volume status tasks`: what goes on in the background. Nothing of ours does.
-pub fn tasks(name: &str) -> String {
-    format!("Task Status of Volume {name}\n{RULE}\nThere are no active volume tasks\n \n")
+/// `volume status tasks`: what goes on in the background.
+pub fn tasks(name: &str, task: Option<&NodeState>) -> String {
+    let task = task.map_or_else(|| "There are no active volume tasks\n".to_owned(), crate::tasks::summary);
+    format!("Task Status of Volume {name}\n{RULE}\n{task} \n")
 }
 
 /// `volume status clients`: who uses the bricks.
@@ -187,7 +189,7 @@ pub fn detail(name: &str, processes: &[ProcessStatus]) -> String {
 }
 
 /// `gf_uint64_2human_readable`.
-fn human(bytes: u64) -> String {
+pub(crate) fn human(bytes: u64) -> String {
     let units = [("PB", 50), ("TB", 40), ("GB", 30), ("MB", 20), ("KB", 10)];
     match units.iter().find(|(_, power)| bytes >> power > 0) {
         Some((unit, power)) => format!("{:.1}{unit}", bytes as f64 / (1_u64 << power) as f64),

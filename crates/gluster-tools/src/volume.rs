@@ -3,6 +3,7 @@
 mod healing;
 mod looking;
 mod profiling;
+mod rebalancing;
 mod setting;
 mod status;
 
@@ -41,6 +42,8 @@ pub fn command(gluster: &Gluster, verb: &str, rest: &[&str]) -> Result<String, F
         ("stop", [name, "force"]) => stop(gluster, name, true),
         ("delete", [name]) => delete(gluster, name),
         ("add-brick", [name, rest @ ..]) => add_brick(gluster, name, rest),
+        ("remove-brick", [name, rest @ ..]) => rebalancing::remove_brick(gluster, name, rest),
+        ("rebalance", [name, rest @ ..]) => rebalancing::rebalance(gluster, name, rest),
         ("replace-brick", [name, old, new, rest @ ..]) => replace_brick(gluster, name, old, new, rest),
         ("reset-brick", [name, old, rest @ ..]) => reset_brick(gluster, name, old, rest),
         _ => Err(misused()),

@@ -2,6 +2,7 @@
 
 use gluster_engine::admin::{BrickStatistics, PeerStatus, ProcessStatus, Role};
 use gluster_engine::pool::Volume;
+use gluster_engine::rebalance::NodeState;
 use gluster_format::statistics::{OPERATIONS, Period};
 
 /// `EG_INTRNL`: what went wrong is told in words.
@@ -70,7 +71,12 @@ pub fn done(inside: Vec<Node>) -> String {
 
 /// How something went that has no more to say than this.
 pub fn said(is_done: bool, text: &str) -> String {
-    if is_done { document(0, 0, text, Vec::new()) } else { document(-1, INTERNAL, text, Vec::new()) }
+    outcome(is_done, text, Vec::new())
+}
+
+/// The same with elements of the command's own.
+pub fn outcome(is_done: bool, text: &str, inside: Vec<Node>) -> String {
+    if is_done { document(0, 0, text, inside) } else { document(-1, INTERNAL, text, inside) }
 }
 
 /// The same where upstream also names the command.
@@ -153,8 +159,8 @@ pub enum About {
 }
 
 /// `volume status`.
-pub fn status(volumes: &[(String, Vec<ProcessStatus>)], about: About) -> String {
-    let volumes = volumes.iter().map(|(name, processes)| {
+pub fn status(volumes: &[(String, Vec<ProcessStatus>, Option<NodeState>)], about: About) -> String {
+    let volumes = volumes.iter().map(|(name, processes, task)| {
         let mut nodes = vec![text("volName", name)];
         if about != About::Tasks {
             // What heals has neither clients nor a disk.
@@ -165,7 +171,7 @@ pub fn status(volumes: &[(String, Vec<ProcessStatus>)], about: About) -> String 
             nodes.extend(shown.into_iter().map(|status| process(status, about)));
         }
         if matches!(about, About::Processes | About::Tasks | About::Clients) {
-            nodes.push(group("tasks", []));
+            nodes.push(group("tasks", task.iter().map(crate::tasks::xml_summary)));
         }
         group("volume", nodes)
     });

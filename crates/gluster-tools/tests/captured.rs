@@ -38,6 +38,7 @@ fn volume() -> Volume {
         options,
         user: String::new(),
         password: String::new(),
+        task: None,
         state: State::Started,
         version: 3,
     }
@@ -152,11 +153,14 @@ fn volume_get_all() {
 #[test]
 fn volume_status() {
     let listed = processes([(0, 155), (2, 99), (3, 99), (1, 99)]);
-    let said = text::status("webData", &listed) + " \n" + &text::tasks("webData");
+    let said = text::status("webData", &listed) + " \n" + &text::tasks("webData", None);
     assert_eq!(said, captured!("volume-status"));
     assert_eq!(text::detail("webData", &listed), captured!("volume-status-detail"));
     let listed = processes([(0, 155), (3, 99), (2, 99), (1, 99)]);
-    assert_eq!(xml::status(&[("webData".into(), listed)], About::Processes), captured!("volume-status-xml"));
+    assert_eq!(
+        xml::status(&[("webData".into(), listed, None)], About::Processes),
+        captured!("volume-status-xml")
+    );
 }
 
 #[test]

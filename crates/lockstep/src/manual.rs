@@ -158,6 +158,11 @@ pub const PAGES: &[Page] = &[
         }),
     },
     Page {
+        name: "gluster-rebalance",
+        section: 8,
+        source: Source::CommandLine(gluster_mount::rebalance_command_line),
+    },
+    Page {
         name: "glustershd",
         section: 8,
         source: Source::CommandLine(gluster_mount::glustershd_command_line),

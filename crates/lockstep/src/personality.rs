@@ -205,6 +205,12 @@ pub const PERSONALITIES: &[Personality] = &[
         link: None,
     },
     Personality {
+        name: "gluster-rebalance",
+        entry: gluster_mount::rebalance,
+        description: "Move files between the bricks of a GlusterFS volume, for glusterd",
+        link: None,
+    },
+    Personality {
         name: "glustershd",
         entry: gluster_mount::glustershd,
         description: "Bring bricks of a GlusterFS volume what they have missed, for glusterd",

@@ -45,6 +45,7 @@ impl Volume {
             inode.set_name(parent, name);
         }
         if is_connected {
+            self.heal_owner(&found, &layout).await;
             if let Place::Name(parent, name) = place
                 && found.iter().any(Result::is_err)
             {

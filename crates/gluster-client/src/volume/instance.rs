@@ -7,7 +7,7 @@ use gluster_format::fop::{
     Fsync, GetXattr, Lookup, MkNod, OpenDir, OpenedFd, PrePost, Release, RemoveXattr, Reply, Request,
     SetAttr, SetXattr, Unlink, Values,
 };
-use gluster_format::iatt::Iatt;
+use gluster_format::iatt::{Iatt, Times};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, brick};
 
@@ -144,6 +144,13 @@ impl<'a> Instance<'a> {
     pub async fn set_times(self, like: &Iatt) -> Result<Iatt, Errno> {
         let (atime, mtime) = (Some((like.atime, like.atime_nsec)), Some((like.mtime, like.mtime_nsec)));
         self.set(SetAttributes { atime, mtime, ..SetAttributes::default() }).await
+    }
+
+    /// Sets those stored times that are later than its own (`CTIME_MDATA_XDATA_KEY`).
+    pub async fn advance_times(self, times: &Times) -> Result<(), Errno> {
+        let values = Dict::from_iter([(&b"set-ctime-mdata"[..], Value::Times(times.clone().into()))]);
+        let request = SetXattr { gfid: self.gfid, values, ..SetXattr::default() };
+        self.change_metadata(Request::SetXattr(request)).await.map(drop)
     }
 
     /// The extended attributes that belong to the file rather than to its place: those of programs, and the stored times.

@@ -7,9 +7,9 @@ use gluster_format::fop::{MkDir, Request};
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use super::Volume;
 use super::instance::Instance;
 use super::names::new_gfid;
+use super::{SetAttributes, Volume};
 use crate::Errno;
 use crate::inode::DIRECTORY;
 use crate::layout::{LAYOUT, Layout, Part, UNCOMMITTED};
@@ -39,8 +39,9 @@ impl Volume {
         names.join(&b'/')
     }
 
-    /// The subvolumes that get a hash range of a directory, in the order of the ranges, with their weights.
-    pub(super) async fn shares(&self, gfid: Gfid, path: &[u8]) -> Vec<(usize, u64)> {
+    /// The subvolumes that get a hash range of a directory, in the order of the ranges, with their weights. For a directory
+    /// that `is_new`, full subvolumes are left out.
+    pub(super) async fn shares(&self, gfid: Gfid, path: &[u8], is_new: bool) -> Vec<(usize, u64)> {
         let options = &self.distribution;
         let mut order: Vec<usize> = (0..self.subvolumes.len()).collect();
         order.sort_by_key(|at| &self.subvolumes[*at].name);
@@ -49,6 +50,13 @@ impl Volume {
         order.rotate_left(first as usize % self.subvolumes.len());
         if options.is_decommissioned.contains(&false) {
             order.retain(|at| !options.is_decommissioned[*at]);
+        }
+        if is_new && order.len() > 1 {
+            let usages = self.usages().await;
+            let has_room = |at: &usize| usages[*at].is_none_or(|usage| usage.fits(0));
+            if order.iter().any(has_room) {
+                order.retain(has_room);
+            }
         }
         order.truncate(options.spread);
         if options.is_weighted && order.len() > 1 {
@@ -61,9 +69,9 @@ impl Volume {
         order.into_iter().map(|at| (at, 1)).collect()
     }
 
-    /// The layout that upstream would give a directory.
+    /// The layout that upstream would give a directory whose own is damaged.
     pub(super) async fn new_layout(&self, gfid: Gfid, path: &[u8], commit: u32) -> Layout {
-        self.empty_layout().divided(&self.shares(gfid, path).await, commit)
+        self.empty_layout().divided(&self.shares(gfid, path, false).await, commit)
     }
 
     /// The layout of a directory that is being created. It has no misplaced names, so it is committed from the start.
@@ -74,10 +82,8 @@ impl Volume {
         first: usize,
     ) -> Layout {
         let commit = if self.distribution.optimizes_lookups { self.known_commit() } else { UNCOMMITTED };
-        Layout {
-            metadata: Some(first),
-            ..self.new_layout(gfid, &self.path(parent, Some(name)), commit).await
-        }
+        let shares = self.shares(gfid, &self.path(parent, Some(name)), true).await;
+        Layout { metadata: Some(first), ..self.empty_layout().divided(&shares, commit) }
     }
 
     pub(super) fn empty_layout(&self) -> Layout {
@@ -85,6 +91,25 @@ impl Volume {
             parts: vec![None; self.subvolumes.len()],
             metadata: None,
             hash: Arc::clone(&self.distribution.hash),
+        }
+    }
+
+    /// Gives the metadata subvolume's owner and mode to subvolumes that have missed a change of them (`dht_dir_attr_heal`).
+    pub(super) async fn heal_owner(&self, found: &[Result<Found, Errno>], layout: &Layout) {
+        let Some(Ok(Found { attributes: model, .. })) = layout.metadata.map(|at| &found[at]) else { return };
+        let differs = |Found { attributes: own, .. }: &Found| {
+            (own.mode, own.uid, own.gid) != (model.mode, model.uid, model.gid)
+        };
+        for at in (0..found.len()).filter(|at| found[*at].as_ref().is_ok_and(differs)) {
+            let (mode, uid, gid) = (Some(model.mode & 0o7777), Some(model.uid), Some(model.gid));
+            // The next lookup tries again; it also corrects a heal that has overtaken a chmod.
+            let _ = Box::pin(self.instance(at, model.gfid).set(SetAttributes {
+                mode,
+                uid,
+                gid,
+                ..SetAttributes::default()
+            }))
+            .await;
         }
     }
 

@@ -42,6 +42,20 @@ pub(super) fn graph(volume: &Volume, reader: Reader) -> Graph<'_> {
     graph
 }
 
+/// The volfile of a mover, which sees shards as the files that they are on the bricks.
+pub fn rebalance(volume: &Volume) -> String {
+    let mut volume = volume.clone();
+    volume.options.retain(|(key, _)| {
+        !["performance.parallel-readdir", "cluster.nufa", "cluster.switch"].contains(&&**key)
+    });
+    let mut graph = Graph::new(&volume);
+    graph.bricks(Reader::Trusted);
+    graph.copies();
+    graph.distribution();
+    graph.tell_options(&volume.options, |_| None);
+    graph.text()
+}
+
 /// The volfile of the self-heal daemon of a replicated volume.
 pub fn self_heal(volume: &Volume) -> String {
     let mut graph = Graph::new(volume);
@@ -139,6 +153,14 @@ impl Graph<'_> {
         };
         let until = self.nodes.len();
         self.group(kind, from..until, until - from, |_| format!("{}-dht", volume.name));
+        let sets = volume.bricks.chunks(volume.replicas as usize).zip(&self.nodes[from..until]);
+        let leaving: Vec<_> = sets
+            .filter(|(set, _)| volume.is_decommissioned(&set[0]))
+            .map(|(_, node)| node.name.clone())
+            .collect();
+        if !leaving.is_empty() {
+            set(&mut self.nodes[until], "decommissioned-bricks", leaving.join(","));
+        }
     }
 
     /// Caches and the like, as far as they are on.

@@ -5,6 +5,7 @@ use uuid::Uuid;
 
 use super::{NewBrick, NewVolume, Peer, Pool, State, Volume};
 use crate::Refusal;
+use crate::rebalance::{Mode, RemovalStep};
 
 /// A change that somebody asks for. What is random or must be looked up was so before it was asked.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -97,6 +98,33 @@ pub enum Change {
         /// What comes.
         new: NewBrick,
     },
+    /// `volume rebalance … start`.
+    StartRebalance {
+        /// Which.
+        volume: String,
+        /// Of the new task.
+        id: Uuid,
+        /// What it does to files.
+        mode: Mode,
+    },
+    /// `volume rebalance … stop`.
+    StopRebalance {
+        /// Which.
+        volume: String,
+    },
+    /// `volume remove-brick`.
+    RemoveBricks {
+        /// Which.
+        volume: String,
+        /// HOST:PATH of each.
+        bricks: Vec<String>,
+        /// `replica`, if it is given.
+        replicas: Option<u32>,
+        /// The last word.
+        step: RemovalStep,
+        /// Of the task that `start` creates.
+        id: Uuid,
+    },
     /// `gluster hand-back`.
     HandBack,
     /// `gluster adopt` after that.
@@ -147,6 +175,13 @@ impl Pool {
             Change::Profile { volume, is_on } => self.profile(volume, *is_on),
             Change::AddBricks { volume, replicas, has_arbiter, bricks, force } => {
                 self.add_bricks(volume, *replicas, *has_arbiter, bricks, *force)
+            }
+            Change::StartRebalance { volume, id, mode } => {
+                self.change_volume(volume, |volume| volume.start_rebalance(*id, *mode))
+            }
+            Change::StopRebalance { volume } => self.change_volume(volume, Volume::stop_rebalance),
+            Change::RemoveBricks { volume, bricks, replicas, step, id } => {
+                self.change_volume(volume, |volume| volume.remove_bricks(bricks, *replicas, *step, *id))
             }
             Change::ReplaceBrick { volume, old, new } => self.replace_brick(volume, old, new),
         }

@@ -97,6 +97,7 @@ impl Pool {
             options: standard_options(new.replicas > 1),
             user: new.user.clone(),
             password: new.password.clone(),
+            task: None,
             state: State::Created,
             version: 1,
         });

@@ -102,7 +102,7 @@ impl Pool {
 }
 
 /// Gives a key another value where it stands, or puts it first.
-fn replace(options: &mut Vec<(String, String)>, key: &str, value: &str) {
+pub(super) fn replace(options: &mut Vec<(String, String)>, key: &str, value: &str) {
     match options.iter_mut().find(|(own, _)| own == key) {
         Some((_, own)) => value.clone_into(own),
         None => options.insert(0, (key.to_owned(), value.to_owned())),

@@ -61,7 +61,7 @@ fn starts(change: &Change, name: &str) -> bool {
 }
 
 /// Writes a file if it says something else; whether it did.
-fn write(path: &Path, text: &str) -> io::Result<bool> {
+pub(super) fn write(path: &Path, text: &str) -> io::Result<bool> {
     if std::fs::read(path).is_ok_and(|there| there == text.as_bytes()) {
         return Ok(false);
     }
@@ -81,6 +81,12 @@ impl Glusterd {
             served.into_iter().flat_map(|volume| &volume.bricks).map(Brick::to_string).collect();
         for brick in self.own_bricks(old).filter(|brick| !goes_on.contains(&brick.to_string())) {
             self.processes.stop_brick(&old.name, brick);
+        }
+        for brick in old.bricks.iter().filter(|brick| {
+            new.is_some_and(|new| new.bricks.iter().all(|kept| kept.to_string() != brick.to_string()))
+        }) {
+            let _ = std::fs::remove_file(self.settings.brick_store(&old.name, brick));
+            let _ = std::fs::remove_file(self.settings.brick_volfile(&old.name, brick));
         }
         if served.is_none() {
             self.processes.stop_self_heal(old);
@@ -131,7 +137,6 @@ impl Glusterd {
         let directory = self.settings.volume(&volume.name);
         std::fs::create_dir_all(directory.join("bricks"))?;
         write(&directory.join("info"), &store::volume(volume).to_string())?;
-        write(&directory.join("node_state.info"), &store::node_state().to_string())?;
         let name = &volume.name;
         let client = |reader| graph::client(volume, reader);
         write(&directory.join(format!("{name}.tcp-fuse.vol")), &client(Reader::Anybody))?;
@@ -148,7 +153,7 @@ impl Glusterd {
                 Processes::reload(running);
             }
         }
-        Ok(())
+        self.tend_mover(name)
     }
 
     fn write_brick(&self, volume: &Volume, brick: &Brick, port: u16) -> io::Result<()> {
@@ -158,7 +163,10 @@ impl Glusterd {
             (facts.real_path, facts.mount_directory, facts.file_system) =
                 disks::place(Path::new(&brick.path));
         }
-        write(&self.settings.brick_store(&volume.name, brick), &store::brick(brick, &facts).to_string())?;
+        write(
+            &self.settings.brick_store(&volume.name, brick),
+            &store::brick(volume, brick, &facts).to_string(),
+        )?;
         Ok(())
     }
 

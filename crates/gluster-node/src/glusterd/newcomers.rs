@@ -96,6 +96,7 @@ mod tests {
             options: Vec::new(),
             user: String::new(),
             password: String::new(),
+            task: None,
             state: gluster_engine::pool::State::Started,
             version: 1,
         }

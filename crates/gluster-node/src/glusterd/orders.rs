@@ -49,6 +49,7 @@ impl Glusterd {
 
     fn carry_out(&self, request: Request) -> Result<Answer, Refusal> {
         let pool = self.pool();
+        self.check_no_mover(&pool, &request)?;
         match request {
             Request::Probe { host } => return self.probe(&host).map(|remark| Answer::Done { remark }),
             Request::Detach { host, force } => self.detach(&host, force)?,
@@ -115,6 +116,14 @@ impl Glusterd {
             Request::SetHealing { volume, what, is_on } => {
                 self.propose(&pool, Change::SetHealing { volume, what, is_on })?;
             }
+            Request::RemoveBricks { volume, bricks, replicas, step } => {
+                return self.remove_bricks(&pool, &volume, &bricks, replicas, step);
+            }
+            Request::StartRebalance { volume, mode } => return self.start_rebalance(&pool, &volume, mode),
+            Request::RebalanceStatus { volume, stops } => {
+                return self.rebalance_status(&pool, &volume, stops);
+            }
+            Request::Task { volume } => return self.task_report(&volume).map(Answer::Task),
             Request::ReplaceBrick { volume, old, new } => self.replace(&pool, volume, &old, new)?,
             Request::ResetBrick { volume, brick } => self.reset_brick(&pool, &volume, &brick)?,
             Request::CommitBrick { volume, old, new, force } => {
@@ -125,7 +134,7 @@ impl Glusterd {
     }
 
     /// Asks for a change that would be taken as things are now: what is refused anyhow does not need a majority.
-    fn propose(&self, pool: &Pool, change: Change) -> Result<(), Refusal> {
+    pub(super) fn propose(&self, pool: &Pool, change: Change) -> Result<(), Refusal> {
         pool.clone().apply(&change)?;
         self.commit(change)
     }
@@ -385,6 +394,11 @@ impl Glusterd {
             Question::Crawls { volume } => {
                 self.own_crawls(&volume).map_or_else(Reply::Refused, Reply::Crawls)
             }
+            Question::NodeState { volume } => self
+                .pool()
+                .volume(&volume)
+                .map_or_else(Reply::Refused, |volume| Reply::NodeState(self.node_state(volume))),
+            Question::CheckDrained { volume, path } => done(self.check_drained(&volume, &path)),
             Question::StopBrick { volume, path } => {
                 let pool = self.pool();
                 let known = pool.volume(&volume).ok().and_then(|volume| {

@@ -132,6 +132,18 @@ pub enum Question {
         /// Of which volume.
         volume: String,
     },
+    /// Its progress in a volume's rebalance or `remove-brick`.
+    NodeState {
+        /// Which.
+        volume: String,
+    },
+    /// Whether a decommissioned brick holds no files any more.
+    CheckDrained {
+        /// Of which volume.
+        volume: String,
+        /// Which.
+        path: String,
+    },
     /// A brick's process is to end.
     StopBrick {
         /// Of which volume.
@@ -165,6 +177,8 @@ pub enum Reply {
     Refused(Refusal),
     /// Processes.
     Status(Vec<ProcessStatus>),
+    /// Progress.
+    NodeState(gluster_engine::rebalance::NodeState),
     /// Of bricks that run.
     Statistics(Vec<BrickStatistics>),
     /// For each brick of the volume; empty for those of other servers.

@@ -46,11 +46,11 @@ pub struct Running {
 pub struct Processes {
     settings: Settings,
     /// This program: it is `glusterfsd`, too.
-    program: PathBuf,
+    pub(super) program: PathBuf,
 }
 
 /// The process of a pid file, if it runs and names the word among its arguments, and these: numbers are used again.
-fn process(pid_file: &Path, word: &str) -> Option<(u32, Vec<String>)> {
+pub(super) fn process(pid_file: &Path, word: &str) -> Option<(u32, Vec<String>)> {
     let pid = fs::read_to_string(pid_file).ok()?.trim().parse().ok()?;
     let arguments = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let arguments: Vec<String> = String::from_utf8_lossy(&arguments).split('\0').map(str::to_owned).collect();
@@ -64,7 +64,7 @@ fn port(arguments: &[String]) -> Option<u16> {
 }
 
 /// Ends a process and waits until it has, and until its ports are free.
-fn end(pid: u32) {
+pub(super) fn end(pid: u32) {
     let Some(process) = Pid::from_raw(pid as i32) else { return };
     // A process that has no arguments any more may still have its files.
     let Ok(known) = rustix::process::pidfd_open(process, PidfdFlags::empty()) else { return };
@@ -82,7 +82,7 @@ fn end(pid: u32) {
 }
 
 /// Starts a process that outlives this one.
-fn spawn_apart(command: &mut Command) -> io::Result<Child> {
+pub(super) fn spawn_apart(command: &mut Command) -> io::Result<Child> {
     // SAFETY: setsid(2) is safe to call between fork and exec, and touches no memory.
     unsafe {
         command.pre_exec(|| rustix::process::setsid().map(drop).map_err(io::Error::from));
@@ -91,7 +91,7 @@ fn spawn_apart(command: &mut Command) -> io::Result<Child> {
 }
 
 /// Waits for a process in a thread of its own, so that it leaves no zombie, and says how it ended.
-fn watch(mut child: Child, what: String) {
+pub(super) fn watch(mut child: Child, what: String) {
     std::thread::spawn(move || {
         if let Ok(status) = child.wait() {
             tracing::info!("{what}: process {} has ended: {status}", child.id());

@@ -59,6 +59,8 @@ pub struct Glusterd {
     /// Ways to the others for messages of Raft.
     pub links: Links,
     pub(super) secret: RwLock<Secret>,
+    /// Held while a mover is started or ended.
+    pub(super) tending: Mutex<()>,
     pool: RwLock<Arc<Pool>>,
     consensus: OnceLock<Consensus>,
     news: Mutex<Sender<News>>,
@@ -83,6 +85,7 @@ impl Glusterd {
             watchers: Watchers::default(),
             links: Links::default(),
             secret: RwLock::new(secret),
+            tending: Mutex::default(),
             pool: RwLock::default(),
             consensus: OnceLock::new(),
             news: Mutex::new(news),

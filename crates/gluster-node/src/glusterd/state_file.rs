@@ -104,13 +104,18 @@ impl Glusterd {
         add("quorum_status", &"not_applicable");
         add("snapd_svc.online_status", &"Offline");
         add("snapd_svc.inited", &"True");
-        add("rebalance.id", &uuid::Uuid::nil());
-        add("rebalance.status", &"not_started");
-        for what in ["failures", "skipped", "lookedup", "files"] {
-            add(&format!("rebalance.{what}"), &0);
-        }
-        add("rebalance.data", &"0Bytes");
-        add("time_left", &0);
+        let task = self.node_state(volume);
+        add("rebalance.id", &task.id);
+        add(
+            "rebalance.status",
+            &["not_started", "started", "stopped", "completed", "failed"][task.status as usize],
+        );
+        add("rebalance.failures", &task.failures);
+        add("rebalance.skipped", &task.skipped);
+        add("rebalance.lookedup", &task.scanned);
+        add("rebalance.files", &task.files);
+        add("rebalance.data", &format!("{}Bytes", task.bytes));
+        add("time_left", &task.time_left_s.unwrap_or(0));
         if volume.is_replicated() {
             let is_online = volume.state == State::Started && self.processes.self_heal(volume).is_some();
             add("shd_svc.online_status", &if is_online { "Online" } else { "Offline" });

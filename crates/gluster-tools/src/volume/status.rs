@@ -2,6 +2,7 @@
 
 use gluster_engine::admin::{Answer, Place, ProcessStatus, Request, Role};
 use gluster_engine::pool::{State, Volume};
+use gluster_engine::rebalance::{NodeState, aggregate};
 
 use crate::conversation::{Failure, Gluster, misused, out_of_turn};
 use crate::patterns::meant;
@@ -51,7 +52,11 @@ pub fn status(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
         }
         for volume in &volumes {
             if volume.state == State::Started {
-                shown.push((volume.name.clone(), processes(gluster, &volume.name, about == About::Clients)?));
+                shown.push((
+                    volume.name.clone(),
+                    processes(gluster, &volume.name, about == About::Clients)?,
+                    task(gluster, &volume.name)?,
+                ));
             } else if !gluster.options.is_xml {
                 eprintln!("Volume {} is not started", volume.name);
                 said += " \n";
@@ -65,7 +70,7 @@ pub fn status(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
             chosen(volume, only, &all, processes).map_err(Failure::Refused)
         });
         match one {
-            Ok(processes) => shown.push((name.to_owned(), processes)),
+            Ok(processes) => shown.push((name.to_owned(), processes, task(gluster, name)?)),
             Err(Failure::Refused(why)) if gluster.options.is_xml => {
                 return Ok(xml::answered("volStatus", &why, Some(&why)));
             }
@@ -75,16 +80,25 @@ pub fn status(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
     if gluster.options.is_xml {
         return Ok(xml::status(&shown, about));
     }
-    for (name, processes) in &shown {
+    for (name, processes, task) in &shown {
         said += &match about {
             About::Processes if only.is_some() => text::status(name, processes) + " \n",
-            About::Processes => text::status(name, processes) + " \n" + &text::tasks(name),
+            About::Processes => text::status(name, processes) + " \n" + &text::tasks(name, task.as_ref()),
             About::Disks => text::detail(name, processes),
             About::Clients => text::clients(name, processes),
-            About::Tasks => text::tasks(name),
+            About::Tasks => text::tasks(name, task.as_ref()),
         };
     }
     Ok(said)
+}
+
+/// The volume's rebalance or `remove-brick`, summed over its servers.
+fn task(gluster: &Gluster, name: &str) -> Result<Option<NodeState>, Failure> {
+    match gluster.ask(&Request::Task { volume: name.to_owned() })? {
+        Answer::Task(nodes) => Ok((!nodes.is_empty()).then(|| aggregate(&nodes))),
+        Answer::Refused(refusal) => Err(Failure::Refused(refusal.0)),
+        _ => Err(out_of_turn()),
+    }
 }
 
 /// Of the processes those that somebody wants to see: a brick's, or what heals.

@@ -1,9 +1,11 @@
 //! Our client on real servers, on ours, on both at once, and beside the real client.
 
 mod healing;
+mod layouts;
 mod linearizable;
 mod mounting;
 mod moving;
+mod rebalance;
 mod workloads;
 
 use std::path::Path;
@@ -71,6 +73,8 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
             .chain(linearizable::SCENARIOS)
             .chain(workloads::SCENARIOS)
             .chain(healing::SCENARIOS)
+            .chain(layouts::SCENARIOS)
+            .chain(rebalance::SCENARIOS)
             .chain(CASES)
             .collect(),
         selection,

@@ -15,8 +15,7 @@ use crate::inode::{DIRECTORY, SYMBOLIC_LINK, kind};
 use crate::members::Members;
 use crate::replicate::{Counter, Lock, Place, Replicate};
 
-/// `AFR_ANON_DIR_PREFIX`: in this folder a brick keeps what has lost its name there, and has another one elsewhere.
-pub(crate) const RESCUED: &str = ".glusterfs-anonymous-inode-";
+pub(crate) use gluster_format::brick::RESCUED;
 
 /// That folder: its name in the root, and its gfid.
 #[derive(Clone, Debug)]

@@ -35,7 +35,8 @@ enum Pass {
 #[derive(Default)]
 struct Tally {
     work: u64,
-    moved: u64,
+    /// Files on decommissioned subvolumes.
+    leaving: usize,
     failures: u64,
 }
 
@@ -48,7 +49,7 @@ struct Crawl<'a> {
 }
 
 impl Volume {
-    /// Runs a rebalance to its end. If the volfile has `decommissioned-bricks`, it moves the files of those subvolumes only. Files that
+    /// Runs a rebalance to its end. If the volfile has `decommissioned-bricks`, it empties those subvolumes. Files that
     /// cannot be moved are logged, counted in `progress`, and stay usable.
     ///
     /// # Errors
@@ -56,8 +57,11 @@ impl Volume {
     pub async fn rebalance(&self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
         let mut crawl = Crawl { volume: self, plan, progress, pass: Pass::Layouts, tally: Tally::default() };
         crawl.check()?;
+        // A removal leaves layouts uncommitted. It renumbers subvolumes, so upstream's client then replaces link files, and in a committed
+        // layout a concurrent lookup would miss the file meanwhile: a shard would read as zeros.
+        let is_removal = self.distribution.is_decommissioned.contains(&true);
+        let commit = format!("{}\0", plan.commit_hash ^ u32::from(is_removal));
         for at in 0..self.subvolumes.len() {
-            let commit = format!("{}\0", plan.commit_hash);
             self.instance(at, ROOT).strict().set_xattr(VOLUME_COMMIT, commit.as_bytes()).await?;
         }
         let work = crawl.run(Pass::Layouts).await?.work;
@@ -66,7 +70,7 @@ impl Volume {
         for number in (0..PASSES_MAX).filter(|_| plan.moves_data) {
             let _ = self.port.sleep(LAYOUT_GRACE).await;
             let tally = crawl.run(Pass::Files { is_first: number == 0 }).await?;
-            if tally.failures == 0 && (tally.moved == 0 || !crawl.is_removal()) {
+            if tally.failures == 0 && tally.leaving == 0 {
                 break;
             }
         }
@@ -75,10 +79,6 @@ impl Volume {
 }
 
 impl Crawl<'_> {
-    fn is_removal(&self) -> bool {
-        self.volume.distribution.is_decommissioned.contains(&true)
-    }
-
     fn check(&self) -> Result<(), Errno> {
         if self.progress.stop.load(Relaxed) {
             return Err(Errno::INTR);
@@ -152,6 +152,7 @@ impl Crawl<'_> {
             };
             listed.await.inspect_err(|_| volume.close(directory, &mut cursor))?;
             if has_work && self.pass != Pass::Layouts && self.tally.failures == failures {
+                volume.hand_over(directory.gfid, &layout, at).await?;
                 self.set_commit(directory.gfid, &layout, at, plan.commit_hash).await?;
             }
         }
@@ -179,13 +180,13 @@ impl Crawl<'_> {
     ) -> Result<(), Errno> {
         let (volume, plan, progress) = (self.volume, self.plan, self.progress);
         let is_leaving = volume.distribution.is_decommissioned[at];
-        let may_move = is_leaving || !self.is_removal();
-        let moves = |file: &Named| may_move && !file.is_link && layout.subvolume(&file.name) != Some(at);
+        let moves = |file: &Named| !file.is_link && layout.subvolume(&file.name) != Some(at);
         let Pass::Files { is_first } = self.pass else {
             self.tally.work +=
                 files.iter().filter(|file| moves(file)).map(|file| work(&file.attributes)).sum::<u64>();
             return Ok(());
         };
+        self.tally.leaving += files.iter().filter(|file| is_leaving && moves(file)).count();
         if !layout.is_migrating() && files.iter().any(moves) {
             self.set_commit(parent, layout, at, MIGRATING).await?;
             let _ = volume.port.sleep(LAYOUT_GRACE).await;
@@ -207,7 +208,6 @@ impl Crawl<'_> {
             match outcome {
                 Ok(Outcome::Settled) => {}
                 Ok(Outcome::Moved { bytes }) => {
-                    self.tally.moved += 1;
                     progress.files.fetch_add(1, Relaxed);
                     progress.bytes.fetch_add(bytes, Relaxed);
                 }

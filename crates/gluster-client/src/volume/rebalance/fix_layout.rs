@@ -1,6 +1,7 @@
 //! Gives a directory the layout that fits the volume's present subvolumes (`dht_fix_layout_of_directory`).
 
 use gluster_format::Gfid;
+use gluster_format::brick::{MDATA, decode_mdata};
 
 use crate::layout::{Layout, Part};
 use crate::replicate::Place;
@@ -48,9 +49,29 @@ impl Volume {
         updated
     }
 
+    /// Saves what only a decommissioned subvolume may know of a directory: the time of its last change, and, if it is the metadata
+    /// subvolume, extended attributes that were set while another one was offline.
+    pub(super) async fn hand_over(&self, gfid: Gfid, layout: &Layout, from: usize) -> Result<(), Errno> {
+        let is_leaving = &self.distribution.is_decommissioned;
+        if !is_leaving[from] {
+            return Ok(());
+        }
+        let mut xattrs = self.instance(from, gfid).xattrs().await?;
+        let times = xattrs.remove(MDATA.as_bytes()).and_then(|bytes| decode_mdata(&bytes).ok());
+        for heir in (0..is_leaving.len()).filter(|at| !is_leaving[*at]).map(|at| self.instance(at, gfid)) {
+            if let Some(times) = &times {
+                heir.advance_times(times).await?;
+            }
+            if layout.metadata == Some(from) {
+                heir.replace_xattrs(&xattrs).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Fixes the ranges. Parts get the commit hash `mark`, except those that this rebalance has `committed` already.
     pub(super) async fn fix_layout(&self, gfid: Gfid, mark: u32, committed: u32) -> Result<Layout, Errno> {
-        let shares = self.shares(gfid, &self.path(gfid, None)).await;
+        let shares = self.shares(gfid, &self.path(gfid, None), false).await;
         let fix = |old: &Layout| {
             let is_leaving =
                 |(part, is_leaving): (&Option<Part>, &bool)| *is_leaving && part.is_some_and(Part::has_range);

@@ -12,7 +12,7 @@ use super::record::{Name, RECORD, Record, Replica};
 use crate::Errno;
 use crate::layout::LINK;
 use crate::replicate::{Place, is_link};
-use crate::volume::instance::{Instance, ONLY_CLOSED, ONLY_LINK_FILE, maintainer, optional};
+use crate::volume::instance::{Instance, ONLY_CLOSED, ONLY_LINK_FILE, Xattrs, maintainer, optional};
 use crate::volume::moving::{COPIED, is_phase_one};
 use crate::volume::names::LINK_MODE;
 
@@ -27,6 +27,25 @@ pub(super) struct Migration<'a> {
     pub source: OpenFile<'a>,
     pub destination: OpenFile<'a>,
     pub names: &'a [Name],
+}
+
+/// What clients change by relative amounts: the size by appends, and a sharded file's total size by XATTROP. It has to be equal on both
+/// sides when phase 1 begins, and cannot be corrected later: a change may be on its way.
+#[derive(PartialEq)]
+struct Extent {
+    size: u64,
+    shard: Xattrs,
+}
+
+impl Extent {
+    async fn of(file: Instance<'_>) -> Result<Self, Errno> {
+        const SHARD: &str = "trusted.glusterfs.shard.";
+        let member = file.lookup().await?.readable.data.iter().next().ok_or(Errno::IO)?;
+        let replicas = file.replicas(&[&format!("{SHARD}*")]).await?;
+        let (attributes, mut shard) = replicas.into_iter().nth(member).ok_or(Errno::NOENT)?;
+        shard.retain(|key, _| key.starts_with(SHARD.as_bytes()));
+        Ok(Self { size: attributes.size, shard })
+    }
 }
 
 /// Creates link files under all names of a file, and returns them as the file's destination.
@@ -115,9 +134,12 @@ impl<'a> Migration<'a> {
         destination.point_at(source.at).await?;
         destination.chown(&before).await?;
         destination.truncate(0).await?;
-        // Appends are mirrored as appends, so the sizes have to be equal before the first one.
-        let size = source.lookup().await?.attributes.size;
+        let extent = Extent::of(source).await?;
+        let size = extent.size;
         destination.truncate(size).await?;
+        for (key, value) in &extent.shard {
+            destination.set_xattr(key, value).await?;
+        }
         // The mode first: a file of mode 1000 with a link-to attribute would be a link file.
         let replaced = source.chmod(before.mode | COPIED).await?;
         if replaced.mode != before.mode {
@@ -125,26 +147,23 @@ impl<'a> Migration<'a> {
             return Err(Errno::BUSY);
         }
         source.point_at(destination.at).await?;
-        if source.lookup().await?.attributes.size == size {
-            Ok(Iatt { size, ..before })
-        } else {
-            Err(Errno::BUSY)
-        }
+        if Extent::of(source).await? == extent { Ok(Iatt { size, ..before }) } else { Err(Errno::BUSY) }
     }
 
     /// Records that the copy is complete, if it is.
     async fn verify(&self) -> Result<(), Errno> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         for _ in 0..CATCH_UP_ROUNDS {
-            let (original, copy) = futures_util::future::join(source.lookup(), destination.lookup()).await;
-            let (original, copy) = (original?, copy?);
+            let copy = destination.lookup().await?;
             // chmod and chown clear the phase-1 bits, and later writes have reached the source only.
             let is_mirrored = source.inspect().await?.iter().all(Replica::is_mirrored);
             let is_complete = copy.readable.data == destination.subvolume().with_contents();
             if !is_mirrored || !is_complete || source.names(self.names).await? != self.names {
                 break;
             }
-            if original.attributes.size == copy.attributes.size {
+            let (original, copy) =
+                futures_util::future::join(Extent::of(source), Extent::of(destination)).await;
+            if original? == copy? {
                 self.check()?;
                 return Record::Verified.write(destination).await;
             }
@@ -166,14 +185,20 @@ impl<'a> Migration<'a> {
         let mut attributes = source.lookup().await?.attributes;
         attributes.mode &= !COPIED | recorded_mode;
         let mut xattrs = source.xattrs().await?;
-        if let Some(acl) = xattrs.get_mut(ACCESS_ACL) {
-            clear_mode_entries(acl);
-        }
+        // It would set the mode, and so publish the destination early.
+        let acl = xattrs.remove(ACCESS_ACL);
         destination.chown(&attributes).await?;
         destination.replace_xattrs(&xattrs).await?;
         destination.set_times(&attributes).await?;
         self.check()?;
-        publish(destination, &attributes).await
+        publish(destination, &attributes, acl).await
+    }
+
+    /// Repeats the last step of a commit that has reached a brick with these attributes.
+    pub async fn complete_commit(&self, attributes: &Iatt) -> Result<(), Errno> {
+        let own = self.destination.file.xattrs().await?.remove(ACCESS_ACL);
+        let acl = own.or(self.source.file.xattrs().await?.remove(ACCESS_ACL));
+        publish(self.destination.file, attributes, acl).await
     }
 
     /// Puts the source into the trash (phase 2: a link file that keeps its contents), checks the destination, and then removes the source.
@@ -202,11 +227,17 @@ impl<'a> Migration<'a> {
 }
 
 /// Gives the destination the file's mode: from now on lookups take it for the file.
-pub(super) async fn publish(destination: Instance<'_>, attributes: &Iatt) -> Result<(), Errno> {
+async fn publish(destination: Instance<'_>, attributes: &Iatt, acl: Option<Vec<u8>>) -> Result<(), Errno> {
     if is_link(attributes) {
-        return destination.remove_xattrs(&[LINK]).await;
+        destination.remove_xattrs(&[LINK]).await?;
     }
-    destination.chmod(attributes.mode).await.map(drop)
+    destination.chmod(attributes.mode).await?;
+    // Upstream's bricks ignore an ACL for a link file.
+    if let Some(acl) = acl {
+        destination.set_xattr(ACCESS_ACL, &acl).await?;
+        destination.chmod(attributes.mode).await?;
+    }
+    Ok(())
 }
 
 /// Removes a retired source, if every brick of the destination has the file, or none (a program has removed it).
@@ -230,17 +261,4 @@ pub(super) async fn empty_trash(
 
 pub(super) async fn clear_marks(file: Instance<'_>) -> Result<(), Errno> {
     file.remove_xattrs(&[LINK, CHANGED, RECORD]).await
-}
-
-/// Setting an access ACL sets the mode, which would publish the destination early. This clears the three entries that stand for the mode
-/// (acl(5)); the chmod that publishes restores them.
-fn clear_mode_entries(acl: &mut [u8]) {
-    /// `ACL_USER_OBJ`, `ACL_MASK`, `ACL_OTHER`
-    const TAGS: [u8; 3] = [0x01, 0x10, 0x20];
-    // A version of 4 bytes; then tag and permissions of 2 bytes each, little-endian, and an id.
-    for entry in acl.get_mut(4..).unwrap_or_default().as_chunks_mut::<8>().0 {
-        if TAGS.contains(&entry[0]) {
-            entry[2] = 0;
-        }
-    }
 }

@@ -5,7 +5,7 @@ use gluster_format::Gfid;
 use gluster_format::brick::CHANGED;
 
 use super::copy::is_equal;
-use super::migrate::{Migration, clear_marks, empty_trash, publish};
+use super::migrate::{Migration, clear_marks, empty_trash};
 use super::record::{Name, RECORD, Record, Replica};
 use crate::layout::LINK;
 use crate::volume::instance::{Instance, optional};
@@ -87,10 +87,7 @@ async fn recover_source(
         }
         match published {
             None => migration.commit(mode).await?,
-            Some(copy) if copies.iter().any(Replica::is_link_file) => {
-                publish(destination, &copy.attributes).await?
-            }
-            Some(_) => {}
+            Some(copy) => migration.complete_commit(&copy.attributes).await?,
         }
         migration.retire().await
     };
@@ -103,7 +100,7 @@ async fn recover_source(
 async fn roll_back(source: Instance<'_>, destination: Option<Instance<'_>>, mode: u32) -> Result<(), Errno> {
     let Some(destination) = destination else { return unmark(source, mode).await };
     Record::Partial.write(destination).await?;
-    // An access ACL that a client has mirrored changes the mode.
+    // A client that took it for the file may have changed its mode.
     destination.chmod(LINK_MODE).await?;
     unmark(source, mode).await?;
     destination.truncate(0).await?;

@@ -37,6 +37,9 @@ const DIFFERS: &[(&str, &str)] = &[
     (r"Did you mean .*\?", "Did you mean …?"),
     // The number says which part of upstream has refused, or what it has to remark.
     (r"<opErrno>(0|2|107|30800)<", "<opErrno>NUMBER<"),
+    // How long a rebalance took.
+    (r"(?m) 0:\d\d:\d\d$", " DURATION"),
+    (r"<runtime>\d+\.\d\d<", "<runtime>NUMBER<"),
     // How fast disks are, and when they were.
     (r"Throughput .*", "Throughput"),
     (r"<(throughput|timeTaken)>.*<", "<$1>NUMBER<"),
@@ -58,7 +61,8 @@ macro_rules! commands {
 }
 
 /// All of them.
-pub const COMMANDS: &[Scenario<Ground>] = commands!["words" "create" "life" "set" "bricks" "looks"];
+pub const COMMANDS: &[Scenario<Ground>] =
+    commands!["words" "create" "life" "set" "bricks" "rebalance" "looks"];
 
 /// Those that begin without a pool, or with servers that may be missed.
 pub const OF_SERVERS: &[Scenario<Ground>] = &[

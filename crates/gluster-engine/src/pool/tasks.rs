@@ -1,0 +1,182 @@
+//! The changes that start and end a rebalance or a `remove-brick`. Whether movers still run is checked by the server that proposes them.
+
+use uuid::Uuid;
+
+use super::{Brick, State, Volume};
+use crate::Refusal;
+use crate::rebalance::{Mode, RemovalStep, Task};
+
+impl Volume {
+    /// `glusterd_rebalance_cmd_validate`
+    fn check_rebalance(&self) -> Result<(), Refusal> {
+        let name = &self.name;
+        if self.sets() < 2 {
+            return Refusal::new(format!(
+                "Volume {name} is not a distribute volume or contains only 1 brick.\nNot performing rebalance"
+            ));
+        }
+        if self.state != State::Started {
+            return Refusal::new(format!("Volume {name} needs to be started to perform rebalance"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn start_rebalance(&mut self, id: Uuid, mode: Mode) -> Result<(), Refusal> {
+        self.check_rebalance()?;
+        if self.removal().is_some() {
+            return Refusal::new(format!(
+                "A remove-brick task on volume {} is not yet committed. Either commit or stop the remove-brick task.",
+                self.name
+            ));
+        }
+        self.task = Some(Task::new(self, id, mode, Vec::new()));
+        Ok(())
+    }
+
+    /// Its latest rebalance.
+    ///
+    /// # Errors
+    /// If there is none to report on.
+    pub fn rebalance(&self) -> Result<&Task, Refusal> {
+        self.check_rebalance()?;
+        let task = self.task.as_ref().filter(|task| !task.is_removal());
+        task.ok_or_else(|| Refusal(format!("Rebalance not started for volume {}.", self.name)))
+    }
+
+    pub(super) fn stop_rebalance(&mut self) -> Result<(), Refusal> {
+        self.rebalance()?;
+        self.task = None;
+        Ok(())
+    }
+
+    /// `typed` are HOST:PATH; `id` is for the task that `start` creates.
+    pub(super) fn remove_bricks(
+        &mut self,
+        typed: &[String],
+        replicas: Option<u32>,
+        step: RemovalStep,
+        id: Uuid,
+    ) -> Result<(), Refusal> {
+        if matches!(step, RemovalStep::Status | RemovalStep::Stop) {
+            self.check_removal_of(typed)?;
+            self.task.take_if(|_| step == RemovalStep::Stop);
+            return Ok(());
+        }
+        let fewer = self.check_counts(typed.len(), replicas)?;
+        self.check_sets(typed, fewer)?;
+        let is_meant = |brick: &&Brick| typed.contains(&brick.to_string());
+        let ids: Vec<String> = self.bricks.iter().filter(is_meant).map(|brick| brick.id.clone()).collect();
+        if step == RemovalStep::Start {
+            self.check_removal_start(fewer)?;
+            self.task = Some(Task::new(self, id, Mode::Force, ids));
+            return Ok(());
+        }
+        let active = self.bricks.iter().filter(is_meant).find(|brick| !self.is_decommissioned(brick));
+        if let Some(brick) = active.filter(|_| step == RemovalStep::Commit) {
+            return Refusal::new(format!("Brick {brick} is not decommissioned. Use start or force option"));
+        }
+        self.bricks.retain(|brick| !ids.contains(&brick.id));
+        self.task = None;
+        if let Some(replicas) = fewer {
+            (self.replicas, self.has_arbiter) = (replicas, false);
+        }
+        if !self.is_replicated() {
+            super::set::replace(&mut self.options, "performance.client-io-threads", "on");
+        }
+        Ok(())
+    }
+
+    fn check_removal_of(&self, typed: &[String]) -> Result<(), Refusal> {
+        self.check_rebalance()?;
+        if self.removal().is_none() {
+            return Refusal::new(format!("remove-brick not started for volume {}.", self.name));
+        }
+        let is_leaving = |typed: &String| {
+            self.bricks.iter().any(|brick| brick.to_string() == *typed && self.is_decommissioned(brick))
+        };
+        if !typed.iter().all(is_leaving) {
+            return Refusal::new(format!("Incorrect brick for volume {}", self.name));
+        }
+        Ok(())
+    }
+
+    fn check_removal_start(&self, fewer: Option<u32>) -> Result<(), Refusal> {
+        let name = &self.name;
+        if fewer.is_some() {
+            return Refusal::new(
+                "Migration of data is not needed when reducing replica count. Use the 'force' option",
+            );
+        }
+        if self.state != State::Started {
+            return Refusal::new(format!(
+                "Volume {name} needs to be started before remove-brick (you can use 'force' or 'commit' to override this behavior)"
+            ));
+        }
+        if self.removal().is_some() {
+            return Refusal::new(format!(
+                "An earlier remove-brick task exists for volume {name}. Either commit it or stop it before starting a new task."
+            ));
+        }
+        Ok(())
+    }
+
+    /// The new replica count, if it is reduced (`gd_rmbr_validate_replica_count`).
+    fn check_counts(&self, count: usize, wanted: Option<u32>) -> Result<Option<u32>, Refusal> {
+        let (name, have) = (&self.name, self.replicas);
+        let is_whole_sets = count.is_multiple_of(have as usize);
+        Refusal::new(match wanted {
+            Some(wanted) if !self.is_replicated() => {
+                format!("replica count ({wanted}) option given for non replicate volume {name}")
+            }
+            Some(wanted) if wanted > have => {
+                format!("given replica count ({wanted}) option is more than volume {name}'s replica count ({have})")
+            }
+            Some(wanted) if wanted < have => {
+                let needed = self.sets() * (have - wanted) as usize;
+                if count == needed {
+                    return Ok(Some(wanted));
+                }
+                format!("need {needed}(xN) bricks for reducing replica count of the volume from {have} to {wanted}")
+            }
+            Some(_) if !is_whole_sets => {
+                format!("number of bricks provided ({count}) is not valid. need at least {have} (or {have}xN)")
+            }
+            _ if self.is_replicated() && self.sets() == 1 => {
+                "Removing bricks from replicate configuration is not allowed without reducing replica count explicitly.".into()
+            }
+            None if !is_whole_sets => format!("Remove brick incorrect brick count of {count} for replica {have}"),
+            _ => return Ok(None),
+        })
+    }
+
+    /// The bricks have to be whole replica sets, or equally many of each set.
+    fn check_sets(&self, typed: &[String], fewer: Option<u32>) -> Result<(), Refusal> {
+        let all: Vec<String> = self.bricks.iter().map(Brick::to_string).collect();
+        if let Some(unknown) = typed.iter().find(|brick| !all.contains(brick)) {
+            return Refusal::new(format!("Incorrect brick {unknown} for volume {}", self.name));
+        }
+        for set in all.chunks(self.replicas as usize) {
+            let leaving = set.iter().filter(|brick| typed.contains(brick)).count() as u32;
+            let keeps_arbiter = self.has_arbiter && !typed.contains(&set[set.len() - 1]);
+            return Refusal::new(match fewer {
+                None if !leaving.is_multiple_of(self.replicas) => {
+                    "Bricks not from same subvol for replica".into()
+                }
+                Some(fewer) if leaving != self.replicas - fewer => {
+                    format!("Remove exactly {} brick(s) from each subvolume.", self.replicas - fewer)
+                }
+                Some(1) if keeps_arbiter => {
+                    "Removed bricks must contain arbiter when converting to plain distribute.".into()
+                }
+                Some(_) if keeps_arbiter => {
+                    "Remove arbiter brick(s) only when converting from arbiter to replica 2 subvolume.".into()
+                }
+                _ => continue,
+            });
+        }
+        if all.iter().all(|brick| typed.contains(brick)) {
+            return Refusal::new("Deleting all the bricks of the volume is not allowed");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,177 @@
+//! `gluster-rebalance`: one server's mover. It runs [`Volume::rebalance`] until that has come through, and keeps the counters in a file.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+use clap::{CommandFactory, Parser};
+use futures_executor::block_on;
+use gluster_client::{Errno, RebalancePlan, RebalanceProgress, Volume};
+use gluster_engine::rebalance::{Mode, NodeState, Status};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use crate::links::Links;
+use crate::start::build;
+
+/// Between two updates of the state file.
+const REPORT_PERIOD: Duration = Duration::from_millis(500);
+/// Between two attempts; those that fail for an offline brick are not counted.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const ATTEMPTS_MAX: u32 = 5;
+
+/// Move the files of a GlusterFS volume to the bricks that their names hash to; glusterd starts it.
+///
+/// It waits for offline bricks, and logs to standard error. SIGTERM ends it; started again, it continues.
+#[derive(Parser)]
+#[command(name = "gluster-rebalance", version)]
+struct Arguments {
+    /// The volume's description
+    #[arg(short = 'f', long, value_name = "FILE")]
+    volfile: PathBuf,
+    /// The task and its counters, as glusterd's node_state.info; rewritten twice a second
+    #[arg(long, value_name = "FILE")]
+    state_file: PathBuf,
+    /// The volume's new commit hash, the same for all movers of a task
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(8..))]
+    commit_hash: u32,
+    /// Files to move at the same time
+    #[arg(long, value_name = "COUNT")]
+    parallelism: usize,
+    /// The subvolumes whose files it moves, counted from 0
+    #[arg(required = true)]
+    subvolumes: Vec<usize>,
+}
+
+/// What parses its command line.
+pub fn command_line() -> clap::Command {
+    Arguments::command()
+}
+
+/// The personality `gluster-rebalance`.
+pub fn rebalance(args: Vec<OsString>) -> ExitCode {
+    let arguments = Arguments::parse_from(std::iter::once("gluster-rebalance".into()).chain(args));
+    tracing_subscriber::fmt().with_ansi(false).with_target(false).with_writer(std::io::stderr).init();
+    let mut state = match std::fs::read_to_string(&arguments.state_file) {
+        Ok(text) => NodeState::read(&text),
+        Err(why) => {
+            tracing::error!("{}: {why}", arguments.state_file.display());
+            return ExitCode::FAILURE;
+        }
+    };
+    state.status = run(&arguments, &mut state).unwrap_or_else(|why| {
+        tracing::error!("{why}");
+        Status::Failed
+    });
+    state.time_left_s = None;
+    save(&arguments.state_file, &state);
+    tracing::info!(state.files, state.bytes, state.failures, state.skipped, "ends: {}", state.describe().1);
+    if state.status == Status::Failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+fn run(arguments: &Arguments, state: &mut NodeState) -> Result<Status, String> {
+    let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(|why| format!("signals: {why}"))?;
+    let text = std::fs::read_to_string(&arguments.volfile)
+        .map_err(|why| format!("{}: {why}", arguments.volfile.display()))?;
+    let links = Links::new("rebalance").map_err(|why| format!("threads: {why}"))?;
+    let (volume, _) = build(&text, &links)?;
+    let plan = RebalancePlan {
+        commit_hash: arguments.commit_hash,
+        moves_data: state.mode != Some(Mode::FixLayout),
+        is_forced: state.mode == Some(Mode::Force),
+        subvolumes: arguments.subvolumes.clone(),
+        parallelism: arguments.parallelism,
+    };
+    tracing::info!(task = %state.id, ?plan, "starts");
+    let mut meter = Meter { earlier: state.clone(), started: Instant::now(), first_work: None };
+    let progress = RebalanceProgress::default();
+    std::thread::scope(|scope| {
+        let (sender, receiver) = channel();
+        let (plan, progress) = (&plan, &progress);
+        scope.spawn(move || sender.send(persevere(&volume, plan, progress)));
+        loop {
+            let ended = receiver.recv_timeout(REPORT_PERIOD);
+            progress.stop.fetch_or(signals.pending().next().is_some(), Relaxed);
+            *state = meter.read(progress);
+            match ended {
+                Ok(outcome) => return outcome,
+                Err(RecvTimeoutError::Timeout) => save(&arguments.state_file, state),
+                Err(RecvTimeoutError::Disconnected) => return Err("the crawl has panicked".into()),
+            }
+        }
+    })
+}
+
+fn persevere(volume: &Volume, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<Status, String> {
+    let (mut attempts, mut logged) = (0, None);
+    loop {
+        let errno = match block_on(volume.rebalance(plan, progress)) {
+            Ok(()) => return Ok(Status::Completed),
+            // Whether it is stopped for good is glusterd's to say.
+            Err(Errno::INTR) => return Ok(Status::InProgress),
+            Err(errno) => errno,
+        };
+        attempts += u32::from(errno != Errno::NOTCONN);
+        if attempts == ATTEMPTS_MAX {
+            return Err(format!("the root directory: {}", std::io::Error::from_raw_os_error(errno.0)));
+        }
+        let situation = Some((errno, progress.scanned.load(Relaxed)));
+        if std::mem::replace(&mut logged, situation) != situation {
+            tracing::warn!(?errno, "paused until all bricks answer");
+        }
+        std::thread::sleep(RETRY_PAUSE);
+    }
+}
+
+/// Adds this process's progress to that of its predecessors.
+struct Meter {
+    earlier: NodeState,
+    started: Instant,
+    /// When work was first seen done in this pass, and how much.
+    first_work: Option<(Instant, u64)>,
+}
+
+impl Meter {
+    fn read(&mut self, progress: &RebalanceProgress) -> NodeState {
+        let (done, total) = (progress.work_done.load(Relaxed), progress.work_total.load(Relaxed));
+        self.first_work = self
+            .first_work
+            .filter(|(_, first)| *first <= done)
+            .or((done > 0).then(|| (Instant::now(), done)));
+        let time_left_s = self.first_work.filter(|(_, first)| *first < done).map(|(since, first)| {
+            (since.elapsed().as_secs_f64() * total.saturating_sub(done) as f64 / (done - first) as f64) as u64
+                + 1
+        });
+        let earlier = self.earlier.clone();
+        NodeState {
+            files: earlier.files + progress.files.load(Relaxed),
+            bytes: earlier.bytes + progress.bytes.load(Relaxed),
+            scanned: earlier.scanned + progress.scanned.load(Relaxed),
+            skipped: earlier.skipped + progress.skipped.load(Relaxed),
+            // Earlier failures are retried.
+            failures: progress.failures.load(Relaxed),
+            run_time_s: earlier.run_time_s + self.started.elapsed().as_secs(),
+            time_left_s,
+            ..earlier
+        }
+    }
+}
+
+/// Replaces the state file. The files' safety does not depend on it, so a failure is only logged.
+fn save(path: &Path, state: &NodeState) {
+    let new = path.with_extension("mover");
+    let saved = std::fs::File::create(&new).and_then(|mut file| {
+        file.write_all(state.store().to_string().as_bytes())?;
+        if state.status != Status::InProgress {
+            file.sync_all()?;
+        }
+        std::fs::rename(&new, path)
+    });
+    if let Err(why) = saved {
+        tracing::warn!("{}: {why}", path.display());
+    }
+}

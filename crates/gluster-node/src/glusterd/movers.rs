@@ -1,0 +1,111 @@
+//! This server's rebalance processes. Like bricks they outlive `glusterd`; unlike bricks they are restarted until their work is done.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use gluster_engine::pool::{State, Volume};
+use gluster_engine::rebalance::{NodeState, Status, Task};
+use gluster_engine::{graph, options};
+
+use super::keeper::write;
+use super::processes::{end, process, spawn_apart, watch};
+use super::server::Glusterd;
+
+/// How soon a dead mover is restarted.
+const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
+
+/// Restarts dead movers, for ever.
+pub fn supervise(glusterd: &Glusterd) {
+    loop {
+        std::thread::sleep(SUPERVISION_PERIOD);
+        let pool = glusterd.pool();
+        for volume in
+            pool.volumes.iter().filter(|volume| volume.task.as_ref().is_some_and(|task| !task.is_stopped))
+        {
+            if let Err(error) = glusterd.tend_mover(&volume.name) {
+                tracing::error!("volume {}: rebalance: {error}", volume.name);
+            }
+        }
+    }
+}
+
+/// Files that are moved at the same time (`cluster.rebal-throttle`).
+fn parallelism(volume: &Volume) -> usize {
+    match options::value(&volume.options, "cluster.rebal-throttle").unwrap_or_default() {
+        "lazy" => 1,
+        "aggressive" => 16,
+        other => other.parse().unwrap_or(4).clamp(1, 64),
+    }
+}
+
+impl Glusterd {
+    fn node_state_path(&self, volume: &Volume) -> PathBuf {
+        self.settings.volume(&volume.name).join("node_state.info")
+    }
+
+    /// Where upstream has it.
+    fn mover_pid_path(&self, volume: &Volume) -> PathBuf {
+        self.settings.volume(&volume.name).join(format!("rebalance/{}.pid", self.id))
+    }
+
+    fn stored_node_state(&self, volume: &Volume) -> NodeState {
+        NodeState::read(&fs::read_to_string(self.node_state_path(volume)).unwrap_or_default())
+    }
+
+    /// This server's progress in the volume's task.
+    pub(super) fn node_state(&self, volume: &Volume) -> NodeState {
+        NodeState::of(volume, self.id, self.stored_node_state(volume))
+    }
+
+    /// Makes the mover and `node_state.info` follow the volume's present task.
+    pub(super) fn tend_mover(&self, name: &str) -> io::Result<()> {
+        let _alone = self.tending.lock().unwrap_or_else(PoisonError::into_inner);
+        let pool = self.pool();
+        let Ok(volume) = pool.volume(name) else { return Ok(()) };
+        let active = volume
+            .task
+            .as_ref()
+            .filter(|task| !task.is_stopped && volume.state == State::Started && !pool.is_handed_back);
+        if let Some((pid, _)) = process(&self.mover_pid_path(volume), "rebalance") {
+            if active.is_some_and(|task| task.id == self.stored_node_state(volume).id) {
+                return Ok(());
+            }
+            end(pid);
+        }
+        // A pid file that outlives its process may come to name another one.
+        let _ = fs::remove_file(self.mover_pid_path(volume));
+        let state = self.node_state(volume);
+        write(&self.node_state_path(volume), &state.store().to_string())?;
+        match active {
+            Some(task) if state.status == Status::InProgress => self.start_mover(volume, task),
+            _ => Ok(()),
+        }
+    }
+
+    fn start_mover(&self, volume: &Volume, task: &Task) -> io::Result<()> {
+        let (name, directory) = (&volume.name, self.settings.volume(&volume.name));
+        let volfile = directory.join(format!("{name}-rebalance.vol"));
+        write(&volfile, &graph::rebalance(volume))?;
+        fs::create_dir_all(directory.join("rebalance"))?;
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.settings.logs.join(format!("{name}-rebalance.log")))?;
+        let mut command = Command::new(&self.processes.program);
+        command.arg0("lockstep").arg("gluster-rebalance").arg("--volfile").arg(volfile);
+        command.arg("--state-file").arg(self.node_state_path(volume));
+        command.arg(format!("--commit-hash={}", task.commit_hash()));
+        command.arg(format!("--parallelism={}", parallelism(volume)));
+        command.args(task.subvolumes_of(self.id).iter().map(usize::to_string));
+        let child =
+            spawn_apart(command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))?;
+        let pid = child.id();
+        watch(child, format!("rebalance of {name}"));
+        fs::write(self.mover_pid_path(volume), format!("{pid}\n")).inspect_err(|_| end(pid))
+    }
+}

@@ -1,0 +1,185 @@
+//! `volume rebalance` and `volume remove-brick`: the checks that need the servers' own state.
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use gluster_engine::Refusal;
+use gluster_engine::admin::{Answer, Place, Request, Role};
+use gluster_engine::pool::{Change, Pool, Volume};
+use gluster_engine::rebalance::{Mode, NodeReport, NodeState, RemovalStep, Status, aggregate};
+use gluster_format::brick::{LINK_TO, PRIVATE, RESCUED};
+use uuid::Uuid;
+
+use super::orders::Step;
+use super::peers::{Question, Reply};
+use super::server::Glusterd;
+
+impl Glusterd {
+    /// The progress of the servers that answer, this one last; empty if the volume has no task.
+    pub(super) fn task_report(&self, name: &str) -> Result<Vec<NodeReport>, Refusal> {
+        let pool = self.pool();
+        let volume = pool.volume(name)?;
+        let mut servers = volume.task.as_ref().map(|task| task.servers.clone()).unwrap_or_default();
+        servers.sort_by_key(|server| *server == self.id);
+        let replies = self.ask_all(servers.into_iter(), |_| Question::NodeState { volume: name.to_owned() });
+        let nodes = replies.into_iter().filter_map(|(server, reply)| {
+            let Ok(Reply::NodeState(state)) = reply else { return None };
+            let host = if server == self.id { "localhost" } else { pool.peer(server)?.name() };
+            // The server may not have applied the latest change yet.
+            Some(NodeReport { server, host: host.to_owned(), state: NodeState::of(volume, server, state) })
+        });
+        Ok(nodes.collect())
+    }
+
+    fn is_rebalancing(&self, name: &str) -> bool {
+        self.task_report(name).is_ok_and(|nodes| aggregate(&nodes).status == Status::InProgress)
+    }
+
+    /// Refuses the requests that would take the ground from under a running mover.
+    pub(super) fn check_no_mover(&self, pool: &Pool, request: &Request) -> Result<(), Refusal> {
+        let names: Vec<&String> = match request {
+            Request::Stop { volume, force: false }
+            | Request::AddBricks { volume, .. }
+            | Request::ReplaceBrick { volume, .. }
+            | Request::ResetBrick { volume, .. } => vec![volume],
+            Request::HandBack => pool.volumes.iter().map(|volume| &volume.name).collect(),
+            _ => Vec::new(),
+        };
+        let Some(name) = names.into_iter().find(|name| self.is_rebalancing(name)) else { return Ok(()) };
+        Refusal::new(match request {
+            Request::Stop { .. } => format!("rebalance session is in progress for the volume '{name}'"),
+            _ => format!("Volume name {name} rebalance is in progress. Please retry after completion"),
+        })
+    }
+
+    /// A mover needs every brick; and a server that does not answer may still run the mover of an earlier task.
+    fn check_online(&self, volume: &Volume, advice: &str) -> Result<(), Refusal> {
+        let processes = self.processes_of(volume, false);
+        for brick in &volume.bricks {
+            match processes.iter().find(|process| process.role == Role::Brick(brick.into())) {
+                None => return Refusal::new(format!("Host node of the brick {brick} is down")),
+                Some(process) if process.pid.is_none() => {
+                    return Refusal::new(format!("Found stopped brick {brick}. {advice}"));
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn start_rebalance(&self, pool: &Pool, name: &str, mode: Mode) -> Result<Answer, Refusal> {
+        let id = Uuid::new_v4();
+        let change = Change::StartRebalance { volume: name.to_owned(), id, mode };
+        pool.clone().apply(&change)?;
+        if self.is_rebalancing(name) {
+            return Refusal::new(format!("Rebalance on {name} is already started"));
+        }
+        self.check_online(pool.volume(name)?, &format!("Start it with 'gluster volume start {name} force'"))?;
+        self.propose(pool, change)?;
+        Ok(Answer::Done { remark: Some(id.to_string()) })
+    }
+
+    pub(super) fn rebalance_status(&self, pool: &Pool, name: &str, stops: bool) -> Result<Answer, Refusal> {
+        pool.volume(name)?.rebalance()?;
+        let mut nodes = self.task_report(name)?;
+        if stops {
+            nodes.iter_mut().for_each(|node| node.state.stop());
+            self.propose(pool, Change::StopRebalance { volume: name.to_owned() })?;
+        }
+        Ok(Answer::Task(nodes))
+    }
+
+    pub(super) fn remove_bricks(
+        &self,
+        pool: &Pool,
+        name: &str,
+        bricks: &[Place],
+        replicas: Option<u32>,
+        step: RemovalStep,
+    ) -> Result<Answer, Refusal> {
+        let (volume, id) = (pool.volume(name)?, Uuid::new_v4());
+        // A server has several names, and the volume knows its brick by one of them.
+        let canonical = |place: &Place| {
+            let server = super::names::server(pool, self.id, &place.host).ok();
+            let brick =
+                volume.bricks.iter().find(|brick| Some(brick.server) == server && brick.path == place.path);
+            brick.map_or_else(|| place.to_string(), ToString::to_string)
+        };
+        let bricks = bricks.iter().map(canonical).collect();
+        let change = Change::RemoveBricks { volume: name.to_owned(), bricks, replicas, step, id };
+        pool.clone().apply(&change)?;
+        let mut nodes = self.task_report(name)?;
+        let is_running = aggregate(&nodes).status == Status::InProgress;
+        let ended = Answer::Done { remark: volume.task.as_ref().map(|task| task.id.to_string()) };
+        let answer = match step {
+            RemovalStep::Status => return Ok(Answer::Task(nodes)),
+            RemovalStep::Stop => {
+                nodes.iter_mut().for_each(|node| node.state.stop());
+                Answer::Task(nodes)
+            }
+            RemovalStep::Start if is_running => {
+                return Refusal::new("Rebalance is in progress. Please retry after completion");
+            }
+            RemovalStep::Start => {
+                self.check_online(volume, "Use force option to remove the offline brick")?;
+                Answer::Done { remark: Some(id.to_string()) }
+            }
+            RemovalStep::Commit if is_running => {
+                return Refusal::new("use 'force' option as migration is in progress");
+            }
+            RemovalStep::Commit => {
+                // The disks decide, not the movers' counters.
+                for brick in volume.bricks.iter().filter(|brick| volume.is_decommissioned(brick)) {
+                    let question =
+                        Question::CheckDrained { volume: name.to_owned(), path: brick.path.clone() };
+                    self.demand(brick.server, &brick.host, question, Step::Staging)?;
+                }
+                ended
+            }
+            RemovalStep::Force => ended,
+        };
+        self.propose(pool, change).map(|()| answer)
+    }
+
+    /// Refuses if a brick of this server holds anything but directories and link files.
+    pub(super) fn check_drained(&self, name: &str, path: &str) -> Result<(), Refusal> {
+        // The mount point of a missing disk is empty too.
+        super::folders::check_marks(self.pool().volume(name)?, self.id)?;
+        match first_file(Path::new(path)) {
+            Ok(None) => Ok(()),
+            Ok(Some(file)) => Refusal::new(format!(
+                "{} has not been migrated; see {name}-rebalance.log. Stop and start the remove-brick again, or use 'force' \
+                 option to give up the files that are left",
+                file.display()
+            )),
+            Err(error) => Refusal::new(format!("{path} cannot be checked for files that are left: {error}")),
+        }
+    }
+}
+
+fn first_file(brick: &Path) -> io::Result<Option<PathBuf>> {
+    let is_private = |entry: &walkdir::DirEntry| {
+        let name = entry.file_name().to_string_lossy();
+        entry.depth() == 1 && (name == PRIVATE || name.starts_with(RESCUED))
+    };
+    for entry in
+        walkdir::WalkDir::new(brick).min_depth(1).into_iter().filter_entry(|entry| !is_private(entry))
+    {
+        let (metadata, path) = match entry.and_then(|entry| Ok((entry.metadata()?, entry.into_path()))) {
+            // Clients go on removing directories.
+            Err(error) if error.io_error().is_some_and(|error| error.kind() == io::ErrorKind::NotFound) => {
+                continue;
+            }
+            found => found?,
+        };
+        let is_link_file = || {
+            metadata.mode() & 0o7777 == 0o1000
+                && rustix::fs::lgetxattr(&path, LINK_TO, &mut [0_u8; 0]).is_ok()
+        };
+        if !metadata.is_dir() && !is_link_file() {
+            return Ok(Some(path));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,298 @@
+//! Our mover: `gluster volume rebalance` and `remove-brick` on a pool of ours. The original's client judges what is left.
+
+use anyhow::ensure;
+
+use super::super::gluster_servers::volume::Maker;
+use super::super::gluster_servers::{Ground, Pool, scenario};
+use super::pair;
+use crate::scenario::Scenario;
+
+pub(super) const SCENARIOS: &[Scenario<Ground>] = &[
+    scenario("rebalance-every-kind-of-file", false, |_| every_kind_of_file(Maker::Ours)),
+    scenario("rebalance-on-real-bricks", false, |_| every_kind_of_file(Maker::Original)),
+    scenario("rebalance-under-both-clients", false, |_| under_both_clients("replica 2", Maker::Ours)),
+    scenario("rebalance-under-load-on-real-bricks", false, |_| {
+        under_both_clients("replica 2", Maker::Original)
+    }),
+    scenario("rebalance-under-load-without-replicas", false, |_| under_both_clients("", Maker::Ours)),
+    scenario("rebalance-of-shards", false, |_| shards()),
+    scenario("rebalance-survives-kills", false, |_| survives_kills()),
+    scenario("rebalance-stops-and-estimates", false, |_| stops_and_estimates()),
+    scenario("remove-brick-refuses-to-lose-a-file", false, |_| refuses_to_lose_a_file()),
+];
+
+/// All that programs can see of `tree`.
+const DESCRIBE: &str = "find tree ! -type d | sort | xargs stat -c '%N %F %a %u:%g %s %h %i %t:%T %y'
+    find tree -type d | sort | xargs stat -c '%n %a %u:%g %i %y'
+    find tree -type f | sort | xargs md5sum
+    find tree -type f -o -type d | sort | xargs getfattr -d -e hex -m '^user|^system.posix'";
+
+/// Two servers with the started volume `v` on two pairs of bricks.
+pub(super) struct Site(pub Pool);
+
+impl Site {
+    pub fn new(replicas: &str, bricks: Maker) -> anyhow::Result<Self> {
+        let site = Self(Pool::joined(&[Maker::Ours; 2])?);
+        site.volume(&format!("create v {replicas} {} {} force", pair(0), pair(1)))?;
+        site.volume("start v")?;
+        site.serve(0, bricks).and(site.serve(1, bricks)).map(|()| site)
+    }
+
+    pub fn volume(&self, words: &str) -> anyhow::Result<String> {
+        self.0.run(0, &format!("gluster --mode=script volume {words}"))
+    }
+
+    fn serve(&self, number: u32, bricks: Maker) -> anyhow::Result<()> {
+        if bricks == Maker::Original {
+            self.0.run(
+                0,
+                &format!(
+                    "set -e; for brick in {}; do gluster --mode=script hand-back $brick force; done",
+                    pair(number)
+                ),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn add(&self, number: u32, bricks: Maker) -> anyhow::Result<()> {
+        self.volume(&format!("add-brick v {} force", pair(number)))?;
+        self.serve(number, bricks)
+    }
+
+    /// Runs a script in a new mount of the original's, which has nothing cached.
+    pub fn judge(&self, script: &str) -> anyhow::Result<String> {
+        self.mount_real("judge")?;
+        let said = self.0.run_at_client(&format!("set -e; cd /mnt/judge; {script}"));
+        self.0.run_at_client("umount /mnt/judge").and(said)
+    }
+
+    fn mount_real(&self, name: &str) -> anyhow::Result<()> {
+        let mount =
+            format!("mkdir -p /mnt/{name}; mount -t glusterfs -o acl gluster-00-servers:/v /mnt/{name}");
+        self.0.run_at_client(&mount).map(drop)
+    }
+
+    /// Waits until the task has ended; returns the files moved, and the failures.
+    pub fn finish(&self, task: &str) -> anyhow::Result<(u32, u32)> {
+        self.0.run(0, "while gluster volume status v tasks | grep -q 'in progress'; do sleep 0.3; done")?;
+        let status = self.volume(&format!("{task} status --xml"))?;
+        let total = |name: &str| {
+            status
+                .rsplit(&format!("<{name}>"))
+                .next()
+                .and_then(|rest| rest.split('<').next())
+                .unwrap_or_default()
+        };
+        ensure!(total("statusStr").ends_with("completed"), "{status}{}", self.logs()?);
+        Ok((total("files").parse()?, total("failures").parse()?))
+    }
+
+    fn succeed(&self, task: &str) -> anyhow::Result<()> {
+        let (files, failures) = self.finish(task)?;
+        ensure!(files > 0 && failures == 0, "{task}: {files} files, {failures} failures\n{}", self.logs()?);
+        Ok(())
+    }
+
+    fn on_both(&self, script: &str) -> anyhow::Result<String> {
+        Ok(self.0.run(0, script)? + &self.0.run(1, script)?)
+    }
+
+    fn logs(&self) -> anyhow::Result<String> {
+        self.on_both("tail -n 20 /var/log/glusterfs/v-rebalance.log || true")
+    }
+
+    /// Spreads the files over a third pair, then empties the first.
+    fn grow_and_drain(&self, bricks: Maker) -> anyhow::Result<()> {
+        self.add(2, bricks)?;
+        self.volume("rebalance v start force")?;
+        self.succeed("rebalance v")?;
+        self.volume(&format!("{} start", removal()))?;
+        self.succeed(&removal())
+    }
+
+    /// Removes the first pair; no brick may have anything left of a migration.
+    fn commit(&self) -> anyhow::Result<()> {
+        self.volume(&format!("{} commit", removal()))?;
+        let left = self.on_both(
+            "getfattr -hR -m dht.migration /srv/b?/* 2>/dev/null; find /srv/b?/* -type f -perm -3000",
+        )?;
+        ensure!(left.is_empty(), "left on bricks:\n{left}");
+        Ok(())
+    }
+
+    /// Runs `work`, which empties the first pair, beside one `load.py` for each mount with its words; then commits and compares.
+    fn under_load(
+        &self,
+        loads: &[(&str, &str)],
+        work: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let folder = tempfile::tempdir()?;
+        std::fs::write(folder.path().join("load.py"), include_str!("rebalance/load.py"))?;
+        let expected = std::thread::scope(|scope| {
+            let start = |&(mount, words): &(&str, &str)| {
+                let line = format!(
+                    "cd {}; python3 load.py /mnt/{mount}/{mount} {mount} {words}",
+                    folder.path().display()
+                );
+                let load = scope.spawn(move || self.0.run_at_client(&line));
+                while !folder.path().join(mount).exists() && !load.is_finished() {
+                    std::thread::sleep(std::time::Duration::from_millis(100));
+                }
+                load
+            };
+            let running: Vec<_> = loads.iter().map(start).collect();
+            let worked = work();
+            loads.iter().for_each(|(mount, _)| drop(std::fs::remove_file(folder.path().join(mount))));
+            worked.and(
+                running
+                    .into_iter()
+                    .map(|load| load.join().expect("no panic"))
+                    .collect::<anyhow::Result<Vec<_>>>(),
+            )
+        })?;
+        self.commit()?;
+        for ((mount, _), expected) in loads.iter().zip(expected) {
+            let script = "for f in $(ls); do echo $(md5sum < $f | cut -c-32) $(stat -c %a $f) $f; done";
+            same(&self.judge(&format!("cd {mount}; {script}"))?, &expected, mount)?;
+        }
+        Ok(())
+    }
+}
+
+fn removal() -> String {
+    format!("remove-brick v {}", pair(0))
+}
+
+pub(super) fn same(found: &str, expected: &str, what: &str) -> anyhow::Result<()> {
+    let only = |one: &str, other: &str| {
+        one.lines().filter(|line| other.lines().all(|known| known != *line)).collect::<Vec<_>>().join("\n")
+    };
+    ensure!(
+        found == expected,
+        "{what}: found\n{}\ninstead of\n{}",
+        only(found, expected),
+        only(expected, found)
+    );
+    Ok(())
+}
+
+fn every_kind_of_file(bricks: Maker) -> anyhow::Result<()> {
+    let site = Site::new("replica 2", bricks)?;
+    site.judge(include_str!("rebalance/tree.sh"))?;
+    let (before, names) = (site.judge(DESCRIBE)?, site.judge("find tree | xargs")?);
+    site.grow_and_drain(bricks)?;
+    site.commit()?;
+    same(&site.judge(DESCRIBE)?, &before, "after remove-brick")?;
+    site.add(3, bricks)?;
+    site.volume("rebalance v start force")?;
+    site.succeed("rebalance v")?;
+    // By name before any listing: in a committed layout the client asks the hashed subvolume only.
+    site.judge(&format!("stat {names}"))?;
+    same(&site.judge(DESCRIBE)?, &before, "tree")?;
+    let filled = site.on_both("find /srv/b?/tree -name 'sparse*' -printf '%k %p\\n' | awk '$1 > 64'")?;
+    ensure!(filled.is_empty(), "holes were filled:\n{filled}");
+    Ok(())
+}
+
+fn under_both_clients(replicas: &str, bricks: Maker) -> anyhow::Result<()> {
+    let site = Site::new(replicas, bricks)?;
+    site.0.mount("v", Maker::Ours)?;
+    site.mount_real("real")?;
+    site.under_load(&[("v", "appends names lists"), ("real", "appends names retries")], || {
+        site.grow_and_drain(bricks)
+    })
+}
+
+/// The original's client writes to sharded files, whose size is a counter in an attribute of their first piece.
+fn shards() -> anyhow::Result<()> {
+    let site = Site::new("replica 2", Maker::Ours)?;
+    site.volume("set v features.shard on")?;
+    site.volume("set v features.shard-block-size 4MB")?;
+    site.add(2, Maker::Ours)?;
+    site.mount_real("real")?;
+    site.under_load(&[("real", "")], || {
+        site.volume(&format!("{} start", removal())).and_then(|_| site.succeed(&removal()))
+    })
+}
+
+/// Freezes the first server's mover while a file of the first pair is in phase 1, and sets `$mover`.
+const CATCH_MOVER: &str = "set -e
+    is_copying() { find /srv/b0/* -type f -perm -3000 2>/dev/null | grep -q .; }
+    while :; do
+        grep -qx status=1 /var/lib/glusterd/vols/v/node_state.info
+        if mover=$(cat /var/lib/glusterd/vols/v/rebalance/*.pid) && is_copying && kill -STOP $mover; then
+            if is_copying; then break; fi
+            kill -CONT $mover
+        fi
+        sleep 0.02
+    done";
+
+/// The mover, `glusterd`, a source brick and a destination brick die in the middle of a file, while both clients write.
+fn survives_kills() -> anyhow::Result<()> {
+    let site = Site::new("replica 2", Maker::Ours)?;
+    site.volume("set v cluster.rebal-throttle lazy")?;
+    site.0.mount("v", Maker::Ours)?;
+    site.mount_real("real")?;
+    site.under_load(&[("v", ""), ("real", "")], || {
+        site.volume(&format!("{} start", removal()))?;
+        site.0.run(0, &format!("{CATCH_MOVER}; kill -9 $mover"))?;
+        for brick in ["b0", "b1"] {
+            site.0.run(0, &format!("sleep 3; {CATCH_MOVER}; kill -9 $(cat /run/gluster/vols/v/*-{brick}.pid); kill -CONT $mover"))?;
+            site.0.wait_for(0, "gluster volume status v | grep -q ' N  '")?;
+            site.volume("start v force")?;
+        }
+        site.0.run(0, &format!("{CATCH_MOVER}; kill -9 $mover $(cat /run/glusterd.pid)"))?;
+        site.0.wait_for(0, "! kill -0 $(cat /run/glusterd.pid)")?;
+        site.0.start_glusterd(0, Maker::Ours)?;
+        site.succeed(&removal())
+    })
+}
+
+fn stops_and_estimates() -> anyhow::Result<()> {
+    let site = Site::new("replica 2", Maker::Ours)?;
+    site.volume("set v cluster.rebal-throttle lazy")?;
+    site.judge("mkdir tree; for n in $(seq 400); do echo $n > tree/$n; done")?;
+    let before = site.judge(DESCRIBE)?;
+    site.volume(&format!("{} start", removal()))?;
+    site.0.wait_for(0, &format!("gluster volume {} status | grep 'time left .* 0:..:..$'", removal()))?;
+    site.0.run(0, CATCH_MOVER)?;
+    for words in [format!("{} commit", removal()), format!("add-brick v {} force", pair(2)), "stop v".into()]
+    {
+        site.volume(&format!("{words} 2>&1 | grep 'failed: .* is in progress'"))?;
+    }
+    site.0.run(0, "kill -CONT $(cat /var/lib/glusterd/vols/v/rebalance/*.pid)")?;
+    site.volume(&format!("{} stop | grep 'localhost .* stopped'", removal()))?;
+    site.0.wait_for(
+        0,
+        "! find /srv/b0/tree -perm -3000 | grep . && ! ls /var/lib/glusterd/vols/v/rebalance/*.pid",
+    )?;
+    same(&site.judge(DESCRIBE)?, &before, "after stop")?;
+    site.volume("rebalance v start")?;
+    site.succeed("rebalance v")?;
+    same(&site.judge(DESCRIBE)?, &before, "after rebalance")
+}
+
+/// Locked files stay where their locks are, and `commit` is refused until they have moved.
+fn refuses_to_lose_a_file() -> anyhow::Result<()> {
+    let site = Site::new("replica 2", Maker::Ours)?;
+    site.0.mount("v", Maker::Ours)?;
+    site.0.run_at_client("cd /mnt/v; mkdir tree; for n in $(seq 12); do echo $n > tree/$n; done")?;
+    let before = site.judge(DESCRIBE)?;
+    let name = site.0.run(0, "cd /srv/b0; ls tree/* | head -1")?;
+    let locked = std::fs::File::options().write(true).open(site.0.mounted("v").join(name.trim()))?;
+    rustix::fs::fcntl_lock(&locked, rustix::fs::FlockOperation::LockExclusive)?;
+    site.volume(&format!("{} start", removal()))?;
+    ensure!(site.finish(&removal())?.1 == 1, "not one failure:\n{}", site.logs()?);
+    site.volume(&format!(
+        "{} commit 2>&1 | grep 'failed: /srv/b0/{} has not been migrated'",
+        removal(),
+        name.trim()
+    ))?;
+    drop(locked);
+    site.volume(&format!("{} stop", removal()))?;
+    site.volume(&format!("{} start", removal()))?;
+    site.succeed(&removal())?;
+    site.commit()?;
+    same(&site.judge(DESCRIBE)?, &before, "tree")
+}
