@@ -156,6 +156,8 @@ impl Crawl<'_> {
                 self.set_commit(directory.gfid, &layout, at, plan.commit_hash).await?;
             }
         }
+        // A brick at the root of an ext4 has this directory. Without a gfid it is no part of the volume.
+        children.remove(&(b"lost+found".to_vec(), Gfid::default()));
         Ok(children)
     }
 
