@@ -9,6 +9,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("bricks", &["gluster-00", "gluster-01", "gluster-02", "gluster-03"]),
     ("webs", &["webHead0", "webHead1"]),
     ("new-bricks", &["gluster-04", "gluster-05"]),
+    ("all-bricks", &["gluster-00", "gluster-01", "gluster-02", "gluster-03", "gluster-04", "gluster-05"]),
     ("all-webs", &["webHead0", "webHead1", "webHead2"]),
     ("visitor", &["visitor"]),
 ];
