@@ -1,7 +1,7 @@
 //! Delay-based throttling, after LEDBAT (RFC 6817).
 //!
 //! Every step of a heal begins with a LOOKUP, which queues on the bricks like a program's call. While its round trip stays near the
-//! shortest one seen, more steps run at once. When it grows, fewer do, and at last the healer pauses between steps.
+//! shortest one seen, more steps run at once. When it grows, fewer do, and at last the healer pauses between the blocks of large files.
 
 use std::time::Duration;
 
@@ -14,6 +14,9 @@ use crate::replicate::Replicate;
 /// Queueing delay above which healing backs off.
 const TARGET_DELAY: Duration = Duration::from_millis(5);
 
+/// Small steps that run at once even on busy bricks: they cost little, and until they are done the volume lacks redundancy.
+const WINDOW_MIN: usize = 8;
+
 /// Healing goes on however busy the bricks are.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
@@ -24,13 +27,13 @@ pub(super) struct Throttle {
     window_max: usize,
     /// The shortest round trip so far.
     base: Duration,
-    /// Before each step.
+    /// Before each heavy step.
     pause: Duration,
 }
 
 impl Throttle {
-    pub const fn new(window_max: usize) -> Self {
-        Self { window: 1, window_max, base: Duration::MAX, pause: Duration::ZERO }
+    pub fn new(window_max: usize) -> Self {
+        Self { window: WINDOW_MIN.min(window_max), window_max, base: Duration::MAX, pause: Duration::ZERO }
     }
 
     pub fn observe(&mut self, round_trip: Duration) {
@@ -39,8 +42,7 @@ impl Throttle {
         self.pause = Duration::ZERO;
         if delay <= TARGET_DELAY {
             self.window = (self.window + 1).min(self.window_max);
-        } else if self.window > 1 {
-            // A whole window of late replies brings it down to one.
+        } else if self.window > WINDOW_MIN {
             self.window -= 1;
         } else {
             self.pause = delay.min(PAUSE_MAX);
@@ -60,7 +62,7 @@ impl Replicate {
                 results.extend(running.next().await);
             }
             let pause = locked(throttle).pause;
-            if running.is_empty() && !pause.is_zero() {
+            if weight >= WINDOW_MIN && running.is_empty() && !pause.is_zero() {
                 let _ = self.port.sleep(pause).await;
             }
             running.push(step);
@@ -84,9 +86,9 @@ mod tests {
             (throttle.window, throttle.pause.as_millis())
         };
         assert_eq!(after(20, 30), (16, 0));
-        assert_eq!(after(15, 40), (1, 0));
-        assert_eq!(after(1, 40), (1, 10));
-        assert_eq!(after(1, 4000), (1, 50));
-        assert_eq!(after(3, 31), (4, 0));
+        assert_eq!(after(8, 40), (8, 0));
+        assert_eq!(after(1, 40), (8, 10));
+        assert_eq!(after(1, 4000), (8, 50));
+        assert_eq!(after(3, 31), (11, 0));
     }
 }
