@@ -41,7 +41,11 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
             }
             Err(Unresolved::NotSplit) => {}
             Err(Unresolved::Failed(errno)) => return Err(lookup_failed(&shown, errno)),
-            Err(why) => return Err(Failure::plain(format!("{why} for file {shown}"))),
+            Err(why) => {
+                // Upstream exits with 0 here, and its tests rely on this being the last line.
+                say(format!("{why} for file {shown}"));
+                return Ok(());
+            }
         }
     }
     inode(volume, FileName::Path(typed), &shown, by)

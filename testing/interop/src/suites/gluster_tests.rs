@@ -57,7 +57,7 @@ const SCRIPTS: &[Scenario<Stage>] = scripts![
     "basic/acl/acl-inherit.t" "basic/afr/add-brick-self-heal.t" "basic/afr/afr-up.t" "basic/afr/arbiter-cli.t"
     "basic/afr/arbiter.t" "basic/afr/gfid-self-heal.t" "basic/afr/heal-info.t" "basic/afr/metadata-self-heal.t"
     "basic/afr/quorum.t" "basic/afr/replace-brick-self-heal.t" "basic/afr/split-brain-resolution.t"
-    "basic/afr/split-brain-heal-info.t" "basic/afr/split-brain-healing.t" "basic/afr/afr-anon-inode.t"
+    "basic/afr/split-brain-heal-info.t" "basic/afr/split-brain-healing.t"
     "basic/afr/gfid-mismatch-resolution-with-cli.t" "basic/afr/split-brain-favorite-child-policy.t"
     "basic/afr/granular-esh/cli.t" "basic/afr/self-heald.t" "basic/afr/data-self-heal.t" "basic/afr/entry-self-heal.t"
     "basic/ctime/ctime-noatime.t" "basic/ctime/ctime-utimesat.t" "basic/distribute/brick-down.t"

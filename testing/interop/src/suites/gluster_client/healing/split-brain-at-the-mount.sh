@@ -3,6 +3,9 @@ create 2
 write 'mkdir d; echo old | tee data mode fine >/dev/null'
 without 1 'echo first >data; chmod 700 mode; echo 1 | tee d/gfid d/type d/one >/dev/null'
 without 0 'echo other >data; chmod 750 mode; echo 2 | tee d/gfid d/two >/dev/null; mkdir d/type'
+# Equal sizes and times: nothing tells the kernel that another choice has other contents.
+times=$(getfattr --only-values -n trusted.glusterfs.mdata /srv/b0/data | base64 -w0)
+setfattr -n trusted.glusterfs.mdata -v 0s$times /srv/b1/data
 attach
 for f in data mode d/gfid d/type; do
     try "read('$f')" "append('$f')" "os.chmod('$f', 0o600)" "os.truncate('$f', 0)" "os.setxattr('$f', 'user.a', b'1')"

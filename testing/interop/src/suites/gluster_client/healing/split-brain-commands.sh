@@ -4,14 +4,18 @@ create 2
 volume set v features.ctime off
 data="bigger latest source by-gfid both rest1 rest2"
 write 'mkdir dir names; for f in $data same mode fine; do echo old >$f; done'
-without 1 'for f in $data names/{bigger,latest,source}; do echo first and long >$f; done; echo 1 >same; chmod 700 mode both dir'
-without 0 'for f in $data names/{bigger,latest,source}; do echo second >$f; done; echo 2 >same; chmod 750 mode both dir'
+without 1 'for f in $data names/{bigger,latest,source}; do echo first and long >$f; done; echo 1 | tee same >names/same
+    chmod 700 mode both dir'
+without 0 'for f in $data names/{bigger,latest,source}; do echo second >$f; done; echo 2 | tee same >names/same
+    chmod 750 mode both dir'
 heal info summary
 heal split-brain bigger-file /names/bigger
+heal split-brain bigger-file /names/same
+heal split-brain latest-mtime /names/same
 heal split-brain latest-mtime /names/latest
 heal split-brain source-brick $host:/srv/b1 /names/source
 start_daemon
-await nudged eval '! bricks names names/{bigger,latest,source} | grep trusted.afr'
+await nudged eval '! bricks names names/{same,bigger,latest,source} | grep trusted.afr'
 stop_daemon
 infos $data same mode dir
 bricks
