@@ -121,7 +121,10 @@ impl Volume {
                 Some(fds) => Request::FStat(FStat { gfid, fd: fds[member], ..FStat::default() }),
                 None => Request::Stat(Stat { gfid, ..Stat::default() }),
             };
-            let answer = self.subvolumes[at].read(inode, caller, counter, request).await?;
+            let answer = match self.subvolumes[at].read(inode, caller, counter, request).await {
+                Err(Errno::IO) => return Box::pin(self.subvolumes[at].split_brain_attributes(gfid)).await,
+                answer => answer?,
+            };
             Ok(answer.read::<Reply<'_, Attributes>>()?.0.body.attributes)
         };
         self.everywhere(inode, ask).await

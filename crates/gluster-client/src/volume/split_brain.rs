@@ -120,8 +120,8 @@ impl Volume {
         Ok(Some(b"The file is not under data or metadata split-brain".to_vec()))
     }
 
-    /// Whether setting this attribute is a command that may change what a file reads as.
-    pub fn is_split_brain_command(name: &[u8]) -> bool {
+    /// Whether setting this attribute is a command about a split brain.
+    pub(super) fn is_split_brain_command(name: &[u8]) -> bool {
         [CHOICE, CHOICE_TIMEOUT, FINALIZE].contains(&name)
     }
 

@@ -42,6 +42,7 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
             Err(Unresolved::NotSplit) => {}
             Err(Unresolved::Failed(errno)) => return Err(lookup_failed(&shown, errno)),
             Err(why) => {
+                say(lookup_failed(&shown, Errno::IO).1);
                 // Upstream exits with 0 here, and its tests rely on this being the last line.
                 say(format!("{why} for file {shown}"));
                 return Ok(());

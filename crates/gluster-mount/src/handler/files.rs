@@ -3,7 +3,7 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use fuse::abi::{CreateOut, FallocateIn, OpenOut, ReadIn, WRITE_KILL_SUIDGID};
+use fuse::abi::{CreateOut, FOPEN_DIRECT_IO, FallocateIn, OpenOut, ReadIn, WRITE_KILL_SUIDGID};
 use fuse::{Answer, Call, Errno, Operation, Request, Unique};
 use gluster_client::{Allocation, Handle, Volume};
 use gluster_format::fop::LockCommand;
@@ -30,8 +30,10 @@ impl Handler {
         node: u64,
         what: Arc<Handle>,
     ) -> OpenOut {
+        // What a file in split brain reads as depends on `replica.split-brain-choice`.
+        let open_flags = if what.inode.is_in_split_brain() { FOPEN_DIRECT_IO } else { 0 };
         let fh = self.files.add(request, node, what.flags, Open { volume: Arc::clone(volume), what });
-        OpenOut { fh, ..OpenOut::default() }
+        OpenOut { fh, open_flags, ..OpenOut::default() }
     }
 
     pub(super) fn created(

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use gluster_format::Gfid;
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
 use super::{Resolution, Unresolved, locked};
 use crate::Errno;
 use crate::inode::{DIRECTORY, FILE, Inode, kind};
 use crate::members::Members;
-use crate::replicate::{Counter, Found, Readable, Replicate};
+use crate::replicate::{Counter, Found, Place, Readable, Replicate};
 
 /// `AFR_DEFAULT_SPB_CHOICE_TIMEOUT`
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -35,6 +37,13 @@ impl Readable {
     /// Whether no copy can be trusted. Entries do not count: those of a directory are merged.
     pub const fn is_split(&self) -> bool {
         self.metadata.is_empty()
+    }
+}
+
+impl Inode {
+    /// Whether a file had no good copy when it was last looked up.
+    pub fn is_in_split_brain(&self) -> bool {
+        self.readable(self.subvolume()).is_some_and(|known| known.is_split())
     }
 }
 
@@ -106,6 +115,17 @@ impl Replicate {
     pub async fn refuse_split_brain(&self, inode: &Inode) -> Result<(), Errno> {
         let was_split = inode.readable(self.at).is_some_and(|known| known.is_split());
         if was_split && Box::pin(self.readable(inode)).await?.is_split() { Err(Errno::IO) } else { Ok(()) }
+    }
+
+    /// The attributes of some copy of an inode in split brain; IO for any other inode. The kernel checks permissions against them before it
+    /// passes on a request for `replica.split-brain-status`.
+    pub async fn split_brain_attributes(&self, gfid: Gfid) -> Result<Iatt, Errno> {
+        let found = self.lookup(&Caller::default(), Place::Inode(gfid)).await?;
+        if found.readable.is_split() && self.up() == self.all() {
+            Ok(found.attributes)
+        } else {
+            Err(Errno::IO)
+        }
     }
 
     /// The brick that an administrator has chosen to inspect an inode in split brain.

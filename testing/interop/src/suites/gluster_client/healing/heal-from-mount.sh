@@ -2,10 +2,12 @@
 create 2
 write 'mkdir d; echo old | tee data metadata d/gone >/dev/null'
 without 0 'echo newer >data; chmod 600 metadata; rm d/gone'
-look() { cat data metadata; stat -c '%n %a' metadata d; ls d; }
+look() { cat data metadata; ls d; }
 is_clean() { look; ! bricks $1 | grep trusted.afr; }
 attach
 look
+# The original may show the stale copy's mode.
+[ $client = Original ] || [ $(stat -c %a metadata) = 600 ]
 detach
 bricks
 for step in data:data metadata:metadata entry:d; do

@@ -27,7 +27,7 @@ are_online() { [ $(gluster volume status v | grep -c '^Brick.* [0-9]\{5\} .* Y '
 create() { # BRICKS [WORD…]
     count=$1
     shift
-    volume create v replica $count "$@" $(seq -f $host:/srv/b%g 0 $((count - 1))) force
+    volume create v replica ${replicas:-$count} "$@" $(seq -f $host:/srv/b%g 0 $((count - 1))) force
     volume set v self-heal-daemon off
     volume set v stat-prefetch off quick-read off write-behind off open-behind off
     revive
@@ -48,9 +48,9 @@ lose() { # NUMBER…: these bricks die
 
 attach() { # [MAKER]: mounts the volume, and changes into it
     if [ ${1:-$client} = Ours ]; then
-        "$lockstep" mount.glusterfs $host:/v /mnt/v -o attribute-timeout=0,entry-timeout=0
+        "$lockstep" mount.glusterfs $host:/v /mnt/v -o attribute-timeout=${attributes_s:-0},entry-timeout=0
     else
-        glusterfs -s $host --volfile-id v --attribute-timeout=0 --entry-timeout=0 /mnt/v
+        glusterfs -s $host --volfile-id v --attribute-timeout=${attributes_s:-0} --entry-timeout=0 /mnt/v
     fi
     cd /mnt/v
 }
@@ -70,7 +70,7 @@ write() { # SCRIPT: always with the original's client, so that all healers meet 
     detach
 }
 
-without() { # NUMBER SCRIPT
+without() { # NUMBERS SCRIPT
     lose $1
     write "$2"
     revive
