@@ -139,7 +139,7 @@ impl Brick {
         let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
         // A pointer to a file that this brick has under another name is one more name of it.
         let existing = match request.xdata.contains("glusterfs-internal-fop") {
-            true => self.inode(&gfid).ok(),
+            true => self.inode(&gfid).ok().or_else(|| self.opened.any_object(&gfid)),
             false => None,
         };
         let mode = self.mode(&directory, request.mode, request.umask, false)?;
@@ -150,7 +150,7 @@ impl Brick {
         };
         let make = || -> Result<bool> {
             if let Some(object) = &existing {
-                let is_linked = linked(object.pin()?.link(&directory.fd, &request.name))?;
+                let is_linked = linked(self.relink(object, &gfid, &directory, &request.name))?;
                 if is_linked {
                     entitle(object, &directory, &request.name, &request.xdata)?;
                 }

@@ -22,6 +22,7 @@ mod naming;
 mod notice;
 mod object;
 mod opened;
+mod parked;
 mod pending;
 mod policy;
 mod reclaim;

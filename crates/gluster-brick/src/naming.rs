@@ -189,13 +189,15 @@ impl Brick {
     /// What goes with a name: its attribute, or with the last one the handle.
     fn name_is_gone(&self, directory: &Directory, name: &[u8], gfid: Option<Gfid>, links: u64) -> Result<()> {
         let Some(gfid) = gfid else { return Ok(()) };
+        let (key, _) = brick::gfid2path(&directory.gfid, name);
         if links <= LINKS_OF_ONE_NAME {
+            // The handle has to go anyway. An inode that is not parked cannot come back while it is open.
+            let _ = self.park(&gfid, &key);
             return match self.tree.remove(&gfid) {
                 Err(Errno::NOENT) => Ok(()),
                 other => other,
             };
         }
-        let (key, _) = brick::gfid2path(&directory.gfid, name);
         match self.inode(&gfid)?.remove_xattr(&key) {
             Err(Errno::NODATA) => Ok(()),
             other => other,

@@ -9,6 +9,7 @@ use rustix::io::{Errno, Result};
 
 use crate::disk::Fd;
 use crate::object::Object;
+use crate::parked::Parked;
 
 /// Something open.
 #[derive(Debug)]
@@ -37,6 +38,7 @@ pub struct Opened(Mutex<All>);
 #[derive(Debug, Default)]
 struct All {
     by_gfid: HashMap<Gfid, Vec<Arc<OpenFile>>>,
+    parked: HashMap<Gfid, Parked>,
     files: OpenFiles,
 }
 
@@ -80,6 +82,7 @@ impl Opened {
             files.retain(|other| !Arc::ptr_eq(other, file));
             if files.is_empty() {
                 all.by_gfid.remove(&file.gfid);
+                all.parked.remove(&file.gfid);
             }
         }
     }
@@ -100,8 +103,26 @@ impl Opened {
         all.files = OpenFiles { now: all.files.now, ..OpenFiles::default() };
     }
 
-    /// An inode, if somebody has it open.
+    /// Keeps an inode's name in the folder of parked ones until it is closed.
+    pub fn park(&self, gfid: Gfid, parked: Parked) {
+        let mut all = self.all();
+        if all.by_gfid.contains_key(&gfid) {
+            all.parked.insert(gfid, parked);
+        }
+    }
+
+    /// It has a name in the volume again.
+    pub fn unpark(&self, gfid: &Gfid) {
+        self.all().parked.remove(gfid);
+    }
+
+    /// An inode that is open and not parked: a client that asks for a parked one has to look on other bricks.
     pub fn object(&self, gfid: &Gfid) -> Option<Object> {
+        self.any_object(gfid).filter(|_| !self.all().parked.contains_key(gfid))
+    }
+
+    /// An inode that is open.
+    pub fn any_object(&self, gfid: &Gfid) -> Option<Object> {
         self.all().by_gfid.get(gfid).and_then(|files| files.first()).map(|file| file.object())
     }
 }

@@ -45,6 +45,10 @@ impl Brick {
 
     fn set(&self, call: &Call<'_>, object: &Object, gfid: Gfid, new: &Iatt, valid: i32) -> Result<PrePost> {
         let pre = self.attributes(object, gfid)?;
+        // A program's chmod would turn the link file that a migration has left into a second file. This error makes clients look again.
+        if valid & MODE != 0 && call.caller.pid >= 0 && crate::copying::is_link_file(object)? {
+            return Err(rustix::io::Errno::STALE);
+        }
         // A symbolic link has an owner and times, but no permissions that could be set.
         let inode = object.pin()?;
         let is_directory = FileType::from_raw_mode(pre.mode).is_dir();

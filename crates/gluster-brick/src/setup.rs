@@ -26,7 +26,7 @@ const FOLDERS: [(&str, u32); 6] = [
     (brick::PRIVATE, 0o600),
     (".glusterfs/indices", 0o600),
     (".glusterfs/landfill", 0o755),
-    (".glusterfs/unlink", 0o600),
+    (crate::parked::FOLDER, 0o600),
     (".glusterfs/changelogs", 0o600),
     (".glusterfs/changelogs/htime", 0o600),
 ];
@@ -101,6 +101,7 @@ impl Brick {
                 Err(error) => return Err(system("its private folders cannot be made")(error)),
             }
         }
+        crate::parked::clear(&tree.root.fd).map_err(system("its unlinked files cannot be removed"))?;
         let handle = brick::handle(&ROOT);
         for length in [brick::PRIVATE.len() + 3, brick::PRIVATE.len() + 6] {
             let _ = tree.root.fd.mkdir(&handle.as_bytes()[..length], Mode::RWXU);

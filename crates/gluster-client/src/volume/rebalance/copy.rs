@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
 use gluster_format::fop::{
-    ANONYMOUS_FD, Fsync, Lk, LockCommand, LockKind, LockRange, Open, OpenedFd, Read, ReadReply, Release,
-    Reply, Request, Seek, SeekOffset, Truncate, Write,
+    ANONYMOUS_FD, FTruncate, Fsync, Lk, LockCommand, LockKind, LockRange, Open, OpenedFd, Read, ReadReply,
+    Release, Reply, Request, Seek, SeekOffset, Truncate, Write,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -135,6 +135,12 @@ impl OpenFile<'_> {
     pub async fn sync(&self) -> Result<(), Errno> {
         let request = |fd| Request::Fsync(Fsync { gfid: self.file.gfid, fd, ..Fsync::default() });
         self.ask(self.file.members(), &[], request).await.map(drop)
+    }
+
+    /// Empties a removed source, which clients may keep open for long. If that fails, the space is free when they close it.
+    pub async fn free_blocks(&self) {
+        let request = |fd| Request::FTruncate(FTruncate { gfid: self.file.gfid, fd, ..FTruncate::default() });
+        let _ = self.ask(self.file.members(), &[], request).await;
     }
 
     /// Tests, takes or releases a POSIX lock on the whole file. AGAIN if a program holds one.

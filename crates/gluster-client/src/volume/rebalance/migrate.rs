@@ -222,7 +222,9 @@ impl<'a> Migration<'a> {
             destination.chmod(last.mode).await?;
         }
         self.check()?;
-        empty_trash(source, destination, &names).await
+        empty_trash(source, destination, &names).await?;
+        self.source.free_blocks().await;
+        Ok(())
     }
 }
 
@@ -252,6 +254,8 @@ pub(super) async fn empty_trash(
     {
         return Err(Errno::IO);
     }
+    // While a client has the inode open, a brick reuses it for any new link file of this gfid.
+    optional(source.remove_xattrs(&[RECORD]).await)?;
     for (parent, name) in names {
         source.unlink(*parent, name, &[ONLY_LINK_FILE]).await?;
     }

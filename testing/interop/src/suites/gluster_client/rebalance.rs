@@ -15,6 +15,7 @@ pub(super) const SCENARIOS: &[Scenario<Ground>] = &[
         under_both_clients("replica 2", Maker::Original)
     }),
     scenario("rebalance-under-load-without-replicas", false, |_| under_both_clients("", Maker::Ours)),
+    scenario("rebalance-there-and-back", true, |_| there_and_back()),
     scenario("rebalance-of-shards", false, |_| shards()),
     scenario("rebalance-survives-kills", false, |_| survives_kills()),
     scenario("rebalance-stops-and-estimates", false, |_| stops_and_estimates()),
@@ -202,6 +203,29 @@ fn under_both_clients(replicas: &str, bricks: Maker) -> anyhow::Result<()> {
     site.under_load(&[("v", "appends names lists"), ("real", "appends names retries")], || {
         site.grow_and_drain(bricks)
     })
+}
+
+/// Files leave a brick and return while both clients keep them open without using them; what they write then is in the files.
+fn there_and_back() -> anyhow::Result<()> {
+    use std::io::Write;
+    let site = Site::new("replica 2", Maker::Ours)?;
+    site.0.mount("v", Maker::Ours)?;
+    site.mount_real("real")?;
+    let create = |number: usize| {
+        std::fs::File::create(site.0.mounted(["v", "real"][number % 2]).join(number.to_string()))
+    };
+    let files = (0..16).map(create).collect::<Result<Vec<_>, _>>()?;
+    site.volume(&format!("{} start", removal()))?;
+    site.succeed(&removal())?;
+    site.volume(&format!("{} stop", removal()))?;
+    let back = format!("remove-brick v {}", pair(1));
+    site.volume(&format!("{back} start"))?;
+    site.succeed(&back)?;
+    for (number, mut file) in files.into_iter().enumerate() {
+        writeln!(file, "{number}")?;
+        file.sync_all()?;
+    }
+    site.judge("for n in $(seq 0 15); do grep -x $n $n; done").map(drop)
 }
 
 /// The original's client writes to sharded files, whose size is a counter in an attribute of their first piece.

@@ -1,7 +1,8 @@
 """load.py DIRECTORY FLAG [WORD...]: changes files until FLAG is removed, and prints what they must contain. FLAG is created once they exist.
 
 With the word `lists`, every listing has to be exact; with `appends`, a log grows by O_APPEND; with `names`, files are renamed and replaced.
-`retries` is for the original's client, whose rename fails with ENOENT if the file has moved since its last lookup (`dht_rename_lookup_cbk`).
+`retries` is for the original's client, whose rename fails with ENOENT if the file has moved since its last lookup (`dht_rename_lookup_cbk`),
+and with EINVAL while it knows no subvolume for a name (`dht_rename`).
 """
 import hashlib, os, random, sys, time
 
@@ -36,7 +37,7 @@ class File:
             old, self.path = self.path, self.new_path()
             try:
                 os.rename(old, self.path)
-            except FileNotFoundError:
+            except OSError:
                 if "retries" not in words:
                     raise
                 time.sleep(2.1)  # Until the kernel's and the client's caches have expired.
