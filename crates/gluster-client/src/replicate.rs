@@ -10,6 +10,7 @@ mod lock;
 mod read_child;
 mod writing;
 
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Weak};
 
 use gluster_format::Gfid;
@@ -60,6 +61,8 @@ pub(crate) struct Replicate {
     rescue: Option<Rescue>,
     self_heal: heal::SelfHeal,
     read_policy: read_child::ReadPolicy,
+    /// The pid in its lock requests. Upstream's bricks hold back an UNLINK while another client has a lock, unless that is negative.
+    pub lock_pid: AtomicI32,
     port: Arc<dyn Port>,
     /// What LOOKUP asks for beside the attributes.
     wishes: Dict<'static>,
@@ -217,6 +220,7 @@ impl Replicate {
             rescue: volume_id.filter(|_| is_on("use-anonymous-inode")).map(Rescue::of),
             self_heal: heal::SelfHeal::new(options, this),
             read_policy: read_child::ReadPolicy::new(options, subvolume.bricks.len(), &*port),
+            lock_pid: AtomicI32::new(0),
             port,
             wishes,
         }
@@ -291,7 +295,8 @@ impl Replicate {
 
     /// GlusterFS's own doings, as root, with locks that are nobody else's.
     fn oneself(&self) -> Caller<'static> {
-        Caller { lock_owner: self.port.new_owner().to_be_bytes().to_vec().into(), ..Caller::default() }
+        let lock_owner = self.port.new_owner().to_be_bytes().to_vec().into();
+        Caller { pid: self.lock_pid.load(Ordering::Relaxed), lock_owner, ..Caller::default() }
     }
 
     /// Calls some members at once, and waits for all.

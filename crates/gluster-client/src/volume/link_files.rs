@@ -89,7 +89,11 @@ impl Volume {
                 }
                 // Part of a migration.
                 Some((_, data)) if data.link.is_some() => {}
-                _ => instance.unlink(parent, name, &[ONLY_LINK_FILE, ONLY_CLOSED]).await?,
+                _ => match instance.unlink(parent, name, &[ONLY_LINK_FILE, ONLY_CLOSED]).await {
+                    // A client has it open since before the file moved. No lookup starts there.
+                    Err(Errno::BUSY) if at != hashed => {}
+                    removed => removed?,
+                },
             }
         }
         match data {

@@ -57,6 +57,7 @@ impl Volume {
     pub async fn rebalance(&self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
         let mut crawl = Crawl { volume: self, plan, progress, pass: Pass::Layouts, tally: Tally::default() };
         crawl.check()?;
+        self.subvolumes.iter().for_each(|subvolume| subvolume.lock_pid.store(maintainer().pid, Relaxed));
         // A removal leaves layouts uncommitted. It renumbers subvolumes, so upstream's client then replaces link files, and in a committed
         // layout a concurrent lookup would miss the file meanwhile: a shard would read as zeros.
         let is_removal = self.distribution.is_decommissioned.contains(&true);

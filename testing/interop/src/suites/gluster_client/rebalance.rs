@@ -76,7 +76,8 @@ impl Site {
 
     /// Waits until the task has ended; returns the files moved, and the failures.
     pub fn finish(&self, task: &str) -> anyhow::Result<(u32, u32)> {
-        self.0.run(0, "while gluster volume status v tasks | grep -q 'in progress'; do sleep 0.3; done")?;
+        let wait = "while gluster volume status v tasks | grep -q 'in progress'; do sleep 0.3; done";
+        self.0.finish(0, &format!("timeout 120 sh -c \"{wait}\""))?;
         let status = self.volume(&format!("{task} status --xml"))?;
         let total = |name: &str| {
             status
