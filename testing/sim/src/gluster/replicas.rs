@@ -1,39 +1,85 @@
-//! Whether bricks have the same.
+//! What is on the bricks' disks, read without any client.
 
-use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Where GlusterFS keeps its own things, and what has lost its name on one brick.
-const OWN: [&str; 2] = [".glusterfs", ".glusterfs-anonymous-inode-"];
+use gluster_format::brick;
 
-/// What the first brick has and another one does not, or the other way round.
-pub fn difference(folders: &[PathBuf]) -> Option<String> {
-    let all: Vec<_> = folders.iter().map(|folder| contents(folder)).collect();
-    for (brick, other) in all.iter().enumerate().skip(1) {
-        for (name, told) in all[0].iter().chain(other) {
-            if all[0].get(name) != other.get(name) {
-                let (first, second) = (all[0].get(name), other.get(name));
-                return Some(format!("{name} ({told}) is {first:?} on brick 0, and {second:?} on {brick}"));
+use super::disk::{Image, Ino, Node, ROOT};
+use super::history::{Id, Key, NOTHING, id};
+use super::mount::{BLOCK_BYTES, BLOCKS, MODE, XATTR, block};
+use super::world::World;
+
+/// One brick's inodes that have a name.
+#[derive(Default)]
+struct Replica {
+    registers: BTreeMap<Key, Id>,
+    /// Those whose changelogs are not zero.
+    marked: Vec<Id>,
+}
+
+fn id_of(node: &Node) -> Option<Id> {
+    Some(id(node.xattr(brick::GFID)?.try_into().ok()?))
+}
+
+impl Replica {
+    fn of(world: &World, brick: usize) -> Self {
+        let mut replica = Self::default();
+        world.servers[brick].disk.inspect(|image| replica.add(image, ROOT, !world.shape.is_arbiter(brick)));
+        replica
+    }
+
+    fn add(&mut self, image: &Image, inode: Ino, has_contents: bool) {
+        let node = &image.nodes[inode];
+        let Some(own) = id_of(node) else { return };
+        if node
+            .xattrs
+            .iter()
+            .any(|(name, value)| name.starts_with("trusted.afr.") && value.iter().any(|byte| *byte != 0))
+        {
+            self.marked.push(own);
+        }
+        // A link-to file only says where the file is.
+        if node.mode & 0o7777 == 0o1000 {
+            return;
+        }
+        self.registers.insert(Key::Mode(own), (node.mode ^ MODE) & 0o777);
+        self.registers.insert(Key::Xattr(own), block(node.xattr(XATTR).unwrap_or_default(), 0));
+        if node.kind().is_dir() {
+            for name in super::mount::FILES.into_iter().chain(super::mount::DIRECTORIES) {
+                let below = node.entry(&[name as u8]);
+                self.registers.insert(
+                    Key::Name(own, name),
+                    below.and_then(|below| id_of(&image.nodes[below])).unwrap_or(NOTHING),
+                );
+                below.into_iter().for_each(|below| self.add(image, below, has_contents));
+            }
+        } else if has_contents {
+            for at in 0..BLOCKS {
+                self.registers.insert(Key::Block(own, at), block(&node.data, at));
+                self.registers
+                    .insert(Key::Covers(own, at), (node.data.len() as u32 > at * BLOCK_BYTES).into());
             }
         }
     }
-    None
 }
 
-/// Each name with what there is to say of it.
-fn contents(folder: &Path) -> BTreeMap<String, String> {
-    let mut all = BTreeMap::new();
-    for entry in std::fs::read_dir(folder).expect("a folder") {
-        let entry = entry.expect("an entry");
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if OWN.iter().any(|own| name.starts_with(own)) {
-            continue;
+impl World {
+    /// Registers in which the bricks of a subvolume differ, with their values.
+    pub fn differences(&self) -> Vec<(Key, BTreeSet<Id>)> {
+        let mut all: BTreeMap<(usize, Key), BTreeSet<Id>> = BTreeMap::new();
+        for brick in 0..self.shape.bricks() {
+            for (key, value) in Replica::of(self, brick).registers {
+                all.entry((brick / self.shape.replicas(), key)).or_default().insert(value);
+            }
         }
-        let stat = entry.metadata().expect("attributes");
-        let bytes = std::fs::read(entry.path()).unwrap_or_default();
-        let firsts: Vec<u8> = bytes.chunks(64).map(|chunk| chunk[0]).collect();
-        all.insert(name, format!("{:o} {} {firsts:?}", stat.mode(), stat.len()));
+        all.into_iter()
+            .filter(|(_, values)| values.len() > 1)
+            .map(|((_, key), values)| (key, values))
+            .collect()
     }
-    all
+
+    /// Inodes that a brick's changelogs call dirty or pending.
+    pub fn marked(&self, brick: usize) -> Vec<Id> {
+        Replica::of(self, brick).marked
+    }
 }

@@ -1,9 +1,12 @@
-//! Calls in a line each, for who reads a course.
+//! Calls in a line each, for the trace of a seed.
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{PrePost, Reply, Request};
 use gluster_format::xdr::{Reader, Xdr};
+
+use super::history::id;
+use super::mount::block;
 
 /// What was asked, and what came of it.
 pub fn show(request: &Request<'_>, payload: &[u8], reply: Option<&[u8]>) -> String {
@@ -18,17 +21,31 @@ pub fn show(request: &Request<'_>, payload: &[u8], reply: Option<&[u8]>) -> Stri
         Request::Lookup(r) => {
             let seen = reply.and_then(|reply| Reply::<PrePost>::read(&mut Reader::new(reply)).ok());
             let seen = seen.filter(|reply| reply.result == 0).map(|reply| reply.body.pre);
-            let seen = seen.map(|seen| format!("{} {:o} {} bytes", short(&seen.gfid), seen.mode, seen.size));
-            format!("{} {} -> {}", short(&r.gfid), word(&r.name), seen.unwrap_or_default())
+            let seen = seen.map(|seen| format!("{} {:o} {}B", short(&seen.gfid), seen.mode, seen.size));
+            let sought = if r.name.is_empty() { short(&r.gfid) } else { path(&r.parent, &r.name) };
+            format!("{sought} -> {}", seen.unwrap_or_default())
         }
-        Request::Create(r) => word(&r.name),
-        Request::MkNod(r) => format!("{} {}", word(&r.name), gfid(&r.xdata)),
-        Request::Unlink(r) => word(&r.name),
-        Request::Rename(r) => format!("{} to {}", word(&r.old_name), word(&r.new_name)),
+        Request::Create(r) => format!("{} {}", path(&r.parent, &r.name), gfid(&r.xdata)),
+        Request::MkNod(r) => format!("{} {} {:o}", path(&r.parent, &r.name), gfid(&r.xdata), r.mode),
+        Request::MkDir(r) => format!("{} {}", path(&r.parent, &r.name), gfid(&r.xdata)),
+        Request::Link(r) => format!("{} {}", path(&r.new_parent, &r.new_name), short(&r.gfid)),
+        Request::Unlink(r) => path(&r.parent, &r.name),
+        Request::RmDir(r) => path(&r.parent, &r.name),
+        Request::Rename(r) => {
+            format!("{} to {}", path(&r.old_parent, &r.old_name), path(&r.new_parent, &r.new_name))
+        }
+        Request::SetAttr(r) => format!("{} {:o} valid {:x}", short(&r.gfid), r.attributes.mode, r.valid),
+        Request::SetXattr(r) => {
+            r.values.pairs.iter().fold(short(&r.gfid), |text, (key, _)| text + " " + &word(key))
+        }
+        Request::Fsync(r) | Request::FsyncDir(r) => short(&r.gfid),
+        Request::Stat(r) => short(&r.gfid),
+        Request::ReadDirP(r) => short(&r.gfid),
+        Request::Truncate(r) => format!("{} to {}", short(&r.gfid), r.offset),
         Request::Open(r) => short(&r.gfid),
         Request::Read(r) => format!("{} fd {} from {}", short(&r.gfid), r.fd, r.offset),
         Request::Write(r) => {
-            format!("{} fd {} from {}: {:?}", short(&r.gfid), r.fd, r.offset, payload.first())
+            format!("{} fd {} from {}: {:?}", short(&r.gfid), r.fd, r.offset, block(payload, 0))
         }
         Request::FTruncate(r) => format!("{} to {}", short(&r.gfid), r.offset),
         Request::XattrOp(r) => format!("{}{}", short(&r.gfid), changelogs(&r.values)),
@@ -45,8 +62,14 @@ pub fn show(request: &Request<'_>, payload: &[u8], reply: Option<&[u8]>) -> Stri
     format!("{:?} {text}: {outcome}", request.procedure())
 }
 
+/// Bricks draw the gfids of their indices at random: those are left out, so that a seed always prints the same.
 fn short(gfid: &Gfid) -> String {
-    format!("{:02x}{:02x}", gfid[0], gfid[15])
+    if id(gfid) < 1000 { format!("#{}", id(gfid)) } else { "internal".to_owned() }
+}
+
+fn path(parent: &Gfid, name: &[u8]) -> String {
+    let name = uuid::Uuid::try_parse_ascii(name).map_or_else(|_| word(name), |gfid| short(gfid.as_bytes()));
+    format!("{}/{name}", short(parent))
 }
 
 fn gfid(xdata: &Dict<'_>) -> String {

@@ -1,290 +1,326 @@
 //! Bricks, connections and time.
+//!
+//! A connection delivers in order. Its two ends learn of its end at different moments, and what was sent before may still arrive.
 
-use std::collections::{BTreeMap, HashMap};
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use futures_channel::oneshot;
-use gluster_brick::{Brick, Call, Client, ClientId, Options, Policy, Ticket};
-use gluster_client::{Answer, Task, Volume};
+use gluster_brick::{Brick, Call, Client, ClientId, Notice, Options, Policy, Ticket};
+use gluster_client::{Answer, Task};
 use gluster_format::fop::Request;
 use gluster_format::program::Fop;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Reader;
-use tempfile::TempDir;
 
-use crate::gluster::{BRICKS, CLIENTS, MS, story};
+use super::disk::Disk;
+use super::history::{History, Id};
+use super::shape::{Shape, VOLUME_ID};
+use super::{MS, story};
+use crate::queue::Queue;
 use crate::rng::Rng;
 
-/// What a client says to a brick.
-pub struct Words {
+/// A call on its way to a brick.
+pub struct Message {
+    pub xid: u32,
     pub procedure: Fop,
     pub arguments: Vec<u8>,
     pub payload: Vec<u8>,
     pub caller: Caller<'static>,
 }
 
+/// Unnamed numbers are those of connections.
 pub enum Event {
-    Asks { client: usize, brick: usize, connection: u32, xid: u32, words: Words },
-    Hears { client: usize, brick: usize, connection: u32, xid: u32, answer: Answer },
-    Wakes(oneshot::Sender<()>),
-    Connects { client: usize, brick: usize },
-    Boots(usize),
+    Call(usize, Message),
+    Reply(usize, u32, Vec<u8>),
+    Notice(usize, Notice),
+    EndAtBrick(usize),
+    EndAtClient(usize),
+    Timer { client: usize, sender: oneshot::Sender<()> },
+    Connect { client: usize, brick: usize },
+    Boot { brick: usize },
+    Restart { client: usize },
 }
 
-/// A client's connection to a brick.
+/// What an event means to a client's process.
+pub enum Effect {
+    /// A task may go on.
+    Woken,
+    Connected,
+    Notified(usize, Notice),
+    Killed,
+    Restarted,
+}
+
+pub struct Connection {
+    pub client: usize,
+    pub brick: usize,
+    /// The brick's end, until the brick has closed it.
+    pub session: Option<Client>,
+    pub waiting: Vec<(u32, oneshot::Sender<Answer>)>,
+    /// When the latest message arrives at the brick, and at the client.
+    pub arrivals: [u64; 2],
+}
+
+pub const TO_BRICK: usize = 0;
+pub const TO_CLIENT: usize = 1;
+
 #[derive(Default)]
-pub struct Link {
-    /// Odd while there is one.
-    changes: u32,
-    /// What the brick knows of the client.
-    known: Option<Arc<Client>>,
-    pub waiting: BTreeMap<u32, oneshot::Sender<Answer>>,
-    /// Nothing overtakes anything: when the last thing arrives, on either way.
-    last: u64,
+pub struct Server {
+    pub disk: Disk,
+    pub brick: Option<Brick>,
 }
 
-impl Link {
-    pub fn connection(&self) -> Option<u32> {
-        (self.changes % 2 == 1).then_some(self.changes)
-    }
+/// What a client believes of its connections.
+#[derive(Clone)]
+pub struct Links {
+    /// By brick.
+    pub to: Vec<Option<usize>>,
+    pub epoch: u64,
+    pub is_alive: bool,
 }
 
-pub struct State {
+pub struct World {
+    pub shape: Shape,
     pub now: u64,
     pub rng: Rng,
-    queue: BTreeMap<(u64, u64), Event>,
-    folder: TempDir,
-    bricks: Vec<Option<Arc<Brick>>>,
-    /// By client and brick.
-    pub links: Vec<Vec<Link>>,
-    /// Whose connection it is that a brick knows by this number.
-    owners_of: HashMap<u64, (usize, usize, u32)>,
-    pub epochs: Vec<u64>,
-    pub volumes: Vec<Option<Weak<Volume>>>,
-    pub tasks: Vec<Task>,
-    pub xids: u32,
-    pub owners: u64,
-    /// Nothing breaks any more.
-    pub is_calm: bool,
-    pub is_traced: bool,
-    pub fault: Option<String>,
+    queue: Queue<Event>,
+    pub servers: Vec<Server>,
+    pub connections: Vec<Connection>,
+    pub links: Vec<Links>,
+    /// By client, for the stage to carry out.
+    pub effects: Vec<(usize, Effect)>,
+    pub spawned: Vec<(usize, Task)>,
+    pub history: History,
+    /// The operation that is being polled, after which new inodes are named.
+    pub creator: Id,
+    /// The source of xids and lock owners.
+    pub serial: u32,
+    /// Steps that programs have yet to begin.
+    pub steps_left: u64,
+    /// Faults may strike.
+    pub is_stormy: bool,
+    /// One has.
+    pub had_fault: bool,
+    is_traced: bool,
     pub trace_hash: u64,
     pub events: u64,
-    pub requests: u64,
+    pub calls: u64,
 }
 
-/// Everybody's.
-pub type Shared = Arc<World>;
+/// The world, for the stage and all ports. No client code runs while it is locked.
+#[derive(Clone)]
+pub struct Shared(Arc<Mutex<World>>);
 
-pub struct World(Mutex<State>);
-
-impl World {
-    pub fn new(seed: u64, is_traced: bool) -> Shared {
-        // Where nothing waits for a disk.
-        let folder = tempfile::tempdir_in("/dev/shm").expect("a folder in memory");
-        let state = State {
+impl Shared {
+    pub fn new(seed: u64, is_traced: bool) -> Self {
+        let shape = Shape::new(seed);
+        let world = World {
             now: 0,
             rng: Rng::new(seed, 2),
-            queue: BTreeMap::new(),
-            folder,
-            bricks: vec![None; BRICKS],
-            links: (0..=CLIENTS).map(|_| (0..BRICKS).map(|_| Link::default()).collect()).collect(),
-            owners_of: HashMap::new(),
-            epochs: vec![0; CLIENTS + 1],
-            volumes: vec![None; CLIENTS + 1],
-            tasks: Vec::new(),
-            xids: 0,
-            owners: 0,
-            is_calm: false,
+            queue: Queue::default(),
+            servers: (0..shape.bricks()).map(|_| Server::default()).collect(),
+            connections: Vec::new(),
+            links: vec![Links { to: vec![None; shape.bricks()], epoch: 0, is_alive: true }; shape.clients()],
+            effects: Vec::new(),
+            spawned: Vec::new(),
+            history: History::default(),
+            creator: 0,
+            serial: 0,
+            steps_left: shape.steps,
+            is_stormy: false,
+            had_fault: false,
             is_traced,
-            fault: None,
             trace_hash: 0,
             events: 0,
-            requests: 0,
+            calls: 0,
+            shape,
         };
-        let world = Arc::new(Self(Mutex::new(state)));
-        for brick in 0..BRICKS {
-            boot(&world, brick);
-        }
-        world
+        world.note(|| format!("{:?}", world.shape));
+        Self(Arc::new(Mutex::new(world)))
     }
 
-    pub fn lock(&self) -> MutexGuard<'_, State> {
+    pub fn lock(&self) -> MutexGuard<'_, World> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl World {
     pub fn note(&self, what: impl FnOnce() -> String) {
         if self.is_traced {
-            println!("{:>12.3} ms  {}", self.now as f64 / MS as f64, what());
+            println!("{:.2} {}", self.now as f64 / MS as f64, what());
         }
+    }
+
+    /// An instant that no other caller gets.
+    pub const fn tick(&mut self) -> u64 {
+        self.now += 1;
+        self.now
     }
 
     pub fn plan(&mut self, delay: u64, event: Event) {
+        self.queue.add(self.now + delay, event);
+    }
+
+    pub fn send(&mut self, connection: usize, direction: usize, event: Event) {
+        let longest = if self.rng.chance(3) { 10 * MS } else { MS / 2 };
+        let arrival = &mut self.connections[connection].arrivals[direction];
+        *arrival = (self.now + self.rng.within(MS / 50, longest)).max(*arrival);
+        self.queue.add(*arrival, event);
+    }
+
+    /// When all that a client has sent has arrived.
+    pub fn horizon(&mut self, client: usize) -> u64 {
+        let now = self.tick();
+        let own = self.connections.iter().filter(|connection| connection.client == client);
+        own.map(|connection| connection.arrivals[TO_BRICK]).fold(now, u64::max)
+    }
+
+    /// Whether the client's end of a connection is open.
+    fn is_heard(&self, connection: usize) -> bool {
+        let Connection { client, brick, .. } = self.connections[connection];
+        self.links[client].to[brick] == Some(connection)
+    }
+
+    /// Handles the next event; false if there is none until then.
+    pub fn step(&mut self, until: u64) -> bool {
+        if self.queue.next_time().is_none_or(|time| time > until) {
+            self.now = self.now.max(until);
+            return false;
+        }
+        let (time, event) = self.queue.take().expect("it has a time");
+        self.now = self.now.max(time);
         self.events += 1;
-        self.queue.insert((self.now + delay, self.events), event);
-    }
-
-    /// How long something takes between these two.
-    pub fn travels(&mut self, client: usize, brick: usize) -> u64 {
-        let delay =
-            if self.rng.chance(2) { self.rng.within(MS, 200 * MS) } else { self.rng.within(20_000, MS) };
-        let link = &mut self.links[client][brick];
-        link.last = (self.now + delay).max(link.last + 1);
-        link.last - self.now
-    }
-
-    pub fn folders(&self) -> Vec<PathBuf> {
-        (0..BRICKS).map(|brick| self.folder.path().join(brick.to_string())).collect()
-    }
-}
-
-/// Something comes after so long.
-pub async fn sleep(world: &Shared, delay: u64) {
-    let (sender, receiver) = oneshot::channel();
-    world.lock().plan(delay, Event::Wakes(sender));
-    let _ = receiver.await;
-}
-
-/// The next thing happens; false if there is none until then.
-pub fn step(world: &Shared, until: u64) -> bool {
-    let mut state = world.lock();
-    let Some(entry) = state.queue.first_entry().filter(|entry| entry.key().0 <= until) else {
-        state.now = until;
-        return false;
-    };
-    let ((now, _), event) = entry.remove_entry();
-    state.now = now;
-    state.trace_hash = state.trace_hash.rotate_left(5) ^ now;
-    match event {
-        Event::Wakes(sender) => drop(sender.send(())),
-        Event::Boots(brick) => {
-            drop(state);
-            boot(world, brick);
-        }
-        Event::Connects { client, brick } => {
-            drop(state);
-            connect(world, client, brick);
-        }
-        Event::Hears { client, brick, connection, xid, answer } => {
-            let link = &mut state.links[client][brick];
-            if link.connection() == Some(connection)
-                && let Some(waits) = link.waiting.remove(&xid)
-            {
-                drop(waits.send(answer));
+        match event {
+            Event::Call(connection, message) => self.serve(connection, &message),
+            Event::Reply(connection, xid, record) => {
+                let Connection { client, waiting, .. } = &mut self.connections[connection];
+                if let Some(at) = waiting.iter().position(|(other, _)| *other == xid)
+                    && waiting.remove(at).1.send(Answer { record, results: 0 }).is_ok()
+                {
+                    self.effects.push((*client, Effect::Woken));
+                }
+            }
+            Event::Notice(connection, notice) if self.is_heard(connection) => {
+                let Connection { client, brick, .. } = self.connections[connection];
+                self.effects.push((client, Effect::Notified(brick, notice)));
+            }
+            Event::Notice(..) => {}
+            Event::EndAtBrick(connection) => self.end_at_brick(connection),
+            Event::EndAtClient(connection) => self.end_at_client(connection),
+            Event::Timer { client, sender } => {
+                self.effects.extend(sender.send(()).ok().map(|()| (client, Effect::Woken)))
+            }
+            Event::Connect { client, brick } => self.connect(client, brick),
+            Event::Boot { brick } => self.boot(brick),
+            Event::Restart { client } => {
+                self.links[client].is_alive = true;
+                self.effects.push((client, Effect::Restarted));
+                (0..self.servers.len()).for_each(|brick| self.connect(client, brick));
             }
         }
-        Event::Asks { client, brick, connection, xid, words } => {
-            let link = &state.links[client][brick];
-            let known = link.known.clone().filter(|_| link.connection() == Some(connection));
-            let (Some(served), Some(known)) = (state.bricks[brick].clone(), known) else { return true };
-            state.requests += 1;
-            drop(state);
-            let request =
-                Request::read(words.procedure, &mut Reader::new(&words.arguments)).expect("as written");
-            let call = Call { caller: &words.caller, client: &known };
-            let answer = served.serve(&call, xid, &request, &words.payload);
-            let mut state = world.lock();
-            state.note(|| {
-                let what = story::show(&request, &words.payload, answer.reply.as_deref());
-                format!("{client} to {brick}: {what}")
-            });
-            if let Some(reply) = answer.reply {
-                let answer = Answer { record: [reply, answer.payload].concat(), results: 0 };
-                let delay = state.travels(client, brick);
-                state.plan(delay, Event::Hears { client, brick, connection, xid, answer });
-            }
-            tell(&mut state, answer.turns);
+        true
+    }
+
+    fn serve(&mut self, connection: usize, message: &Message) {
+        let Connection { client, brick, session: Some(session), .. } = &self.connections[connection] else {
+            return;
+        };
+        let Server { disk, brick: Some(served) } = &self.servers[*brick] else { return };
+        let request =
+            Request::read(message.procedure, &mut Reader::new(&message.arguments)).expect("as written");
+        let before = disk.changes();
+        let call = Call { caller: &message.caller, client: session };
+        let answer = served.serve(&call, message.xid, &request, &message.payload);
+        let changes = before..disk.changes();
+        self.note(|| {
+            format!("c{client}>b{brick} {}", story::show(&request, &message.payload, answer.reply.as_deref()))
+        });
+        let mut hasher = DefaultHasher::new();
+        (self.trace_hash, self.now, connection, message.procedure as u32, changes.end).hash(&mut hasher);
+        (self.trace_hash, self.calls) = (hasher.finish(), self.calls + 1);
+        self.strike(connection, changes);
+        for notice in answer.notices {
+            let to = notice.client.0 as usize;
+            self.tell(to, Event::Notice(to, notice));
+        }
+        if let Some(mut reply) = answer.reply {
+            reply.extend(answer.payload);
+            self.tell(connection, Event::Reply(connection, message.xid, reply));
+        }
+        self.grant(answer.turns);
+    }
+
+    /// A brick sends something, unless it has closed the connection or died.
+    fn tell(&mut self, connection: usize, event: Event) {
+        if self.connections[connection].session.is_some() {
+            self.send(connection, TO_CLIENT, event);
         }
     }
-    true
-}
 
-/// Others whose turn has come.
-fn tell(state: &mut State, turns: Vec<Ticket>) {
-    for Ticket { client: id, xid, answer } in turns {
-        let Some(&(client, brick, connection)) = state.owners_of.get(&id.0) else { continue };
-        let delay = state.travels(client, brick);
-        let answer = Answer { record: answer, results: 0 };
-        state.plan(delay, Event::Hears { client, brick, connection, xid, answer });
+    /// Answers calls that have waited for locks.
+    fn grant(&mut self, mut turns: Vec<Ticket>) {
+        // The brick keeps locks in hash tables.
+        turns.sort_by_key(|ticket| ticket.xid);
+        for Ticket { client, xid, answer } in turns {
+            self.tell(client.0 as usize, Event::Reply(client.0 as usize, xid, answer));
+        }
     }
-}
 
-fn boot(world: &Shared, brick: usize) {
-    let mut state = world.lock();
-    if state.bricks[brick].is_some() {
-        return;
+    pub fn boot(&mut self, brick: usize) {
+        let options = Options {
+            directory: format!("/brick{brick}").into(),
+            volume_id: VOLUME_ID,
+            volume: "v".into(),
+            host: "here".into(),
+            server: None,
+        };
+        // Any other pause would depend on the host's clock.
+        let contention_pause = Some(Duration::ZERO);
+        let policy =
+            Policy { is_arbiter: self.shape.is_arbiter(brick), contention_pause, ..Policy::default() };
+        let server = &mut self.servers[brick];
+        server.brick = Some(Brick::open_on(server.disk.mount(), options, policy).expect("a brick starts"));
+        self.note(|| format!("== b{brick} boots"));
+        for client in 0..self.links.len() {
+            let delay = self.rng.below(self.shape.outage / 2);
+            self.plan(delay, Event::Connect { client, brick });
+        }
     }
-    let directory = state.folders()[brick].clone();
-    std::fs::create_dir_all(&directory).expect("a folder");
-    let options = Options {
-        directory,
-        volume_id: uuid::Uuid::from_u128(7),
-        volume: "v".into(),
-        host: "here".into(),
-        server: None,
-    };
-    state.bricks[brick] = Some(Arc::new(Brick::open(options, Policy::default()).expect("a brick")));
-    state.note(|| format!("brick {brick} boots"));
-    for client in 0..=CLIENTS {
-        let delay = state.rng.within(MS, 500 * MS);
-        state.plan(delay, Event::Connects { client, brick });
-    }
-}
 
-/// A brick's process is killed.
-pub fn end_brick(world: &Shared, brick: usize) {
-    let mut state = world.lock();
-    if state.bricks[brick].take().is_none() {
-        return;
+    fn connect(&mut self, client: usize, brick: usize) {
+        let (links, number) = (&mut self.links[client], self.connections.len());
+        if self.servers[brick].brick.is_none() || links.to[brick].is_some() || !links.is_alive {
+            return;
+        }
+        (links.to[brick], links.epoch) = (Some(number), links.epoch + 1);
+        let session = Some(Client::new(ClientId(number as u64)));
+        self.connections.push(Connection { client, brick, session, waiting: Vec::new(), arrivals: [0; 2] });
+        self.effects.push((client, Effect::Connected));
+        self.note(|| format!("== c{client} has b{brick}"));
     }
-    state.note(|| format!("brick {brick} is killed"));
-    for client in 0..=CLIENTS {
-        hang_up(&mut state, client, brick);
-    }
-}
 
-fn hang_up(state: &mut State, client: usize, brick: usize) {
-    let link = &mut state.links[client][brick];
-    if link.connection().is_none() {
-        return;
+    /// The brick closes the client's files and frees its locks.
+    pub fn end_at_brick(&mut self, connection: usize) {
+        let Connection { brick, session, .. } = &mut self.connections[connection];
+        if let (Some(session), Some(served)) = (session.take(), &self.servers[*brick].brick) {
+            self.grant(served.forget(&session));
+        }
     }
-    link.changes += 1;
-    link.waiting.clear();
-    let known = link.known.take();
-    state.epochs[client] += 1;
-    if let (Some(served), Some(known)) = (state.bricks[brick].clone(), known) {
-        let turns = served.forget(&known);
-        tell(state, turns);
-    }
-}
 
-/// A connection ends, and there is another one soon.
-pub fn cut(world: &Shared, client: usize, brick: usize) {
-    let mut state = world.lock();
-    state.note(|| format!("{client} loses {brick}"));
-    hang_up(&mut state, client, brick);
-    let delay = state.rng.within(MS, 2000 * MS);
-    state.plan(delay, Event::Connects { client, brick });
-}
-
-fn connect(world: &Shared, client: usize, brick: usize) {
-    let mut state = world.lock();
-    if state.bricks[brick].is_none() || state.links[client][brick].connection().is_some() {
-        return;
-    }
-    state.owners += 1;
-    let id = state.owners;
-    let link = &mut state.links[client][brick];
-    link.changes += 1;
-    link.known = Some(Arc::new(Client::new(ClientId(id))));
-    let connection = link.changes;
-    state.owners_of.insert(id, (client, brick, connection));
-    state.epochs[client] += 1;
-    state.note(|| format!("{client} has {brick}"));
-    if let Some(volume) = state.volumes[client].as_ref().and_then(Weak::upgrade) {
-        state.tasks.push(Box::pin(async move { volume.reopen().await }));
+    /// The client's calls fail, and it connects again later.
+    pub fn end_at_client(&mut self, connection: usize) {
+        if !self.is_heard(connection) {
+            return;
+        }
+        let Connection { client, brick, .. } = self.connections[connection];
+        self.connections[connection].waiting.clear();
+        self.links[client].to[brick] = None;
+        self.links[client].epoch += 1;
+        self.effects.push((client, Effect::Woken));
+        self.note(|| format!("== c{client} loses b{brick}"));
+        let delay = self.rng.below(self.shape.outage);
+        self.plan(delay, Event::Connect { client, brick });
     }
 }

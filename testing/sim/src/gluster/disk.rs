@@ -1,0 +1,112 @@
+//! A brick's disk in memory, which records every change and can lose what was not synced.
+//!
+//! It crashes like a journalling file system. Each system call is atomic. A power cut keeps a prefix of the metadata changes, at least up
+//! to the last sync of any file. Each write that was not synced through its own file is kept or lost by itself.
+//!
+//! Permissions are not checked (all callers are root), files have no holes, and symbolic links are never followed.
+
+mod descriptor;
+mod image;
+#[cfg(test)]
+mod tests;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use gluster_brick::disk::Fd;
+
+use crate::rng::Rng;
+use descriptor::Open;
+use image::Change;
+pub use image::{Image, Ino, Node, ROOT};
+
+/// A file system; clones are the same one.
+#[derive(Clone, Debug, Default)]
+pub struct Disk(Arc<Mutex<Recording>>);
+
+#[derive(Debug, Default)]
+struct Recording {
+    /// An empty file system after all of `journal`.
+    image: Image,
+    journal: Vec<Change>,
+    /// So many changes of `journal` survive a power cut, but for `unsynced`.
+    committed: usize,
+    /// Writes in the page cache: their file, and their place in `journal`.
+    unsynced: Vec<(Ino, usize)>,
+}
+
+impl Recording {
+    fn record(&mut self, change: Change) {
+        self.image.apply(&change);
+        if let Change::Write { file, .. } = change {
+            self.unsynced.push((file, self.journal.len()));
+        }
+        self.journal.push(change);
+    }
+
+    /// Commits the journal, and the contents of one file or of all.
+    fn sync(&mut self, only: Option<Ino>) {
+        self.committed = self.journal.len();
+        self.unsynced.retain(|(file, _)| only.is_some_and(|only| only != *file));
+    }
+
+    fn replay(&mut self) {
+        self.image = Image::default();
+        self.journal.iter().for_each(|change| self.image.apply(change));
+    }
+}
+
+impl Disk {
+    fn lock(&self) -> MutexGuard<'_, Recording> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens its root directory. No descriptor may be used after a crash.
+    pub fn mount(&self) -> Fd {
+        Open::root(self.clone())
+    }
+
+    /// Looks at what is on it.
+    pub fn inspect<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
+        look(&self.lock().image)
+    }
+
+    /// How many system calls have changed it.
+    pub fn changes(&self) -> usize {
+        self.lock().journal.len()
+    }
+
+    /// The process was killed after so many changes: it never made the others.
+    pub fn rewind(&self, changes: usize) {
+        let mut disk = self.lock();
+        disk.journal.truncate(changes);
+        disk.committed = disk.committed.min(changes);
+        disk.unsynced.retain(|(_, at)| *at < changes);
+        disk.replay();
+    }
+
+    /// The kernel has written everything back.
+    pub fn write_back(&self) {
+        self.lock().sync(None);
+    }
+
+    /// Loses some of what was not synced.
+    pub fn cut_power(&self, rng: &mut Rng) {
+        let disk = &mut *self.lock();
+        let any = rng.within(disk.committed as u64, disk.journal.len() as u64 + 1) as usize;
+        let kept = rng.pick(&[disk.committed, any, any, disk.journal.len()]);
+        disk.journal.truncate(kept);
+        for &(file, at) in disk.unsynced.iter().rev().filter(|(_, at)| *at < kept) {
+            match (rng.below(3), &disk.journal[at]) {
+                // The new size was logged and the blocks were not written.
+                (0, Change::Write { offset, bytes, .. }) => {
+                    disk.journal[at] =
+                        Change::Write { file, offset: offset + bytes.len(), bytes: Vec::new() };
+                }
+                (1, _) => drop(disk.journal.remove(at)),
+                _ => {}
+            }
+        }
+        disk.replay();
+        disk.sync(None);
+    }
+}

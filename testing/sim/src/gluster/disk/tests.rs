@@ -1,0 +1,128 @@
+//! The recorded disk against a real file system, and what it loses.
+
+use std::collections::BTreeSet;
+
+use gluster_brick::disk::{Fd, Flush, ITSELF, Local};
+use rustix::fs::{AtFlags, FallocateFlags, FileType, Mode, OFlags, XattrFlags};
+use rustix::io::Result;
+
+use super::Disk;
+use crate::rng::Rng;
+
+/// `s` is the only symbolic link, and no path leads through it.
+const PATHS: [&[u8]; 8] = [b"a", b"b", b"c", b"a/a", b"a/b", b"b/a", b"a/a/a", b"s"];
+
+const NEW: OFlags = OFlags::CREATE.union(OFlags::RDWR);
+
+fn sorted<T: Ord>(mut all: Vec<T>) -> Vec<T> {
+    all.sort();
+    all
+}
+
+/// Makes one random system call; gives its name and its result.
+fn call(rng: &mut Rng, root: &Fd, open: &mut Fd) -> (&'static str, Result<String>) {
+    fn told<T: std::fmt::Debug>(name: &'static str, result: Result<T>) -> (&'static str, Result<String>) {
+        (name, result.map(|value| format!("{value:?}")))
+    }
+    let (path, from, to) = (rng.pick(&PATHS), rng.pick(&PATHS[..7]), rng.pick(&PATHS[..7]));
+    let (fd, at) = if rng.chance(50) { (root.clone(), path) } else { (open.clone(), ITSELF) };
+    let (name, offset, size) = (rng.pick(&["user.a", "user.b"]), rng.below(40), rng.within(1, 20));
+    let bytes = vec![rng.next() as u8; size as usize];
+    let mut buffer = [0; 16];
+    match rng.below(20) {
+        0 => told("mkdir", root.mkdir(from, Mode::RWXU)),
+        1 => told("symlink", root.symlink(b"s", to)),
+        2 => told("readlink", root.read_link(path)),
+        3 => told("link", root.link(from, &**root, to)),
+        4 => told("link itself", open.link(ITSELF, &**root, to)),
+        5 => told("rename", root.rename(from, &**root, to)),
+        6 => told("unlink", root.unlink(path, AtFlags::empty())),
+        7 => told("rmdir", root.unlink(path, AtFlags::REMOVEDIR)),
+        8 => {
+            let old = [OFlags::RDONLY, OFlags::WRONLY | OFlags::APPEND, OFlags::DIRECTORY, OFlags::PATH];
+            let new = [NEW, NEW | OFlags::EXCL, NEW | OFlags::TRUNC, OFlags::TMPFILE | OFlags::RDWR];
+            let flags = rng.pick(&[old, new].concat());
+            let opened = root.open(from, flags, Mode::RWXU);
+            told(
+                "open",
+                opened
+                    .and_then(|fd| {
+                        if flags == OFlags::PATH {
+                            fd.open(ITSELF, OFlags::RDWR, Mode::empty())
+                        } else {
+                            Ok(fd)
+                        }
+                    })
+                    .map(|fd| *open = fd),
+            )
+        }
+        9 => told("write", open.write(offset, &bytes)),
+        10 => told("read", open.read(offset, size as usize)),
+        11 => told("truncate", open.truncate(offset)),
+        12 => {
+            let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+            told("allocate", open.allocate(rng.pick(&[hole, FallocateFlags::empty()]), offset, size))
+        }
+        13 => {
+            let flags = rng.pick(&[XattrFlags::empty(), XattrFlags::CREATE, XattrFlags::REPLACE]);
+            told("setxattr", fd.set_xattr(at, name, &bytes, flags))
+        }
+        14 => told("getxattr", fd.get_xattr(at, name, &mut buffer).map(|length| buffer[..length].to_vec())),
+        15 => told("removexattr", fd.remove_xattr(at, name)),
+        16 => {
+            let mut list = [0; 256];
+            let listed = fd.list_xattrs(at, &mut list);
+            // The host may add labels.
+            let own = list.split(|byte| *byte == 0).filter(|name| name.starts_with(b"user."));
+            told("listxattr", listed.map(|_| sorted(own.collect())))
+        }
+        17 => told("chmod", open.chmod(Mode::from_raw_mode(0o700 | offset as u32))),
+        18 => told("list", open.names(|_| true, usize::MAX).map(sorted)),
+        _ => {
+            // Sizes and link counts of directories differ among file systems.
+            let is_plain = |mode| !FileType::from_raw_mode(mode).is_dir();
+            told(
+                "stat",
+                fd.stat(at).map(|stat| {
+                    (stat.st_mode, is_plain(stat.st_mode).then_some((stat.st_size, stat.st_nlink)))
+                }),
+            )
+        }
+    }
+}
+
+#[test]
+fn random_system_calls_have_the_results_of_a_real_file_system() {
+    let mut succeeded = BTreeSet::new();
+    for seed in 0..100 {
+        let folder = tempfile::tempdir().unwrap();
+        let mut sides = [Local::root(folder.path()).unwrap(), Disk::default().mount()]
+            .map(|root| (Rng::new(seed, 0), root.open(b"c", NEW, Mode::RWXU).unwrap(), root));
+        for step in 0..400 {
+            let [real, recorded] = sides.each_mut().map(|(rng, open, root)| call(rng, root, open));
+            assert_eq!(recorded, real, "seed {seed}, step {step}");
+            succeeded.extend(real.1.is_ok().then_some(real.0));
+        }
+    }
+    assert_eq!(succeeded.len(), 20, "{succeeded:?}");
+}
+
+#[test]
+fn a_power_cut_keeps_what_was_synced_and_a_prefix_of_the_names() {
+    let (mut names, mut contents) = (BTreeSet::new(), BTreeSet::new());
+    for seed in 0..100 {
+        let disk = Disk::default();
+        let open = |name: &[u8]| disk.mount().open(name, NEW, Mode::RWXU).unwrap();
+        open(b"a").write(0, b"cached").unwrap();
+        open(b"b").write(0, b"synced").unwrap();
+        open(b"b").sync(Flush::Inode).unwrap();
+        open(b"c");
+        open(b"d");
+        disk.cut_power(&mut Rng::new(seed, 0));
+        names.insert(disk.mount().names(|_| true, usize::MAX).unwrap().concat());
+        contents.insert(open(b"a").read(0, 9).unwrap());
+        assert_eq!(open(b"b").read(0, 9).unwrap(), b"synced");
+    }
+    assert_eq!(Vec::from_iter(names), [&b"ab"[..], b"abc", b"abcd"]);
+    assert_eq!(Vec::from_iter(contents), [&b""[..], &[0; 6], b"cached"]);
+}

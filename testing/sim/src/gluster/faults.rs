@@ -1,0 +1,101 @@
+//! What breaks. A fault strikes when a brick has served a call and not yet answered it, most often one that has changed its disk.
+
+use std::ops::Range;
+
+use super::world::{Connection, Effect, Event, TO_BRICK, TO_CLIENT, World};
+
+/// Calls that change nothing are hit so many times less often.
+const READ_PERIODS: u64 = 8;
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Fault {
+    /// One client loses one brick.
+    Disconnect,
+    KillClient,
+    /// Between any two of its system calls.
+    KillBrick,
+    /// Of one brick, or of all at once.
+    PowerCut,
+}
+
+impl Fault {
+    pub const ALL: [Self; 4] = [Self::Disconnect, Self::KillClient, Self::KillBrick, Self::PowerCut];
+}
+
+impl World {
+    /// Perhaps breaks something. The call that came by `connection` has made `changes` to its brick's disk.
+    pub fn strike(&mut self, connection: usize, changes: Range<usize>) {
+        let period = self.shape.fault_period * if changes.is_empty() { READ_PERIODS } else { 1 };
+        if !self.is_stormy || self.shape.faults.is_empty() || self.rng.below(period) != 0 {
+            return;
+        }
+        self.had_fault = true;
+        let Connection { client, brick: serving, .. } = self.connections[connection];
+        let brick =
+            if self.rng.chance(50) { serving } else { self.rng.below(self.servers.len() as u64) as usize };
+        match self.rng.pick(&self.shape.faults) {
+            Fault::Disconnect => self.disconnect(client, brick),
+            Fault::KillClient => self.kill_client(client),
+            Fault::KillBrick => {
+                self.kill_brick(brick);
+                if brick == serving && !changes.is_empty() {
+                    let made = self.rng.below(changes.len() as u64 + 1) as usize;
+                    self.note(|| format!("== after {made} of {} system calls", changes.len()));
+                    self.servers[brick].disk.rewind(changes.start + made);
+                }
+            }
+            Fault::PowerCut if self.rng.chance(20) => {
+                (0..self.servers.len()).for_each(|brick| self.cut_power(brick))
+            }
+            Fault::PowerCut => self.cut_power(brick),
+        }
+    }
+
+    fn disconnect(&mut self, client: usize, brick: usize) {
+        let Some(connection) = self.links[client].to[brick] else { return };
+        self.end_at_client(connection);
+        // What is on its way is lost, or still served.
+        if self.rng.chance(50) {
+            self.end_at_brick(connection);
+        } else {
+            self.send(connection, TO_BRICK, Event::EndAtBrick(connection));
+        }
+    }
+
+    fn kill_client(&mut self, client: usize) {
+        if !std::mem::take(&mut self.links[client].is_alive) {
+            return;
+        }
+        self.note(|| format!("== c{client} is killed"));
+        self.effects.push((client, Effect::Killed));
+        (0..self.servers.len()).for_each(|brick| self.disconnect(client, brick));
+        let horizon = self.horizon(client);
+        self.history.abandon(client, horizon);
+        let delay = self.rng.below(self.shape.outage);
+        self.plan(delay, Event::Restart { client });
+    }
+
+    fn kill_brick(&mut self, brick: usize) {
+        if self.servers[brick].brick.take().is_none() {
+            return;
+        }
+        self.note(|| format!("== b{brick} is killed"));
+        for number in 0..self.connections.len() {
+            let connection = &mut self.connections[number];
+            if connection.brick == brick && connection.session.take().is_some() {
+                self.send(number, TO_CLIENT, Event::EndAtClient(number));
+            }
+        }
+        let delay = self.rng.below(self.shape.outage);
+        self.plan(delay, Event::Boot { brick });
+    }
+
+    fn cut_power(&mut self, brick: usize) {
+        self.kill_brick(brick);
+        let disk = &self.servers[brick].disk;
+        let before = disk.changes();
+        disk.cut_power(&mut self.rng);
+        self.note(|| format!("== b{brick} loses power and {} changes", before - disk.changes()));
+        self.history.cut_power();
+    }
+}

@@ -1,0 +1,223 @@
+//! The oracle: every name, block and attribute is a regular register (Lamport).
+//!
+//! A read may return the value of any write that began before the read ended, unless an acknowledged write lies wholly between the two.
+//! An operation that failed, or whose client died, may have taken effect or not, and may seem to do either until it is overwritten.
+
+use std::ops::Range;
+
+use gluster_format::Gfid;
+
+/// An operation's number, from 1. It also stands for the inode that the operation creates (the root is 0) and for the data that it writes.
+pub type Id = u32;
+
+/// What every register holds at first: no such name, zeroes, the initial mode.
+pub const NOTHING: Id = 0;
+
+/// Where a gfid has the number of the operation that made it.
+pub const ID_BYTES: Range<usize> = 8..12;
+
+pub fn id(gfid: &Gfid) -> Id {
+    Id::from_be_bytes(gfid[ID_BYTES].try_into().expect("4 bytes"))
+}
+
+/// A register of an inode.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Key {
+    /// Which inode has this name in the directory.
+    Name(Id, char),
+    Block(Id, u32),
+    /// 1 if the file is long enough to have this block.
+    Covers(Id, u32),
+    Mode(Id),
+    Xattr(Id),
+}
+
+impl Key {
+    const fn is_data_of(self, file: Id) -> bool {
+        matches!(self, Self::Block(id, _) | Self::Covers(id, _) if id == file)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Value {
+    Is(Id),
+    /// The operation's own number.
+    Own,
+    /// The new name of a rename gets what this old one had.
+    MovedFrom(Key),
+    /// The old name of a rename is removed, unless this new one is a name of the same file.
+    MovedTo(Key),
+}
+
+#[derive(Debug)]
+struct Operation {
+    id: Id,
+    client: usize,
+    /// It takes effect within this time, if at all.
+    span: Range<u64>,
+    writes: Vec<(Key, Value)>,
+    is_acknowledged: bool,
+    /// An fsync has covered it.
+    is_durable: bool,
+    /// A power cut came first.
+    is_exposed: bool,
+}
+
+impl Operation {
+    const fn is_certain(&self) -> bool {
+        self.is_acknowledged && !self.is_exposed
+    }
+}
+
+/// Which acknowledged writes a read has to see.
+#[derive(Clone, Copy, Debug)]
+pub struct View {
+    /// All before this instant.
+    pub since: u64,
+    /// And those of this client before this one.
+    pub own: Option<(usize, u64)>,
+}
+
+impl View {
+    pub const fn since(since: u64) -> Self {
+        Self { since, own: None }
+    }
+
+    fn includes(self, operation: &Operation) -> bool {
+        let own = self.own.filter(|(client, _)| *client == operation.client);
+        operation.span.end < own.map_or(self.since, |(_, since)| since)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct History(Vec<Operation>);
+
+impl History {
+    pub fn begin(&mut self, client: usize, now: u64, writes: Vec<(Key, Value)>) -> Id {
+        let (id, span) = (self.0.len() as Id + 1, now..u64::MAX);
+        self.0.push(Operation {
+            id,
+            client,
+            span,
+            writes,
+            is_acknowledged: false,
+            is_durable: false,
+            is_exposed: false,
+        });
+        id
+    }
+
+    pub fn end(&mut self, id: Id, end: u64, is_acknowledged: bool) {
+        let operation = &mut self.0[id as usize - 1];
+        (operation.span.end, operation.is_acknowledged) = (end, is_acknowledged);
+    }
+
+    /// The operation is known to have had no effect.
+    pub fn retract(&mut self, id: Id) {
+        self.0[id as usize - 1].writes.clear();
+    }
+
+    /// A client has died; its last call arrives at `end`.
+    pub fn abandon(&mut self, client: usize, end: u64) {
+        for operation in self.0.iter_mut().filter(|operation| operation.client == client) {
+            operation.span.end = operation.span.end.min(end);
+        }
+    }
+
+    /// An fsync that began at `begun` has succeeded: it covers the file's contents, and its creation.
+    pub fn synced(&mut self, file: Id, begun: u64) {
+        for operation in
+            self.0.iter_mut().filter(|operation| operation.span.end < begun && operation.is_certain())
+        {
+            operation.is_durable |=
+                operation.id == file || operation.writes.iter().any(|(key, _)| key.is_data_of(file));
+        }
+    }
+
+    /// All disks have written everything back.
+    pub fn written_back(&mut self) {
+        self.0.iter_mut().for_each(|operation| operation.is_durable = operation.is_certain());
+    }
+
+    pub fn cut_power(&mut self) {
+        self.0.iter_mut().for_each(|operation| operation.is_exposed = !operation.is_durable);
+    }
+
+    fn writes(&self, key: Key) -> impl Iterator<Item = (&Operation, Value)> {
+        self.0.iter().filter_map(move |operation| {
+            operation.writes.iter().find(|(other, _)| *other == key).map(|(_, value)| (operation, *value))
+        })
+    }
+
+    pub fn is_written(&self, key: Key) -> bool {
+        self.writes(key).next().is_some()
+    }
+
+    /// Whether a power cut has met an unsynced write to a register.
+    pub fn is_exposed(&self, key: Key) -> bool {
+        self.writes(key).any(|(operation, _)| operation.is_exposed)
+    }
+
+    /// What a read that ends now may return.
+    pub fn possible(&self, key: Key, view: View) -> Vec<Id> {
+        self.values(key, view, u64::MAX, &mut Vec::new())
+    }
+
+    /// What an operation may have found in a register. `path` has the renames that led here: none moves what it has moved itself.
+    fn found_by(&self, operation: &Operation, key: Key, path: &mut Vec<Id>) -> Vec<Id> {
+        path.push(operation.id);
+        let values = self.values(key, View::since(operation.span.start), operation.span.end, path);
+        path.pop();
+        values
+    }
+
+    fn values(&self, key: Key, view: View, until: u64, path: &mut Vec<Id>) -> Vec<Id> {
+        let seen =
+            self.writes(key).filter(|(operation, _)| operation.is_certain() && view.includes(operation));
+        let floor = seen.map(|(operation, _)| operation.span.start).max();
+        let mut values = Vec::from_iter(floor.is_none().then_some(NOTHING));
+        for (operation, value) in self.writes(key) {
+            if operation.span.start > until
+                || Some(operation.span.end) < floor
+                || path.contains(&operation.id)
+            {
+                continue;
+            }
+            match value {
+                Value::Is(value) => values.push(value),
+                Value::Own => values.push(operation.id),
+                Value::MovedFrom(old) => {
+                    values.extend(self.found_by(operation, old, path).iter().filter(|id| **id != NOTHING))
+                }
+                Value::MovedTo(new) => {
+                    let replaced = self.found_by(operation, new, path);
+                    values.push(NOTHING);
+                    if replaced != [NOTHING] {
+                        values.extend(
+                            self.found_by(operation, key, path).iter().filter(|id| replaced.contains(id)),
+                        );
+                    }
+                }
+            }
+        }
+        values.sort_unstable();
+        values.dedup();
+        values
+    }
+
+    /// Inodes whose creation was acknowledged and that no operation can have removed or replaced: they must have a name, whichever.
+    pub fn survivors(&self) -> Vec<Id> {
+        let creates = |operation: &&Operation| matches!(operation.writes[..], [(Key::Name(..), Value::Own)]);
+        let made = self.0.iter().filter(creates).filter(|operation| operation.is_certain());
+        let mut survivors: Vec<Id> = made.map(|operation| operation.id).collect();
+        for operation in &self.0 {
+            for &(key, value) in &operation.writes {
+                if matches!((key, value), (Key::Name(..), Value::Is(NOTHING) | Value::MovedFrom(_))) {
+                    let victims = self.found_by(operation, key, &mut Vec::new());
+                    survivors.retain(|id| !victims.contains(id));
+                }
+            }
+        }
+        survivors
+    }
+}

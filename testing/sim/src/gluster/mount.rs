@@ -1,0 +1,237 @@
+//! A client's process. Whatever it changes is recorded in the history, and whatever it reads is checked against that.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+use gluster_client::{Errno, Graph, Handle, Inode, Port, Volume};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::history::{Id, Key, NOTHING, Value, View, id};
+use super::port::Line;
+use super::world::World;
+
+/// A block holds the number of the operation that wrote it.
+pub const BLOCK_BYTES: u32 = size_of::<Id>() as u32;
+pub const BLOCKS: u32 = 3;
+
+pub const FILES: [char; 3] = ['a', 'b', 'c'];
+pub const DIRECTORIES: [char; 2] = ['d', 'e'];
+
+/// The permissions of a new inode. chmod flips the bits of its operation's number.
+pub const MODE: u32 = 0o700;
+pub const XATTR: &str = "user.tag";
+
+/// Errors that programs cause each other, without any fault.
+const REFUSALS: [Errno; 6] =
+    [Errno::NOENT, Errno::STALE, Errno::EXIST, Errno::NOTEMPTY, Errno::NODATA, Errno::INVAL];
+
+pub fn block(contents: &[u8], at: u32) -> Id {
+    let bytes = contents.as_chunks().0.get(at as usize);
+    bytes.map_or(NOTHING, |bytes| Id::from_be_bytes(*bytes))
+}
+
+/// An inode, and when the lookup began that found it.
+#[derive(Clone)]
+pub struct Found {
+    pub inode: Arc<Inode>,
+    pub at: u64,
+}
+
+impl Found {
+    pub fn id(&self) -> Id {
+        id(&self.inode.gfid)
+    }
+}
+
+pub struct Mount {
+    line: Line,
+    pub volume: Arc<Volume>,
+    pub caller: Caller<'static>,
+    /// As the kernel would, it keeps inodes alive, and with them what the client has cached.
+    inodes: RefCell<BTreeMap<Id, Arc<Inode>>>,
+    /// The latest value that it has read of each register.
+    pub seen: RefCell<BTreeMap<Key, Id>>,
+}
+
+impl Mount {
+    pub fn new(line: Line, graph: &Graph) -> Self {
+        let bricks: Vec<usize> = (0..graph.bricks.len()).collect();
+        let volume = Arc::new(Volume::new(graph, &bricks, Arc::new(line.clone())));
+        Self { line, volume, caller: Caller::default(), inodes: RefCell::default(), seen: RefCell::default() }
+    }
+
+    pub fn world(&self) -> MutexGuard<'_, World> {
+        self.line.world.lock()
+    }
+
+    pub fn now(&self) -> u64 {
+        self.world().tick()
+    }
+
+    pub fn random(&self, bound: u64) -> u64 {
+        self.world().rng.below(bound)
+    }
+
+    pub async fn pause(&self, longest: u64) {
+        self.line.sleep(Duration::from_nanos(self.random(longest))).await.expect("timers fire");
+    }
+
+    /// What a read that begins now has to see. AFR learns by a lookup that another client has left a brick behind; before the first fault
+    /// none has.
+    fn view(&self, found: &Found) -> impl Fn() -> View {
+        let now = self.now();
+        move || View {
+            since: if self.world().had_fault { found.at } else { now },
+            own: Some((self.line.client, now)),
+        }
+    }
+
+    pub fn observe(&self, how: &str, key: Key, view: View, value: Id) {
+        let possible = self.world().history.possible(key, view);
+        let client = self.line.client;
+        assert!(possible.contains(&value), "{how} by c{client}: {key:?} is {value}, and can be {possible:?}");
+        self.seen.borrow_mut().insert(key, value);
+    }
+
+    /// Checks that an error has a cause.
+    pub fn excuse(&self, errno: Errno) {
+        let world = self.world();
+        world.note(|| format!("-- c{} gets {errno:?}", self.line.client));
+        assert!(world.had_fault || REFUSALS.contains(&errno), "{errno:?} without a fault");
+    }
+
+    /// Runs an operation that writes to registers.
+    pub async fn record<T>(
+        &self,
+        writes: Vec<(Key, Value)>,
+        run: impl AsyncFnOnce(Id) -> Result<T, Errno>,
+    ) -> Result<(Id, T), Errno> {
+        let (client, now) = (self.line.client, self.now());
+        let id = self.world().history.begin(client, now, writes.clone());
+        self.world().note(|| format!("-- c{client} begins {id}: {writes:?}"));
+        let mut running = pin!(run(id));
+        let outcome = poll_fn(|context| {
+            self.world().creator = id;
+            running.as_mut().poll(context)
+        })
+        .await;
+        let mut world = self.world();
+        world.note(|| format!("-- c{client} ends {id}: {:?}", outcome.as_ref().map(drop)));
+        let end = if outcome.is_ok() { world.tick() } else { world.horizon(client) };
+        world.history.end(id, end, outcome.is_ok());
+        if outcome.is_err() && !world.had_fault {
+            world.history.retract(id);
+        }
+        outcome.map(|done| (id, done))
+    }
+
+    pub fn keep(&self, inode: Arc<Inode>, at: u64) -> Found {
+        self.inodes.borrow_mut().insert(id(&inode.gfid), Arc::clone(&inode));
+        Found { inode, at }
+    }
+
+    pub async fn look_up_root(&self) -> Result<Found, Errno> {
+        let at = self.now();
+        Ok(self.keep(self.volume.root(&self.caller).await?.0, at))
+    }
+
+    /// The root, which the kernel does not look up for every path.
+    pub async fn root(&self) -> Result<Found, Errno> {
+        let known = self.inodes.borrow().get(&0).cloned();
+        match known {
+            Some(inode) => Ok(Found { inode, at: 0 }),
+            None => self.look_up_root().await,
+        }
+    }
+
+    pub async fn lookup(&self, parent: &Found, name: char) -> Result<Option<Found>, Errno> {
+        let at = self.now();
+        let (key, view) = (Key::Name(parent.id(), name), View::since(at));
+        match self.volume.lookup(&self.caller, &parent.inode, &[name as u8]).await {
+            Ok((inode, attributes)) => {
+                self.observe("lookup", key, view, id(&inode.gfid));
+                self.observe_attributes("lookup", &inode, view, &attributes);
+                Ok(Some(self.keep(inode, at)))
+            }
+            Err(Errno::NOENT) => {
+                self.observe("lookup", key, view, NOTHING);
+                Ok(None)
+            }
+            Err(errno) => Err(errno),
+        }
+    }
+
+    fn observe_attributes(&self, how: &str, inode: &Inode, view: View, attributes: &Iatt) {
+        let id = id(&inode.gfid);
+        self.observe(how, Key::Mode(id), view, (attributes.mode ^ MODE) & 0o777);
+        for at in (0..BLOCKS).filter(|_| !inode.is_directory()) {
+            self.observe(
+                how,
+                Key::Covers(id, at),
+                view,
+                (attributes.size > u64::from(at * BLOCK_BYTES)).into(),
+            );
+        }
+    }
+
+    pub async fn stat(&self, found: &Found) -> Result<(), Errno> {
+        let view = self.view(found);
+        let attributes = self.volume.attributes(&self.caller, &found.inode).await?;
+        self.observe_attributes("stat", &found.inode, view(), &attributes);
+        let value = match self.volume.xattrs(&self.caller, &found.inode, XATTR.as_bytes()).await {
+            Err(Errno::NODATA) => NOTHING,
+            values => block(&values?[0].1, 0),
+        };
+        self.observe("getxattr", Key::Xattr(found.id()), view(), value);
+        Ok(())
+    }
+
+    pub async fn read(&self, found: &Found, handle: &Handle) -> Result<(), Errno> {
+        let view = self.view(found);
+        let read = self.volume.read(&self.caller, handle, 0, BLOCKS * BLOCK_BYTES).await?;
+        (0..BLOCKS)
+            .for_each(|at| self.observe("read", Key::Block(found.id(), at), view(), block(read.bytes(), at)));
+        Ok(())
+    }
+
+    /// Opens, reads and closes a file.
+    pub async fn cat(&self, found: &Found) -> Result<(), Errno> {
+        let handle = self.volume.open(&self.caller, Arc::clone(&found.inode), 0).await?;
+        let read = self.read(found, &handle).await;
+        self.volume.release(&handle).await;
+        read
+    }
+
+    pub async fn list(&self, directory: &Found) -> Result<Vec<(char, Id)>, Errno> {
+        let (view, epoch) = (self.view(directory), self.line.epoch());
+        let listing = self.volume.list(Arc::clone(&directory.inode))?;
+        let mut names = Vec::new();
+        let mut more = Ok(true);
+        while more == Ok(true) {
+            let from = names.len() as u64;
+            let take = |_, named: &gluster_client::Named| {
+                assert_eq!(named.name.len(), 1, "{} is listed", named.name.escape_ascii());
+                names.push((char::from(named.name[0]), id(&named.attributes.gfid)));
+                true
+            };
+            more = self.volume.read_list(&self.caller, &listing, from, take).await;
+        }
+        self.volume.end_list(&listing).await;
+        more?;
+        // As upstream's, a listing leaves out the subvolumes that it cannot reach.
+        let is_whole =
+            self.line.epoch() == epoch && self.world().links[self.line.client].to.iter().all(Option::is_some);
+        for name in FILES.into_iter().chain(DIRECTORIES) {
+            let listed = names.iter().find(|(other, _)| *other == name).map(|(_, id)| *id);
+            if let Some(value) = listed.or(is_whole.then_some(NOTHING)) {
+                self.observe("readdir", Key::Name(directory.id(), name), view(), value);
+            }
+        }
+        Ok(names)
+    }
+}

@@ -1,0 +1,122 @@
+//! What has to hold once nothing breaks and nothing is changed any more.
+
+use std::collections::BTreeMap;
+
+use gluster_client::{BrickPlace, Errno};
+
+use super::MS;
+use super::history::{Id, Key, View};
+use super::mount::{DIRECTORIES, FILES, Mount};
+use super::stage::Stage;
+
+/// Rounds of the self-heal daemon that must be enough. A directory is healed in one round, and what is in it in the next.
+const ROUNDS_MAX: u32 = 8;
+
+impl Stage {
+    pub fn check_at_rest(&mut self) {
+        self.heal_marked();
+        self.heal_unmarked();
+        // One reader has taken part and has its caches; the other one has never looked at a name.
+        let [first, second] = [0, self.shape.healer()].map(|client| {
+            let walked = self.on(client, "reading everything", Mount::walk);
+            walked.unwrap_or_else(|errno| panic!("c{client} gets {errno:?} at rest"))
+        });
+        let world = self.world.lock();
+        for (key, value) in &first {
+            let other = second.get(key);
+            let may_differ = matches!(key, Key::Block(..)) && world.history.is_exposed(*key);
+            assert!(
+                may_differ || other == Some(value),
+                "two readers at rest: {key:?} is {value} and {other:?}"
+            );
+        }
+        for survivor in world.history.survivors() {
+            assert!(
+                first.contains_key(&Key::Mode(survivor)),
+                "#{survivor} was never removed and has no name"
+            );
+        }
+    }
+
+    fn sweep(&mut self, brick: usize, is_full: bool) {
+        let place =
+            BrickPlace { subvolume: brick / self.shape.replicas(), member: brick % self.shape.replicas() };
+        let sweep = self
+            .on(self.shape.healer(), "healing", async move |mount| mount.volume.heal(place, is_full).await);
+        self.world.lock().note(|| format!("== sweep of b{brick}, full {is_full}: {sweep:?}"));
+        self.wait(20 * MS);
+    }
+
+    /// The bricks' indices alone lead the daemon to everything that a changelog tells of, and none of it is in split brain.
+    fn heal_marked(&mut self) {
+        for round in 0.. {
+            let mut is_clean = true;
+            for brick in 0..self.shape.bricks() {
+                let marked = self.world.lock().marked(brick);
+                if !marked.is_empty() {
+                    assert!(round < ROUNDS_MAX, "{marked:?} on b{brick} is never healed");
+                    self.sweep(brick, false);
+                    is_clean = false;
+                }
+            }
+            if is_clean {
+                return;
+            }
+        }
+    }
+
+    /// Names and attributes are changed without a mark while all bricks are there, so an operation that was not acknowledged can leave
+    /// replicas different; so can a power cut. `heal full` ends that, but for unsynced blocks: it does not read files that look the same.
+    fn heal_unmarked(&mut self) {
+        for round in 0.. {
+            let world = self.world.lock();
+            let mut differences = world.differences();
+            for (key, values) in &differences {
+                let is_data = matches!(key, Key::Block(..) | Key::Covers(..));
+                assert!(
+                    !is_data || world.history.is_exposed(*key),
+                    "replicas differ unmarked: {key:?} is {values:?}"
+                );
+                // What one of several subvolumes has is not what the volume has.
+                let possible = world.history.possible(*key, View::since(world.now));
+                let is_legal =
+                    self.shape.subvolumes > 1 || values.iter().all(|value| possible.contains(value));
+                assert!(is_legal, "replicas after healing: {key:?} is {values:?}, and can be {possible:?}");
+            }
+            drop(world);
+            differences.retain(|(key, _)| !matches!(key, Key::Block(..)));
+            if differences.is_empty() {
+                return;
+            }
+            assert!(round < 3 * self.shape.replicas(), "replicas differ after a full heal: {differences:?}");
+            for subvolume in 0..self.shape.subvolumes {
+                self.sweep(self.shape.bricks_of(subvolume).start + round % self.shape.replicas(), true);
+            }
+            self.heal_marked();
+        }
+    }
+}
+
+impl Mount {
+    /// Reads every register that can be reached from the root.
+    async fn walk(&self) -> Result<BTreeMap<Key, Id>, Errno> {
+        self.seen.take();
+        let mut directories = vec![self.look_up_root().await?];
+        while let Some(directory) = directories.pop() {
+            let mut names = Vec::new();
+            for name in FILES.into_iter().chain(DIRECTORIES) {
+                if !self.world().history.is_written(Key::Name(directory.id(), name)) {
+                    continue;
+                }
+                let Some(found) = self.lookup(&directory, name).await? else { continue };
+                names.push((name, found.id()));
+                self.stat(&found).await?;
+                if found.inode.is_directory() { directories.push(found) } else { self.cat(&found).await? }
+            }
+            let mut listed = self.list(&directory).await?;
+            listed.sort_unstable();
+            assert!(listed == names, "at rest #{} lists {listed:?} and has {names:?}", directory.id());
+        }
+        Ok(self.seen.take())
+    }
+}

@@ -1,0 +1,138 @@
+//! What a seed makes of the volume, the workload and the faults. Each seed leaves most kinds out, so that the rest meet often (swarm testing).
+
+use std::fmt;
+use std::ops::Range;
+
+use super::MS;
+use super::faults::Fault;
+use super::workload::Action;
+use crate::rng::Rng;
+
+pub const VOLUME_ID: uuid::Uuid = uuid::uuid!("6d3f7d05-9d2c-4c1e-8c2b-1f2e3d4c5b6a");
+
+/// How a subvolume is replicated. Any two quorums of each have a brick in common; without that AFR promises nothing.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Replication {
+    Single,
+    TwoAuto,
+    TwoFixed,
+    Three,
+    Arbiter,
+}
+
+#[derive(Clone, Debug)]
+pub struct Shape {
+    pub replication: Replication,
+    pub subvolumes: usize,
+    /// `granular-entry-heal`.
+    pub is_granular: bool,
+    /// Clients that run programs. The self-heal daemon comes after them.
+    pub mounts: usize,
+    /// Programs on each mount.
+    pub programs: usize,
+    /// Of all programs together.
+    pub steps: u64,
+    pub actions: Vec<Action>,
+    /// Names of files in each directory.
+    pub names: usize,
+    pub faults: Vec<Fault>,
+    /// One in so many changes to a brick meets a fault.
+    pub fault_period: u64,
+    /// How long a brick or a connection is away at most.
+    pub outage: u64,
+    /// Whether the self-heal daemon works while the programs do.
+    pub heals_early: bool,
+}
+
+impl Shape {
+    pub fn new(seed: u64) -> Self {
+        use Replication::{Arbiter, Single, Three, TwoAuto, TwoFixed};
+        let rng = &mut Rng::new(seed, 1);
+        let replication =
+            rng.pick(&[Single, TwoAuto, TwoAuto, TwoFixed, Three, Three, Three, Arbiter, Arbiter]);
+        let mut actions = vec![Action::Write];
+        actions.extend(Action::ALL.into_iter().filter(|_| rng.chance(40)));
+        Self {
+            replication,
+            subvolumes: if replication == Single { rng.pick(&[2, 3]) } else { rng.pick(&[1, 1, 1, 2]) },
+            is_granular: rng.chance(70),
+            mounts: rng.pick(&[1, 2, 2, 3]),
+            programs: rng.pick(&[1, 1, 2]),
+            steps: rng.within(5, 24),
+            actions,
+            names: rng.pick(&[1, 2, 2, 3]),
+            faults: Fault::ALL.into_iter().filter(|_| rng.chance(45)).collect(),
+            fault_period: rng.pick(&[6, 12, 25]),
+            outage: rng.pick(&[2 * MS, 15 * MS, 60 * MS]),
+            heals_early: replication != Single && rng.chance(50),
+        }
+    }
+
+    pub const fn replicas(&self) -> usize {
+        match self.replication {
+            Replication::Single => 1,
+            Replication::TwoAuto | Replication::TwoFixed => 2,
+            Replication::Three | Replication::Arbiter => 3,
+        }
+    }
+
+    pub const fn bricks(&self) -> usize {
+        self.subvolumes * self.replicas()
+    }
+
+    pub const fn bricks_of(&self, subvolume: usize) -> Range<usize> {
+        subvolume * self.replicas()..(subvolume + 1) * self.replicas()
+    }
+
+    pub fn is_arbiter(&self, brick: usize) -> bool {
+        self.replication == Replication::Arbiter && brick % 3 == 2
+    }
+
+    pub const fn healer(&self) -> usize {
+        self.mounts
+    }
+
+    pub const fn clients(&self) -> usize {
+        self.mounts + 1
+    }
+
+    /// As `glusterd` gives it to clients.
+    pub fn volfile(&self) -> String {
+        let (mut text, mut subvolumes) = (String::new(), Vec::new());
+        for subvolume in 0..self.subvolumes {
+            let bricks: Vec<String> =
+                self.bricks_of(subvolume).map(|brick| format!("v-client-{brick}")).collect();
+            text.extend(
+                bricks.iter().map(|name| format!("volume {name}\n type protocol/client\nend-volume\n")),
+            );
+            let quorum = match self.replication {
+                Replication::Single => {
+                    subvolumes.extend(bricks);
+                    continue;
+                }
+                Replication::TwoFixed => "fixed\n option quorum-count 2",
+                Replication::Arbiter => "auto\n option arbiter-count 1",
+                Replication::TwoAuto | Replication::Three => "auto",
+            };
+            text += &format!(
+                "volume v-replicate-{subvolume}\n type cluster/replicate\n option afr-pending-xattr {}\n \
+                 option granular-entry-heal {}\n option use-anonymous-inode yes\n option volume-id {VOLUME_ID}\n \
+                 option quorum-type {quorum}\n subvolumes {}\nend-volume\n",
+                bricks.join(","),
+                self.is_granular,
+                bricks.join(" ")
+            );
+            subvolumes.push(format!("v-replicate-{subvolume}"));
+        }
+        format!(
+            "{text}volume v-dht\n type cluster/distribute\n subvolumes {}\nend-volume\n",
+            subvolumes.join(" ")
+        )
+    }
+}
+
+impl fmt::Display for Shape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} x {:?}, {} steps, {:?}", self.subvolumes, self.replication, self.steps, self.faults)
+    }
+}

@@ -1,0 +1,184 @@
+//! The course of a seed, and the processes of its clients.
+
+use std::rc::Rc;
+
+use futures_executor::LocalPool;
+use futures_util::FutureExt;
+use futures_util::task::LocalSpawnExt;
+use gluster_client::{BrickPlace, Graph};
+
+use super::mount::Mount;
+use super::port::Line;
+use super::shape::Shape;
+use super::workload::Action;
+use super::world::{Effect, Shared};
+use super::{MS, S};
+
+/// Whatever takes longer, or more events, is stuck.
+const PATIENCE: u64 = 600 * S;
+const EVENTS_MAX: u64 = 200_000;
+
+/// All tasks of a client, which end with it.
+struct Process {
+    pool: LocalPool,
+    mount: Rc<Mount>,
+    /// Each job that the stage waits for has a clone.
+    jobs: Rc<()>,
+}
+
+impl Process {
+    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        self.pool.spawner().spawn_local(task).expect("the pool is there");
+    }
+
+    fn start(&self, job: impl AsyncFnOnce(&Mount) + 'static) {
+        let (mount, running) = (Rc::clone(&self.mount), Rc::clone(&self.jobs));
+        self.spawn(async move {
+            job(&mount).await;
+            drop(running);
+        });
+    }
+}
+
+pub struct Stage {
+    pub world: Shared,
+    pub shape: Shape,
+    graph: Graph,
+    processes: Vec<Option<Process>>,
+}
+
+impl Stage {
+    pub fn new(world: &Shared) -> Self {
+        let shape = world.lock().shape.clone();
+        let graph = Graph::read(&shape.volfile()).expect("a volfile");
+        let mut stage = Self { world: world.clone(), shape, graph, processes: Vec::new() };
+        stage.processes = (0..stage.shape.clients()).map(|client| Some(stage.process(client))).collect();
+        stage
+    }
+
+    fn process(&self, client: usize) -> Process {
+        let mount = Mount::new(Line { world: self.world.clone(), client }, &self.graph);
+        Process { pool: LocalPool::new(), mount: Rc::new(mount), jobs: Rc::default() }
+    }
+
+    pub fn run(&mut self) {
+        self.prepare();
+        self.world.lock().is_stormy = true;
+        (0..self.shape.clients()).for_each(|client| self.start_jobs(client));
+        self.finish("the workload");
+        self.world.lock().is_stormy = false;
+        self.wait(5 * S);
+        self.world.lock().note(|| "== at rest".into());
+        self.check_at_rest();
+    }
+
+    /// A volume with a few files, all of it on stable storage.
+    fn prepare(&mut self) {
+        (0..self.shape.bricks()).for_each(|brick| self.world.lock().boot(brick));
+        self.wait(self.shape.outage);
+        self.on(0, "the first mount", async |mount| {
+            mount.root().await.expect("nothing is broken yet");
+            for _ in 0..mount.random(3) {
+                mount.act(Action::Read).await.expect("nothing is broken yet");
+            }
+        });
+        self.wait(10 * MS);
+        let mut world = self.world.lock();
+        world.servers.iter().for_each(|server| server.disk.write_back());
+        world.history.written_back();
+        world.note(|| "== prepared".into());
+    }
+
+    fn start_jobs(&mut self, client: usize) {
+        let process = self.processes[client].as_ref().expect("it has just started");
+        if client < self.shape.mounts {
+            (0..self.shape.programs).for_each(|_| process.start(Mount::work));
+        } else if self.shape.heals_early {
+            process.start(heal_now_and_then);
+        }
+        self.poll(client);
+    }
+
+    /// Runs a client until all its tasks wait.
+    fn poll(&mut self, client: usize) {
+        let Some(process) = &mut self.processes[client] else { return };
+        loop {
+            process.pool.run_until_stalled();
+            let spawned = std::mem::take(&mut self.world.lock().spawned);
+            if spawned.is_empty() {
+                return;
+            }
+            // Others were spawned by a dying client's destructors.
+            spawned
+                .into_iter()
+                .filter(|(owner, _)| *owner == client)
+                .for_each(|(_, task)| process.spawn(task));
+        }
+    }
+
+    fn step(&mut self, until: u64) -> bool {
+        let mut world = self.world.lock();
+        let has_stepped = world.step(until);
+        assert!(world.events < EVENTS_MAX, "calls go on for ever");
+        let effects = std::mem::take(&mut world.effects);
+        drop(world);
+        for (client, effect) in effects {
+            match (effect, &self.processes[client]) {
+                (Effect::Killed, _) => self.processes[client] = None,
+                (Effect::Restarted, _) => {
+                    self.processes[client] = Some(self.process(client));
+                    self.start_jobs(client);
+                }
+                (Effect::Connected, Some(process)) => {
+                    process.start(async |mount| mount.volume.reopen().await)
+                }
+                _ => {}
+            }
+            self.poll(client);
+        }
+        has_stepped
+    }
+
+    pub fn wait(&mut self, time: u64) {
+        let until = self.world.lock().now + time;
+        while self.step(until) {}
+    }
+
+    /// Goes on until all clients are alive and have done their jobs.
+    fn finish(&mut self, what: &str) {
+        let until = self.world.lock().now + PATIENCE;
+        let is_idle = |process: &Process| Rc::strong_count(&process.jobs) == 1;
+        while !self.processes.iter().all(|process| process.as_ref().is_some_and(is_idle)) {
+            assert!(self.step(until), "{what} does not come to an end");
+        }
+    }
+
+    /// Has a client do something while no faults strike.
+    pub fn on<T: 'static>(
+        &mut self,
+        client: usize,
+        what: &str,
+        job: impl AsyncFnOnce(&Mount) -> T + 'static,
+    ) -> T {
+        let (sender, receiver) = futures_channel::oneshot::channel();
+        let process = self.processes[client].as_ref().expect("all are alive");
+        process.start(async |mount| drop(sender.send(job(mount).await)));
+        self.poll(client);
+        self.finish(what);
+        receiver.now_or_never().and_then(Result::ok).expect("the job is done")
+    }
+}
+
+async fn heal_now_and_then(mount: &Mount) {
+    let shape = mount.world().shape.clone();
+    for _ in 0..shape.steps / 3 {
+        mount.pause(30 * MS).await;
+        if mount.world().steps_left == 0 {
+            return;
+        }
+        let subvolume = mount.random(shape.subvolumes as u64) as usize;
+        let member = mount.random(shape.replicas() as u64) as usize;
+        // What fails is found again at rest.
+        let _ = mount.volume.heal(BrickPlace { subvolume, member }, mount.random(10) == 0).await;
+    }
+}

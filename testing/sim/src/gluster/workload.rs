@@ -1,0 +1,254 @@
+//! What programs do: the calls that the kernel would make for them, on a few names that all of them share.
+
+use std::sync::Arc;
+
+use gluster_client::{Errno, Handle, SetAttributes};
+use rustix::fs::OFlags;
+
+use super::history::{Key, NOTHING, Value, View, id};
+use super::mount::{BLOCK_BYTES, BLOCKS, DIRECTORIES, FILES, Found, MODE, Mount, XATTR};
+use super::{MS, S};
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Action {
+    /// Opens or creates a file; writes, truncates, syncs and reads it; closes it.
+    Write,
+    Read,
+    Truncate,
+    Unlink,
+    Rename,
+    Link,
+    Chmod,
+    SetXattr,
+    Stat,
+    List,
+    Mkdir,
+    Rmdir,
+    RenameDirectory,
+}
+
+impl Action {
+    pub const ALL: [Self; 13] = [
+        Self::Write,
+        Self::Read,
+        Self::Truncate,
+        Self::Unlink,
+        Self::Rename,
+        Self::Link,
+        Self::Chmod,
+        Self::SetXattr,
+        Self::Stat,
+        Self::List,
+        Self::Mkdir,
+        Self::Rmdir,
+        Self::RenameDirectory,
+    ];
+}
+
+/// A name in a directory, just looked up.
+struct Entry {
+    parent: Found,
+    name: [u8; 1],
+    key: Key,
+    found: Option<Found>,
+}
+
+fn truncation(file: &Found, blocks: u32) -> Vec<(Key, Value)> {
+    let covered = (0..BLOCKS).map(|at| (Key::Covers(file.id(), at), Value::Is((at < blocks).into())));
+    covered.chain((blocks..BLOCKS).map(|at| (Key::Block(file.id(), at), Value::Is(NOTHING)))).collect()
+}
+
+impl Mount {
+    /// One program, which ends when all steps are taken.
+    pub async fn work(&self) {
+        loop {
+            self.pause(6 * MS).await;
+            let (action, outage) = {
+                let world = &mut *self.world();
+                let Some(left) = world.steps_left.checked_sub(1) else { return };
+                world.steps_left = left;
+                (world.rng.pick(&world.shape.actions), world.shape.outage)
+            };
+            if let Err(errno) = self.act(action).await {
+                self.excuse(errno);
+                self.pause(outage).await;
+            }
+        }
+    }
+
+    /// The root, or a directory below it.
+    async fn directory(&self) -> Result<Found, Errno> {
+        let mut directory = self.root().await?;
+        while self.world().shape.actions.contains(&Action::Mkdir) && self.random(2) == 0 {
+            let name = self.world().rng.pick(&DIRECTORIES);
+            let Some(below) = self.lookup(&directory, name).await? else { break };
+            directory = below;
+        }
+        Ok(directory)
+    }
+
+    async fn entry(&self, is_directory: bool) -> Result<Entry, Errno> {
+        let parent = self.directory().await?;
+        let names = if is_directory { &DIRECTORIES[..] } else { &FILES[..self.world().shape.names] };
+        let name = self.world().rng.pick(names);
+        let found = self.lookup(&parent, name).await?;
+        Ok(Entry { key: Key::Name(parent.id(), name), parent, name: [name as u8], found })
+    }
+
+    /// What an action needs and does not find is created instead.
+    pub async fn act(&self, action: Action) -> Result<(), Errno> {
+        let is_directory = match action {
+            Action::List if self.random(2) == 0 => {
+                return self.list(&self.look_up_root().await?).await.map(drop);
+            }
+            Action::List => return self.list(&self.directory().await?).await.map(drop),
+            Action::Mkdir | Action::Rmdir | Action::RenameDirectory => true,
+            Action::Chmod | Action::SetXattr | Action::Stat => self.random(4) == 0,
+            _ => false,
+        };
+        let (volume, caller) = (&self.volume, &self.caller);
+        let entry = self.entry(is_directory).await?;
+        let Some(found) = &entry.found else {
+            return if is_directory { self.mkdir(&entry).await } else { self.create(&entry).await };
+        };
+        let removal = vec![(entry.key, Value::Is(NOTHING))];
+        match action {
+            Action::Write => {
+                let handle = volume.open(caller, Arc::clone(&found.inode), OFlags::RDWR.bits()).await?;
+                self.use_file(found, &handle).await
+            }
+            Action::Read => self.cat(found).await,
+            Action::Truncate => {
+                let blocks = self.random(BLOCKS.into()) as u32;
+                let run =
+                    async |_| volume.truncate(caller, &found.inode, (blocks * BLOCK_BYTES).into()).await;
+                self.record(truncation(found, blocks), run).await.map(drop)
+            }
+            Action::Unlink => self
+                .record(removal, async |_| volume.unlink(caller, &entry.parent.inode, &entry.name).await)
+                .await
+                .map(drop),
+            Action::Rmdir => self
+                .record(removal, async |_| volume.rmdir(caller, &entry.parent.inode, &entry.name).await)
+                .await
+                .map(drop),
+            Action::Rename | Action::RenameDirectory => self.rename(&entry, found).await,
+            Action::Link => self.link(found).await,
+            Action::Chmod => self.chmod(found).await,
+            Action::SetXattr => self.set_xattr(found).await,
+            Action::Stat | Action::Mkdir | Action::List => self.stat(found).await,
+        }
+    }
+
+    async fn create(&self, entry: &Entry) -> Result<(), Errno> {
+        let flags = OFlags::CREATE | OFlags::RDWR | self.world().rng.pick(&[OFlags::EXCL, OFlags::empty()]);
+        let at = self.now();
+        let run = async |_| {
+            self.volume.create(&self.caller, &entry.parent.inode, &entry.name, flags.bits(), (MODE, 0)).await
+        };
+        let (own, (handle, _)) = self.record(vec![(entry.key, Value::Own)], run).await?;
+        let mut before = NOTHING;
+        if id(&handle.inode.gfid) != own {
+            assert!(!flags.contains(OFlags::EXCL), "O_EXCL opens a file that was there");
+            self.world().history.retract(own);
+            before = id(&handle.inode.gfid);
+        }
+        self.observe("create", entry.key, View::since(at), before);
+        self.use_file(&self.keep(Arc::clone(&handle.inode), at), &handle).await
+    }
+
+    async fn mkdir(&self, entry: &Entry) -> Result<(), Errno> {
+        let at = self.now();
+        let run =
+            async |_| self.volume.mkdir(&self.caller, &entry.parent.inode, &entry.name, (MODE, 0)).await;
+        let (_, (inode, _)) = self.record(vec![(entry.key, Value::Own)], run).await?;
+        self.observe("mkdir", entry.key, View::since(at), NOTHING);
+        self.keep(inode, at);
+        Ok(())
+    }
+
+    async fn link(&self, file: &Found) -> Result<(), Errno> {
+        let Entry { parent, name, key, found: None } = self.entry(false).await? else { return Ok(()) };
+        let at = self.now();
+        let run = async |_| self.volume.link(&self.caller, &file.inode, &parent.inode, &name).await;
+        self.record(vec![(key, Value::Is(file.id()))], run).await?;
+        self.observe("link", key, View::since(at), NOTHING);
+        Ok(())
+    }
+
+    async fn rename(&self, old: &Entry, moved: &Found) -> Result<(), Errno> {
+        let new = self.entry(moved.inode.is_directory()).await?;
+        // The kernel answers these itself.
+        let replaced = new.found.as_ref().map(Found::id);
+        if new.key == old.key || new.parent.id() == moved.id() || replaced == Some(old.parent.id()) {
+            return Ok(());
+        }
+        let run = async |_| {
+            self.volume
+                .rename(&self.caller, (&old.parent.inode, &old.name), (&new.parent.inode, &new.name))
+                .await
+        };
+        let writes = vec![(old.key, Value::MovedTo(new.key)), (new.key, Value::MovedFrom(old.key))];
+        self.record(writes, run).await.map(drop)
+    }
+
+    async fn chmod(&self, found: &Found) -> Result<(), Errno> {
+        let run = async |own| {
+            let changes = SetAttributes { mode: Some(MODE ^ own), ..SetAttributes::default() };
+            self.volume.set_attributes(&self.caller, &found.inode, &changes).await
+        };
+        self.record(vec![(Key::Mode(found.id()), Value::Own)], run).await.map(drop)
+    }
+
+    async fn set_xattr(&self, found: &Found) -> Result<(), Errno> {
+        let value = self.world().rng.pick(&[Value::Own, Value::Own, Value::Is(NOTHING)]);
+        let run = async |own: u32| {
+            let bytes = own.to_be_bytes();
+            let bytes = (value == Value::Own).then_some(&bytes[..]);
+            self.volume.set_xattr(&self.caller, &found.inode, XATTR.as_bytes(), bytes, 0).await
+        };
+        self.record(vec![(Key::Xattr(found.id()), value)], run).await.map(drop)
+    }
+
+    async fn use_file(&self, file: &Found, handle: &Handle) -> Result<(), Errno> {
+        for _ in 0..=self.random(4) {
+            if let Err(errno) = self.use_once(file, handle).await {
+                self.excuse(errno);
+            }
+            // Now and then for longer than a client keeps an idle lock.
+            self.pause(if self.random(30) == 0 { 3 * S } else { 3 * MS }).await;
+        }
+        let flushed = self.volume.flush(&self.caller, handle).await;
+        self.volume.release(handle).await;
+        flushed
+    }
+
+    async fn use_once(&self, file: &Found, handle: &Handle) -> Result<(), Errno> {
+        let (volume, caller) = (&self.volume, &self.caller);
+        let at = self.random(BLOCKS.into()) as u32;
+        let offset = u64::from(at * BLOCK_BYTES);
+        match self.random(10) {
+            0 | 1 => self.read(file, handle).await,
+            2 => self
+                .record(truncation(file, at), async |_| volume.truncate_open(caller, handle, offset).await)
+                .await
+                .map(drop),
+            3 | 4 => {
+                let begun = self.now();
+                volume.sync(caller, handle, at == 0).await?;
+                self.world().note(|| format!("-- #{} is synced", file.id()));
+                self.world().history.synced(file.id(), begun);
+                Ok(())
+            }
+            _ => {
+                let mut writes = vec![(Key::Block(file.id(), at), Value::Own)];
+                writes.extend((0..=at).map(|at| (Key::Covers(file.id(), at), Value::Is(1))));
+                self.record(writes, async |own| {
+                    volume.write(caller, handle, offset, &own.to_be_bytes()).await
+                })
+                .await
+                .map(drop)
+            }
+        }
+    }
+}
