@@ -116,13 +116,14 @@ impl Brick {
         gfid: Gfid,
         xdata: &Dict<'_>,
     ) -> Result<()> {
-        object.set_xattr(brick::GFID, &gfid, XattrFlags::CREATE)?;
         let is_kept = self.policy().keeps_times;
         if let Some(time) = call.caller.time.filter(|time| time.changes != 0 && is_kept) {
             let times = attributes::all_at((time.s as i64, time.nsec));
             object.set_xattr(brick::MDATA, &brick::encode_mdata(&times), XattrFlags::empty())?;
         }
-        entitle(object, directory, name, xdata)
+        entitle(object, directory, name, xdata)?;
+        // Last: a crash must not leave an inode that counts, without the changelog that says that it is empty.
+        object.set_xattr(brick::GFID, &gfid, XattrFlags::CREATE)
     }
 
     /// The permissions of something new: where a directory has a default list, it counts instead of the umask (acl(5)).

@@ -222,9 +222,10 @@ impl Index {
     pub fn is_first_lack(&self, changes: &Dict<'_>, values: &Dict<'_>) -> bool {
         changes.pairs.iter().any(|(key, change)| {
             let change = change.as_bytes().unwrap_or_default();
+            let value = values.get(key).and_then(Value::as_bytes).unwrap_or_default();
+            let mut counts = change.chunks(4).zip(value.chunks(4));
             self.part(key) == Some(Part::Pending)
-                && change.iter().any(|&byte| byte != 0)
-                && values.get(key).and_then(Value::as_bytes) == Some(change)
+                && counts.any(|(change, value)| change != [0; 4] && change == value)
         })
     }
 

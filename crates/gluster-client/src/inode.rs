@@ -1,6 +1,6 @@
 //! What a client knows of an inode.
 
-use std::ops::Deref;
+use std::ops::{Deref, Index};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -9,6 +9,7 @@ use gluster_format::Gfid;
 use gluster_format::fop::{ANONYMOUS_FD, LockRange};
 use rustc_hash::FxHashMap;
 
+use crate::connected::Connected;
 use crate::layout::Layout;
 use crate::replicate::{Readable, Writing};
 
@@ -196,6 +197,8 @@ pub(crate) struct Fds {
     /// Whose bricks these are.
     pub subvolume: usize,
     numbers: Arc<[i64]>,
+    /// On which the bricks have given them.
+    connected: Option<Arc<Connected>>,
     /// The same for all numbers that one open file ever has.
     file: Arc<()>,
 }
@@ -203,7 +206,12 @@ pub(crate) struct Fds {
 impl Fds {
     /// Of an open file that is not known yet.
     pub fn new(subvolume: usize, numbers: Vec<i64>) -> Self {
-        Self { subvolume, numbers: numbers.into(), file: Arc::default() }
+        Self { subvolume, numbers: numbers.into(), connected: None, file: Arc::default() }
+    }
+
+    /// The same, valid only as long as these connections last.
+    pub fn on(self, connected: &Connected) -> Self {
+        Self { connected: Some(Arc::new(connected.clone())), ..self }
     }
 
     pub fn is_same_file(&self, other: &Self) -> bool {
@@ -224,12 +232,14 @@ impl Deref for Fds {
     }
 }
 
-/// Connections to a subvolume's bricks.
-#[derive(Clone, Debug)]
-pub(crate) struct Connected {
-    pub epoch: u64,
-    /// By their places.
-    pub to: Vec<Option<u32>>,
+/// The number to send now. On another connection the brick's number would mean another file, or none.
+impl Index<usize> for Fds {
+    type Output = i64;
+
+    fn index(&self, place: usize) -> &i64 {
+        let is_valid = self.connected.as_ref().is_none_or(|connected| connected.lasts(place));
+        if is_valid { &self.numbers[place] } else { &ANONYMOUS_FD }
+    }
 }
 
 /// An open file.
@@ -256,7 +266,7 @@ struct Opened {
 
 impl Handle {
     pub(crate) fn new(inode: Arc<Inode>, flags: u32, fds: Fds, connected: Connected) -> Arc<Self> {
-        let opened = Opened { fds, connected, locks: Vec::new(), has_lost_locks: false };
+        let opened = Opened { fds: fds.on(&connected), connected, locks: Vec::new(), has_lost_locks: false };
         let handle = Arc::new(Self { inode, flags, opened: opened.into(), turn: ().into() });
         let mut handles = handle.inode.handles.lock().unwrap_or_else(PoisonError::into_inner);
         handles.retain(|known| known.strong_count() > 0);
@@ -285,12 +295,13 @@ impl Handle {
     /// Bricks of this subvolume know it by these numbers from now on; gives those from before if they were another one's.
     pub(crate) fn set_fds(&self, subvolume: usize, numbers: Vec<i64>, connected: Connected) -> Option<Fds> {
         let mut opened = self.opened();
+        let fds = Fds::new(subvolume, numbers).on(&connected);
         opened.connected = connected;
         if opened.fds.subvolume == subvolume {
-            opened.fds.numbers = numbers.into();
+            opened.fds = Fds { file: Arc::clone(&opened.fds.file), ..fds };
             return None;
         }
-        Some(std::mem::replace(&mut opened.fds, Fds::new(subvolume, numbers)))
+        Some(std::mem::replace(&mut opened.fds, fds))
     }
 
     /// By which connections bricks know it.

@@ -6,6 +6,7 @@
 //!
 //! *Invariant:* what is locked, counted and written is what upstream's client would lock, count and write: both may use a volume at once.
 
+mod connected;
 mod distribution;
 mod errno;
 mod graph;

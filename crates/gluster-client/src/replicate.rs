@@ -3,30 +3,37 @@
 //! Every change is made on all of them while the others are locked out. Who misses one is told of in the others' changelogs: for each brick
 //! three numbers, of data, metadata and entries that it misses (`trusted.afr.…`), so that nobody reads from it and it gets them later.
 
+mod answers;
 mod change;
+mod changelog;
+mod grip;
 mod heal;
 mod leased;
 mod lock;
+mod lookup;
 mod read_child;
 mod writing;
 
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Attributes, Lookup, PrePost, Reply, Request};
+use gluster_format::fop::Request;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use crate::Errno;
+use crate::connected::Connected;
 use crate::graph::Subvolume;
-use crate::inode::{Connected, DIRECTORY, FILE, Inode, kind};
+use crate::inode::{FILE, Inode, kind};
 use crate::layout::{LAYOUT, LINK, METADATA, Part, VOLUME_COMMIT};
 use crate::members::Members;
 use crate::port::{Answer, Port};
 
-pub(crate) use change::{Change, Counter};
+pub(crate) use answers::Answers;
+pub(crate) use change::Change;
+pub(crate) use changelog::Counter;
 pub use heal::{HealEntry, HealStatus, Resolution, Sweep, Unresolved};
 pub(crate) use heal::{RESCUED, Rescue};
 pub(crate) use lock::{Held, Lock, METADATA_START};
@@ -55,6 +62,10 @@ pub(crate) struct Replicate {
     has_arbiter: bool,
     /// `granular-entry-heal`: bricks keep the names that somebody misses.
     keeps_names: bool,
+    /// `ensure-durability`
+    ensures_durability: bool,
+    /// How often this client has blamed a brick that it is connected to.
+    distrusted: AtomicU64,
     /// The domain of locks of those who heal (`AFR_SH_DATA_DOMAIN_FMT`).
     healing: String,
     /// Where bricks keep what has lost its name on them alone, if they do.
@@ -99,6 +110,8 @@ pub(crate) enum Place<'a> {
 pub(crate) struct Found {
     pub attributes: Iatt,
     pub readable: Readable,
+    /// Every brick has it, and has answered.
+    is_from_all: bool,
     /// Of a directory.
     pub part: Option<Part>,
     /// Of the root: the volume's commit hash.
@@ -113,57 +126,6 @@ impl Found {
     /// Whether the contents are elsewhere.
     pub fn is_link(&self) -> bool {
         self.link.is_some() && is_link(&self.attributes)
-    }
-}
-
-/// What bricks have answered, by their places.
-#[derive(Debug, Default)]
-pub(crate) struct Answers(Vec<(usize, Result<Answer, Errno>)>);
-
-impl Answers {
-    pub fn succeeded(&self) -> Members {
-        self.0.iter().filter(|(_, answer)| answer.is_ok()).map(|(place, _)| *place).collect()
-    }
-
-    pub fn errors(&self) -> impl Iterator<Item = Errno> {
-        self.0.iter().filter_map(|(_, answer)| answer.as_ref().err().copied())
-    }
-
-    /// A brick that has missed something may have another inode of that name, and has opened that. Where all have it, it was there before.
-    fn refuse_others(&mut self, made: Gfid) {
-        let is_made = |answer: &Result<Answer, Errno>| {
-            let reply = answer.as_ref().ok()?.read::<Reply<'_, Attributes>>().ok()?;
-            Some(reply.0.body.attributes.gfid == made)
-        };
-        if self.0.iter().any(|(_, answer)| is_made(answer) == Some(true)) {
-            for (_, answer) in self.0.iter_mut().filter(|(_, answer)| is_made(answer) == Some(false)) {
-                *answer = Err(Errno::IO);
-            }
-        }
-    }
-
-    /// Why it failed, where it did.
-    pub fn error(&self) -> Errno {
-        self.errors().reduce(Errno::or).unwrap_or(Errno::NOTCONN)
-    }
-
-    /// The error that all have given: then nobody has done anything. Whoever is not connected may have.
-    fn common_error(&self) -> Option<Errno> {
-        let first = self.errors().next().filter(|errno| *errno != Errno::NOTCONN)?;
-        (self.succeeded().is_empty() && self.errors().all(|errno| errno == first)).then_some(first)
-    }
-
-    /// One that succeeded, from whom something can be read if there is one.
-    pub fn into_best(self, readable: Members) -> Result<Answer, Errno> {
-        let error = self.error();
-        let succeeded = self.0.into_iter().filter_map(|(place, answer)| Some((place, answer.ok()?)));
-        let best = succeeded.min_by_key(|(place, _)| !readable.has(*place));
-        best.map(|(_, answer)| answer).ok_or(error)
-    }
-
-    /// All that succeeded.
-    pub fn each(&self) -> impl Iterator<Item = (usize, &Answer)> {
-        self.0.iter().filter_map(|(place, answer)| Some((*place, answer.as_ref().ok()?)))
     }
 }
 
@@ -216,6 +178,8 @@ impl Replicate {
             quorum,
             has_arbiter: options.get("arbiter-count") == Some("1"),
             keeps_names: is_on("granular-entry-heal"),
+            ensures_durability: options.flag("ensure-durability").unwrap_or(true),
+            distrusted: AtomicU64::new(0),
             healing: format!("{}:self-heal", subvolume.name),
             rescue: volume_id.filter(|_| is_on("use-anonymous-inode")).map(Rescue::of),
             self_heal: heal::SelfHeal::new(options, this),
@@ -263,9 +227,7 @@ impl Replicate {
 
     /// How they are connected now.
     pub fn connected(&self) -> Connected {
-        // Whoever is lost in between changes the epoch once more.
-        let epoch = self.port.epoch();
-        Connected { epoch, to: self.bricks.iter().map(|brick| self.port.connection(brick.number)).collect() }
+        Connected::now(&self.port, self.bricks.iter().map(|brick| brick.number).collect())
     }
 
     /// Members that have contents.
@@ -293,6 +255,12 @@ impl Replicate {
         }
     }
 
+    /// Whether these bricks are a quorum without which no change can have been acknowledged.
+    fn outvote(&self, members: Members) -> bool {
+        let (twice, all) = (2 * members.len(), self.size());
+        2 * self.majority() > all && (twice > all || twice == all && members.has(0))
+    }
+
     /// GlusterFS's own doings, as root, with locks that are nobody else's.
     fn oneself(&self) -> Caller<'static> {
         let lock_owner = self.port.new_owner().to_be_bytes().to_vec().into();
@@ -309,11 +277,26 @@ impl Replicate {
     ) -> Answers {
         let call = |place: usize| self.port.call(self.bricks[place].number, caller, &request(place), payload);
         let calls: Vec<_> = whom.iter().map(|place| (place, call(place))).collect();
-        let mut answers = Answers(Vec::with_capacity(calls.len()));
+        let mut answers = Answers::default();
         for (place, call) in calls {
             let answer = call.await.map_err(|_| Errno::NOTCONN);
-            answers.0.push((place, answer.and_then(|answer| answer.outcome().map(|()| answer))));
+            answers.all.push((place, answer.and_then(|answer| answer.outcome().map(|()| answer))));
         }
+        answers
+    }
+
+    /// The same under a lock: a brick that has been connected anew has dropped it, and counts as not connected.
+    async fn ask_on<'r>(
+        &self,
+        connected: &Connected,
+        whom: Members,
+        caller: &Caller<'_>,
+        payload: &[u8],
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Answers {
+        let lasting = connected.lasting();
+        let mut answers = self.ask(whom.and(lasting), caller, payload, request).await;
+        answers.all.extend(whom.minus(lasting).iter().map(|place| (place, Err(Errno::NOTCONN))));
         answers
     }
 
@@ -334,135 +317,16 @@ impl Replicate {
         }
     }
 
-    /// Looks something up on all that are connected. A name that they do not have in common is healed first.
-    pub async fn lookup(&self, caller: &Caller<'_>, place: Place<'_>) -> Result<Found, Errno> {
-        let (found, is_whole) = self.look_up(caller, place).await;
-        match place {
-            // Somebody may have died while he made or removed it, which nobody has written down.
-            Place::Name(parent, name)
-                if !is_whole && Box::pin(self.heal_name(parent, name)).await.is_ok() =>
-            {
-                self.look_up(caller, place).await.0
-            }
-            Place::Name(..) => match found {
-                Ok(found) if self.meet_split_brain(&found).await => self.look_up(caller, place).await.0,
-                // The good copy is on a brick that is away (`afr_attempt_readsubvol_set`).
-                Ok(found) if found.readable.is_split() && self.majority() > 0 && self.up() != self.all() => {
-                    Err(Errno::NOTCONN)
-                }
-                found => found,
-            },
-            Place::Inode(_) => found,
-        }
+    /// Changes whenever what was readable may not be any more.
+    fn trust_epoch(&self) -> u64 {
+        self.port.epoch() + self.distrusted.load(Ordering::Acquire)
     }
 
-    /// The same without healing; and whether all of them say the same.
-    async fn look_up(&self, caller: &Caller<'_>, place: Place<'_>) -> (Result<Found, Errno>, bool) {
-        let mut is_whole = true;
-        let found = self.try_to_look_up(caller, place, &mut is_whole).await;
-        (found, is_whole)
-    }
-
-    async fn try_to_look_up(
-        &self,
-        caller: &Caller<'_>,
-        place: Place<'_>,
-        is_whole: &mut bool,
-    ) -> Result<Found, Errno> {
-        let epoch = self.port.epoch();
-        let request = |_| {
-            let xdata = self.wishes.clone();
-            Request::Lookup(match place {
-                Place::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
-                Place::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
-            })
-        };
-        let answers = self.ask(self.up(), caller, &[], request).await;
-        let mut replies = Vec::new();
-        for (member, answer) in answers.each() {
-            replies.push((member, answer.read::<Reply<'_, PrePost>>()?.0));
+    /// These bricks have just been blamed. One that is away changes the port's epoch when it returns.
+    fn distrust(&self, blamed: Members) {
+        if !blamed.and(self.up()).is_empty() {
+            self.distrusted.fetch_add(1, Ordering::AcqRel);
         }
-        let is_same = replies.windows(2).all(|pair| pair[0].1.body.pre.gfid == pair[1].1.body.pre.gfid);
-        let misses = answers.errors().any(|errno| errno == Errno::NOENT);
-        if let Place::Name(parent, _) = place
-            && !replies.is_empty()
-            && (misses || !is_same)
-        {
-            *is_whole = self.up() != self.all();
-            // Whoever misses entries of the directory does not know whether the name is there.
-            let directory = Box::pin(self.lookup(caller, Place::Inode(parent))).await?.readable.data;
-            let knowing = answers.succeeded().and(directory);
-            if knowing.is_empty()
-                && answers.0.iter().any(|(at, answer)| directory.has(*at) && answer.is_err())
-            {
-                return Err(Errno::NOENT);
-            }
-            if !knowing.is_empty() {
-                replies.retain(|(member, _)| knowing.has(*member));
-            }
-            if replies.windows(2).any(|pair| pair[0].1.body.pre.gfid != pair[1].1.body.pre.gfid) {
-                // Two files of one name, and neither is the older one.
-                return Err(Errno::IO);
-            }
-        }
-        let there: Members = replies.iter().map(|(member, _)| *member).collect();
-        // Too few may not know what others have.
-        let said = answers.0.iter().filter(|(_, answer)| !matches!(answer, Err(Errno::NOTCONN)));
-        let said: Members = said.map(|(member, _)| *member).collect();
-        if !self.has_quorum(said) {
-            return Err(Errno::NOTCONN);
-        }
-        if there.is_empty() {
-            if let Place::Name(parent, _) = place
-                && said != self.all()
-            {
-                let directory = Box::pin(self.lookup(caller, Place::Inode(parent))).await?.readable.data;
-                if said.and(directory).is_empty() {
-                    // Each of them misses names.
-                    return Err(Errno::IO);
-                }
-            }
-            return Err(answers.error());
-        }
-        if !self.has_quorum(there) {
-            return Err(Errno::NOTCONN);
-        }
-        let is_directory = kind(replies[0].1.body.pre.mode) == DIRECTORY;
-        let accused = |counter: Counter| -> Members {
-            let is_missed = |place: &usize| {
-                let key = &self.bricks[*place].key;
-                replies.iter().any(|(_, reply)| {
-                    counter.is_set(reply.xdata.get(key).and_then(Value::as_bytes).unwrap_or_default())
-                })
-            };
-            if self.bricks.len() < 2 { Members::NONE } else { self.all().iter().filter(is_missed).collect() }
-        };
-        let data = accused(if is_directory { Counter::Entry } else { Counter::Data });
-        let contents = if is_directory { self.all() } else { self.with_contents() };
-        let mut readable = Readable {
-            data: there.minus(data).and(contents),
-            metadata: there.minus(accused(Counter::Metadata)),
-            epoch,
-        };
-        let Iatt { gfid, mode, .. } = replies[0].1.body.pre;
-        if kind(mode) == FILE {
-            readable.data = without_short_copies(readable.data, &replies);
-        }
-        self.review(gfid, mode, there, &mut readable);
-        let choice = readable.is_split().then(|| self.split_brain_choice(&gfid)).flatten();
-        let rank = |at: usize| (choice != Some(at), !readable.data.has(at), !readable.metadata.has(at));
-        let best = replies.iter().min_by_key(|(at, _)| rank(*at));
-        let (_, reply) = best.expect("somebody has it");
-        let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
-        let link = reply.xdata.text(LINK).map(|name| String::from_utf8_lossy(name).into_owned());
-        Ok(Found {
-            attributes: reply.body.pre.clone(),
-            readable,
-            part: bytes(LAYOUT).and_then(Part::decode),
-            commit: reply.xdata.text(VOLUME_COMMIT).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
-            has_metadata: bytes(METADATA).is_some(),
-            link,
-        })
     }
 
     /// From whom an inode can be read now.
@@ -473,12 +337,14 @@ impl Replicate {
         }
         let known = inode.readable(self.at);
         // A split brain may be resolved at any time.
-        if let Some(known) = known.filter(|known| known.epoch == self.port.epoch() && !known.is_split()) {
+        if let Some(known) = known.filter(|known| known.epoch == self.trust_epoch() && !known.is_split()) {
             return Ok(known);
         }
         let (caller, place) = (Caller::default(), Place::Inode(inode.gfid));
-        let found = match self.lookup(&caller, place).await {
-            Ok(found) if self.meet_split_brain(&found).await => self.lookup(&caller, place).await,
+        let found = match Box::pin(self.lookup(&caller, place)).await {
+            Ok(found) if Box::pin(self.meet_split_brain(&found)).await => {
+                Box::pin(self.lookup(&caller, place)).await
+            }
             found => found,
         };
         match (found, known) {
@@ -487,14 +353,14 @@ impl Replicate {
                 Ok(found.readable)
             }
             // It has lost its last name, and is open: nobody looks it up, and nobody brings bricks what they missed.
-            (Err(Errno::NOENT | Errno::STALE), Some(known)) => Ok(known),
+            (Err(Errno::NOENT | Errno::STALE), Some(known)) if !inode.is_directory() => Ok(known),
             (Err(errno), _) => Err(errno),
         }
     }
 
     /// What these have just made can be read from them.
     pub fn fresh(&self, made: Members) -> Readable {
-        Readable { data: made.and(self.with_contents()), metadata: made, epoch: self.port.epoch() }
+        Readable { data: made.and(self.with_contents()), metadata: made, epoch: self.trust_epoch() }
     }
 
     /// Whether enough bricks are connected.
@@ -553,17 +419,6 @@ impl Replicate {
         }
         Err(Errno::NOTCONN)
     }
-}
-
-/// Appends are not flushed before the post-op, so a power cut can leave a short copy that no changelog accuses
-/// (`afr_accuse_smallfiles`). The size of a dirty copy proves nothing: a write or a truncation may be under way.
-fn without_short_copies(readable: Members, replies: &[(usize, Reply<'_, PrePost>)]) -> Members {
-    let copies = replies.iter().filter(|(member, _)| readable.has(*member));
-    let clean = copies.clone().filter(|(_, reply)| {
-        !Counter::Data.is_set(reply.xdata.get(DIRTY).and_then(Value::as_bytes).unwrap_or_default())
-    });
-    let size = clean.map(|(_, reply)| reply.body.pre.size).max().unwrap_or(0);
-    copies.filter(|(_, reply)| reply.body.pre.size >= size).map(|(member, _)| *member).collect()
 }
 
 /// `IS_DHT_LINKFILE_MODE`: it is a link if it says where to, too. One to which contents are being copied has their size.

@@ -108,10 +108,10 @@ impl Volume {
         inode
     }
 
-    /// A new inode, which these members of a subvolume have.
+    /// A new inode, which these members of a subvolume have made. If none has, it has to be looked up before it is read.
     fn know_new(&self, at: usize, attributes: &Iatt, made: Members) -> Arc<Inode> {
         let inode = self.inodes.get(attributes.gfid, attributes.mode, at);
-        inode.set_readable(at, Some(self.subvolumes[at].fresh(made)));
+        inode.set_readable(at, (!made.is_empty()).then(|| self.subvolumes[at].fresh(made)));
         inode
     }
 

@@ -1,43 +1,25 @@
-//! Changes that all bricks make, and the changelogs that tell who has missed one.
+//! Entry and metadata transactions. While all bricks are there, only what goes wrong is recorded (`optimistic-change-log`).
+
+use std::collections::BTreeSet;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Request, XattrOp};
+use gluster_format::fop::{LockKind, Request, XattrOp};
 use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
-use super::{Answers, DIRTY, Held, Lock, Place, Replicate};
+use super::changelog::Verdict;
+use super::{Answers, Counter, Held, Lock, Replicate};
 use crate::Errno;
-use crate::inode::{DIRECTORY, FILE, SYMBOLIC_LINK};
+use crate::inode::SYMBOLIC_LINK;
 use crate::members::Members;
 
 /// `GF_XATTROP_ENTRY_IN_KEY`, `GF_XATTROP_ENTRY_OUT_KEY`: a name that somebody misses, and one that nobody does.
 const NAME_MISSED: &str = "glusterfs.xattrop-entry-create";
 
-/// Of what a changelog tells, in the order of its three numbers.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Counter {
-    Data = 0,
-    Metadata = 1,
-    Entry = 2,
-}
-
-impl Counter {
-    /// Whether a changelog says that something of this kind is missing.
-    pub fn is_set(self, changelog: &[u8]) -> bool {
-        let at = 4 * self as usize;
-        changelog.get(at..at + 4).is_some_and(|number| number != [0; 4])
-    }
-}
-
-/// A changelog's numbers, as they are added to those that are there.
-fn counts(counters: &[Counter], by: i32) -> Value<'static> {
-    let mut bytes = vec![0; 12];
-    for counter in counters {
-        bytes[4 * *counter as usize..][..4].copy_from_slice(&by.to_be_bytes());
-    }
-    Value::Binary(bytes.into())
-}
+/// The domain in which a directory is locked to blame a brick for the first time. Clients that hold different names and reach different
+/// bricks could otherwise leave all bricks blamed. Upstream has no such lock.
+const BLAMING: &str = "lockstep.afr.blame";
 
 /// Something that is changed on all bricks.
 #[derive(Clone, Debug)]
@@ -56,96 +38,131 @@ impl Replicate {
     pub async fn change<'r>(
         &self,
         caller: &Caller<'_>,
-        change: Change<'_>,
+        mut change: Change<'_>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Answers, Errno> {
         if self.bricks.len() == 1 {
             let answers = self.ask(self.all(), caller, &[], request).await;
             return if answers.succeeded().is_empty() { Err(answers.error()) } else { Ok(answers) };
         }
-        if !self.has_quorum(self.up()) {
-            return Err(Errno::NOTCONN);
-        }
-        let Change { counter, locks, places, creates } = change;
-        let held = self.lock(locks).await?;
-        let done = self.carry_out(&held, caller, counter, &places, creates, request).await;
+        let held = self.lock(std::mem::take(&mut change.locks)).await?;
+        let done = async {
+            let marked = if held.members == self.all() {
+                None
+            } else {
+                Some(Box::pin(self.pre_op(&held, &change)).await?)
+            };
+            let whom = marked.map_or(held.members, |verdict| verdict.told);
+            let answers = self.ask_on(&held.connected, whom, caller, &[], &request).await;
+            // A stale brick may have another inode under the name, and then opens or moves that.
+            let names_inode = change.creates.is_some() || matches!(request(0), Request::Rename(_));
+            self.conclude(&held, &change, marked, answers, names_inode).await
+        };
+        let done = done.await;
         self.unlock(held);
         done
     }
 
-    async fn carry_out<'r>(
+    /// Sets the dirty mark. Fails with IO if each of the bricks misses something: what they agreed on now would contradict the others.
+    async fn pre_op(&self, held: &Held<'_>, change: &Change<'_>) -> Result<Verdict, Errno> {
+        let verdict = self.count(held, held.members, change, 1, Members::NONE).await;
+        if !self.has_quorum(verdict.told) || verdict.sources.is_empty() {
+            self.count(held, verdict.told, change, -1, Members::NONE).await;
+            return Err(if self.has_quorum(verdict.told) { Errno::IO } else { Errno::NOTCONN });
+        }
+        Ok(verdict)
+    }
+
+    async fn conclude(
         &self,
         held: &Held<'_>,
-        caller: &Caller<'_>,
-        counter: Counter,
-        places: &[(Gfid, &[u8])],
-        creates: Option<(Gfid, u32)>,
-        request: impl Fn(usize) -> Request<'r>,
+        change: &Change<'_>,
+        marked: Option<Verdict>,
+        mut answers: Answers,
+        names_inode: bool,
     ) -> Result<Answers, Errno> {
-        let all = self.all();
-        if !self.has_quorum(held.members) {
-            return Err(Errno::NOTCONN);
-        }
-        // As long as all are there, only what goes wrong is written down.
-        let is_marked = held.members != all;
-        if is_marked {
-            for (gfid, _) in places {
-                let known = self.lookup(&Caller::default(), Place::Inode(*gfid)).await?.readable;
-                let complete = if counter == Counter::Metadata { known.metadata } else { known.data };
-                if complete.and(held.members).is_empty() {
-                    // Each of them misses something: what they agreed on now would be against what others know.
-                    return Err(Errno::IO);
-                }
-            }
-            self.count(held, held.members, counter, 1, Members::NONE, places).await;
-        }
-        let mut answers = self.ask(held.members, caller, &[], request).await;
-        if let Some((gfid, _)) = creates {
-            answers.refuse_others(gfid);
-        }
-        let done = answers.succeeded();
-        let undo = if is_marked { -1 } else { 0 };
         if let Some(errno) = answers.common_error() {
-            if is_marked {
-                self.count(held, held.members, counter, undo, Members::NONE, places).await;
+            if let Some(verdict) = marked {
+                Box::pin(self.count(held, verdict.told, change, -1, Members::NONE)).await;
             }
             return Err(errno);
         }
-        if !self.has_quorum(done) {
-            // Nobody knows yet what is right: whoever has made it is marked, and blames nobody.
-            if !is_marked {
-                self.count(held, done, counter, 1, Members::NONE, places).await;
+        let inodes = if names_inode { answers.inodes() } else { Vec::new() };
+        let with = |gfid: Gfid| -> Members {
+            inodes.iter().filter(|(_, other)| *other == gfid).map(|(at, _)| *at).collect()
+        };
+        if answers.succeeded() != self.all() || inodes.iter().any(|(_, gfid)| with(*gfid) != self.all()) {
+            // If this ends in an error the mark stays, and the healer decides.
+            let verdict = match marked {
+                Some(verdict) => verdict,
+                None => Box::pin(self.count(held, held.members, change, 1, Members::NONE)).await,
+            };
+            let groups =
+                inodes.iter().rev().filter(|(at, _)| verdict.sources.has(*at)).map(|(_, gfid)| with(*gfid));
+            if let Some(right) = groups.max_by_key(|group| group.len()) {
+                answers.refuse(answers.succeeded().minus(right));
             }
-            return Err(answers.error());
+            answers.prefer(verdict.sources);
+            Box::pin(self.post_op(held, change, verdict, &answers)).await.map_err(|_| answers.error())?;
         }
-        let missed = all.minus(done);
-        if !missed.is_empty() {
-            for (gfid, name) in places {
+        answers.created =
+            change.creates.map_or(Members::NONE, |(gfid, _)| with(gfid).and(answers.succeeded()));
+        Ok(answers)
+    }
+
+    /// Blames the bricks that have missed a change, and takes back the dirty mark, whose `verdict` is given.
+    async fn post_op(
+        &self,
+        held: &Held<'_>,
+        change: &Change<'_>,
+        mut verdict: Verdict,
+        answers: &Answers,
+    ) -> Result<(), Errno> {
+        let (done, missed) = (answers.succeeded().and(verdict.told), self.all().minus(answers.succeeded()));
+        let mut guard = None;
+        if change.counter == Counter::Entry
+            && self.has_quorum(done)
+            && !missed.minus(verdict.convicted).is_empty()
+        {
+            let directories: BTreeSet<Gfid> = change.places.iter().map(|(gfid, _)| *gfid).collect();
+            let lock = |gfid| Lock::Inode { domain: BLAMING, gfid, range: (0, 0), kind: LockKind::Write };
+            guard = Some(self.lock(directories.into_iter().map(lock).collect()).await?);
+            verdict = self.count(held, verdict.told, change, 0, Members::NONE).await;
+        }
+        let mut recorded = Members::NONE;
+        if self.has_quorum(done.and(verdict.told)) && !done.and(verdict.sources).is_empty() {
+            for (gfid, name) in &change.places {
                 let (gfid, name) = (Uuid::from_bytes(*gfid), String::from_utf8_lossy(name));
                 let (missed, why) = (self.keys(missed), answers.error());
                 tracing::warn!(%gfid, %name, missed, ?why, "a change is not on all bricks: it is to be healed");
             }
             // Whoever heals a symbolic link takes the name with all that there is to it, and would look for contents.
-            if let Some((gfid, kind)) = creates.filter(|(_, kind)| *kind != SYMBOLIC_LINK) {
-                self.blame_for_all(&held.owner, done, missed, gfid, kind).await;
+            if let Some((gfid, kind)) = change.creates.filter(|(_, kind)| *kind != SYMBOLIC_LINK) {
+                // A brick whose answer was lost may have the inode, and other clients may have written to it there.
+                let lacking = missed.minus(answers.unheard());
+                self.blame_for_all(&held.owner, done.and(held.connected.lasting()), lacking, gfid, kind)
+                    .await;
             }
-            self.count(held, done, counter, undo, missed, places).await;
+            recorded = self.count(held, done, change, -1, missed).await.told;
+            self.distrust(missed);
         }
-        Ok(answers)
+        guard.into_iter().for_each(|guard| self.unlock(guard));
+        if self.has_quorum(recorded) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
-    /// Adds to the changelogs on some members: `dirty` to the mark, and 1 for each who has `missed` the change.
+    /// Adds to the changelogs on some members: `dirty` to the mark, and 1 for each that has `missed` the change. The verdict is what holds
+    /// for all of the change's places.
     async fn count(
         &self,
         held: &Held<'_>,
         on: Members,
-        counter: Counter,
+        change: &Change<'_>,
         dirty: i32,
         missed: Members,
-        places: &[(Gfid, &[u8])],
-    ) {
-        let values = self.changelog(&[counter], dirty, 1, missed);
-        for (gfid, name) in places {
+    ) -> Verdict {
+        let values = self.changelog(&[change.counter], dirty, 1, missed);
+        let mut all = Verdict { told: on, sources: on, convicted: self.all() };
+        for (gfid, name) in &change.places {
             let mut xdata = Dict::default();
             if self.keeps_names && !name.is_empty() {
                 xdata.push(NAME_MISSED.as_bytes(), Value::text(name));
@@ -154,52 +171,19 @@ impl Replicate {
                 let (values, xdata) = (values.clone(), xdata.clone());
                 Request::XattrOp(XattrOp { gfid: *gfid, values, xdata, ..XattrOp::default() })
             };
-            self.ask(on, &held.owner, &[], request).await;
+            let one = self
+                .verdict(&self.ask_on(&held.connected, on, &held.owner, &[], request).await, change.counter);
+            all = Verdict {
+                told: all.told.and(one.told),
+                sources: all.sources.and(one.sources),
+                convicted: all.convicted.and(one.convicted),
+            };
         }
+        all
     }
 
     /// Members, for people.
     fn keys(&self, members: Members) -> String {
         members.iter().map(|place| self.bricks[place].key.as_str()).collect::<Vec<_>>().join(", ")
-    }
-
-    /// Whoever misses a new inode misses everything of it.
-    pub(super) async fn blame_for_all(
-        &self,
-        caller: &Caller<'_>,
-        on: Members,
-        missed: Members,
-        gfid: Gfid,
-        kind: u32,
-    ) {
-        let values = self.changelog(self.all_of(kind), 0, 1, missed);
-        let request = |_| Request::XattrOp(XattrOp { gfid, values: values.clone(), ..XattrOp::default() });
-        self.ask(on, caller, &[], request).await;
-    }
-
-    /// What there is to an inode of a kind (`afr_mark_pending_changelog`).
-    pub(super) const fn all_of(&self, kind: u32) -> &'static [Counter] {
-        match kind {
-            // That data is missing says of a directory that no list of names is complete.
-            DIRECTORY if self.keeps_names => &[Counter::Data, Counter::Metadata, Counter::Entry],
-            DIRECTORY => &[Counter::Metadata, Counter::Entry],
-            FILE => &[Counter::Data, Counter::Metadata],
-            _ => &[Counter::Metadata],
-        }
-    }
-
-    /// What XATTROP adds.
-    pub(super) fn changelog(
-        &self,
-        counters: &[Counter],
-        dirty: i32,
-        by: i32,
-        missed: Members,
-    ) -> Dict<'static> {
-        let pending = self.bricks.iter().enumerate().map(|(place, brick)| {
-            let by = if missed.has(place) { by } else { 0 };
-            (brick.key.clone().into_bytes(), counts(counters, by))
-        });
-        std::iter::once((DIRTY.as_bytes().to_vec(), counts(counters, dirty))).chain(pending).collect()
     }
 }

@@ -11,6 +11,7 @@ mod entries;
 mod info;
 mod job;
 mod metadata;
+mod moved;
 mod names;
 mod options;
 mod split_brain;
@@ -25,7 +26,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Lookup, PrePost, Reply, Request, SetAttr};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
-use gluster_format::{Gfid, ROOT, volfile};
+use gluster_format::{Gfid, ROOT, brick, volfile};
 
 use super::{Answers, Counter, DIRTY, Place, Replicate};
 use crate::Errno;
@@ -53,8 +54,10 @@ const TIMES: i32 = 0x10 | 0x20 | 0x40;
 pub(crate) enum Healed {
     /// Bricks have what they missed.
     Done { copied_bytes: u64 },
-    /// It is marked, but there is nothing to do now: a change is in progress, or its directory has to be healed first.
+    /// It is marked, but there is nothing to do now: a change is in progress.
     InUse,
+    /// Some bricks lack it: its name has to be healed first.
+    Unnamed,
     /// Nothing was written down.
     Nothing,
 }
@@ -132,6 +135,11 @@ impl Seen {
         (self.attributes.mode, self.attributes.uid, self.attributes.gid)
     }
 
+    /// Its extended attributes but for the times, which every write changes.
+    fn shared_xattrs(&self) -> Vec<(&Vec<u8>, &Vec<u8>)> {
+        self.xattrs.iter().filter(|(name, _)| *name != brick::MDATA.as_bytes()).collect()
+    }
+
     const fn mtime(&self) -> (i64, u32) {
         (self.attributes.mtime, self.attributes.mtime_nsec)
     }
@@ -161,7 +169,7 @@ fn is_own(name: &[u8]) -> bool {
     OWN.iter().any(|own| name.starts_with(own))
 }
 
-fn differ<K: PartialEq>(seen: &[Seen], among: Members, key: impl Fn(&Seen) -> K) -> bool {
+fn differ<'a, K: PartialEq>(seen: &'a [Seen], among: Members, key: impl Fn(&'a Seen) -> K) -> bool {
     among.iter().zip(among.iter().skip(1)).any(|(a, b)| key(&seen[a]) != key(&seen[b]))
 }
 
@@ -182,6 +190,12 @@ impl Replicate {
         self.ask(one, &self.healer(), &[], |_| request.clone()).await.into_best(one)
     }
 
+    /// Changes something on one brick, unless the job's locks may be lost.
+    async fn mend(&self, job: &Job, member: usize, request: Request<'_>) -> Result<Answer, Errno> {
+        self.check(job)?;
+        self.one(member, request).await
+    }
+
     /// Heals an inode among the connected bricks. `kinds`, indexed by [`Counter`], says what may be healed.
     ///
     /// # Errors
@@ -196,7 +210,7 @@ impl Replicate {
             return Err(*errno);
         }
         if let Some(gone) = errors.first() {
-            return if errors.len() == job.members.len() { Err(*gone) } else { Ok(Healed::InUse) };
+            return if errors.len() == job.members.len() { Err(*gone) } else { Ok(Healed::Unnamed) };
         }
         let seen: Vec<Seen> = replies.into_iter().map(Result::unwrap_or_default).collect();
         if differ(&seen, job.members, Seen::kind) {
@@ -255,7 +269,11 @@ impl Replicate {
                 || differ(seen, present.and(self.with_contents()), |seen| seen.attributes.size);
             match counter {
                 Counter::Data => is(FILE) && (is_marked || sizes_differ()),
-                Counter::Metadata => is_marked || differ(seen, present, Seen::owner),
+                Counter::Metadata => {
+                    is_marked
+                        || differ(seen, present, Seen::owner)
+                        || differ(seen, present, Seen::shared_xattrs)
+                }
                 Counter::Entry => is(DIRECTORY) && is_marked,
             }
         };
@@ -299,7 +317,7 @@ impl Replicate {
             })
         };
         let answers = self.ask(self.all(), &self.healer(), &[], request).await;
-        answers.0.into_iter().map(|(_, answer)| self.seen(&answer?)).collect()
+        answers.all.into_iter().map(|(_, answer)| self.seen(&answer?)).collect()
     }
 
     fn seen(&self, answer: &Answer) -> Result<Seen, Errno> {

@@ -8,6 +8,7 @@ use gluster_format::rpc::Caller;
 
 use super::Replicate;
 use crate::Errno;
+use crate::connected::Connected;
 use crate::inode::Fds;
 use crate::members::Members;
 
@@ -92,16 +93,23 @@ pub(crate) struct Held<'a> {
     pub owner: Caller<'static>,
     /// Where all of them are.
     pub members: Members,
+    /// They last as long as these connections.
+    pub connected: Connected,
     /// Each, and where it is.
     locks: Vec<(Lock<'a>, Members)>,
 }
 
 impl Replicate {
-    /// Locks something for one's own doings, on all that are connected.
+    /// Locks something for one's own doings, on all that are connected. Fails unless those are a quorum: fewer exclude nobody.
     pub async fn lock<'a>(&self, locks: Vec<Lock<'a>>) -> Result<Held<'a>, Errno> {
-        let mut held = Held { owner: self.oneself(), members: self.up(), locks: Vec::new() };
+        let connected = self.connected();
+        let mut held =
+            Held { owner: self.oneself(), members: connected.lasting(), connected, locks: Vec::new() };
+        if !self.has_quorum(held.members) {
+            return Err(Errno::NOTCONN);
+        }
         for lock in locks {
-            match self.lock_one(&held.owner, held.members, &lock).await {
+            match self.lock_one(&held, &lock).await {
                 Ok(members) => {
                     held.members = members;
                     held.locks.push((lock, members));
@@ -118,10 +126,10 @@ impl Replicate {
     /// Locks something on all of `members`, unless somebody else has it on most of them (`afr_selfheal_tie_breaker_inodelk`): he does then what was to be
     /// done.
     pub async fn lock_if_free<'a>(&self, members: Members, lock: Lock<'a>) -> Result<Held<'a>, Errno> {
-        let owner = self.oneself();
+        let (owner, connected) = (self.oneself(), self.connected());
         let tried = self.ask(members, &owner, &[], |member| lock.request(&Step::Try, member)).await;
         let got = tried.succeeded();
-        let held = Held { owner, members: got, locks: vec![(lock.clone(), got)] };
+        let held = Held { owner, members: got, connected, locks: vec![(lock.clone(), got)] };
         if got == members {
             return Ok(held);
         }
@@ -147,28 +155,25 @@ impl Replicate {
         Err(Errno::NOTCONN)
     }
 
-    async fn lock_one(&self, owner: &Caller<'_>, whom: Members, lock: &Lock<'_>) -> Result<Members, Errno> {
-        let tried = self.ask(whom, owner, &[], |member| lock.request(&Step::Try, member)).await;
-        let mut got = tried.succeeded();
-        if !tried.errors().any(|errno| errno == Errno::AGAIN) {
-            return if got.is_empty() { Err(tried.error()) } else { Ok(got) };
-        }
-        // Who waits for one after the other, as everybody does, waits for nobody who waits for him.
-        self.unlock_one(owner, got, lock).await;
-        got = Members::NONE;
-        for place in whom.iter() {
-            let waited =
-                self.ask(Members::one(place), owner, &[], |member| lock.request(&Step::Wait, member)).await;
-            match waited.common_error() {
-                Some(errno) => {
-                    self.unlock_one(owner, got, lock).await;
-                    return Err(errno);
-                }
-                None if waited.succeeded().is_empty() => {}
-                None => got = got.with(place),
+    async fn lock_one(&self, held: &Held<'_>, lock: &Lock<'_>) -> Result<Members, Errno> {
+        let ask = |whom, step| {
+            self.ask_on(&held.connected, whom, &held.owner, &[], move |member| lock.request(&step, member))
+        };
+        let mut answers = ask(held.members, Step::Try).await;
+        if answers.errors().any(|errno| errno == Errno::AGAIN) {
+            // All clients wait for the bricks in the same order, so none waits for another that waits for it.
+            ask(answers.succeeded(), Step::Unlock).await;
+            answers.all.clear();
+            for place in held.members.iter() {
+                answers.all.extend(ask(Members::one(place), Step::Wait).await.all);
             }
         }
-        if got.is_empty() { Err(Errno::NOTCONN) } else { Ok(got) }
+        let got = answers.succeeded().and(held.connected.lasting());
+        if self.has_quorum(got) {
+            return Ok(got);
+        }
+        ask(got, Step::Unlock).await;
+        Err(answers.error())
     }
 
     /// Gives a lock back, and waits until it is.
@@ -179,7 +184,7 @@ impl Replicate {
     /// Gives them back, and does not wait for it.
     pub fn unlock(&self, held: Held<'_>) {
         for (lock, members) in held.locks.iter().rev() {
-            for place in members.iter() {
+            for place in members.and(held.connected.lasting()).iter() {
                 let request = lock.request(&Step::Unlock, place);
                 drop(self.port.call(self.bricks[place].number, &held.owner, &request, &[]));
             }

@@ -5,15 +5,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_channel::oneshot;
-use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{FXattrOp, Reply, Request};
+use gluster_format::fop::{Reply, Request};
 use gluster_format::rpc::Caller;
 
-use super::{Answers, Counter, Lock, Replicate};
+use super::grip::Grip;
+use super::{Answers, Replicate};
 use crate::Errno;
 use crate::inode::{Fds, Inode};
-use crate::members::Members;
 
 /// `post-op-delay-secs`
 const KEPT: Duration = Duration::from_secs(1);
@@ -35,25 +34,9 @@ struct State {
     count: u64,
     /// The lock is given back as soon as nobody makes a change.
     ends: bool,
-    /// Who has missed one; none: no brick was asked to make any.
-    missed: Option<Members>,
     /// Somebody looks after a while whether the lock is still needed.
     is_watched: bool,
     waiting: Vec<oneshot::Sender<()>>,
-}
-
-/// The lock on a file's contents, and the mark.
-#[derive(Debug)]
-struct Grip {
-    /// Through whom it was taken, and is given back.
-    fds: Fds,
-    owner: Caller<'static>,
-    locked: Members,
-    marked: Members,
-    /// Who was not there, which is written down with the mark: what is written without him nobody reads from him.
-    blamed: Members,
-    /// Bricks that were lost since have forgotten it.
-    epoch: u64,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +45,7 @@ enum Phase {
     Free,
     /// Somebody takes the lock through these, or gives it back.
     Changes(Fds),
-    Held(Grip),
+    Held(Arc<Grip>),
 }
 
 impl State {
@@ -73,13 +56,13 @@ impl State {
         receiver
     }
 
-    /// The lock, if there is one, which is about to be given back; and who has missed a change, if there was one.
-    fn take(&mut self) -> Option<(Grip, Option<Members>)> {
+    /// The lock, if there is one, which is about to be given back.
+    fn take(&mut self) -> Option<Arc<Grip>> {
         match std::mem::take(&mut self.phase) {
             Phase::Held(grip) => {
                 self.phase = Phase::Changes(grip.fds.clone());
                 self.ends = false;
-                Some((grip, self.missed.take()))
+                Some(grip)
             }
             other => {
                 self.phase = other;
@@ -135,34 +118,19 @@ impl Replicate {
             let answers = self.ask(self.all(), caller, payload, request).await;
             return if answers.succeeded().is_empty() { Err(answers.error()) } else { Ok(answers) };
         }
-        let contents = self.readable(inode).await?.data;
-        let members = self.begin(inode, fds, contents).await?;
-        let done = if members.and(contents).is_empty() {
-            // All that could take it miss something already.
-            Err(Errno::IO)
-        } else {
-            Ok(self.ask(members, caller, payload, request).await)
-        };
-        let mut missed = None;
-        let mut has_rivals = false;
-        let outcome = done.and_then(|answers| {
-            missed = Some(Members::NONE);
-            if let Some(errno) = answers.common_error() {
-                return Err(errno);
-            }
-            let succeeded = answers.succeeded();
-            if !self.has_quorum(succeeded) || succeeded.and(contents).is_empty() {
-                return Err(answers.error());
-            }
-            missed = Some(self.all().minus(succeeded));
-            has_rivals = answers.each().any(|(_, answer)| {
+        self.refuse_split_brain(inode).await?;
+        let grip = self.begin(inode, fds).await?;
+        let outcome = self.change_gripped(&grip, caller, payload, request).await;
+        let has_rivals = |answers: &Answers| {
+            answers.each().any(|(_, answer)| {
                 let locks =
                     answer.read::<Reply<'_, ()>>().ok().and_then(|(reply, _)| reply.xdata.number(LOCKS));
                 locks.is_some_and(|count| count > 1)
-            });
-            Ok(answers)
-        });
-        self.finish(inode, missed, has_rivals || outcome.is_err()).await;
+            })
+        };
+        let goes_on =
+            outcome.as_ref().is_ok_and(|answers| answers.succeeded() == grip.marked && !has_rivals(answers));
+        self.finish(inode, !goes_on).await;
         outcome
     }
 
@@ -197,24 +165,24 @@ impl Replicate {
             }
             state.take()
         };
-        if let Some((grip, missed)) = grip {
-            self.give_back(inode, grip, missed).await;
+        if let Some(grip) = grip {
+            self.give_back(inode, &grip).await;
         }
     }
 
-    /// Members that have the lock and the mark. `contents` miss nothing.
-    async fn begin(&self, inode: &Inode, fds: &Fds, contents: Members) -> Result<Members, Errno> {
+    /// Joins the running transaction, or begins one.
+    async fn begin(&self, inode: &Inode, fds: &Fds) -> Result<Arc<Grip>, Errno> {
         let writing = inode.writing(self.at);
         loop {
             let mut forgotten = None;
             let waits = {
                 let mut state = writing.state();
                 match &state.phase {
-                    Phase::Held(grip) if !state.ends && grip.epoch == self.port.epoch() => {
-                        let members = grip.marked;
+                    Phase::Held(grip) if !state.ends && grip.connected.epoch == self.port.epoch() => {
+                        let grip = Arc::clone(grip);
                         state.users += 1;
                         state.count += 1;
-                        return Ok(members);
+                        return Ok(grip);
                     }
                     Phase::Held(_) if state.users == 0 => {
                         forgotten = state.take();
@@ -236,12 +204,12 @@ impl Replicate {
                 let _ = waits.await;
                 continue;
             }
-            if let Some((grip, missed)) = forgotten {
-                self.give_back(inode, grip, missed).await;
+            if let Some(grip) = forgotten {
+                self.give_back(inode, &grip).await;
                 continue;
             }
-            match self.take_lock(inode.gfid, fds, contents).await {
-                Ok(grip) => writing.enter(Phase::Held(grip)),
+            match self.grip(inode.gfid, fds).await {
+                Ok(grip) => writing.enter(Phase::Held(Arc::new(grip))),
                 Err(errno) => {
                     writing.enter(Phase::Free);
                     return Err(errno);
@@ -250,51 +218,15 @@ impl Replicate {
         }
     }
 
-    async fn take_lock(&self, gfid: Gfid, fds: &Fds, contents: Members) -> Result<Grip, Errno> {
-        if !self.has_quorum(self.up()) {
-            return Err(Errno::NOTCONN);
-        }
-        let epoch = self.port.epoch();
-        let held = self.lock(vec![self.data_lock(gfid, fds)]).await?;
-        if held.members.and(contents).is_empty() {
-            // All that could take it miss something already. Whoever is not there may be the only one that does not, and nobody is to blame him.
-            self.unlock(held);
-            return Err(Errno::IO);
-        }
-        let blamed = self.all().minus(held.members);
-        let mut marked = Members::NONE;
-        if self.has_quorum(held.members) {
-            marked = self.count_data(&held.owner, held.members, (gfid, fds), 1, 1, blamed).await;
-        }
-        if !self.has_quorum(marked) {
-            // Nothing is written, so nobody misses anything.
-            self.count_data(&held.owner, marked, (gfid, fds), -1, -1, blamed).await;
-            self.unlock(held);
-            return Err(Errno::NOTCONN);
-        }
-        Ok(Grip { fds: fds.clone(), locked: held.members, owner: held.owner, marked, blamed, epoch })
-    }
-
-    fn data_lock(&self, gfid: Gfid, fds: &Fds) -> Lock<'_> {
-        Lock::Open { domain: &self.name, gfid, start: 0, fds: fds.clone() }
-    }
-
-    async fn finish(self: &Arc<Self>, inode: &Arc<Inode>, missed: Option<Members>, ends: bool) {
+    async fn finish(self: &Arc<Self>, inode: &Arc<Inode>, ends: bool) {
         let writing = inode.writing(self.at);
-        let mut waits = None;
         let grip = {
             let mut state = writing.state();
             state.users -= 1;
-            state.missed = missed.map(|missed| missed.or(state.missed.unwrap_or_default())).or(state.missed);
-            let missed = missed.unwrap_or_default();
-            // Those that were not there from the beginning are known; whoever is lost meanwhile is written down at once.
-            let is_worse = matches!(&state.phase, Phase::Held(grip) if !missed.and(grip.marked).is_empty());
-            state.ends |= ends || is_worse;
+            state.ends |= ends;
             if state.ends && state.users == 0 {
                 state.take()
             } else {
-                // Nobody hears that it is written before it is written down who has missed it.
-                waits = is_worse.then(|| state.wait());
                 if !std::mem::replace(&mut state.is_watched, true) {
                     let (replicate, inode) = (Arc::clone(self), Arc::clone(inode));
                     self.port.spawn(Box::pin(async move { replicate.watch(&inode).await }));
@@ -302,13 +234,8 @@ impl Replicate {
                 None
             }
         };
-        if let Some((grip, missed)) = grip {
-            if missed.is_some_and(|missed| !missed.is_empty()) {
-                inode.set_readable(self.at, None);
-            }
-            self.give_back(inode, grip, missed).await;
-        } else if let Some(waits) = waits {
-            let _ = waits.await;
+        if let Some(grip) = grip {
+            self.give_back(inode, &grip).await;
         }
     }
 
@@ -328,48 +255,16 @@ impl Replicate {
                     continue;
                 }
             };
-            if let Some((grip, missed)) = grip {
-                self.give_back(inode, grip, missed).await;
+            if let Some(grip) = grip {
+                self.give_back(inode, &grip).await;
             }
             return;
         }
     }
 
-    async fn give_back(&self, inode: &Inode, grip: Grip, missed: Option<Members>) {
-        let Grip { fds, owner, locked, marked, blamed, .. } = grip;
-        let place = (inode.gfid, &fds);
-        if let Some(missed) = missed {
-            let missed = missed.or(self.all().minus(marked));
-            self.count_data(&owner, marked.minus(missed), place, -1, 1, missed.minus(blamed)).await;
-        } else {
-            // Nobody was there for it, and nobody is to blame.
-            self.count_data(&owner, marked, place, -1, -1, blamed).await;
-        }
-        // Bricks may close a file before they do what they were told to do through it earlier.
-        self.unlock_one(&owner, locked, &self.data_lock(inode.gfid, &fds)).await;
+    async fn give_back(&self, inode: &Inode, grip: &Grip) {
+        self.release_grip(grip).await;
         inode.writing(self.at).enter(Phase::Free);
-    }
-
-    /// Adds to the changelogs on some members: to the mark, and `by` for each who has `missed` something; gives those who did.
-    async fn count_data(
-        &self,
-        owner: &Caller<'_>,
-        on: Members,
-        (gfid, fds): (Gfid, &Fds),
-        dirty: i32,
-        by: i32,
-        missed: Members,
-    ) -> Members {
-        let values = self.changelog(&[Counter::Data], dirty, by, missed);
-        let request = |member: usize| {
-            Request::FXattrOp(FXattrOp {
-                gfid,
-                fd: fds[member],
-                values: values.clone(),
-                ..FXattrOp::default()
-            })
-        };
-        self.ask(on, owner, &[], request).await.succeeded()
     }
 
     /// What WRITE and FSYNC are to tell of others who want the lock.

@@ -121,11 +121,19 @@ impl Volume {
                 Some(fds) => Request::FStat(FStat { gfid, fd: fds[member], ..FStat::default() }),
                 None => Request::Stat(Stat { gfid, ..Stat::default() }),
             };
-            let answer = match self.subvolumes[at].read(inode, caller, counter, request).await {
-                Err(Errno::IO) => return Box::pin(self.subvolumes[at].split_brain_attributes(gfid)).await,
+            let replicate = &self.subvolumes[at];
+            let (member, answer) = match replicate.read_from(inode, caller, counter, request).await {
+                Err(Errno::IO) => return Box::pin(replicate.split_brain_attributes(gfid)).await,
                 answer => answer?,
             };
-            Ok(answer.read::<Reply<'_, Attributes>>()?.0.body.attributes)
+            let found = answer.read::<Reply<'_, Attributes>>()?.0.body.attributes;
+            if inode.readable(at).is_none_or(|readable| readable.metadata.has(member)) {
+                return Ok(found);
+            }
+            // That brick has the contents, and has missed a change of the permissions.
+            let answer = Box::pin(replicate.read(inode, caller, Counter::Metadata, request)).await?;
+            let Iatt { mode, uid, gid, .. } = answer.read::<Reply<'_, Attributes>>()?.0.body.attributes;
+            Ok(Iatt { mode, uid, gid, ..found })
         };
         self.everywhere(inode, ask).await
     }

@@ -8,7 +8,7 @@ use gluster_format::rpc::Caller;
 
 use super::Volume;
 use crate::Errno;
-use crate::inode::{Connected, Fds, Handle, Inode};
+use crate::inode::{Fds, Handle, Inode};
 use crate::replicate::Place;
 
 impl Volume {
@@ -38,10 +38,12 @@ impl Volume {
             .iter()
             .map(|brick| numbers.iter().position(|other| other == brick))
             .collect();
-        let fds = places.iter().map(|place| place.map_or(ANONYMOUS_FD, |place| fds[place])).collect();
-        let to = places.iter().map(|place| place.and_then(|place| known.to[place])).collect();
+        let fds = places.iter().map(|place| place.map_or(ANONYMOUS_FD, |place| (*fds)[place])).collect();
+        let mut connected = self.subvolumes[at].connected();
+        connected.to = places.iter().map(|place| place.and_then(|place| known.to[place])).collect();
         // Bricks that are new are told of it as soon as it is used.
-        Ok(old.moved(inode, Fds::new(at, fds), Connected { epoch: 0, to }))
+        connected.epoch = 0;
+        Ok(old.moved(inode, Fds::new(at, fds), connected))
     }
 
     /// What this volume has locked to write to a file is everybody's as soon as nobody writes: another volume has the file open from now on.

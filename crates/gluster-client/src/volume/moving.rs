@@ -196,10 +196,12 @@ impl Volume {
             let copy = if handle.is_some_and(|handle| handle.flags & APPEND != 0) {
                 // The source has ignored the offset, and so must the destination.
                 let append = async {
+                    let connected = self.subvolumes[to].connected();
                     let fds = Fds::new(
                         to,
                         self.open_on_all(&Caller::default(), to, inode, WRITE_ONLY | APPEND).await?,
-                    );
+                    )
+                    .on(&connected);
                     let copy = change(&fds).await;
                     self.close_file(inode, &fds).await;
                     copy

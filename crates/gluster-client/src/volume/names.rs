@@ -141,7 +141,7 @@ impl Volume {
         for (member, answer) in answers.each() {
             fds[member] = answer.read::<Reply<'_, Created>>()?.0.body.fd as i64;
         }
-        let made = answers.succeeded();
+        let made = answers.created;
         let best = answers.into_best(Members::NONE)?;
         let attributes = best.read::<Reply<'_, Created>>()?.0.body.attributes;
         let inode = self.know_new(at, &attributes, made);
@@ -191,7 +191,7 @@ impl Volume {
     }
 
     fn made(&self, (at, answers): (usize, Answers)) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let made = answers.succeeded();
+        let made = answers.created;
         let answer = answers.into_best(Members::NONE)?;
         let attributes = answer.read::<Reply<'_, Linked>>()?.0.body.attributes;
         Ok((self.know_new(at, &attributes, made), attributes))

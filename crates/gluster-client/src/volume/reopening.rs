@@ -47,10 +47,10 @@ impl Volume {
         let is_new = |at: &usize| now.to[*at].is_some() && now.to[*at] != known.to[*at];
         let returned: Members = (0..fds.len()).filter(is_new).collect();
         let (gfid, flags) = (handle.inode.gfid, handle.flags & !ONCE);
-        let is_opened = |at: &usize| if has_moved { old.is_open() } else { old[*at] != ANONYMOUS_FD };
-        let opened: Members = returned.iter().filter(is_opened).collect();
+        let opened = if old.is_open() { returned } else { Members::NONE };
         let request = |_| Request::Open(Open { gfid, flags, ..Open::default() });
         let answers = replicate.ask(opened, &Caller::default(), &[], request).await;
+        opened.iter().for_each(|at| fds[at] = ANONYMOUS_FD);
         for (at, answer) in answers.each() {
             if let Ok((reply, _)) = answer.read::<Reply<'_, OpenedFd>>() {
                 fds[at] = reply.body.fd;

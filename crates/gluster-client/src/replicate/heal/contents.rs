@@ -112,6 +112,7 @@ impl Replicate {
         let resized: Members = resized.collect();
         let request =
             |_| Request::FTruncate(FTruncate { gfid, fd: ANONYMOUS_FD, offset, ..FTruncate::default() });
+        self.check(job)?;
         let answers = self.ask(resized, &self.healer(), &[], request).await;
         if answers.succeeded() == resized { Ok(Some(plan)) } else { Err(answers.error()) }
     }

@@ -23,8 +23,9 @@ pub(super) struct Direction {
 }
 
 impl Blames {
-    /// `forgiven`: whoever is blamed by fewer than so many misses nothing, if there is nobody else. Bricks that blame themselves are not believed.
-    pub fn direction(&self, forgiven: usize) -> Direction {
+    /// If all are blamed, a brick is forgiven whose accusers `are_too_few` to have acknowledged a change without it.
+    /// Only if that leaves none are the accusations of bricks that blame themselves ignored.
+    pub fn direction(&self, are_too_few: impl Fn(Members) -> bool) -> Direction {
         let all = 0..self.by.len();
         let blames = |who: usize, whom: usize| self.by[who][whom] != 0;
         let is_fool = |who: usize| blames(who, who);
@@ -33,9 +34,12 @@ impl Blames {
         let mut sources: Members = all.clone().filter(|place| blamed_by(*place) == 0).collect();
         let is_sink = |whom: &usize| sources.iter().any(|who| !is_fool(who) && blames(who, *whom));
         let sinks = all.clone().filter(is_sink).collect();
-        if sources.is_empty() {
-            sources = all.clone().filter(|place| blamed_by(*place) < forgiven).collect();
-        }
+        // A brick that blames itself may be a sink whose heal was interrupted.
+        let sane: Members = all.clone().filter(|place| !is_fool(*place)).collect();
+        let accusers = |whom: usize| -> Members { all.clone().filter(|who| blames(*who, whom)).collect() };
+        let clean: Members = all.clone().filter(|place| accusers(*place).is_empty()).collect();
+        let forgiven: Members = sane.iter().filter(|place| are_too_few(accusers(*place))).collect();
+        sources = [clean, forgiven].into_iter().find(|some| !some.is_empty()).unwrap_or(sources);
         let nobody_blames_others = !all.clone().any(blames_others);
         let witness = all.clone().map(|who| {
             let mut count = i64::from(self.dirty[who]);
@@ -61,7 +65,7 @@ mod tests {
 
     fn direction(by: [[i32; 3]; 3]) -> (Members, Members) {
         let blames = Blames { by: by.iter().map(|row| row.to_vec()).collect(), dirty: vec![0; 3] };
-        let found = blames.direction(2);
+        let found = blames.direction(|accusers| accusers.len() < 2);
         (found.sources, found.sinks)
     }
 
@@ -76,7 +80,7 @@ mod tests {
         assert_eq!(direction([[0, 1, 1], [1, 0, 1], [1, 1, 0]]).0, Members::NONE);
         // One against another in a circle: the majority has each change.
         assert_eq!(direction([[0, 1, 0], [0, 0, 1], [1, 0, 0]]).0, some(&[0, 1, 2]));
-        // Who blames himself is not believed.
-        assert_eq!(direction([[1, 1, 0], [0; 3], [0; 3]]), (some(&[0, 1, 2]), Members::NONE));
+        // A brick that blames itself is no source while there is a clean one.
+        assert_eq!(direction([[1, 1, 0], [0; 3], [0; 3]]), (some(&[2]), Members::NONE));
     }
 }

@@ -2,7 +2,7 @@
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Lookup, Request};
+use gluster_format::fop::{ANONYMOUS_FD, Fsync, Lookup, Request};
 use uuid::Uuid;
 
 use super::sweep::NAMES_INDEX;
@@ -45,6 +45,9 @@ impl Replicate {
             Err(Errno::AGAIN) => self.heal_names(job, sources, is_whole).await?,
             outcome => outcome?,
         }
+        // A sink must not lose its new names in a power cut once it is not blamed any more. One that is lost meanwhile fails the job.
+        let flush = |_| Request::FsyncDir(Fsync { gfid: directory, fd: ANONYMOUS_FD, ..Fsync::default() });
+        self.ask(job.members.minus(sources), &self.healer(), &[], flush).await;
         let finish = async {
             let now = self.inspect(job).await?;
             if let Some(source) = sources.iter().max_by_key(|place| now[*place].mtime()) {

@@ -96,7 +96,8 @@ impl Replicate {
     pub(super) fn direction(&self, seen: &[Seen], counter: Counter) -> Direction {
         let row = |by: &Seen| (0..seen.len()).map(|place| by.pending(place)[counter as usize]).collect();
         let dirty = seen.iter().map(|seen| seen.dirty[counter as usize]).collect();
-        Blames { by: seen.iter().map(row).collect(), dirty }.direction(self.majority())
+        Blames { by: seen.iter().map(row).collect(), dirty }
+            .direction(|accusers| self.majority() > 0 && !self.has_quorum(accusers))
     }
 
     /// The same among the job's bricks. While one is absent, only a brick that is not blamed at all is a source, and interrupted
@@ -134,6 +135,7 @@ impl Replicate {
             let unblamed: Members =
                 sinks.iter().filter(|sink| !seen[source].blames(*sink, counter)).collect();
             if !unblamed.is_empty() {
+                self.check(job)?;
                 self.add_blame(source, job.gfid, &[counter], 1, unblamed).await?;
                 unblamed.iter().for_each(|sink| seen[source].pending[sink][counter as usize] = 1);
             }

@@ -1,6 +1,5 @@
 //! Metadata heal: owners, permissions, times and extended attributes.
 
-use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{RemoveXattr, Request, SetAttr, SetXattr};
 
@@ -61,17 +60,19 @@ impl Replicate {
     ) -> Members {
         let mut failed = Members::NONE;
         for sink in sinks.iter() {
-            if self.give_metadata(sink, job.gfid, &seen[sink], &seen[source]).await.is_err() {
+            if self.give_metadata(job, sink, &seen[sink], &seen[source]).await.is_err() {
                 failed = failed.with(sink);
             }
         }
         failed
     }
 
-    async fn give_metadata(&self, sink: usize, gfid: Gfid, there: &Seen, wanted: &Seen) -> Result<(), Errno> {
+    async fn give_metadata(&self, job: &Job, sink: usize, there: &Seen, wanted: &Seen) -> Result<(), Errno> {
+        let gfid = job.gfid;
         if there.owner() != wanted.owner() {
             let attributes = wanted.attributes.clone();
-            self.one(
+            self.mend(
+                job,
                 sink,
                 Request::SetAttr(SetAttr { gfid, attributes, valid: OWNER, ..SetAttr::default() }),
             )
@@ -82,7 +83,7 @@ impl Replicate {
                 continue;
             }
             let request = RemoveXattr { gfid, name: (&**name).into(), ..RemoveXattr::default() };
-            match self.one(sink, Request::RemoveXattr(request)).await {
+            match self.mend(job, sink, Request::RemoveXattr(request)).await {
                 Ok(_) | Err(Errno::NODATA) => {}
                 Err(errno) => return Err(errno),
             }
@@ -91,7 +92,7 @@ impl Replicate {
         let values: Dict<'_> =
             wanted.xattrs.iter().map(|(name, value)| (&**name, Value::Binary((&**value).into()))).collect();
         if !values.pairs.is_empty() {
-            self.one(sink, Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() })).await?;
+            self.mend(job, sink, Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() })).await?;
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use futures_util::future::join;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    Link, Lookup, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
+    Link, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::{Job, Resolution, Seen, Unresolved, changelog_value};
 use crate::Errno;
-use crate::inode::{DIRECTORY, SYMBOLIC_LINK, kind};
+use crate::inode::{DIRECTORY, FILE, SYMBOLIC_LINK, kind};
 use crate::members::Members;
 use crate::replicate::{Counter, Lock, Place, Replicate};
 
@@ -31,6 +31,20 @@ impl Rescue {
         gfid[0] ^= 1;
         Self { name: format!("{RESCUED}{volume}"), gfid }
     }
+}
+
+/// What a brick has under a name, unless it has died before it gave that a gfid.
+fn identified(reply: &Result<Seen, Errno>) -> Option<&Seen> {
+    reply.as_ref().ok().filter(|seen| seen.attributes.gfid != Gfid::default())
+}
+
+/// The bricks on which a name leads to this inode.
+fn holders(there: &[Result<Seen, Errno>], inode: &Seen) -> Members {
+    (0..there.len())
+        .filter(|place| {
+            there[*place].as_ref().is_ok_and(|seen| seen.attributes.gfid == inode.attributes.gfid)
+        })
+        .collect()
 }
 
 impl Replicate {
@@ -74,10 +88,11 @@ impl Replicate {
         if let Some(errno) = job.members.iter().find_map(error) {
             return Err(errno.into());
         }
-        let found =
-            |place: usize| there[place].as_ref().ok().filter(|seen| seen.attributes.gfid != Gfid::default());
-        let sources = self.entry_sources(job, &parent)?;
-        let copies: Vec<_> = sources.iter().filter_map(|place| Some((place, found(place)?))).collect();
+        let found = |place: usize| identified(&there[place]);
+        let mut copies = self.claims(job, &parent, &there, resolution.is_some())?;
+        if self.return_strays(job, name, &there, &mut copies).await? {
+            return Box::pin(self.heal_name_locked(job, name, resolution)).await;
+        }
         let source = match self.name_source(job, &parent, &copies, resolution) {
             Ok(source) => source,
             Err(why) => {
@@ -86,23 +101,75 @@ impl Replicate {
             }
         };
         let wanted = source.and_then(found);
-        let is_right = |place: &usize| {
-            found(*place).zip(wanted).is_some_and(|(a, b)| a.attributes.gfid == b.attributes.gfid)
-        };
-        let have: Members = job.members.iter().filter(is_right).collect();
+        let have = wanted.map_or(Members::NONE, |wanted| holders(&there, wanted));
         for sink in job.members.minus(have).iter() {
             if let Ok(found) = &there[sink] {
                 let _turn = self.linking(found).await;
-                self.check(job)?;
-                self.remove(sink, directory, name, found).await?;
+                self.remove(job, sink, name, found).await?;
             }
             if let Some((source, wanted)) = source.zip(wanted) {
                 let _turn = self.linking(wanted).await;
-                self.check(job)?;
-                self.make(sink, (source, have), directory, name, wanted).await?;
+                self.make(job, sink, source, name, wanted).await?;
             }
         }
         Ok(())
+    }
+
+    /// The copies that may keep a name: those of the directory's sources, as a rule.
+    fn claims<'a>(
+        &self,
+        job: &Job,
+        parent: &[Seen],
+        there: &'a [Result<Seen, Errno>],
+        is_chosen: bool,
+    ) -> Result<Vec<(usize, &'a Seen)>, Errno> {
+        let sources = self.entry_sources(job, parent)?;
+        let mut copies: Vec<_> =
+            job.members.iter().filter_map(|place| Some((place, identified(&there[place])?))).collect();
+        // What a majority still has was never removed with an acknowledgement. The source has lost it to a power cut or an interrupted change.
+        let has_majority = |members: Members| self.outvote(members) && 2 * members.len() > self.size();
+        if !is_chosen && let Some(copy) = copies.iter().find(|(_, copy)| has_majority(holders(there, copy))) {
+            return Ok(vec![*copy]);
+        }
+        let may_have_majority = |(_, copy): &(usize, &Seen)| {
+            let have = holders(there, copy);
+            have.and(sources).is_empty() && has_majority(have.or(job.absent))
+        };
+        if copies.iter().any(may_have_majority) {
+            return Err(Errno::NOTCONN);
+        }
+        // An arbiter alone would bring back a file without its contents.
+        let is_hollow =
+            |copy: &Seen| copy.kind() == FILE && holders(there, copy).and(self.with_contents()).is_empty();
+        let is_unmarked = !job.is_partial() && !sources.and(self.with_contents()).is_empty();
+        copies.retain(|(place, copy)| sources.has(*place) && !(is_unmarked && is_hollow(copy)));
+        Ok(copies)
+    }
+
+    /// A directory cannot have two names. Moves back one that an interrupted rename has brought here on too few bricks, and tells whether
+    /// there was one. If its place is taken, it loses its claim.
+    async fn return_strays(
+        &self,
+        job: &Job,
+        name: &[u8],
+        there: &[Result<Seen, Errno>],
+        copies: &mut Vec<(usize, &Seen)>,
+    ) -> Result<bool, Errno> {
+        for (member, copy) in copies.clone().into_iter().filter(|(_, copy)| copy.kind() == DIRECTORY) {
+            let gfid = copy.attributes.gfid;
+            let Some(home) =
+                Box::pin(self.place_by_quorum(job.members.minus(holders(there, copy)), gfid)).await
+            else {
+                continue;
+            };
+            match Box::pin(self.move_directory(job, member, gfid, (job.gfid, name), (home.0, &home.1), &home))
+                .await
+            {
+                Err(Errno::AGAIN) => copies.retain(|(other, _)| *other != member),
+                moved => return moved.map(|()| true),
+            }
+        }
+        Ok(false)
     }
 
     /// Which of the sources' `copies` keeps the name; none if no source has it.
@@ -141,13 +208,14 @@ impl Replicate {
     }
 
     /// A brick does not have this name any more. What has other names stays.
-    async fn remove(&self, sink: usize, parent: Gfid, name: &[u8], found: &Seen) -> Result<(), Errno> {
+    async fn remove(&self, job: &Job, sink: usize, name: &[u8], found: &Seen) -> Result<(), Errno> {
+        let parent = job.gfid;
         let Iatt { gfid, mode, .. } = found.attributes;
         let is_directory = kind(mode) == DIRECTORY;
-        if let Some(rescue) = &self.rescue {
+        if let Some(rescue) = self.rescue.as_ref().filter(|_| gfid != Gfid::default()) {
             let elsewhere = async {
                 let there = self.look(Place::Inode(gfid)).await;
-                there.iter().filter(|seen| seen.is_ok()).count() > 1
+                there.iter().filter(|seen| !matches!(seen, Err(Errno::NOENT | Errno::STALE))).count() > 1
             };
             if is_directory || elsewhere.await {
                 self.make_rescue(sink, rescue).await?;
@@ -157,11 +225,11 @@ impl Replicate {
                     let old_name = name.into();
                     let request =
                         Rename { old_parent: parent, new_parent, old_name, new_name, ..Rename::default() };
-                    return self.one(sink, Request::Rename(request)).await.map(drop);
+                    return self.mend(job, sink, Request::Rename(request)).await.map(drop);
                 }
                 // It may be there already, and rename(2) does nothing with two names of one file.
                 let request = Link { gfid, new_parent, new_name, ..Link::default() };
-                match self.one(sink, Request::Link(request)).await {
+                match self.mend(job, sink, Request::Link(request)).await {
                     Ok(_) | Err(Errno::EXIST) => {}
                     Err(errno) => return Err(errno),
                 }
@@ -173,7 +241,7 @@ impl Replicate {
         } else {
             Request::Unlink(Unlink { parent, name, ..Unlink::default() })
         };
-        self.one(sink, request).await.map(drop)
+        self.mend(job, sink, request).await.map(drop)
     }
 
     async fn make_rescue(&self, member: usize, rescue: &Rescue) -> Result<(), Errno> {
@@ -186,48 +254,59 @@ impl Replicate {
         }
     }
 
+    /// Before a sink gets an empty copy of an inode: the other `copies` blame it, and `xdata` gets the changelog that it starts with.
+    async fn announce_copy(
+        &self,
+        job: &Job,
+        sink: usize,
+        inode: &Seen,
+        copies: &[Result<Seen, Errno>],
+        xdata: &mut Dict<'static>,
+    ) -> Result<(), Errno> {
+        let (have, gfid) = (holders(copies, inode), inode.attributes.gfid);
+        self.check(job)?;
+        if have.is_empty()
+            || self.blame_for_all(&self.healer(), have, Members::one(sink), gfid, inode.kind()).await != have
+        {
+            return Err(Errno::AGAIN);
+        }
+        // The others may be away later, and be the only ones that know what it misses, and which other bricks do.
+        for (place, brick) in self.bricks.iter().enumerate() {
+            let is_blamed = |counter| {
+                place == sink && self.all_of(inode.kind()).contains(&counter)
+                    || copies.iter().flatten().any(|copy| copy.blames(place, counter))
+            };
+            let counts =
+                [Counter::Data, Counter::Metadata, Counter::Entry].map(|counter| is_blamed(counter).into());
+            if counts != [0; 3] {
+                xdata.push(brick.key.clone().into_bytes(), changelog_value(counts));
+            }
+        }
+        Ok(())
+    }
+
     /// A brick gets a name for what others have.
     async fn make(
         &self,
+        job: &Job,
         sink: usize,
-        (source, have): (usize, Members),
-        parent: Gfid,
+        source: usize,
         name: &[u8],
         wanted: &Seen,
     ) -> Result<(), Errno> {
         let attributes = &wanted.attributes;
         let (gfid, mode) = (attributes.gfid, attributes.mode);
-        let is_known = match self.one(sink, Request::Lookup(Lookup { gfid, ..Lookup::default() })).await {
+        let (parent, copies) = (job.gfid, self.look(Place::Inode(gfid)).await);
+        let is_known = match copies[sink] {
             Ok(_) => true,
             Err(Errno::NOENT | Errno::STALE) => false,
             Err(errno) => return Err(errno),
         };
-        if !is_known {
-            // Before it is there: it will have nothing of what it has to have.
-            self.blame_for_all(&self.healer(), have, Members::one(sink), gfid, kind(mode)).await;
-        } else if kind(mode) == DIRECTORY {
-            // A directory cannot have two names.
-            let Some(rescue) = &self.rescue else { return Err(Errno::AGAIN) };
-            let old_name = Uuid::from_bytes(gfid).to_string().into_bytes().into();
-            let (old_parent, new_name) = (rescue.gfid, name.into());
-            let request = Rename { old_parent, new_parent: parent, old_name, new_name, ..Rename::default() };
-            return match self.one(sink, Request::Rename(request)).await {
-                // It still has its old name there, which is to be healed first.
-                Err(Errno::NOENT | Errno::STALE) => Err(Errno::AGAIN),
-                done => done.map(drop),
-            };
-        }
         let mut xdata = Dict::from_iter([(b"gfid-req".to_vec(), Value::Gfid(gfid))]);
         if !is_known {
-            // Others who are not there later may be the only ones that know what it misses, and who else does.
-            for (place, brick) in self.bricks.iter().enumerate() {
-                let mut counts = wanted.pending[place];
-                let own = self.all_of(kind(mode)).iter().filter(|_| place == sink);
-                own.for_each(|counter| counts[*counter as usize] += 1);
-                if counts != [0; 3] {
-                    xdata.push(brick.key.clone().into_bytes(), changelog_value(counts));
-                }
-            }
+            self.announce_copy(job, sink, wanted, &copies, &mut xdata).await?;
+        } else if kind(mode) == DIRECTORY {
+            return Box::pin(self.fetch_directory(job, sink, gfid, name)).await;
         }
         let request = match kind(mode) {
             DIRECTORY => Request::MkDir(MkDir { parent, mode, name: name.into(), xdata, ..MkDir::default() }),
@@ -246,6 +325,6 @@ impl Replicate {
                 Request::MkNod(MkNod { parent, dev, mode, name: name.into(), xdata, ..MkNod::default() })
             }
         };
-        self.one(sink, request).await.map(drop)
+        self.mend(job, sink, request).await.map(drop)
     }
 }

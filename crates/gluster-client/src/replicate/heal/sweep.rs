@@ -45,7 +45,7 @@ impl Sweep {
                 self.healed += 1;
                 self.copied_bytes += copied_bytes;
             }
-            Ok(Healed::InUse | Healed::Nothing) | Err(Errno::NOENT | Errno::STALE) => {}
+            Ok(Healed::InUse | Healed::Unnamed | Healed::Nothing) | Err(Errno::NOENT | Errno::STALE) => {}
             Err(Errno::IO) => self.split += 1,
             Err(_) => self.failed += 1,
         }
@@ -150,7 +150,14 @@ impl Replicate {
 
     async fn heal_indexed(&self, member: usize, index: Gfid, name: Vec<u8>, is_folder: bool) {
         let Ok(gfid) = Uuid::try_parse_ascii(&name).map(Uuid::into_bytes) else { return };
-        let outcome = self.heal(gfid, ALL_KINDS).await;
+        let mut outcome = self.heal(gfid, ALL_KINDS).await;
+        // As a rule its directory is marked too, and healed in this sweep. It is not if the inode's creator died.
+        if outcome == Ok(Healed::Unnamed)
+            && self.sweep_progress().healed == 0
+            && Box::pin(self.heal_path(member, gfid)).await.is_ok()
+        {
+            outcome = self.heal(gfid, ALL_KINDS).await;
+        }
         match outcome {
             Err(Errno::NOENT | Errno::STALE) => self.forget(member, index, &name, is_folder).await,
             // Adding zero makes the brick drop a stale index entry. If that fails, the next sweep finds it again.

@@ -1,0 +1,105 @@
+//! Inodes that some bricks have under another name, or not at all, because a rename or a creation was interrupted.
+
+use gluster_format::fop::{Lookup, Rename, Request};
+use gluster_format::{Gfid, ROOT};
+
+use super::Job;
+use crate::Errno;
+use crate::members::Members;
+use crate::replicate::{Lock, Replicate};
+
+/// A directory, and a name in it.
+type Entry = (Gfid, Vec<u8>);
+
+impl Replicate {
+    /// Where a brick has an inode; one of the places, if it has several names.
+    pub async fn locate(&self, member: usize, gfid: Gfid) -> Option<Entry> {
+        let path = self.path(member, gfid).await;
+        let (mut entry, mut reached) = (None, ROOT);
+        for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {
+            // Several paths are joined by colons.
+            for name in [Some(name), name.strip_suffix(b":")].into_iter().flatten() {
+                let request = Lookup { parent: reached, name: name.into(), ..Lookup::default() };
+                if let Ok(answer) = self.one(member, Request::Lookup(request)).await {
+                    entry = Some((reached, name.to_vec()));
+                    reached = self.seen(&answer).ok()?.attributes.gfid;
+                    break;
+                }
+            }
+            if reached == gfid {
+                return entry;
+            }
+        }
+        None
+    }
+
+    pub(super) fn is_rescue(&self, directory: Gfid) -> bool {
+        self.rescue.as_ref().is_some_and(|rescue| rescue.gfid == directory)
+    }
+
+    /// Heals the name under which `member` has an inode that other bricks lack, and those of its parents if they are lacking too.
+    pub(super) async fn heal_path(&self, member: usize, gfid: Gfid) -> Result<(), Errno> {
+        let entry = self.locate(member, gfid).await.filter(|(parent, _)| !self.is_rescue(*parent));
+        let (parent, name) = entry.ok_or(Errno::AGAIN)?;
+        match self.heal_name(parent, &name).await {
+            Err(Errno::NOENT | Errno::STALE) if parent != ROOT => {
+                Box::pin(self.heal_path(member, parent)).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Where a quorum of the `others` has a directory, which then cannot have been moved away from there by an acknowledged rename.
+    pub(super) async fn place_by_quorum(&self, others: Members, gfid: Gfid) -> Option<Entry> {
+        if !self.outvote(others) {
+            return None;
+        }
+        let mut places = Vec::new();
+        for member in others.iter() {
+            places.extend(self.locate(member, gfid).await.map(|place| (member, place)));
+        }
+        let holders = |place: &Entry| {
+            places.iter().filter(|(_, other)| other == place).map(|(member, _)| *member).collect()
+        };
+        let mut named = places.iter().map(|(_, place)| place).filter(|place| !self.is_rescue(place.0));
+        named.find(|place| self.outvote(holders(place))).cloned()
+    }
+
+    /// Moves a directory on one brick from wherever it is to a name that the caller has locked. Fails with AGAIN if it cannot be done now.
+    pub(super) async fn fetch_directory(
+        &self,
+        job: &Job,
+        sink: usize,
+        gfid: Gfid,
+        name: &[u8],
+    ) -> Result<(), Errno> {
+        let old = self.locate(sink, gfid).await.ok_or(Errno::AGAIN)?;
+        self.move_directory(job, sink, gfid, (old.0, &old.1), (job.gfid, name), &old).await
+    }
+
+    /// Renames a directory on one brick. The caller has locked one of the names; to wait for the `other` one could deadlock.
+    pub(super) async fn move_directory(
+        &self,
+        job: &Job,
+        on: usize,
+        gfid: Gfid,
+        (old_parent, old_name): (Gfid, &[u8]),
+        (new_parent, new_name): (Gfid, &[u8]),
+        other: &Entry,
+    ) -> Result<(), Errno> {
+        let lock = Lock::Name { domain: &self.name, directory: other.0, name: &other.1 };
+        let held = self.lock_if_free(Members::one(on), lock).await?;
+        let moved = async {
+            let request = Lookup { parent: old_parent, name: old_name.into(), ..Lookup::default() };
+            if self.seen(&self.one(on, Request::Lookup(request)).await?)?.attributes.gfid != gfid {
+                return Err(Errno::AGAIN);
+            }
+            let (old_name, new_name) = (old_name.into(), new_name.into());
+            let request = Rename { old_parent, new_parent, old_name, new_name, ..Rename::default() };
+            self.mend(job, on, Request::Rename(request)).await.map(drop)
+        };
+        let moved = moved.await;
+        self.unlock(held);
+        moved.map_err(|errno| if errno == Errno::NOTCONN { errno } else { Errno::AGAIN })
+    }
+}

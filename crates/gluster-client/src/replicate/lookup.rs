@@ -1,0 +1,226 @@
+//! LOOKUP on all bricks, and what follows when they disagree.
+
+use gluster_format::Gfid;
+use gluster_format::dict::Value;
+use gluster_format::fop::{Lookup, PrePost, Reply, Request};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::{Answers, Counter, DIRTY, Found, Lock, Place, Readable, Replicate};
+use crate::Errno;
+use crate::inode::{DIRECTORY, FILE, kind};
+use crate::layout::{LAYOUT, LINK, METADATA, Part, VOLUME_COMMIT};
+use crate::members::Members;
+
+/// The replies of the bricks that have what was looked up, by their places.
+type Replies<'a> = Vec<(usize, Reply<'a, PrePost>)>;
+
+/// Why a first look is not enough.
+enum Doubt {
+    /// The bricks disagree on which inode has the name.
+    Name,
+    /// Bricks that nobody blames differ. A heal may have begun after the sink's reply and ended before the source's.
+    Attributes,
+}
+
+fn places(replies: &Replies<'_>) -> Members {
+    replies.iter().map(|(place, _)| *place).collect()
+}
+
+fn differ<K: PartialEq>(replies: &Replies<'_>, among: Members, key: impl Fn(&Iatt) -> K) -> bool {
+    let mut keys = replies.iter().filter(|(at, _)| among.has(*at)).map(|(_, reply)| key(&reply.body.pre));
+    keys.next().is_some_and(|first| keys.any(|other| other != first))
+}
+
+impl Replicate {
+    /// Looks something up on all that are connected. A name that they do not have in common is healed first.
+    pub async fn lookup(&self, caller: &Caller<'_>, place: Place<'_>) -> Result<Found, Errno> {
+        let found = self.look_up(caller, place).await?;
+        if matches!(place, Place::Inode(_)) || !found.readable.is_split() {
+            return Ok(found);
+        }
+        if Box::pin(self.meet_split_brain(&found)).await {
+            return self.look_up(caller, place).await;
+        }
+        // The good copy is on a brick that is away (`afr_attempt_readsubvol_set`).
+        if self.majority() > 0 && !found.is_from_all { Err(Errno::NOTCONN) } else { Ok(found) }
+    }
+
+    async fn look_up(&self, caller: &Caller<'_>, place: Place<'_>) -> Result<Found, Errno> {
+        let mut look = self.look_once(caller, place).await;
+        if matches!(look.1, Some(Doubt::Attributes)) {
+            look = self.look_once(caller, place).await;
+        }
+        match (look, place) {
+            ((_, Some(Doubt::Name)), Place::Name(parent, name)) => {
+                Box::pin(self.settle_name(caller, parent, name)).await
+            }
+            ((found, _), _) => found,
+        }
+    }
+
+    async fn ask_for(&self, whom: Members, caller: &Caller<'_>, place: Place<'_>) -> Answers {
+        let request = |_| {
+            let xdata = self.wishes.clone();
+            Request::Lookup(match place {
+                Place::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
+                Place::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
+            })
+        };
+        self.ask(whom, caller, &[], request).await
+    }
+
+    /// Fails with NOTCONN if too few have answered to know what the others have.
+    fn replies<'a>(&self, answers: &'a Answers) -> Result<Replies<'a>, Errno> {
+        if !self.has_quorum(answers.heard()) {
+            return Err(Errno::NOTCONN);
+        }
+        answers.each().map(|(place, answer)| Ok((place, answer.read()?.0))).collect()
+    }
+
+    async fn look_once(
+        &self,
+        caller: &Caller<'_>,
+        place: Place<'_>,
+    ) -> (Result<Found, Errno>, Option<Doubt>) {
+        let epoch = self.trust_epoch();
+        let answers = self.ask_for(self.up(), caller, place).await;
+        let replies = match self.replies(&answers) {
+            Ok(replies) => replies,
+            Err(errno) => return (Err(errno), None),
+        };
+        // A brick was killed before it gave a new name its gfid.
+        let is_half_made = self.size() > 1 && answers.errors().any(|errno| errno == Errno::NODATA);
+        if replies.is_empty() {
+            // A brick that was replaced is empty, whatever a quorum had before.
+            if let Place::Name(parent, _) = place
+                && answers.heard() != self.all()
+            {
+                match Box::pin(self.entry_readable(caller, parent)).await {
+                    Ok(sources) if sources.and(answers.heard()).is_empty() => return (Err(Errno::IO), None),
+                    Ok(_) => {}
+                    Err(errno) => return (Err(errno), None),
+                }
+            }
+            return (Err(answers.error()), is_half_made.then_some(Doubt::Name));
+        }
+        let found = self.found(&replies, epoch);
+        let doubt = if is_half_made
+            || !answers.absent().is_empty()
+            || differ(&replies, self.all(), |found| found.gfid)
+        {
+            Some(Doubt::Name)
+        } else {
+            let unblamed = |counter| self.all().minus(self.accused(&replies, counter));
+            let size = |found: &Iatt| (kind(found.mode) == FILE).then_some(found.size);
+            (differ(&replies, unblamed(Counter::Data).and(self.with_contents()), size)
+                || differ(&replies, unblamed(Counter::Metadata), |found| (found.mode, found.uid, found.gid)))
+            .then_some(Doubt::Attributes)
+        };
+        match found {
+            // An inode that is being removed, or that only a stale brick still has.
+            Err(_)
+                if self.has_quorum(answers.absent())
+                    || answers.succeeded().or(answers.absent()) == self.all() =>
+            {
+                (Err(answers.error()), doubt)
+            }
+            found => (found, doubt),
+        }
+    }
+
+    /// The bricks that miss no entry of a directory.
+    async fn entry_readable(&self, caller: &Caller<'_>, directory: Gfid) -> Result<Members, Errno> {
+        Ok(self.look_once(caller, Place::Inode(directory)).await.0?.readable.data)
+    }
+
+    /// Looks up a name on which the bricks disagree. A client may be changing it, or may have died doing so without leaving a mark.
+    async fn settle_name(&self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> Result<Found, Errno> {
+        if self.up() == self.all() {
+            // If that fails, the directory's changelog decides.
+            let _ = Box::pin(self.heal_name(parent, name)).await;
+        }
+        let held = self.lock(vec![Lock::Name { domain: &self.name, directory: parent, name }]).await?;
+        let epoch = self.trust_epoch();
+        let sources = self.entry_readable(caller, parent).await;
+        let answers =
+            self.ask_for(held.members.and(held.connected.lasting()), caller, Place::Name(parent, name)).await;
+        self.unlock(held);
+        let (sources, mut replies) = (sources?, self.replies(&answers)?);
+        let knowing = places(&replies).and(sources);
+        let deniers = answers.absent().and(sources);
+        if replies.is_empty() {
+            return Err(answers.error());
+        }
+        if knowing.is_empty() && !deniers.is_empty() && !self.outvote(places(&replies)) {
+            // A denier that has missed changes of the inode may have lost its name in a power cut.
+            let is_suspect = deniers.minus(self.accused(&replies, Counter::Data)).is_empty();
+            let may_be_outvoted = self.outvote(self.all().minus(answers.absent()));
+            return Err(if is_suspect && may_be_outvoted { Errno::NOTCONN } else { Errno::NOENT });
+        }
+        let deciding = if knowing.is_empty() { places(&replies) } else { knowing };
+        if differ(&replies, deciding, |found| found.gfid) {
+            // Two files of one name, and neither is the older one.
+            return Err(Errno::IO);
+        }
+        let gfid = replies.iter().find(|(at, _)| deciding.has(*at)).map(|(_, reply)| reply.body.pre.gfid);
+        replies.retain(|(_, reply)| Some(reply.body.pre.gfid) == gfid);
+        self.found(&replies, epoch)
+    }
+
+    fn accused(&self, replies: &Replies<'_>, counter: Counter) -> Members {
+        replies
+            .iter()
+            .map(|(_, reply)| self.blamed_in(&reply.xdata, counter))
+            .fold(Members::NONE, Members::or)
+    }
+
+    /// Of copies that are neither blamed nor being written, a shorter one has lost appends in a power cut (`afr_accuse_smallfiles`).
+    fn longest(replies: &Replies<'_>, among: Members) -> Members {
+        let is_dirty = |reply: &Reply<'_, PrePost>| {
+            reply.xdata.get(DIRTY).and_then(Value::as_bytes).is_some_and(|mark| Counter::Data.is_set(mark))
+        };
+        if replies.iter().any(|(_, reply)| is_dirty(reply)) {
+            return among;
+        }
+        let sizes =
+            || replies.iter().filter(|(at, _)| among.has(*at)).map(|(at, reply)| (*at, reply.body.pre.size));
+        let most = sizes().map(|(_, size)| size).max();
+        sizes().filter(|(_, size)| Some(*size) == most).map(|(at, _)| at).collect()
+    }
+
+    /// What the replies about one inode come to. Fails with NOTCONN unless a quorum has it: fewer may not know that they are stale.
+    fn found(&self, replies: &Replies<'_>, epoch: u64) -> Result<Found, Errno> {
+        let there = places(replies);
+        if !self.has_quorum(there) {
+            return Err(Errno::NOTCONN);
+        }
+        let Iatt { gfid, mode, .. } = replies[0].1.body.pre;
+        let unblamed = |counter| there.minus(self.accused(replies, counter));
+        let data = match kind(mode) {
+            DIRECTORY => unblamed(Counter::Entry),
+            _ => Self::longest(replies, unblamed(Counter::Data).and(self.with_contents())),
+        };
+        let mut readable = Readable { data, metadata: unblamed(Counter::Metadata), epoch };
+        self.review(gfid, mode, there, &mut readable);
+        let choice = readable.is_split().then(|| self.split_brain_choice(&gfid)).flatten();
+        let best = |first: Members, second: Members| {
+            let rank = |at: usize| (choice != Some(at), !first.has(at), !second.has(at));
+            &replies.iter().min_by_key(|(at, _)| rank(*at)).expect("a quorum has it").1
+        };
+        // One brick may have the contents and another one the permissions.
+        let (contents, reply) =
+            (best(readable.data, readable.metadata), best(readable.metadata, readable.data));
+        let Iatt { mode, uid, gid, .. } = reply.body.pre;
+        let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
+        Ok(Found {
+            attributes: Iatt { mode, uid, gid, ..contents.body.pre },
+            readable,
+            is_from_all: there == self.all(),
+            part: bytes(LAYOUT).and_then(Part::decode),
+            commit: reply.xdata.text(VOLUME_COMMIT).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
+            has_metadata: bytes(METADATA).is_some(),
+            link: reply.xdata.text(LINK).map(|name| String::from_utf8_lossy(name).into_owned()),
+        })
+    }
+}
