@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::history::Id;
 use super::world::{Connection, Effect, Event, TO_BRICK, TO_CLIENT, World};
 
 /// Calls that change nothing are hit so many times less often.
@@ -49,6 +50,14 @@ impl World {
             }
             Fault::PowerCut => self.cut_power(brick),
         }
+    }
+
+    /// Whether an inode may have lost its good copies to a removal while a stale one was left.
+    pub fn is_remnant(&self, inode: Id) -> bool {
+        self.had_fault
+            && self.shape.replicas() > 1
+            && self.history.is_condemned(inode)
+            && self.has_lost_copy(inode)
     }
 
     fn disconnect(&mut self, client: usize, brick: usize) {

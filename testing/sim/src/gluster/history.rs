@@ -33,6 +33,12 @@ pub enum Key {
 }
 
 impl Key {
+    pub const fn inode(self) -> Id {
+        let (Self::Name(id, _) | Self::Block(id, _) | Self::Covers(id, _) | Self::Mode(id) | Self::Xattr(id)) =
+            self;
+        id
+    }
+
     const fn is_data_of(self, file: Id) -> bool {
         matches!(self, Self::Block(id, _) | Self::Covers(id, _) if id == file)
     }
@@ -210,14 +216,25 @@ impl History {
         let creates = |operation: &&Operation| matches!(operation.writes[..], [(Key::Name(..), Value::Own)]);
         let made = self.0.iter().filter(creates).filter(|operation| operation.is_certain());
         let mut survivors: Vec<Id> = made.map(|operation| operation.id).collect();
-        for operation in &self.0 {
-            for &(key, value) in &operation.writes {
-                if matches!((key, value), (Key::Name(..), Value::Is(NOTHING) | Value::MovedFrom(_))) {
-                    let victims = self.found_by(operation, key, &mut Vec::new());
-                    survivors.retain(|id| !victims.contains(id));
-                }
-            }
-        }
+        let victims: Vec<Id> = self.0.iter().flat_map(|operation| self.victims(operation)).collect();
+        survivors.retain(|id| !victims.contains(id));
         survivors
+    }
+
+    /// The inodes from which an operation may have taken a name for good.
+    fn victims(&self, operation: &Operation) -> Vec<Id> {
+        let removals = operation
+            .writes
+            .iter()
+            .filter(|write| matches!(write, (Key::Name(..), Value::Is(NOTHING) | Value::MovedFrom(_))));
+        removals
+            .flat_map(|(key, _)| self.found_by(operation, *key, &mut Vec::new()))
+            .filter(|id| *id != NOTHING)
+            .collect()
+    }
+
+    /// Whether a program has asked for the removal of an inode. If only a part of that is done, it may have hit just the good copies.
+    pub fn is_condemned(&self, inode: Id) -> bool {
+        self.0.iter().any(|operation| self.victims(operation).contains(&inode))
     }
 }

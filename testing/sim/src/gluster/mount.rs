@@ -94,7 +94,10 @@ impl Mount {
     pub fn observe(&self, how: &str, key: Key, view: View, value: Id) {
         let possible = self.world().history.possible(key, view);
         let client = self.line.client;
-        assert!(possible.contains(&value), "{how} by c{client}: {key:?} is {value}, and can be {possible:?}");
+        assert!(
+            possible.contains(&value) || self.world().is_remnant(key.inode()),
+            "{how} by c{client}: {key:?} is {value}, and can be {possible:?}"
+        );
         self.seen.borrow_mut().insert(key, value);
     }
 

@@ -78,6 +78,15 @@ impl World {
             .collect()
     }
 
+    /// Whether any brick has removed the last link to a copy of an inode.
+    pub fn has_lost_copy(&self, inode: Id) -> bool {
+        self.servers.iter().any(|server| {
+            server
+                .disk
+                .inspect(|image| image.nodes.iter().any(|node| node.names == 0 && id_of(node) == Some(inode)))
+        })
+    }
+
     /// Inodes that a brick's changelogs call dirty or pending.
     pub fn marked(&self, brick: usize) -> Vec<Id> {
         Replica::of(self, brick).marked
