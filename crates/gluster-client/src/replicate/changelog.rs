@@ -52,6 +52,9 @@ impl Replicate {
     /// The bricks that one brick's changelog blames.
     pub(super) fn blamed_in(&self, changelog: &Dict<'_>, counter: Counter) -> Members {
         let counts = |place: usize| changelog.get(&self.bricks[place].key).and_then(Value::as_bytes);
+        if self.size() < 2 {
+            return Members::NONE;
+        }
         self.all().iter().filter(|place| counter.is_set(counts(*place).unwrap_or_default())).collect()
     }
 

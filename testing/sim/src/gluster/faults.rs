@@ -89,14 +89,17 @@ impl World {
             return;
         }
         self.note(|| format!("== b{brick} is killed"));
+        // Leases rely on clients learning of this before the brick serves again.
+        let mut known_at = self.now;
         for number in 0..self.connections.len() {
             let connection = &mut self.connections[number];
-            if connection.brick == brick && connection.session.take().is_some() {
+            if connection.brick == brick && connection.peer.take().is_some() {
                 self.send(number, TO_CLIENT, Event::EndAtClient(number));
+                known_at = known_at.max(self.connections[number].arrivals[TO_CLIENT]);
             }
         }
         let delay = self.rng.below(self.shape.outage);
-        self.plan(delay, Event::Boot { brick });
+        self.plan(delay.max(known_at - self.now), Event::Boot { brick });
     }
 
     fn cut_power(&mut self, brick: usize) {
@@ -106,5 +109,6 @@ impl World {
         disk.cut_power(&mut self.rng);
         self.note(|| format!("== b{brick} loses power and {} changes", before - disk.changes()));
         self.history.cut_power();
+        self.had_power_cut = true;
     }
 }

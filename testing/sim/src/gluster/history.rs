@@ -95,13 +95,39 @@ impl View {
     }
 }
 
-#[derive(Debug, Default)]
-pub struct History(Vec<Operation>);
+/// What operations have found in registers, as far as it is worked out. Concurrent renames can depend on each other.
+type Memo = Vec<((Id, Key), Vec<Id>)>;
+
+#[derive(Debug)]
+pub struct History {
+    operations: Vec<Operation>,
+    is_distributed: bool,
+}
 
 impl History {
+    pub const fn new(is_distributed: bool) -> Self {
+        Self { operations: Vec::new(), is_distributed }
+    }
+
+    /// Whether a change of a name may have been made on one subvolume and not on another. That can leave two files under the name, of which
+    /// the hidden one shows when the other one is gone.
+    fn is_half_done(&self, operation: &Operation, key: Key, value: Value) -> bool {
+        let has_failed = !operation.is_acknowledged && operation.span.end != u64::MAX;
+        self.is_distributed
+            && matches!(key, Key::Name(..))
+            && (operation.is_exposed || has_failed && matches!(value, Value::MovedFrom(_)))
+    }
+
+    /// Whether that has happened to any name.
+    pub fn may_have_doubles(&self) -> bool {
+        self.operations.iter().any(|operation| {
+            operation.writes.iter().any(|&(key, value)| self.is_half_done(operation, key, value))
+        })
+    }
+
     pub fn begin(&mut self, client: usize, now: u64, writes: Vec<(Key, Value)>) -> Id {
-        let (id, span) = (self.0.len() as Id + 1, now..u64::MAX);
-        self.0.push(Operation {
+        let (id, span) = (self.operations.len() as Id + 1, now..u64::MAX);
+        self.operations.push(Operation {
             id,
             client,
             span,
@@ -114,26 +140,28 @@ impl History {
     }
 
     pub fn end(&mut self, id: Id, end: u64, is_acknowledged: bool) {
-        let operation = &mut self.0[id as usize - 1];
+        let operation = &mut self.operations[id as usize - 1];
         (operation.span.end, operation.is_acknowledged) = (end, is_acknowledged);
     }
 
     /// The operation is known to have had no effect.
     pub fn retract(&mut self, id: Id) {
-        self.0[id as usize - 1].writes.clear();
+        self.operations[id as usize - 1].writes.clear();
     }
 
     /// A client has died; its last call arrives at `end`.
     pub fn abandon(&mut self, client: usize, end: u64) {
-        for operation in self.0.iter_mut().filter(|operation| operation.client == client) {
+        for operation in self.operations.iter_mut().filter(|operation| operation.client == client) {
             operation.span.end = operation.span.end.min(end);
         }
     }
 
     /// An fsync that began at `begun` has succeeded: it covers the file's contents, and its creation.
     pub fn synced(&mut self, file: Id, begun: u64) {
-        for operation in
-            self.0.iter_mut().filter(|operation| operation.span.end < begun && operation.is_certain())
+        for operation in self
+            .operations
+            .iter_mut()
+            .filter(|operation| operation.span.end < begun && operation.is_certain())
         {
             operation.is_durable |=
                 operation.id == file || operation.writes.iter().any(|(key, _)| key.is_data_of(file));
@@ -142,15 +170,15 @@ impl History {
 
     /// All disks have written everything back.
     pub fn written_back(&mut self) {
-        self.0.iter_mut().for_each(|operation| operation.is_durable = operation.is_certain());
+        self.operations.iter_mut().for_each(|operation| operation.is_durable = operation.is_certain());
     }
 
     pub fn cut_power(&mut self) {
-        self.0.iter_mut().for_each(|operation| operation.is_exposed = !operation.is_durable);
+        self.operations.iter_mut().for_each(|operation| operation.is_exposed = !operation.is_durable);
     }
 
     fn writes(&self, key: Key) -> impl Iterator<Item = (&Operation, Value)> {
-        self.0.iter().filter_map(move |operation| {
+        self.operations.iter().filter_map(move |operation| {
             operation.writes.iter().find(|(other, _)| *other == key).map(|(_, value)| (operation, *value))
         })
     }
@@ -166,41 +194,52 @@ impl History {
 
     /// What a read that ends now may return.
     pub fn possible(&self, key: Key, view: View) -> Vec<Id> {
-        self.values(key, view, u64::MAX, &mut Vec::new())
+        self.values(key, view, None, &mut Vec::new())
     }
 
-    /// What an operation may have found in a register. `path` has the renames that led here: none moves what it has moved itself.
-    fn found_by(&self, operation: &Operation, key: Key, path: &mut Vec<Id>) -> Vec<Id> {
-        path.push(operation.id);
-        let values = self.values(key, View::since(operation.span.start), operation.span.end, path);
-        path.pop();
+    /// What an operation may have found in a register.
+    fn found_by(&self, operation: &Operation, key: Key, known: &mut Memo) -> Vec<Id> {
+        let memo = (operation.id, key);
+        if let Some((_, values)) = known.iter().find(|(other, _)| *other == memo) {
+            return values.clone();
+        }
+        let at = known.len();
+        known.push((memo, Vec::new()));
+        let values = self.values(key, View::since(operation.span.start), Some(operation), known);
+        known[at].1.clone_from(&values);
         values
     }
 
-    fn values(&self, key: Key, view: View, until: u64, path: &mut Vec<Id>) -> Vec<Id> {
+    fn values(&self, key: Key, view: View, reader: Option<&Operation>, known: &mut Memo) -> Vec<Id> {
         let seen =
             self.writes(key).filter(|(operation, _)| operation.is_certain() && view.includes(operation));
         let floor = seen.map(|(operation, _)| operation.span.start).max();
         let mut values = Vec::from_iter(floor.is_none().then_some(NOTHING));
         for (operation, value) in self.writes(key) {
-            if operation.span.start > until
-                || Some(operation.span.end) < floor
-                || path.contains(&operation.id)
+            if reader
+                .is_some_and(|reader| operation.span.start > reader.span.end || operation.id == reader.id)
             {
+                continue;
+            }
+            let is_overwritten = Some(operation.span.end) < floor;
+            if self.is_half_done(operation, key, value) {
+                values.extend(self.found_by(operation, key, known).iter().filter(|id| **id != NOTHING));
+                values.extend((operation.is_exposed && !is_overwritten).then_some(NOTHING));
+            } else if is_overwritten {
                 continue;
             }
             match value {
                 Value::Is(value) => values.push(value),
                 Value::Own => values.push(operation.id),
                 Value::MovedFrom(old) => {
-                    values.extend(self.found_by(operation, old, path).iter().filter(|id| **id != NOTHING))
+                    values.extend(self.found_by(operation, old, known).iter().filter(|id| **id != NOTHING))
                 }
                 Value::MovedTo(new) => {
-                    let replaced = self.found_by(operation, new, path);
+                    let replaced = self.found_by(operation, new, known);
                     values.push(NOTHING);
                     if replaced != [NOTHING] {
                         values.extend(
-                            self.found_by(operation, key, path).iter().filter(|id| replaced.contains(id)),
+                            self.found_by(operation, key, known).iter().filter(|id| replaced.contains(id)),
                         );
                     }
                 }
@@ -214,19 +253,25 @@ impl History {
     /// Inodes whose creation was acknowledged and that no operation can have removed or replaced: they must have a name, whichever.
     pub fn survivors(&self) -> Vec<Id> {
         let creates = |operation: &&Operation| matches!(operation.writes[..], [(Key::Name(..), Value::Own)]);
-        let made = self.0.iter().filter(creates).filter(|operation| operation.is_certain());
+        let made = self.operations.iter().filter(creates).filter(|operation| operation.is_certain());
         let mut survivors: Vec<Id> = made.map(|operation| operation.id).collect();
-        let victims: Vec<Id> = self.0.iter().flat_map(|operation| self.victims(operation)).collect();
+        let victims: Vec<Id> = self.operations.iter().flat_map(|operation| self.victims(operation)).collect();
         survivors.retain(|id| !victims.contains(id));
         survivors
     }
 
     /// The inodes from which an operation may have taken a name for good.
     fn victims(&self, operation: &Operation) -> Vec<Id> {
-        let removals = operation
-            .writes
-            .iter()
-            .filter(|write| matches!(write, (Key::Name(..), Value::Is(NOTHING) | Value::MovedFrom(_))));
+        let removals = operation.writes.iter().filter(|write| match write {
+            (Key::Name(..), Value::Is(NOTHING) | Value::MovedFrom(_)) => true,
+            // The file may be hidden behind the one that it was to replace.
+            (_, Value::MovedTo(new)) => {
+                self.is_distributed
+                    && !operation.is_certain()
+                    && self.found_by(operation, *new, &mut Vec::new()) != [NOTHING]
+            }
+            _ => false,
+        });
         removals
             .flat_map(|(key, _)| self.found_by(operation, *key, &mut Vec::new()))
             .filter(|id| *id != NOTHING)
@@ -235,6 +280,6 @@ impl History {
 
     /// Whether a program has asked for the removal of an inode. If only a part of that is done, it may have hit just the good copies.
     pub fn is_condemned(&self, inode: Id) -> bool {
-        self.0.iter().any(|operation| self.victims(operation).contains(&inode))
+        self.operations.iter().any(|operation| self.victims(operation).contains(&inode))
     }
 }

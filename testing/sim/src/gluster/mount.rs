@@ -78,7 +78,11 @@ impl Mount {
     }
 
     pub async fn pause(&self, longest: u64) {
-        self.line.sleep(Duration::from_nanos(self.random(longest))).await.expect("timers fire");
+        self.sleep(self.random(longest)).await
+    }
+
+    pub async fn sleep(&self, time: u64) {
+        self.line.sleep(Duration::from_nanos(time)).await.expect("timers fire");
     }
 
     /// What a read that begins now has to see. AFR learns by a lookup that another client has left a brick behind; before the first fault
@@ -119,8 +123,10 @@ impl Mount {
         self.world().note(|| format!("-- c{client} begins {id}: {writes:?}"));
         let mut running = pin!(run(id));
         let outcome = poll_fn(|context| {
-            self.world().creator = id;
-            running.as_mut().poll(context)
+            self.world().creator = Some(id);
+            let polled = running.as_mut().poll(context);
+            self.world().creator = None;
+            polled
         })
         .await;
         let mut world = self.world();
@@ -169,9 +175,17 @@ impl Mount {
         }
     }
 
+    /// One subvolume has a directory's permissions and extended attributes. While it is away, any other one answers.
+    fn has_current_metadata(&self, inode: &Inode) -> bool {
+        let world = self.world();
+        !(inode.is_directory() && world.shape.subvolumes > 1 && world.had_fault && world.is_stormy)
+    }
+
     fn observe_attributes(&self, how: &str, inode: &Inode, view: View, attributes: &Iatt) {
         let id = id(&inode.gfid);
-        self.observe(how, Key::Mode(id), view, (attributes.mode ^ MODE) & 0o777);
+        if self.has_current_metadata(inode) {
+            self.observe(how, Key::Mode(id), view, (attributes.mode ^ MODE) & 0o777);
+        }
         for at in (0..BLOCKS).filter(|_| !inode.is_directory()) {
             self.observe(
                 how,
@@ -190,7 +204,9 @@ impl Mount {
             Err(Errno::NODATA) => NOTHING,
             values => block(&values?[0].1, 0),
         };
-        self.observe("getxattr", Key::Xattr(found.id()), view(), value);
+        if self.has_current_metadata(&found.inode) {
+            self.observe("getxattr", Key::Xattr(found.id()), view(), value);
+        }
         Ok(())
     }
 
@@ -210,7 +226,8 @@ impl Mount {
         read
     }
 
-    pub async fn list(&self, directory: &Found) -> Result<Vec<(char, Id)>, Errno> {
+    /// The names in a directory, with the inodes that the kernel would be given along with them.
+    pub async fn list(&self, directory: &Found) -> Result<Vec<(char, Option<Id>)>, Errno> {
         let (view, epoch) = (self.view(directory), self.line.epoch());
         let listing = self.volume.list(Arc::clone(&directory.inode))?;
         let mut names = Vec::new();
@@ -219,7 +236,10 @@ impl Mount {
             let from = names.len() as u64;
             let take = |_, named: &gluster_client::Named| {
                 assert_eq!(named.name.len(), 1, "{} is listed", named.name.escape_ascii());
-                names.push((char::from(named.name[0]), id(&named.attributes.gfid)));
+                names.push((
+                    char::from(named.name[0]),
+                    self.volume.listed(named).map(|inode| id(&inode.gfid)),
+                ));
                 true
             };
             more = self.volume.read_list(&self.caller, &listing, from, take).await;
@@ -229,10 +249,23 @@ impl Mount {
         // As upstream's, a listing leaves out the subvolumes that it cannot reach.
         let is_whole =
             self.line.epoch() == epoch && self.world().links[self.line.client].to.iter().all(Option::is_some);
+        // It comes from one brick, and nothing marks a brick that has lost names with its power.
+        if self.world().had_power_cut && self.world().is_stormy {
+            return Ok(names);
+        }
         for name in FILES.into_iter().chain(DIRECTORIES) {
-            let listed = names.iter().find(|(other, _)| *other == name).map(|(_, id)| *id);
-            if let Some(value) = listed.or(is_whole.then_some(NOTHING)) {
-                self.observe("readdir", Key::Name(directory.id(), name), view(), value);
+            let key = Key::Name(directory.id(), name);
+            match names.iter().find(|(other, _)| *other == name) {
+                Some((_, Some(value))) => self.observe("readdir", key, view(), *value),
+                Some(_) => {
+                    let (view, world) = (view(), self.world());
+                    assert!(
+                        world.history.possible(key, view) != [NOTHING] || world.is_remnant(key.inode()),
+                        "readdir has {key:?}"
+                    );
+                }
+                None if is_whole => self.observe("readdir", key, view(), NOTHING),
+                None => {}
             }
         }
         Ok(names)

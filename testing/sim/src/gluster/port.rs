@@ -1,16 +1,121 @@
-//! A client's way to the bricks.
+//! The clients' ends of the connections, which treat sessions as `gluster-mount` does.
 
 use std::time::Duration;
 
 use futures_channel::oneshot;
-use gluster_client::{Answer, Port, Task};
+use gluster_brick::Notice;
+use gluster_client::{Answer, Errand, Port, Session, Task};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
+use gluster_format::lease::Survey;
+use gluster_format::program::Callback;
 use gluster_format::rpc::Caller;
+use gluster_format::xdr::{Reader, Xdr};
 
-use super::S;
-use super::history::ID_BYTES;
-use super::world::{Event, Message, Shared, TO_BRICK};
+use super::history::{ID_BYTES, Key, Value, id};
+use super::world::{Connection, Effect, Event, Message, Shared, TO_BRICK, World};
+use super::{MS, S, story};
+
+/// A seed that makes more requests is in a loop.
+const SERIAL_MAX: u32 = 100_000;
+
+impl World {
+    fn answer_from_session(
+        &mut self,
+        connection: usize,
+        caller: &Caller<'_>,
+        request: &Request<'_>,
+    ) -> Option<Answer> {
+        let &mut Connection { client, brick, ref mut session, ref mut is_lingering, .. } =
+            &mut self.connections[connection];
+        let session = session.as_mut()?;
+        let answer = session.answer(Duration::from_nanos(self.now), caller, request)?;
+        if session.has_prelude() && !std::mem::replace(is_lingering, true) {
+            self.plan(Session::LINGER.as_nanos() as u64, Event::Linger(connection));
+        }
+        self.note(|| {
+            format!(
+                "c{client}>b{brick} {} (session)",
+                story::show(request, &[], Some(&answer.record[answer.results..]))
+            )
+        });
+        Some(answer)
+    }
+
+    fn call(
+        &mut self,
+        connection: usize,
+        caller: &Caller<'_>,
+        errand: Errand<'_>,
+        payload: &[u8],
+    ) -> oneshot::Receiver<Answer> {
+        let (sender, receiver) = oneshot::channel();
+        let Connection { session, waiting, .. } = &mut self.connections[connection];
+        let mut arguments = Vec::with_capacity(640);
+        let (procedure, sent) = match (session, errand) {
+            (Some(session), _) => {
+                (None, Some(session.send(Duration::from_nanos(self.now), caller, errand, &mut arguments)))
+            }
+            (None, Errand::Request(request)) => {
+                request.write(&mut arguments);
+                (Some(request.procedure()), None)
+            }
+            (None, _) => return receiver,
+        };
+        arguments.extend(payload);
+        self.serial += 1;
+        waiting.push((self.serial, sender, sent));
+        let caller = Caller { lock_owner: caller.lock_owner.to_vec().into(), groups: Vec::new(), ..*caller };
+        self.send(
+            connection,
+            TO_BRICK,
+            Event::Call(connection, Message { xid: self.serial, procedure, arguments, caller }),
+        );
+        receiver
+    }
+
+    /// A lookup that gives a gfid to what an interrupted mkdir has left finishes that mkdir, under a new number.
+    fn record_adoption(&mut self, client: usize, request: &Request<'_>) {
+        if let Request::Lookup(lookup) = request
+            && let Some(gluster_format::dict::Value::Gfid(gfid)) = lookup.xdata.get("gfid-req")
+        {
+            let write = (Key::Name(id(&lookup.parent), lookup.name[0].into()), Value::Is(id(gfid)));
+            let (adoption, end) = (self.history.begin(client, self.now, vec![write]), self.horizon(client));
+            self.history.end(adoption, end, false);
+        }
+    }
+
+    pub fn receive(&mut self, connection: usize, xid: u32, record: Vec<u8>) {
+        let Connection { client, waiting, session, .. } = &mut self.connections[connection];
+        let Some(at) = waiting.iter().position(|(other, ..)| *other == xid) else { return };
+        let (_, sender, sent) = waiting.remove(at);
+        let mut answer = Answer { record, results: 0 };
+        if let Some((session, sent)) = session.as_mut().zip(sent) {
+            answer = session.receive(Duration::from_nanos(self.now), sent, answer).expect("a statement");
+        }
+        self.effects.extend(sender.send(answer).ok().map(|()| (*client, Effect::Woken)));
+    }
+
+    pub fn recall(&mut self, connection: usize, notice: &Notice) {
+        if let (Callback::RecallLease, Some(session)) =
+            (notice.procedure, &mut self.connections[connection].session)
+        {
+            let gfid = Gfid::read(&mut Reader::new(&notice.arguments)).expect("a gfid");
+            if session.recall(gfid) {
+                // The kernel has to drop its caches first.
+                let delay = self.rng.below(MS / 2);
+                self.plan(delay, Event::GiveBack(connection, gfid));
+            }
+        }
+    }
+
+    /// Makes a call without a request, if the connection has a session for which one `is_due`.
+    pub fn renew(&mut self, connection: usize, is_due: impl FnOnce(&mut Session) -> bool) {
+        if self.connections[connection].session.as_mut().is_some_and(is_due) {
+            drop(self.call(connection, &Caller::default(), Errand::Renewal, &[]));
+        }
+    }
+}
 
 /// One client's.
 #[derive(Clone)]
@@ -27,21 +132,33 @@ impl Port for Line {
         request: &Request<'_>,
         payload: &[u8],
     ) -> oneshot::Receiver<Answer> {
-        let (sender, receiver) = oneshot::channel();
         let mut world = self.world.lock();
-        let Some(connection) = world.links[self.client].to[brick] else { return receiver };
         world.serial += 1;
-        let mut message = Message {
-            xid: world.serial,
-            procedure: request.procedure(),
-            arguments: Vec::with_capacity(512),
-            payload: payload.to_vec(),
-            caller: Caller { lock_owner: caller.lock_owner.to_vec().into(), groups: Vec::new(), ..*caller },
-        };
-        request.write(&mut message.arguments);
-        world.connections[connection].waiting.push((message.xid, sender));
-        world.send(connection, TO_BRICK, Event::Call(connection, message));
+        assert!(world.serial < SERIAL_MAX, "calls go on for ever");
+        let Some(connection) = world.links[self.client].to[brick] else { return oneshot::channel().1 };
+        if let Some(answer) = world.answer_from_session(connection, caller, request) {
+            let (sender, receiver) = oneshot::channel();
+            drop(sender.send(answer));
+            return receiver;
+        }
+        let receiver = world.call(connection, caller, Errand::Request(request), payload);
+        world.record_adoption(self.client, request);
         receiver
+    }
+
+    fn with_session(&self, brick: usize, look: &mut dyn FnMut(&mut Session, Duration)) {
+        let world = &mut *self.world.lock();
+        if let Some(connection) = world.links[self.client].to[brick]
+            && let Some(session) = &mut world.connections[connection].session
+        {
+            look(session, Duration::from_nanos(world.now));
+        }
+    }
+
+    fn survey(&self, brick: usize, caller: &Caller<'_>, survey: &Survey) -> oneshot::Receiver<Answer> {
+        let mut world = self.world.lock();
+        let Some(connection) = world.links[self.client].to[brick] else { return oneshot::channel().1 };
+        world.call(connection, caller, Errand::Survey(survey), &[])
     }
 
     fn connection(&self, brick: usize) -> Option<u32> {
@@ -59,7 +176,11 @@ impl Port for Line {
 
     fn sleep(&self, duration: Duration) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
-        self.world.lock().plan(duration.as_nanos() as u64, Event::Timer { client: self.client, sender });
+        let mut world = self.world.lock();
+        if self.client == world.shape.mover() {
+            world.mover_wakes = world.now + duration.as_nanos() as u64;
+        }
+        world.plan(duration.as_nanos() as u64, Event::Timer { client: self.client, sender });
         receiver
     }
 
@@ -72,7 +193,8 @@ impl Port for Line {
         world.rng.fill(&mut gfid[1..]);
         // Few folders of handles are quicker to make and to search.
         gfid[1] &= 1;
-        gfid[ID_BYTES].copy_from_slice(&world.creator.to_be_bytes());
+        let creator = world.creator.unwrap_or_else(|| world.history.begin(self.client, 0, Vec::new()));
+        gfid[ID_BYTES].copy_from_slice(&creator.to_be_bytes());
         gfid
     }
 

@@ -7,7 +7,8 @@ use gluster_client::{BrickPlace, Errno};
 use super::MS;
 use super::history::{Id, Key, View};
 use super::mount::{DIRECTORIES, FILES, Mount};
-use super::stage::Stage;
+use super::shape::Phase;
+use super::stage::{Stage, rebalance};
 
 /// Rounds of the self-heal daemon that must be enough. A directory is healed in one round, and what is in it in the next.
 const ROUNDS_MAX: u32 = 8;
@@ -16,6 +17,9 @@ impl Stage {
     pub fn check_at_rest(&mut self) {
         self.heal_marked();
         self.heal_unmarked();
+        if self.shape.rebalance.is_some() {
+            self.finish_rebalance();
+        }
         // One reader has taken part and has its caches; the other one has never looked at a name.
         let [first, second] = [0, self.shape.healer()].map(|client| {
             let walked = self.on(client, "reading everything", Mount::walk);
@@ -36,6 +40,19 @@ impl Stage {
                 "#{survivor} was never removed and has no name"
             );
         }
+    }
+
+    /// The mover continues and succeeds. Then a subvolume that was to be removed is: nothing may be missing without it.
+    fn finish_rebalance(&mut self) {
+        let failures = self.on(self.shape.mover(), "the rebalance", rebalance);
+        if failures == Ok(0) {
+            return self.remount(Phase::After);
+        }
+        // It leaves two files of one name to the administrator.
+        assert!(
+            failures.is_ok() && self.world.lock().history.may_have_doubles(),
+            "the rebalance ends with {failures:?}"
+        );
     }
 
     fn sweep(&mut self, brick: usize, is_full: bool) {
@@ -79,8 +96,9 @@ impl Stage {
                 );
                 // What one of several subvolumes has is not what the volume has.
                 let possible = world.history.possible(*key, View::since(world.now));
-                let is_legal =
-                    self.shape.subvolumes > 1 || values.iter().all(|value| possible.contains(value));
+                let is_legal = self.shape.subvolumes > 1
+                    || world.is_remnant(key.inode())
+                    || values.iter().all(|value| possible.contains(value));
                 assert!(is_legal, "replicas after healing: {key:?} is {values:?}, and can be {possible:?}");
             }
             drop(world);
@@ -115,7 +133,12 @@ impl Mount {
             }
             let mut listed = self.list(&directory).await?;
             listed.sort_unstable();
-            assert!(listed == names, "at rest #{} lists {listed:?} and has {names:?}", directory.id());
+            let is_same = listed.len() == names.len()
+                && listed
+                    .iter()
+                    .zip(&names)
+                    .all(|((name, id), found)| (*name, id.unwrap_or(found.1)) == *found);
+            assert!(is_same, "at rest #{} lists {listed:?} and has {names:?}", directory.id());
         }
         Ok(self.seen.take())
     }

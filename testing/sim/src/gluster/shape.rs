@@ -20,13 +20,33 @@ pub enum Replication {
     Arbiter,
 }
 
+/// What the administrator does to the volume's last subvolume before the workload begins.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Rebalance {
+    AddBrick,
+    RemoveBrick,
+}
+
+/// Which volfile clients have.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub enum Phase {
+    Before,
+    During,
+    After,
+}
+
 #[derive(Clone, Debug)]
 pub struct Shape {
     pub replication: Replication,
     pub subvolumes: usize,
+    pub rebalance: Option<Rebalance>,
+    /// By brick, as bits: it offers leases and compound calls.
+    pub leasing: u64,
+    /// `data-self-heal`, `metadata-self-heal` and `entry-self-heal`.
+    pub mounts_heal: bool,
     /// `granular-entry-heal`.
     pub is_granular: bool,
-    /// Clients that run programs. The self-heal daemon comes after them.
+    /// Clients that run programs. The self-heal daemon and the mover come after them.
     pub mounts: usize,
     /// Programs on each mount.
     pub programs: usize,
@@ -52,17 +72,31 @@ impl Shape {
             rng.pick(&[Single, TwoAuto, TwoAuto, TwoFixed, Three, Three, Three, Arbiter, Arbiter]);
         let mut actions = vec![Action::Write];
         actions.extend(Action::ALL.into_iter().filter(|_| rng.chance(40)));
+        let subvolumes = if replication == Single { rng.pick(&[2, 3]) } else { rng.pick(&[1, 1, 1, 1, 2]) };
+        let rebalance = (subvolumes > 1 && rng.chance(35))
+            .then(|| rng.pick(&[Rebalance::AddBrick, Rebalance::RemoveBrick]));
+        let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| rng.chance(45)).collect();
+        // DHT keeps no record of these: done on only some subvolumes, they leave a directory with two names, or two with one.
+        actions.retain(|action| match action {
+            Action::RenameDirectory => subvolumes == 1 || faults.is_empty(),
+            Action::Rmdir => subvolumes == 1 || !faults.contains(&Fault::PowerCut),
+            _ => true,
+        });
+        let some_bricks = rng.next();
         Self {
             replication,
-            subvolumes: if replication == Single { rng.pick(&[2, 3]) } else { rng.pick(&[1, 1, 1, 2]) },
+            subvolumes,
+            rebalance,
+            leasing: rng.pick(&[0, u64::MAX, u64::MAX, some_bricks]),
+            mounts_heal: rng.chance(15),
             is_granular: rng.chance(70),
             mounts: rng.pick(&[1, 2, 2, 3]),
             programs: rng.pick(&[1, 1, 2]),
             steps: rng.within(5, 24),
             actions,
             names: rng.pick(&[1, 2, 2, 3]),
-            faults: Fault::ALL.into_iter().filter(|_| rng.chance(45)).collect(),
-            fault_period: rng.pick(&[6, 12, 25]),
+            faults,
+            fault_period: rng.pick(&[6, 12, 25]) * if rebalance.is_some() { 4 } else { 1 },
             outage: rng.pick(&[2 * MS, 15 * MS, 60 * MS]),
             heals_early: replication != Single && rng.chance(50),
         }
@@ -93,13 +127,26 @@ impl Shape {
     }
 
     pub const fn clients(&self) -> usize {
+        self.mover() + self.rebalance.is_some() as usize
+    }
+
+    pub const fn mover(&self) -> usize {
         self.mounts + 1
     }
 
+    pub const fn has_leases(&self, client: usize, brick: usize) -> bool {
+        client < self.mounts && self.leasing >> brick & 1 == 1
+    }
+
     /// As `glusterd` gives it to clients.
-    pub fn volfile(&self) -> String {
+    pub fn volfile(&self, phase: Phase) -> String {
+        let is_short = matches!(
+            (self.rebalance, phase),
+            (Some(Rebalance::AddBrick), Phase::Before) | (Some(Rebalance::RemoveBrick), Phase::After)
+        );
+        let heals = self.mounts_heal;
         let (mut text, mut subvolumes) = (String::new(), Vec::new());
-        for subvolume in 0..self.subvolumes {
+        for subvolume in 0..self.subvolumes - usize::from(is_short) {
             let bricks: Vec<String> =
                 self.bricks_of(subvolume).map(|brick| format!("v-client-{brick}")).collect();
             text.extend(
@@ -117,6 +164,7 @@ impl Shape {
             text += &format!(
                 "volume v-replicate-{subvolume}\n type cluster/replicate\n option afr-pending-xattr {}\n \
                  option granular-entry-heal {}\n option use-anonymous-inode yes\n option volume-id {VOLUME_ID}\n \
+                 option data-self-heal {heals}\n option metadata-self-heal {heals}\n option entry-self-heal {heals}\n \
                  option quorum-type {quorum}\n subvolumes {}\nend-volume\n",
                 bricks.join(","),
                 self.is_granular,
@@ -124,15 +172,18 @@ impl Shape {
             );
             subvolumes.push(format!("v-replicate-{subvolume}"));
         }
-        format!(
-            "{text}volume v-dht\n type cluster/distribute\n subvolumes {}\nend-volume\n",
-            subvolumes.join(" ")
-        )
+        text += "volume v-dht\n type cluster/distribute\n";
+        if (self.rebalance, phase) == (Some(Rebalance::RemoveBrick), Phase::During) {
+            text += &format!(" option decommissioned-bricks {}\n", subvolumes[self.subvolumes - 1]);
+        }
+        format!("{text} subvolumes {}\nend-volume\n", subvolumes.join(" "))
     }
 }
 
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} x {:?}, {} steps, {:?}", self.subvolumes, self.replication, self.steps, self.faults)
+        write!(f, "{} x {:?}, {} steps, {:?}", self.subvolumes, self.replication, self.steps, self.faults)?;
+        self.rebalance.iter().try_for_each(|rebalance| write!(f, ", {rebalance:?}"))?;
+        f.write_str(if self.leasing == 0 { "" } else { ", leases" })
     }
 }

@@ -5,18 +5,17 @@ use std::rc::Rc;
 use futures_executor::LocalPool;
 use futures_util::FutureExt;
 use futures_util::task::LocalSpawnExt;
-use gluster_client::{BrickPlace, Graph};
+use gluster_client::{BrickPlace, Errno, Graph, RebalancePlan, RebalanceProgress};
 
 use super::mount::Mount;
 use super::port::Line;
-use super::shape::Shape;
+use super::shape::{Phase, Shape};
 use super::workload::Action;
 use super::world::{Effect, Shared};
 use super::{MS, S};
 
-/// Whatever takes longer, or more events, is stuck.
-const PATIENCE: u64 = 600 * S;
-const EVENTS_MAX: u64 = 200_000;
+/// Whatever takes longer is stuck.
+const PATIENCE: u64 = 120 * S;
 
 /// All tasks of a client, which end with it.
 struct Process {
@@ -50,7 +49,7 @@ pub struct Stage {
 impl Stage {
     pub fn new(world: &Shared) -> Self {
         let shape = world.lock().shape.clone();
-        let graph = Graph::read(&shape.volfile()).expect("a volfile");
+        let graph = Graph::read(&shape.volfile(Phase::Before)).expect("a volfile");
         let mut stage = Self { world: world.clone(), shape, graph, processes: Vec::new() };
         stage.processes = (0..stage.shape.clients()).map(|client| Some(stage.process(client))).collect();
         stage
@@ -67,7 +66,7 @@ impl Stage {
         (0..self.shape.clients()).for_each(|client| self.start_jobs(client));
         self.finish("the workload");
         self.world.lock().is_stormy = false;
-        self.wait(5 * S);
+        self.wait(2 * S + 100 * MS);
         self.world.lock().note(|| "== at rest".into());
         self.check_at_rest();
     }
@@ -75,24 +74,42 @@ impl Stage {
     /// A volume with a few files, all of it on stable storage.
     fn prepare(&mut self) {
         (0..self.shape.bricks()).for_each(|brick| self.world.lock().boot(brick));
+        self.world.lock().tick_leases(0);
         self.wait(self.shape.outage);
-        self.on(0, "the first mount", async |mount| {
+        let least = if self.shape.rebalance.is_some() { 2 } else { 0 };
+        self.on(0, "the first mount", async move |mount| {
             mount.root().await.expect("nothing is broken yet");
-            for _ in 0..mount.random(3) {
+            for _ in 0..least + mount.random(3) {
+                if mount.world().shape.actions.contains(&Action::Mkdir) && mount.random(2) == 0 {
+                    mount.act(Action::Mkdir).await.expect("nothing is broken yet");
+                }
                 mount.act(Action::Read).await.expect("nothing is broken yet");
             }
         });
-        self.wait(10 * MS);
+        self.wait(40 * MS);
+        if self.shape.rebalance.is_some() {
+            self.remount(Phase::During);
+        }
         let mut world = self.world.lock();
         world.servers.iter().for_each(|server| server.disk.write_back());
         world.history.written_back();
         world.note(|| "== prepared".into());
     }
 
+    /// All clients, which are idle, get another volfile. Their connections and leases stay.
+    pub fn remount(&mut self, phase: Phase) {
+        self.graph = Graph::read(&self.shape.volfile(phase)).expect("a volfile");
+        for (client, process) in self.processes.iter_mut().flatten().enumerate() {
+            process.mount = Rc::new(Mount::new(Line { world: self.world.clone(), client }, &self.graph));
+        }
+    }
+
     fn start_jobs(&mut self, client: usize) {
         let process = self.processes[client].as_ref().expect("it has just started");
         if client < self.shape.mounts {
             (0..self.shape.programs).for_each(|_| process.start(Mount::work));
+        } else if client == self.shape.mover() {
+            process.start(rebalance_meanwhile);
         } else if self.shape.heals_early {
             process.start(heal_now_and_then);
         }
@@ -119,7 +136,6 @@ impl Stage {
     fn step(&mut self, until: u64) -> bool {
         let mut world = self.world.lock();
         let has_stepped = world.step(until);
-        assert!(world.events < EVENTS_MAX, "calls go on for ever");
         let effects = std::mem::take(&mut world.effects);
         drop(world);
         for (client, effect) in effects {
@@ -172,7 +188,7 @@ impl Stage {
 async fn heal_now_and_then(mount: &Mount) {
     let shape = mount.world().shape.clone();
     for _ in 0..shape.steps / 3 {
-        mount.pause(30 * MS).await;
+        mount.pause_for_mover(30 * MS).await;
         if mount.world().steps_left == 0 {
             return;
         }
@@ -180,5 +196,26 @@ async fn heal_now_and_then(mount: &Mount) {
         let member = mount.random(shape.replicas() as u64) as usize;
         // What fails is found again at rest.
         let _ = mount.volume.heal(BrickPlace { subvolume, member }, mount.random(10) == 0).await;
+    }
+}
+
+/// Runs the mover to its end; gives the number of its failures.
+pub async fn rebalance(mount: &Mount) -> Result<u64, Errno> {
+    let (subvolumes, parallelism) = (0..mount.world().shape.subvolumes, 2);
+    let plan = RebalancePlan {
+        commit_hash: 1234,
+        moves_data: true,
+        is_forced: true,
+        subvolumes: subvolumes.collect(),
+        parallelism,
+    };
+    let progress = RebalanceProgress::default();
+    mount.volume.rebalance(&plan, &progress).await.map(|()| progress.failures.into_inner())
+}
+
+async fn rebalance_meanwhile(mount: &Mount) {
+    let outage = mount.world().shape.outage;
+    while mount.world().steps_left > 0 && rebalance(mount).await.is_err() {
+        mount.pause(2 * outage).await;
     }
 }

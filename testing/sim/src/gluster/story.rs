@@ -3,10 +3,32 @@
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{PrePost, Reply, Request};
+use gluster_format::lease::{Compound, Statement};
 use gluster_format::xdr::{Reader, Xdr};
 
 use super::history::id;
 use super::mount::block;
+use super::world::Message;
+
+/// A call and its reply; of a compound call also the deferred changelog updates.
+pub fn tell(message: &Message, mut reply: Option<&[u8]>) -> String {
+    let (mut from, mut procedure, mut text) =
+        (Reader::new(&message.arguments), message.procedure, String::new());
+    if procedure.is_none() {
+        let compound = Compound::read(&mut from).expect("as written");
+        for deferred in &compound.deferred.0 {
+            if let Ok((_, Request::FXattrOp(mark), _)) = deferred.unpack() {
+                text += &format!("({}{}) ", short(&mark.gfid), changelogs(&mark.values));
+            }
+        }
+        procedure = compound.procedure;
+        reply =
+            reply.map(Reader::new).and_then(|mut from| Statement::take(&mut from).ok().map(|_| from.rest()));
+    }
+    let Some(procedure) = procedure else { return text + "Leases" };
+    let request = Request::read(procedure, &mut from).expect("as written");
+    text + &show(&request, from.rest(), reply)
+}
 
 /// What was asked, and what came of it.
 pub fn show(request: &Request<'_>, payload: &[u8], reply: Option<&[u8]>) -> String {

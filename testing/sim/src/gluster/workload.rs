@@ -62,7 +62,7 @@ impl Mount {
     /// One program, which ends when all steps are taken.
     pub async fn work(&self) {
         loop {
-            self.pause(6 * MS).await;
+            self.pause_for_mover(6 * MS).await;
             let (action, outage) = {
                 let world = &mut *self.world();
                 let Some(left) = world.steps_left.checked_sub(1) else { return };
@@ -73,6 +73,16 @@ impl Mount {
                 self.excuse(errno);
                 self.pause(outage).await;
             }
+        }
+    }
+
+    /// A pause that also outlasts the mover's: steps are few, and are to meet it at work.
+    pub async fn pause_for_mover(&self, longest: u64) {
+        let longest = longest + if self.world().shape.rebalance.is_some() { 20 * MS } else { 0 };
+        self.pause(longest).await;
+        let (now, mover_wakes) = (self.now(), self.world().mover_wakes);
+        if mover_wakes > now {
+            self.sleep(mover_wakes - now + self.random(longest)).await;
         }
     }
 

@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_channel::oneshot;
-use gluster_brick::{Brick, Call, Client, ClientId, Notice, Options, Policy, Ticket};
-use gluster_client::{Answer, Task};
+use gluster_brick::{Brick, Call, Client, ClientId, Notice, Options, Policy, TICK, Ticket};
+use gluster_client::{Answer, Sent, Session, Task};
+use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::program::Fop;
 use gluster_format::rpc::Caller;
@@ -24,9 +25,10 @@ use crate::rng::Rng;
 /// A call on its way to a brick.
 pub struct Message {
     pub xid: u32,
-    pub procedure: Fop,
+    /// None for a compound call.
+    pub procedure: Option<Fop>,
+    /// With the payload behind them.
     pub arguments: Vec<u8>,
-    pub payload: Vec<u8>,
     pub caller: Caller<'static>,
 }
 
@@ -35,12 +37,28 @@ pub enum Event {
     Call(usize, Message),
     Reply(usize, u32, Vec<u8>),
     Notice(usize, Notice),
+    /// The client returns a recalled lease.
+    GiveBack(usize, Gfid),
+    /// It sends what is still deferred.
+    Linger(usize),
+    /// The clock of leases, and how often it has struck.
+    Tick(u32),
     EndAtBrick(usize),
     EndAtClient(usize),
-    Timer { client: usize, sender: oneshot::Sender<()> },
-    Connect { client: usize, brick: usize },
-    Boot { brick: usize },
-    Restart { client: usize },
+    Timer {
+        client: usize,
+        sender: oneshot::Sender<()>,
+    },
+    Connect {
+        client: usize,
+        brick: usize,
+    },
+    Boot {
+        brick: usize,
+    },
+    Restart {
+        client: usize,
+    },
 }
 
 /// What an event means to a client's process.
@@ -48,7 +66,6 @@ pub enum Effect {
     /// A task may go on.
     Woken,
     Connected,
-    Notified(usize, Notice),
     Killed,
     Restarted,
 }
@@ -57,8 +74,11 @@ pub struct Connection {
     pub client: usize,
     pub brick: usize,
     /// The brick's end, until the brick has closed it.
-    pub session: Option<Client>,
-    pub waiting: Vec<(u32, oneshot::Sender<Answer>)>,
+    pub peer: Option<Client>,
+    pub waiting: Vec<(u32, oneshot::Sender<Answer>, Option<Sent>)>,
+    /// The client's leases, if they are agreed.
+    pub session: Option<Session>,
+    pub is_lingering: bool,
     /// When the latest message arrives at the brick, and at the client.
     pub arrivals: [u64; 2],
 }
@@ -94,7 +114,9 @@ pub struct World {
     pub spawned: Vec<(usize, Task)>,
     pub history: History,
     /// The operation that is being polled, after which new inodes are named.
-    pub creator: Id,
+    pub creator: Option<Id>,
+    /// The end of the mover's latest pause.
+    pub mover_wakes: u64,
     /// The source of xids and lock owners.
     pub serial: u32,
     /// Steps that programs have yet to begin.
@@ -103,6 +125,7 @@ pub struct World {
     pub is_stormy: bool,
     /// One has.
     pub had_fault: bool,
+    pub had_power_cut: bool,
     is_traced: bool,
     pub trace_hash: u64,
     pub events: u64,
@@ -125,12 +148,14 @@ impl Shared {
             links: vec![Links { to: vec![None; shape.bricks()], epoch: 0, is_alive: true }; shape.clients()],
             effects: Vec::new(),
             spawned: Vec::new(),
-            history: History::default(),
-            creator: 0,
+            history: History::new(shape.subvolumes > 1),
+            creator: None,
+            mover_wakes: 0,
             serial: 0,
             steps_left: shape.steps,
             is_stormy: false,
             had_fault: false,
+            had_power_cut: false,
             is_traced,
             trace_hash: 0,
             events: 0,
@@ -194,19 +219,17 @@ impl World {
         self.events += 1;
         match event {
             Event::Call(connection, message) => self.serve(connection, &message),
-            Event::Reply(connection, xid, record) => {
-                let Connection { client, waiting, .. } = &mut self.connections[connection];
-                if let Some(at) = waiting.iter().position(|(other, _)| *other == xid)
-                    && waiting.remove(at).1.send(Answer { record, results: 0 }).is_ok()
-                {
-                    self.effects.push((*client, Effect::Woken));
-                }
+            Event::Reply(connection, xid, record) => self.receive(connection, xid, record),
+            Event::Notice(connection, notice) => self.recall(connection, &notice),
+            Event::GiveBack(connection, gfid) => self.renew(connection, |session| {
+                session.give_back(gfid);
+                true
+            }),
+            Event::Linger(connection) => {
+                self.connections[connection].is_lingering = false;
+                self.renew(connection, |session| session.has_prelude());
             }
-            Event::Notice(connection, notice) if self.is_heard(connection) => {
-                let Connection { client, brick, .. } = self.connections[connection];
-                self.effects.push((client, Effect::Notified(brick, notice)));
-            }
-            Event::Notice(..) => {}
+            Event::Tick(count) => self.tick_leases(count),
             Event::EndAtBrick(connection) => self.end_at_brick(connection),
             Event::EndAtClient(connection) => self.end_at_client(connection),
             Event::Timer { client, sender } => {
@@ -224,27 +247,28 @@ impl World {
     }
 
     fn serve(&mut self, connection: usize, message: &Message) {
-        let Connection { client, brick, session: Some(session), .. } = &self.connections[connection] else {
+        let Connection { client, brick, peer: Some(peer), .. } = &self.connections[connection] else {
             return;
         };
         let Server { disk, brick: Some(served) } = &self.servers[*brick] else { return };
-        let request =
-            Request::read(message.procedure, &mut Reader::new(&message.arguments)).expect("as written");
         let before = disk.changes();
-        let call = Call { caller: &message.caller, client: session };
-        let answer = served.serve(&call, message.xid, &request, &message.payload);
+        let call = Call { caller: &message.caller, client: peer };
+        let (answer, broken) = match message.procedure {
+            Some(procedure) => {
+                let mut from = Reader::new(&message.arguments);
+                let request = Request::read(procedure, &mut from).expect("as written");
+                (served.serve(&call, message.xid, &request, from.rest()), None)
+            }
+            None => served.serve_compound(&call, message.xid, &message.arguments),
+        };
         let changes = before..disk.changes();
-        self.note(|| {
-            format!("c{client}>b{brick} {}", story::show(&request, &message.payload, answer.reply.as_deref()))
-        });
+        self.note(|| format!("c{client}>b{brick} {}", story::tell(message, answer.reply.as_deref())));
+        assert!(broken.is_none(), "b{brick} disconnects c{client}: {broken:?}");
         let mut hasher = DefaultHasher::new();
-        (self.trace_hash, self.now, connection, message.procedure as u32, changes.end).hash(&mut hasher);
+        (self.trace_hash, self.now, connection, message.arguments.len(), changes.end).hash(&mut hasher);
         (self.trace_hash, self.calls) = (hasher.finish(), self.calls + 1);
         self.strike(connection, changes);
-        for notice in answer.notices {
-            let to = notice.client.0 as usize;
-            self.tell(to, Event::Notice(to, notice));
-        }
+        self.notify(answer.notices);
         if let Some(mut reply) = answer.reply {
             reply.extend(answer.payload);
             self.tell(connection, Event::Reply(connection, message.xid, reply));
@@ -252,9 +276,31 @@ impl World {
         self.grant(answer.turns);
     }
 
+    fn notify(&mut self, notices: Vec<Notice>) {
+        for notice in notices {
+            let to = notice.client.0 as usize;
+            self.tell(to, Event::Notice(to, notice));
+        }
+    }
+
+    pub fn tick_leases(&mut self, count: u32) {
+        for brick in 0..self.servers.len() {
+            let Some((notices, overdue)) = self.servers[brick].brick.as_ref().map(Brick::tick) else {
+                continue;
+            };
+            assert!(overdue.is_empty(), "a lease of b{brick} is not returned");
+            self.notify(notices);
+        }
+        if (TICK * count).as_nanos().is_multiple_of(Session::RENEWAL.as_nanos()) {
+            (0..self.connections.len())
+                .for_each(|connection| self.renew(connection, |session| !session.is_idle()));
+        }
+        self.plan(TICK.as_nanos() as u64, Event::Tick(count + 1));
+    }
+
     /// A brick sends something, unless it has closed the connection or died.
     fn tell(&mut self, connection: usize, event: Event) {
-        if self.connections[connection].session.is_some() {
+        if self.connections[connection].peer.is_some() {
             self.send(connection, TO_CLIENT, event);
         }
     }
@@ -295,17 +341,25 @@ impl World {
             return;
         }
         (links.to[brick], links.epoch) = (Some(number), links.epoch + 1);
-        let session = Some(Client::new(ClientId(number as u64)));
-        self.connections.push(Connection { client, brick, session, waiting: Vec::new(), arrivals: [0; 2] });
+        let peer = Some(Client::new(ClientId(number as u64)));
+        self.connections.push(Connection {
+            client,
+            brick,
+            peer,
+            waiting: Vec::new(),
+            session: self.shape.has_leases(client, brick).then(Session::default),
+            is_lingering: false,
+            arrivals: [0; 2],
+        });
         self.effects.push((client, Effect::Connected));
         self.note(|| format!("== c{client} has b{brick}"));
     }
 
     /// The brick closes the client's files and frees its locks.
     pub fn end_at_brick(&mut self, connection: usize) {
-        let Connection { brick, session, .. } = &mut self.connections[connection];
-        if let (Some(session), Some(served)) = (session.take(), &self.servers[*brick].brick) {
-            self.grant(served.forget(&session));
+        let Connection { brick, peer, .. } = &mut self.connections[connection];
+        if let (Some(peer), Some(served)) = (peer.take(), &self.servers[*brick].brick) {
+            self.grant(served.forget(&peer));
         }
     }
 
@@ -316,6 +370,7 @@ impl World {
         }
         let Connection { client, brick, .. } = self.connections[connection];
         self.connections[connection].waiting.clear();
+        self.connections[connection].session = None;
         self.links[client].to[brick] = None;
         self.links[client].epoch += 1;
         self.effects.push((client, Effect::Woken));

@@ -104,6 +104,13 @@ impl Replicate {
         let have = wanted.map_or(Members::NONE, |wanted| holders(&there, wanted));
         for sink in job.members.minus(have).iter() {
             if let Ok(found) = &there[sink] {
+                // It may have been put on the brick by hand: a client's lookup gives it a gfid.
+                if identified(&there[sink]).is_none()
+                    && wanted.is_none()
+                    && self.entry_sources(job, &parent)?.has(sink)
+                {
+                    continue;
+                }
                 let _turn = self.linking(found).await;
                 self.remove(job, sink, name, found).await?;
             }
@@ -237,7 +244,12 @@ impl Replicate {
         }
         let name = name.into();
         let request = if is_directory {
-            Request::RmDir(RmDir { parent, flags: 1, name, ..RmDir::default() })
+            Request::RmDir(RmDir {
+                parent,
+                flags: (gfid != Gfid::default()).into(),
+                name,
+                ..RmDir::default()
+            })
         } else {
             Request::Unlink(Unlink { parent, name, ..Unlink::default() })
         };
