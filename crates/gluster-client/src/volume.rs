@@ -12,6 +12,7 @@ mod link_files;
 mod listed_once;
 mod listing;
 mod locking;
+mod lookup;
 mod moving;
 mod names;
 pub(crate) mod rebalance;

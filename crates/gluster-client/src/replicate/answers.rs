@@ -11,7 +11,7 @@ use crate::port::Answer;
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     pub(super) all: Vec<(usize, Result<Answer, Errno>)>,
-    /// The bricks that have made the new inode of a change. None if CREATE has opened a file that was there.
+    /// The bricks that have made the new inode of a change.
     pub created: Members,
 }
 

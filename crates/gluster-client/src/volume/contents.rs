@@ -18,7 +18,7 @@ use crate::replicate::Counter;
 
 /// `O_ACCMODE`, and `O_TRUNC`.
 const ACCESS: u32 = 3;
-const TRUNCATES: u32 = 0o1000;
+pub(super) const TRUNCATES: u32 = 0o1000;
 
 /// What was read, where it came in.
 #[derive(Debug)]

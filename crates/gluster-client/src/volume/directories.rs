@@ -9,6 +9,7 @@ use gluster_format::fop::{Linked, LockKind, MkDir, Reply, Request, RmDir, SetXat
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
+use super::instance::optional;
 use super::names::{INTERNAL, is_directory, new_gfid};
 use super::{ATIME, CTIME, MTIME, PARENT, Volume, as_directory, merge};
 use crate::Errno;
@@ -23,7 +24,8 @@ const LAYOUTS: &str = "dht.layout.heal";
 pub(super) const NAMES: &str = "dht.entry.sync";
 
 impl Volume {
-    /// A directory as all subvolumes have it. One that is missing somewhere, or has no place for some names, is mended.
+    /// A directory as all subvolumes have it. One that is missing somewhere, or has no place for some names, is mended. Fails with
+/// AGAIN if a subvolume has another inode under the name.
     pub(super) async fn find_directory(
         &self,
         caller: &Caller<'_>,
@@ -35,8 +37,10 @@ impl Volume {
         if gfid == gluster_format::ROOT {
             self.learn_commit(&found);
         }
+if found.iter().any(|found| matches!(found, Err(Errno::NODATA))) { return Err(Errno::NODATA); }
+if matches!(place, Place::Name(..)) && found.iter().flatten().any(|found| found.attributes.gfid != gfid) { return Err(Errno::AGAIN); }
         let (mut layout, mut attributes) = self.gather(&found, gfid)?;
-        let is_connected = !found.iter().any(|found| matches!(found, Err(Errno::NOTCONN)));
+        let is_connected = !found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO)));
         let inode = self.inodes.get(gfid, attributes.mode, layout.model().unwrap_or_default());
         for (at, found) in found.iter().enumerate() {
             inode.set_readable(at, found.as_ref().ok().map(|found| found.readable));
@@ -181,27 +185,13 @@ impl Volume {
         self.subvolumes[at].lock(locks).await
     }
 
-    /// Makes a directory on one subvolume as it is on the others.
-    async fn make_directory(
-        &self,
-        caller: &Caller<'_>,
-        at: usize,
-        parent: Gfid,
-        name: &[u8],
-        gfid: Gfid,
-        attributes: &Iatt,
-    ) -> Result<(), Errno> {
-        let xdata = new_gfid(gfid);
-        let caller = Caller {
-            uid: attributes.uid,
-            gid: attributes.gid,
-            ..self.at_this_time(caller, CTIME | MTIME | ATIME)
-        };
-        match self.mkdir_at(&caller, at, (parent, name), (attributes.mode & 0o7777, 0), gfid, xdata).await {
-            Ok(_) | Err(Errno::EXIST) => Ok(()),
-            Err(errno) => Err(errno),
-        }
-    }
+/// Runs `work` under [`Self::protect`].
+pub(super) async fn protected<T>(&self, at: usize, (parent, name): (Gfid, &[u8]), work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
+    let guard = self.protect(at, parent, name).await?;
+    let done = work.await;
+    self.subvolumes[at].unlock(guard);
+    done
+}
 
     async fn mkdir_at(
         &self,
@@ -252,10 +242,11 @@ impl Volume {
             made => made?,
         };
         let layout = self.child_layout(gfid, (parent.gfid, name), first).await;
-        let held = self.lock_layout(gfid).await?;
+        // Another client may have removed it already.
+if let Some(held) = optional(self.lock_layout(gfid).await)? {
         let written = self.write_layout(gfid, &layout).await;
         self.unlock_layout(held);
-        written?;
+        optional(written)?; }
         let inode = self.know_new(first, &attributes, Members::NONE);
         inode.set_readable(first, None);
         inode.set_layout(layout, self.port.now().0);
@@ -310,44 +301,33 @@ impl Volume {
     /// NOTEMPTY, NOTDIR, NOENT; from the bricks.
     pub async fn rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         let caller = &self.at_this_time(caller, CTIME | PARENT);
-        let (directory, attributes) = self.lookup(caller, parent, name).await?;
+        let (directory, _) = self.lookup(caller, parent, name).await?;
         if !directory.is_directory() {
             return Err(Errno::NOTDIR);
         }
         self.clear_links(caller, &directory).await?;
         let above = self.layout(caller, parent).await?;
-        let last = above.subvolume(name).ok_or(Errno::IO)?;
-        let guard = self.protect(last, parent.gfid, name).await?;
-        let removed =
-            self.rmdir_everywhere(caller, (parent.gfid, name), directory.gfid, &attributes, last).await;
-        self.subvolumes[last].unlock(guard);
-        removed
-    }
+        let hashed = above.subvolume(name).ok_or(Errno::IO)?;
+let remove = async {
+    let last = self.rmdir_but_one(caller, (parent.gfid, name), &directory).await?;
+    self.rmdir_at(caller, last, parent.gfid, name, directory.gfid).await
+};
+let removed = self.protected(hashed, (parent.gfid, name), remove).await;
+if removed.is_err() && self.is_distributed() {
+    // Something has been put into it. This lookup or a later one makes it again where it is gone.
+    let _ = Box::pin(self.lookup(caller, parent, name)).await;
+}
+removed
+}
 
-    /// Last where the name belongs, so that it is there until it is gone everywhere.
-    async fn rmdir_everywhere(
-        &self,
-        caller: &Caller<'_>,
-        (parent, name): (Gfid, &[u8]),
-        gfid: Gfid,
-        attributes: &Iatt,
-        last: usize,
-    ) -> Result<(), Errno> {
-        let others: Vec<usize> = (0..self.subvolumes.len()).filter(|at| *at != last).collect();
-        let removed = join_all(others.iter().map(|at| self.rmdir_at(caller, *at, parent, name, gfid))).await;
-        let mut done =
-            removed.iter().filter_map(|removed| removed.err()).find(|errno| *errno != Errno::NOENT);
-        if done.is_none() {
-            done = self.rmdir_at(caller, last, parent, name, gfid).await.err();
-        }
-        let Some(errno) = done else { return Ok(()) };
-        // Somebody has put something into it: it is there again as it was.
-        for (at, _) in others.iter().zip(&removed).filter(|(_, removed)| removed.is_ok()) {
-            self.make_directory(caller, *at, parent, name, gfid, attributes).await?;
-        }
-        self.lay_out(caller, gfid).await?;
-        Err(errno)
-    }
+/// Removes a directory from all subvolumes but the one that has its metadata, which is returned. The caller protects the name.
+pub(super) async fn rmdir_but_one(&self, caller: &Caller<'_>, (parent, name): (Gfid, &[u8]), directory: &Inode) -> Result<usize, Errno> {
+    let last = directory.subvolume();
+    if self.is_distributed() && !self.instance(last, directory.gfid).has_name(parent, name).await? { return Err(Errno::STALE); }
+    let others = (0..self.subvolumes.len()).filter(|at| *at != last);
+    for removed in join_all(others.map(|at| self.rmdir_at(caller, at, parent, name, directory.gfid))).await { optional(removed)?; }
+    Ok(last)
+}
 
     async fn rmdir_at(
         &self,

@@ -243,7 +243,7 @@ impl<'a> Instance<'a> {
     }
 }
 
-fn internal() -> Dict<'static> {
+pub(super) fn internal() -> Dict<'static> {
     Dict::from_iter([(INTERNAL.as_bytes(), Value::text("yes"))])
 }
 

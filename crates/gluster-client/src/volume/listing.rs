@@ -38,6 +38,8 @@ pub struct Named {
     pub attributes: Iatt,
     /// It comes from a session, which can also look it up without a call.
     pub is_leased: bool,
+/// Its name hashes to its subvolume. Otherwise it may be a copy that does not count, which only a lookup can tell.
+is_hashed: bool,
     at: usize,
     /// It only says where the contents are.
     pub(super) is_link: bool,
@@ -149,7 +151,8 @@ impl Volume {
                         self.is_shown(layout, named)
                             && (!self.is_distributed() || cursor.once.admit(&named.name))
                     });
-                    cursor.batch = names;
+                    for named in &mut names { named.is_hashed = !self.is_distributed() || layout.subvolume(&named.name) == Some(named.at); }
+cursor.batch = names;
                     if !cursor.batch.is_empty() {
                         return Ok(true);
                     }
@@ -196,7 +199,7 @@ impl Volume {
             is_link: has_link && is_link(&attributes),
             is_in_migration: has_link && !is_link(&attributes),
             attributes,
-            is_leased: true,
+            is_leased: true, is_hashed: false,
             at,
         };
         Ok(Some(all.into_iter().map(named).collect()))
@@ -238,7 +241,7 @@ impl Volume {
             is_in_migration: entry.values.contains(RECORD)
                 || entry.values.contains(LINK) && !is_link(&entry.attributes),
             attributes: entry.attributes,
-            is_leased: false,
+            is_leased: false, is_hashed: false,
             at,
         };
         Ok(Some(entries.into_iter().map(named).collect()))
@@ -258,7 +261,7 @@ impl Volume {
 
     /// The inode of something that was listed with its attributes.
     pub fn listed(&self, named: &Named) -> Option<Arc<Inode>> {
-        let is_known = named.attributes.gfid != [0; 16] && !is_directory(&named.attributes);
+        let is_known = named.is_hashed && named.attributes.gfid != [0; 16] && !is_directory(&named.attributes);
         is_known.then(|| self.inodes.get(named.attributes.gfid, named.attributes.mode, named.at))
     }
 
@@ -283,8 +286,8 @@ impl Volume {
             return Err(Errno::NOTEMPTY);
         }
         for link in links {
-            self.remove_name(&Caller::default(), link.at, directory.gfid, &link.name, Dict::default())
-                .await?;
+            // Under the lock of its name: its file may be about to be made, or may have replaced it.
+if Box::pin(self.repair_link_file(directory.gfid, &link.name)).await? { return Err(Errno::NOTEMPTY); }
         }
         Ok(())
     }

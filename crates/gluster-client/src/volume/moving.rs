@@ -134,19 +134,17 @@ impl Volume {
                 Ok((_, seen)) => seen.as_ref().is_some_and(|seen| is_link(seen) || is_phase_one(seen)),
                 Err(errno) => matches!(*errno, Errno::NOENT | Errno::STALE),
             };
-            if !may_be_elsewhere || !self.has_moved(inode, at).await {
+            if !may_be_elsewhere || !Box::pin(self.has_moved(inode, at)).await? {
                 return outcome.map(|(done, _)| done);
             }
         }
     }
 
-    async fn has_moved(&self, inode: &Inode, from: usize) -> bool {
-        self.is_distributed()
-            && !inode.is_directory()
-            && !inode.is_nameless()
-            && self.search(&Caller::default(), Place::Inode(inode.gfid)).await.is_ok()
-            && inode.subvolume() != from
-    }
+/// Fails if that cannot be known: what was done may have been done to a copy that does not count any more.
+async fn has_moved(&self, inode: &Inode, from: usize) -> Result<bool, Errno> {
+    Ok(self.is_distributed() && !inode.is_directory() && !inode.is_nameless()
+        && optional(self.search(&Caller::default(), Place::Inode(inode.gfid)).await)?.is_some() && inode.subvolume() != from)
+}
 
     /// Where a file is being copied to, of which this was seen last.
     pub(super) async fn copied_to(

@@ -1,4 +1,4 @@
-//! Names: which there are, and new ones.
+//! Names that are made and removed.
 
 use std::sync::Arc;
 
@@ -10,12 +10,16 @@ use gluster_format::fop::{
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
+use super::instance::{ONLY_LINK_FILE, optional};
+use super::lookup::ATTEMPTS_MAX;
+use super::reopening::ONCE;
+use super::contents::TRUNCATES;
 use super::{ATIME, CTIME, MTIME, PARENT, Volume};
 use crate::Errno;
 use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
 use crate::layout::{LAYOUT, LINK, Layout};
 use crate::members::Members;
-use crate::replicate::{Answers, Change, Counter, Found, Lock, Place};
+use crate::replicate::{Answers, Change, Counter, Lock, Place};
 
 /// The gfid that a new inode is to get.
 const NEW_GFID: &str = "gfid-req";
@@ -26,75 +30,13 @@ pub(super) const INTERNAL: &str = "glusterfs-internal-fop";
 /// A file without contents may be replaced.
 pub(super) const REPLACES: &str = "force-replace";
 
+/// `O_EXCL`
+const EXCLUSIVE: u32 = 0o200;
+
 /// `S_IFREG | S_ISVTX`
 pub(super) const LINK_MODE: u32 = 0o101_000;
 
 impl Volume {
-    /// What has a name in a directory.
-    ///
-    /// # Errors
-    /// NOENT if nothing has; NOTCONN, IO, STALE.
-    pub async fn lookup(
-        &self,
-        caller: &Caller<'_>,
-        parent: &Inode,
-        name: &[u8],
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let layout = self.layout(caller, parent).await?;
-        let place = Place::Name(parent.gfid, name);
-        let Some(at) = layout.subvolume(name) else { return self.search(caller, place).await };
-        let elsewhere = |has_link| self.look_elsewhere(caller, (parent.gfid, name), (&layout, at), has_link);
-        match self.subvolumes[at].lookup(caller, place).await {
-            Ok(found) if is_directory(&found.attributes) => {
-                self.find_directory(caller, place, found.attributes.gfid).await
-            }
-            Ok(found) if !found.is_link() => Ok((self.know(at, &found), found.attributes)),
-            Ok(Found { link, attributes: linked, .. }) => {
-                let Some(at) = link.and_then(|link| self.linked(&link)) else {
-                    return elsewhere(true).await;
-                };
-                match self.subvolumes[at].lookup(caller, place).await {
-                    Ok(found) if !found.is_link() && found.attributes.gfid == linked.gfid => {
-                        Ok((self.know(at, &found), found.attributes))
-                    }
-                    Ok(_) | Err(Errno::NOENT | Errno::STALE) => elsewhere(true).await,
-                    Err(errno) => Err(errno),
-                }
-            }
-            Err(Errno::NOENT) if self.subvolumes.len() > 1 => elsewhere(false).await,
-            Err(errno) => Err(errno),
-        }
-    }
-
-    /// Looks on all subvolumes: what was moved may not be where its name belongs.
-    pub(super) async fn search(
-        &self,
-        caller: &Caller<'_>,
-        place: Place<'_>,
-    ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let mut found = self.look_at_all(caller, place).await;
-        if found.iter().any(Result::is_ok) && found.iter().flatten().all(Found::is_link) {
-            // A migration may have switched between the answers of its destination and its source.
-            found = self.look_at_all(caller, place).await;
-        }
-        let there = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref().ok()?)));
-        if let Some((_, directory)) = there().find(|(_, found)| is_directory(&found.attributes)) {
-            return self.find_directory(caller, place, directory.attributes.gfid).await;
-        }
-        // A source in phase 1 is outdated as soon as its destination is no link file any more.
-        let files = there().filter(|(_, found)| !found.is_link());
-        if let Some((at, file)) =
-            files.min_by_key(|(_, found)| super::moving::is_phase_one(&found.attributes))
-        {
-            return Ok((self.know(at, file), file.attributes.clone()));
-        }
-        let errors = || found.iter().filter_map(|found| found.as_ref().err().copied());
-        // Who is not connected may have it. A subvolume that came later may not have the directory yet.
-        let is_absent = |errno: &Errno| matches!(*errno, Errno::NOENT | Errno::STALE);
-        let absent = || if errors().any(|errno| errno == Errno::NOENT) { Errno::NOENT } else { Errno::STALE };
-        Err(errors().find(|errno| !is_absent(errno)).unwrap_or_else(absent))
-    }
-
     /// What CREATE and MKDIR tell the brick: the new inode's gfid, and the layout by which they were sent there. Others only tell the gfid: the
     /// brick would keep the layout as an attribute of what they make.
     pub(super) fn request_for(layout: &Layout, at: usize, gfid: Gfid) -> Dict<'static> {
@@ -126,15 +68,32 @@ impl Volume {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
-        flags: u32,
-        (mode, umask): (u32, u32),
-    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+        flags: u32, mode: (u32, u32)) -> Result<(Arc<Handle>, Iatt), Errno> {
+for _ in 0..ATTEMPTS_MAX {
+    match self.create_new(caller, parent, name, flags, mode).await {
+        Err(Errno::EXIST) if flags & EXCLUSIVE == 0 => {}
+        created => return created,
+    }
+    if let Some(opened) = optional(Box::pin(self.open_existing(caller, parent, name, flags)).await)? { return Ok(opened); }
+}
+Err(Errno::STALE)
+}
+
+/// Another client has made the name since the kernel looked it up.
+async fn open_existing(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8], flags: u32) -> Result<(Arc<Handle>, Iatt), Errno> {
+    let (inode, mut attributes) = self.lookup(caller, parent, name).await?;
+    if flags & TRUNCATES != 0 { attributes = self.truncate(caller, &inode, 0).await?; }
+    Ok((self.open(caller, inode, flags & !ONCE).await?, attributes))
+}
+
+/// Bricks always get `O_EXCL`: they would open a link file or a stale copy, and truncate it outside any data transaction.
+async fn create_new(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8], flags: u32, (mode, umask): (u32, u32)) -> Result<(Arc<Handle>, Iatt), Errno> {
         let caller = &self.at_this_time(caller, CTIME | MTIME | ATIME | PARENT);
         let connected: Vec<_> = self.subvolumes.iter().map(|subvolume| subvolume.connected()).collect();
         let (at, answers) = self
             .make(caller, parent, (name, FILE), true, |xdata| {
                 let (parent, name) = (parent.gfid, name.into());
-                Request::Create(Create { parent, flags, mode, umask, name, xdata: xdata.clone() })
+                Request::Create(Create { parent, flags: flags | EXCLUSIVE, mode, umask, name, xdata: xdata.clone() })
             })
             .await?;
         let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].size()];
@@ -215,7 +174,7 @@ impl Volume {
             let xdata = if is_checked { Self::request_for(&layout, at, gfid) } else { new_gfid(gfid) };
             let change = Change { creates: Some((gfid, kind)), ..self.entry_change(at, parent.gfid, name) };
             let create = self.subvolumes[at].change(caller, change, |_| request(&xdata));
-            match self.create_at((parent.gfid, name), gfid, (hashed, at), create).await {
+            match self.create_at((parent.gfid, name), &layout, gfid, (hashed, at), create).await {
                 Ok(answers) => return Ok((at, answers)),
                 Err(Errno::IO) => {
                     let before = layout;
@@ -275,7 +234,7 @@ impl Volume {
         let pinned = if self.is_distributed() { Some(self.pin(inode).await?) } else { None };
         let (has, xdata) = (inode.subvolume(), Dict::default());
         let link = self.add_name(caller, has, inode.gfid, parent.gfid, name, &xdata);
-        let linked = self.create_at((parent.gfid, name), inode.gfid, (belongs, has), link).await;
+        let linked = self.create_at((parent.gfid, name), &layout, inode.gfid, (belongs, has), link).await;
         self.unpin(pinned);
         linked
     }
@@ -305,28 +264,34 @@ impl Volume {
     /// # Errors
     /// NOENT; ISDIR; from the bricks.
     pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
-        let (inode, found) = self.lookup(caller, parent, name).await?;
-        if inode.is_directory() {
-            return Err(Errno::ISDIR);
+for _ in 0..ATTEMPTS_MAX {
+    let (inode, found) = self.lookup(caller, parent, name).await?;
+    if inode.is_directory() { return Err(Errno::ISDIR); }
+    let layout = self.layout(caller, parent).await?;
+    let pinned = if layout.is_migrating() { Some(Box::pin(self.pin(&inode)).await?) } else { None };
+    let removed = self.unlink_found(caller, &inode, (parent.gfid, name), layout.subvolume(name)).await;
+    self.unpin(pinned);
+    if removed? { inode.lose_name(found.nlink); return Ok(()); }
+}
+Err(Errno::STALE)
+}
+
+/// False if the name has become another file's. On several subvolumes a rename takes several steps, and this must not come in between.
+async fn unlink_found(&self, caller: &Caller<'_>, inode: &Inode, (parent, name): (Gfid, &[u8]), hashed: Option<usize>) -> Result<bool, Errno> {
+    self.keep_open(caller, inode).await?;
+    let has = inode.subvolume();
+    let remove = self.remove_name(caller, has, parent, name, Dict::default());
+    let Some(hashed) = hashed.filter(|_| self.is_distributed()) else { return remove.await.map(|()| true) };
+    self.protected(hashed, (parent, name), async {
+        if !self.instance(has, inode.gfid).has_name(parent, name).await? { return Ok(false); }
+        remove.await?;
+        if hashed != has {
+            // If this fails, the next lookup removes it.
+            let _ = self.instance(hashed, inode.gfid).unlink(parent, name, &[ONLY_LINK_FILE]).await;
         }
-        let layout = self.layout(caller, parent).await?;
-        let pinned = if layout.is_migrating() { Some(self.pin(&inode).await?) } else { None };
-        let (belongs, has) = (layout.subvolume(name), inode.subvolume());
-        let remove = async {
-            self.keep_open(caller, &inode).await?;
-            self.remove_name(caller, has, parent.gfid, name, Dict::default()).await
-        };
-        let removed = remove.await;
-        self.unpin(pinned);
-        removed?;
-        inode.lose_name(found.nlink);
-        if let Some(belongs) = belongs.filter(|belongs| *belongs != has) {
-            let xdata = Dict::from_iter([(INTERNAL.as_bytes(), Value::text("yes"))]);
-            // Whoever finds it without contents removes it.
-            let _ = self.remove_name(&Caller::default(), belongs, parent.gfid, name, xdata).await;
-        }
-        Ok(())
-    }
+        Ok(true)
+    }).await
+}
 
     pub(super) async fn remove_name(
         &self,
