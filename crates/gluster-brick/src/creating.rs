@@ -121,6 +121,8 @@ impl Brick {
             let times = attributes::all_at((time.s as i64, time.nsec));
             object.set_xattr(brick::MDATA, &brick::encode_mdata(&times), XattrFlags::empty())?;
         }
+        // A healer sends changelogs along.
+        self.index.expect(&gfid, xdata, &Dict::ABSENT)?;
         entitle(object, directory, name, xdata)?;
         // Last: a crash must not leave an inode that counts, without the changelog that says that it is empty.
         object.set_xattr(brick::GFID, &gfid, XattrFlags::CREATE)

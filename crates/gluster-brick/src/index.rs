@@ -265,6 +265,19 @@ impl Index {
         }
     }
 
+    /// Removes a folder with the names in it.
+    fn clear_folder(&self, path: &str) -> Result<()> {
+        while let Err(errno) = self.remove(path, AtFlags::REMOVEDIR) {
+            let folder = open(&self.root, path)?;
+            let names = folder.names(|_| true, FOUND_MAX.get())?;
+            if names.is_empty() {
+                return Err(errno);
+            }
+            names.iter().try_for_each(|name| folder.unlink(name, AtFlags::empty()))?;
+        }
+        Ok(())
+    }
+
     /// LOOKUP in the index: what a name or a gfid of it is; none if they are ordinary ones.
     pub fn lookup(
         &self,
@@ -299,7 +312,7 @@ impl Index {
             let name = std::str::from_utf8(name).ok().filter(|name| is_name(name.as_bytes()));
             let path = format!("{place}/{}", name.ok_or(Errno::INVAL)?);
             if is_folder {
-                self.remove_folder(&path)?
+                self.clear_folder(&path)?
             } else {
                 self.remove(&path, AtFlags::empty())?
             }

@@ -41,7 +41,7 @@ enum Engine {
     Cluster,
     /// Two to five nodes, and sometimes more, that have one file system mounted.
     Gfs2,
-    /// Clients of a GlusterFS volume on three bricks, and who heals it; as root.
+    /// The mounts, bricks, self-heal daemon and rebalance of a GlusterFS volume.
     Gluster,
 }
 

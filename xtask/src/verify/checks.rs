@@ -43,7 +43,7 @@ pub fn build_and_clippy(workspace: &Workspace, tally: &mut Tally) -> anyhow::Res
 /// Several nodes of the real engine, seed by seed.
 pub fn simulation(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<()> {
     let jobs = std::thread::available_parallelism().map_or(1, std::num::NonZero::get).to_string();
-    for engine in ["drbd", "cluster", "gfs2"] {
+    for engine in ["drbd", "cluster", "gfs2", "gluster"] {
         let Some(mut sim) = program(workspace, "sim", tally) else { return Ok(()) };
         sim.args([engine, "--seeds", SIM_SEEDS, "--jobs", &jobs]);
         tally.check(&format!("sim {engine}"), process::succeeds(&mut sim)?);

@@ -56,7 +56,7 @@ impl Replicate {
         let kept = self.keep_in_step(&grip, &mut *grip.progress.lock().await, grip.marked).await;
         if let Err(errno) = kept {
             self.end_grip(&grip, grip.marked).await;
-            return Err(answers.common_error().unwrap_or(errno));
+            return Err(answers.errors().reduce(Errno::or).unwrap_or(errno));
         }
         Ok(grip)
     }

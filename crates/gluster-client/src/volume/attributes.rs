@@ -183,16 +183,20 @@ impl Volume {
             }
             Ok(done.post)
         };
-if inode.is_directory() && self.is_distributed() {
-    let said = join_all((0..self.subvolumes.len()).map(&set_all)).await;
-    // The metadata subvolume would undo what only the others have. If it is not known, it may be any that has failed.
-    let owner = inode.layout().and_then(|layout| layout.metadata);
-    for (at, said) in said.iter().enumerate().filter(|_| has_owner && inode.gfid != gluster_format::ROOT) {
-        if owner.is_none_or(|owner| owner == at) { super::instance::optional(said.clone())?; }
-    }
-    return Self::merged(inode, said);
-}
-self.everywhere(inode, set_all).await
+        if inode.is_directory() && self.is_distributed() {
+            let said = join_all((0..self.subvolumes.len()).map(&set_all)).await;
+            // The metadata subvolume would undo what only the others have. If it is not known, it may be any that has failed.
+            let owner = inode.layout().and_then(|layout| layout.metadata);
+            for (at, said) in
+                said.iter().enumerate().filter(|_| has_owner && inode.gfid != gluster_format::ROOT)
+            {
+                if owner.is_none_or(|owner| owner == at) {
+                    super::instance::optional(said.clone())?;
+                }
+            }
+            return Self::merged(inode, said);
+        }
+        self.everywhere(inode, set_all).await
     }
 
     /// Gives a file another length.

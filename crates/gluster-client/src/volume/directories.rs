@@ -25,7 +25,7 @@ pub(super) const NAMES: &str = "dht.entry.sync";
 
 impl Volume {
     /// A directory as all subvolumes have it. One that is missing somewhere, or has no place for some names, is mended. Fails with
-/// AGAIN if a subvolume has another inode under the name.
+    /// AGAIN if a subvolume has another inode under the name.
     pub(super) async fn find_directory(
         &self,
         caller: &Caller<'_>,
@@ -37,8 +37,14 @@ impl Volume {
         if gfid == gluster_format::ROOT {
             self.learn_commit(&found);
         }
-if found.iter().any(|found| matches!(found, Err(Errno::NODATA))) { return Err(Errno::NODATA); }
-if matches!(place, Place::Name(..)) && found.iter().flatten().any(|found| found.attributes.gfid != gfid) { return Err(Errno::AGAIN); }
+        if found.iter().any(|found| matches!(found, Err(Errno::NODATA))) {
+            return Err(Errno::NODATA);
+        }
+        if matches!(place, Place::Name(..))
+            && found.iter().flatten().any(|found| found.attributes.gfid != gfid)
+        {
+            return Err(Errno::AGAIN);
+        }
         let (mut layout, mut attributes) = self.gather(&found, gfid)?;
         let is_connected = !found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO)));
         let inode = self.inodes.get(gfid, attributes.mode, layout.model().unwrap_or_default());
@@ -89,7 +95,9 @@ if matches!(place, Place::Name(..)) && found.iter().flatten().any(|found| found.
                 None => merged = Some(found.attributes.clone()),
             }
         }
-        let error = || found.iter().filter_map(|found| found.as_ref().err()).copied().reduce(Errno::or);
+        // A subvolume that cannot answer may be the only one that has it.
+        let errors = found.iter().filter_map(|found| found.as_ref().err()).copied();
+        let error = || errors.min_by_key(|errno| (*errno == Errno::STALE, *errno == Errno::NOENT));
         let mut merged = merged.ok_or_else(|| error().unwrap_or(Errno::NOTCONN))?;
         if let Some(Ok(owner)) = layout.model().map(|at| &found[at]) {
             let Iatt { mode, uid, gid, .. } = owner.attributes;
@@ -185,13 +193,18 @@ if matches!(place, Place::Name(..)) && found.iter().flatten().any(|found| found.
         self.subvolumes[at].lock(locks).await
     }
 
-/// Runs `work` under [`Self::protect`].
-pub(super) async fn protected<T>(&self, at: usize, (parent, name): (Gfid, &[u8]), work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
-    let guard = self.protect(at, parent, name).await?;
-    let done = work.await;
-    self.subvolumes[at].unlock(guard);
-    done
-}
+    /// Runs `work` under [`Self::protect`].
+    pub(super) async fn protected<T>(
+        &self,
+        at: usize,
+        (parent, name): (Gfid, &[u8]),
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        let guard = self.protect(at, parent, name).await?;
+        let done = work.await;
+        self.subvolumes[at].unlock(guard);
+        done
+    }
 
     async fn mkdir_at(
         &self,
@@ -243,10 +256,11 @@ pub(super) async fn protected<T>(&self, at: usize, (parent, name): (Gfid, &[u8])
         };
         let layout = self.child_layout(gfid, (parent.gfid, name), first).await;
         // Another client may have removed it already.
-if let Some(held) = optional(self.lock_layout(gfid).await)? {
-        let written = self.write_layout(gfid, &layout).await;
-        self.unlock_layout(held);
-        optional(written)?; }
+        if let Some(held) = optional(self.lock_layout(gfid).await)? {
+            let written = self.write_layout(gfid, &layout).await;
+            self.unlock_layout(held);
+            optional(written)?;
+        }
         let inode = self.know_new(first, &attributes, Members::NONE);
         inode.set_readable(first, None);
         inode.set_layout(layout, self.port.now().0);
@@ -308,26 +322,37 @@ if let Some(held) = optional(self.lock_layout(gfid).await)? {
         self.clear_links(caller, &directory).await?;
         let above = self.layout(caller, parent).await?;
         let hashed = above.subvolume(name).ok_or(Errno::IO)?;
-let remove = async {
-    let last = self.rmdir_but_one(caller, (parent.gfid, name), &directory).await?;
-    self.rmdir_at(caller, last, parent.gfid, name, directory.gfid).await
-};
-let removed = self.protected(hashed, (parent.gfid, name), remove).await;
-if removed.is_err() && self.is_distributed() {
-    // Something has been put into it. This lookup or a later one makes it again where it is gone.
-    let _ = Box::pin(self.lookup(caller, parent, name)).await;
-}
-removed
-}
+        let remove = async {
+            let last = self.rmdir_but_one(caller, (parent.gfid, name), &directory).await?;
+            self.rmdir_at(caller, last, parent.gfid, name, directory.gfid).await
+        };
+        let removed = self.protected(hashed, (parent.gfid, name), remove).await;
+        if removed.is_err() && self.is_distributed() {
+            // Something has been put into it. This lookup or a later one makes it again where it is gone.
+            let _ = Box::pin(self.lookup(caller, parent, name)).await;
+        }
+        removed
+    }
 
-/// Removes a directory from all subvolumes but the one that has its metadata, which is returned. The caller protects the name.
-pub(super) async fn rmdir_but_one(&self, caller: &Caller<'_>, (parent, name): (Gfid, &[u8]), directory: &Inode) -> Result<usize, Errno> {
-    let last = directory.subvolume();
-    if self.is_distributed() && !self.instance(last, directory.gfid).has_name(parent, name).await? { return Err(Errno::STALE); }
-    let others = (0..self.subvolumes.len()).filter(|at| *at != last);
-    for removed in join_all(others.map(|at| self.rmdir_at(caller, at, parent, name, directory.gfid))).await { optional(removed)?; }
-    Ok(last)
-}
+    /// Removes a directory from all subvolumes but the one that has its metadata, which is returned. The caller protects the name.
+    pub(super) async fn rmdir_but_one(
+        &self,
+        caller: &Caller<'_>,
+        (parent, name): (Gfid, &[u8]),
+        directory: &Inode,
+    ) -> Result<usize, Errno> {
+        let last = directory.subvolume();
+        if self.is_distributed() && !self.instance(last, directory.gfid).has_name(parent, name).await? {
+            return Err(Errno::STALE);
+        }
+        let others = (0..self.subvolumes.len()).filter(|at| *at != last);
+        for removed in
+            join_all(others.map(|at| self.rmdir_at(caller, at, parent, name, directory.gfid))).await
+        {
+            optional(removed)?;
+        }
+        Ok(last)
+    }
 
     async fn rmdir_at(
         &self,

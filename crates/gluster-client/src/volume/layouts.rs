@@ -130,7 +130,8 @@ impl Volume {
         let hashed = above.and_then(|above| above.subvolume(name)).unwrap_or(model.at);
         let guard = self.protect(hashed, parent, name).await?;
         let healed = async {
-            if !model.has_name(parent, name).await? { return Err(Errno::AGAIN);
+            if !model.has_name(parent, name).await? {
+                return Err(Errno::AGAIN);
             }
             for at in &missing {
                 let copy = self.instance(*at, model.gfid);

@@ -9,8 +9,8 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
 use super::Volume;
-use super::lookup::file_among;
 use super::instance::{ONLY_CLOSED, ONLY_LINK_FILE, maintainer, optional};
+use super::lookup::file_among;
 use crate::Errno;
 use crate::inode::Inode;
 use crate::layout::Layout;
@@ -56,14 +56,16 @@ impl Volume {
             Ok((inode, _)) => !inode.is_directory() && inode.subvolume() != hashed,
             Err(errno) => has_link && *errno == Errno::NOENT,
         };
-if needs_repair {
-    match Box::pin(self.repair_link_file(parent, name)).await {
-        // A rename has replaced the file between the answers of two subvolumes.
-        Ok(true) if found.is_err() => return Err(Errno::AGAIN),
-        Ok(_) => {}
-        Err(errno) => tracing::debug!(name = %name.escape_ascii(), ?errno, "a link file was not repaired"),
-    }
-}
+        if needs_repair {
+            match Box::pin(self.repair_link_file(parent, name)).await {
+                // A rename has replaced the file between the answers of two subvolumes.
+                Ok(true) if found.is_err() => return Err(Errno::AGAIN),
+                Ok(_) => {}
+                Err(errno) => {
+                    tracing::debug!(name = %name.escape_ascii(), ?errno, "a link file was not repaired")
+                }
+            }
+        }
         found
     }
 
@@ -71,12 +73,12 @@ if needs_repair {
     pub(super) async fn repair_link_file(&self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
         let (directory, _) = self.find_directory(&maintainer(), Place::Inode(parent), parent).await?;
         let hashed = self.layout(&maintainer(), &directory).await?.subvolume(name).ok_or(Errno::IO)?;
-self.protected(hashed, (parent, name), self.repair_protected(parent, name, hashed)).await
+        self.protected(hashed, (parent, name), self.repair_protected(parent, name, hashed)).await
     }
 
     async fn repair_protected(&self, parent: Gfid, name: &[u8], hashed: usize) -> Result<bool, Errno> {
         let found = self.look_at_all(&maintainer(), Place::Name(parent, name)).await;
-let data = file_among(&found, Some(hashed));
+        let data = file_among(&found, Some(hashed));
         let found: Vec<_> = found.iter().cloned().map(optional).collect::<Result<_, _>>()?;
         let present = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref()?)));
         let links = present().filter(|(_, found)| found.is_link());
@@ -103,7 +105,9 @@ let data = file_among(&found, Some(hashed));
             Some((has, data)) if !is_linked && !super::names::is_directory(&data.attributes) => {
                 let link = self.instance(hashed, data.attributes.gfid);
                 link.create_link_file(parent, name, has).await?;
-                link.chown(&data.attributes).await.map(|_| true) } _ => Ok(data.is_some()),
+                link.chown(&data.attributes).await.map(|_| true)
+            }
+            _ => Ok(data.is_some()),
         }
     }
 
@@ -111,7 +115,8 @@ let data = file_among(&found, Some(hashed));
     pub(super) async fn create_at<T>(
         &self,
         (parent, name): (Gfid, &[u8]),
-layout: &Layout, gfid: Gfid,
+        layout: &Layout,
+        gfid: Gfid,
         (hashed, at): (usize, usize),
         create: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
@@ -123,9 +128,16 @@ layout: &Layout, gfid: Gfid,
         let link = self.instance(hashed, gfid);
         let created = async {
             // A client with the earlier layout may have made the name elsewhere.
-if layout.is_migrating() && file_among(&self.look_at_all(&maintainer(), Place::Name(parent, name)).await, None).is_some() { return Err(Errno::EXIST); }
-if at != hashed { link.create_link_file(parent, name, at).await?; }
-create.await
+            if layout.is_migrating()
+                && file_among(&self.look_at_all(&maintainer(), Place::Name(parent, name)).await, None)
+                    .is_some()
+            {
+                return Err(Errno::EXIST);
+            }
+            if at != hashed {
+                link.create_link_file(parent, name, at).await?;
+            }
+            create.await
         };
         let created = created.await;
         if created.is_err() {

@@ -27,9 +27,14 @@ impl ListedOnce {
             layout.is_migrating() || self.first_layout.get_or_insert_with(|| layout.clone()) != layout;
     }
 
+    /// Whether the next name will be remembered.
+    pub fn has_room(&self) -> bool {
+        !self.has_overflowed && (self.is_disturbed || self.names.len() < IDLE_NAMES_MAX)
+    }
+
     /// Whether the name has not been listed yet.
     pub fn admit(&mut self, name: &[u8]) -> bool {
-        self.has_overflowed |= !self.is_disturbed && self.names.len() >= IDLE_NAMES_MAX;
+        self.has_overflowed = !self.has_room();
         if self.has_overflowed { !self.names.contains(name) } else { self.names.insert(name.into()) }
     }
 

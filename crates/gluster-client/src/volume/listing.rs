@@ -38,8 +38,8 @@ pub struct Named {
     pub attributes: Iatt,
     /// It comes from a session, which can also look it up without a call.
     pub is_leased: bool,
-/// Its name hashes to its subvolume. Otherwise it may be a copy that does not count, which only a lookup can tell.
-is_hashed: bool,
+    /// Its name hashes to its subvolume. Otherwise it may be a copy that does not count, which only a lookup can tell.
+    is_hashed: bool,
     at: usize,
     /// It only says where the contents are.
     pub(super) is_link: bool,
@@ -148,11 +148,14 @@ impl Volume {
             match self.next_batch(caller, directory, cursor).await {
                 Ok(Some(mut names)) => {
                     names.retain(|named| {
-                        self.is_shown(layout, named)
+                        self.is_shown(layout, named, &cursor.once)
                             && (!self.is_distributed() || cursor.once.admit(&named.name))
                     });
-                    for named in &mut names { named.is_hashed = !self.is_distributed() || layout.subvolume(&named.name) == Some(named.at); }
-cursor.batch = names;
+                    for named in &mut names {
+                        named.is_hashed =
+                            !self.is_distributed() || layout.subvolume(&named.name) == Some(named.at);
+                    }
+                    cursor.batch = names;
                     if !cursor.batch.is_empty() {
                         return Ok(true);
                     }
@@ -199,7 +202,8 @@ cursor.batch = names;
             is_link: has_link && is_link(&attributes),
             is_in_migration: has_link && !is_link(&attributes),
             attributes,
-            is_leased: true, is_hashed: false,
+            is_leased: true,
+            is_hashed: false,
             at,
         };
         Ok(Some(all.into_iter().map(named).collect()))
@@ -241,18 +245,20 @@ cursor.batch = names;
             is_in_migration: entry.values.contains(RECORD)
                 || entry.values.contains(LINK) && !is_link(&entry.attributes),
             attributes: entry.attributes,
-            is_leased: false, is_hashed: false,
+            is_leased: false,
+            is_hashed: false,
             at,
         };
         Ok(Some(entries.into_iter().map(named).collect()))
     }
 
-    /// A directory is on all subvolumes, and shown where its name belongs; a link is not shown, for what it leads to is.
-    fn is_shown(&self, layout: &Layout, named: &Named) -> bool {
+    /// A directory is shown where it is met first, since a new subvolume may lack it; beyond the names that are remembered, where its name
+    /// belongs. A link is not shown, for what it leads to is.
+    fn is_shown(&self, layout: &Layout, named: &Named, once: &ListedOnce) -> bool {
         if named.is_private() {
             return false;
         }
-        if named.is_directory() {
+        if named.is_directory() && !once.has_room() {
             let belongs = layout.subvolume(&named.name).filter(|at| self.subvolumes[*at].is_connected());
             return belongs.unwrap_or_default() == named.at;
         }
@@ -261,7 +267,8 @@ cursor.batch = names;
 
     /// The inode of something that was listed with its attributes.
     pub fn listed(&self, named: &Named) -> Option<Arc<Inode>> {
-        let is_known = named.is_hashed && named.attributes.gfid != [0; 16] && !is_directory(&named.attributes);
+        let is_known =
+            named.is_hashed && named.attributes.gfid != [0; 16] && !is_directory(&named.attributes);
         is_known.then(|| self.inodes.get(named.attributes.gfid, named.attributes.mode, named.at))
     }
 
@@ -287,7 +294,9 @@ cursor.batch = names;
         }
         for link in links {
             // Under the lock of its name: its file may be about to be made, or may have replaced it.
-if Box::pin(self.repair_link_file(directory.gfid, &link.name)).await? { return Err(Errno::NOTEMPTY); }
+            if Box::pin(self.repair_link_file(directory.gfid, &link.name)).await? {
+                return Err(Errno::NOTEMPTY);
+            }
         }
         Ok(())
     }

@@ -32,7 +32,12 @@ impl Volume {
     ///
     /// # Errors
     /// NOENT if nothing has; NOTCONN, IO, STALE.
-    pub async fn lookup(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(Arc<Inode>, Iatt), Errno> {
+    pub async fn lookup(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
         for _ in 0..ATTEMPTS_MAX {
             match self.look_up_once(caller, parent, name).await {
                 Err(Errno::AGAIN | Errno::NODATA) => Box::pin(self.settle_name(parent, name)).await?,
@@ -43,12 +48,18 @@ impl Volume {
     }
 
     /// Fails with AGAIN if the subvolumes' answers do not fit together, and with NODATA if one has the name without a gfid.
-    async fn look_up_once(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(Arc<Inode>, Iatt), Errno> {
+    async fn look_up_once(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let layout = self.layout(caller, parent).await?;
         let place = Place::Name(parent.gfid, name);
         let Some(mut at) = layout.subvolume(name) else { return Box::pin(self.search(caller, place)).await };
         let hashed = (&*layout, at);
-        let elsewhere = |has_link| Box::pin(self.look_elsewhere(caller, (parent.gfid, name), hashed, has_link));
+        let elsewhere =
+            |has_link| Box::pin(self.look_elsewhere(caller, (parent.gfid, name), hashed, has_link));
         let mut found = match self.subvolumes[at].lookup(caller, place).await {
             Err(Errno::NOENT | Errno::STALE) if self.is_distributed() => return elsewhere(false).await,
             found => found?,
@@ -58,7 +69,9 @@ impl Volume {
             return self.find_directory(caller, place, gfid).await;
         }
         if found.is_link() {
-            let Some(to) = found.link.and_then(|link| self.linked(&link)) else { return elsewhere(true).await };
+            let Some(to) = found.link.and_then(|link| self.linked(&link)) else {
+                return elsewhere(true).await;
+            };
             (at, found) = match self.subvolumes[to].lookup(caller, place).await {
                 Ok(found) if !found.is_link() && found.attributes.gfid == gfid => (to, found),
                 Ok(_) | Err(Errno::NOENT | Errno::STALE) => return elsewhere(true).await,
@@ -84,22 +97,38 @@ impl Volume {
                 return Err(Errno::IO);
             }
             for at in (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NODATA))) {
-                if directory.is_none() && found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO))) {
+                if directory.is_none()
+                    && found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO)))
+                {
                     return Err(Errno::NOTCONN);
                 }
                 let gfid = *directory.get_or_insert_with(|| self.port.new_gfid());
-                let request = |_| Request::Lookup(Lookup { parent, name: name.into(), xdata: new_gfid(gfid), ..Lookup::default() });
+                let request = |_| {
+                    Request::Lookup(Lookup {
+                        parent,
+                        name: name.into(),
+                        xdata: new_gfid(gfid),
+                        ..Lookup::default()
+                    })
+                };
                 // A replica that is away may have given it a gfid already.
                 let replicate = &self.subvolumes[at];
-                if replicate.connected().to.contains(&None) { return Err(Errno::NOTCONN); }
+                if replicate.connected().to.contains(&None) {
+                    return Err(Errno::NOTCONN);
+                }
                 replicate.ask(replicate.connected().lasting(), &maintainer(), &[], request).await;
             }
             Ok(())
-        }).await
+        })
+        .await
     }
 
     /// Looks on all subvolumes: what was moved may not be where its name belongs.
-    pub(super) async fn search(&self, caller: &Caller<'_>, place: Place<'_>) -> Result<(Arc<Inode>, Iatt), Errno> {
+    pub(super) async fn search(
+        &self,
+        caller: &Caller<'_>,
+        place: Place<'_>,
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let mut found = self.look_at_all(caller, place).await;
         if found.iter().any(Result::is_ok) && found.iter().flatten().all(Found::is_link) {
             // A migration may have switched between the answers of its destination and its source.
@@ -109,10 +138,18 @@ impl Volume {
             return self.find_directory(caller, place, directory.attributes.gfid).await;
         }
         // A subvolume that is not connected may have it. One that came later may not have the directory yet.
-        let failure = |at: usize| found[at].as_ref().err().copied().filter(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE));
+        let failure = |at: usize| {
+            found[at].as_ref().err().copied().filter(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
+        };
         if let Some((at, file)) = file_among(&found, None) {
-            let destination = file.link.as_ref().filter(|_| is_phase_one(&file.attributes)).and_then(|link| self.linked(link));
-            return destination.and_then(failure).map_or_else(|| Ok((self.know(at, file), file.attributes.clone())), Err);
+            let destination = file
+                .link
+                .as_ref()
+                .filter(|_| is_phase_one(&file.attributes))
+                .and_then(|link| self.linked(link));
+            return destination
+                .and_then(failure)
+                .map_or_else(|| Ok((self.know(at, file), file.attributes.clone())), Err);
         }
         let is_stale = found.iter().all(|found| matches!(found, Err(Errno::STALE)));
         Err((0..found.len()).find_map(failure).unwrap_or(if is_stale { Errno::STALE } else { Errno::NOENT }))

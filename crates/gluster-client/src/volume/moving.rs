@@ -140,11 +140,14 @@ impl Volume {
         }
     }
 
-/// Fails if that cannot be known: what was done may have been done to a copy that does not count any more.
-async fn has_moved(&self, inode: &Inode, from: usize) -> Result<bool, Errno> {
-    Ok(self.is_distributed() && !inode.is_directory() && !inode.is_nameless()
-        && optional(self.search(&Caller::default(), Place::Inode(inode.gfid)).await)?.is_some() && inode.subvolume() != from)
-}
+    /// Fails if that cannot be known: what was done may have been done to a copy that does not count any more.
+    async fn has_moved(&self, inode: &Inode, from: usize) -> Result<bool, Errno> {
+        Ok(self.is_distributed()
+            && !inode.is_directory()
+            && !inode.is_nameless()
+            && optional(self.search(&Caller::default(), Place::Inode(inode.gfid)).await)?.is_some()
+            && inode.subvolume() != from)
+    }
 
     /// Where a file is being copied to, of which this was seen last.
     pub(super) async fn copied_to(

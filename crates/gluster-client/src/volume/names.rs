@@ -10,10 +10,10 @@ use gluster_format::fop::{
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
+use super::contents::TRUNCATES;
 use super::instance::{ONLY_LINK_FILE, optional};
 use super::lookup::ATTEMPTS_MAX;
 use super::reopening::ONCE;
-use super::contents::TRUNCATES;
 use super::{ATIME, CTIME, MTIME, PARENT, Volume};
 use crate::Errno;
 use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
@@ -68,32 +68,58 @@ impl Volume {
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
-        flags: u32, mode: (u32, u32)) -> Result<(Arc<Handle>, Iatt), Errno> {
-for _ in 0..ATTEMPTS_MAX {
-    match self.create_new(caller, parent, name, flags, mode).await {
-        Err(Errno::EXIST) if flags & EXCLUSIVE == 0 => {}
-        created => return created,
+        flags: u32,
+        mode: (u32, u32),
+    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+        for _ in 0..ATTEMPTS_MAX {
+            match self.create_new(caller, parent, name, flags, mode).await {
+                Err(Errno::EXIST) if flags & EXCLUSIVE == 0 => {}
+                created => return created,
+            }
+            if let Some(opened) = optional(Box::pin(self.open_existing(caller, parent, name, flags)).await)? {
+                return Ok(opened);
+            }
+        }
+        Err(Errno::STALE)
     }
-    if let Some(opened) = optional(Box::pin(self.open_existing(caller, parent, name, flags)).await)? { return Ok(opened); }
-}
-Err(Errno::STALE)
-}
 
-/// Another client has made the name since the kernel looked it up.
-async fn open_existing(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8], flags: u32) -> Result<(Arc<Handle>, Iatt), Errno> {
-    let (inode, mut attributes) = self.lookup(caller, parent, name).await?;
-    if flags & TRUNCATES != 0 { attributes = self.truncate(caller, &inode, 0).await?; }
-    Ok((self.open(caller, inode, flags & !ONCE).await?, attributes))
-}
+    /// Another client has made the name since the kernel looked it up.
+    async fn open_existing(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        flags: u32,
+    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+        let (inode, mut attributes) = self.lookup(caller, parent, name).await?;
+        if flags & TRUNCATES != 0 {
+            attributes = self.truncate(caller, &inode, 0).await?;
+        }
+        Ok((self.open(caller, inode, flags & !ONCE).await?, attributes))
+    }
 
-/// Bricks always get `O_EXCL`: they would open a link file or a stale copy, and truncate it outside any data transaction.
-async fn create_new(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8], flags: u32, (mode, umask): (u32, u32)) -> Result<(Arc<Handle>, Iatt), Errno> {
+    /// Bricks always get `O_EXCL`: they would open a link file or a stale copy, and truncate it outside any data transaction.
+    async fn create_new(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        flags: u32,
+        (mode, umask): (u32, u32),
+    ) -> Result<(Arc<Handle>, Iatt), Errno> {
         let caller = &self.at_this_time(caller, CTIME | MTIME | ATIME | PARENT);
         let connected: Vec<_> = self.subvolumes.iter().map(|subvolume| subvolume.connected()).collect();
         let (at, answers) = self
             .make(caller, parent, (name, FILE), true, |xdata| {
                 let (parent, name) = (parent.gfid, name.into());
-                Request::Create(Create { parent, flags: flags | EXCLUSIVE, mode, umask, name, xdata: xdata.clone() })
+                Request::Create(Create {
+                    parent,
+                    flags: flags | EXCLUSIVE,
+                    mode,
+                    umask,
+                    name,
+                    xdata: xdata.clone(),
+                })
             })
             .await?;
         let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].size()];
@@ -213,8 +239,8 @@ async fn create_new(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8], fla
         };
         let change = Change { creates: Some((gfid, FILE)), ..self.entry_change(belongs, parent, name) };
         match self.subvolumes[belongs].change(&caller, change, request).await {
-            Ok(_) | Err(Errno::EXIST) => Ok(()),
-            Err(errno) => Err(errno),
+            Err(Errno::EXIST) if self.instance(belongs, gfid).has_name(parent, name).await? => Ok(()),
+            made => made.map(drop),
         }
     }
 
@@ -264,34 +290,51 @@ async fn create_new(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8], fla
     /// # Errors
     /// NOENT; ISDIR; from the bricks.
     pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
-for _ in 0..ATTEMPTS_MAX {
-    let (inode, found) = self.lookup(caller, parent, name).await?;
-    if inode.is_directory() { return Err(Errno::ISDIR); }
-    let layout = self.layout(caller, parent).await?;
-    let pinned = if layout.is_migrating() { Some(Box::pin(self.pin(&inode)).await?) } else { None };
-    let removed = self.unlink_found(caller, &inode, (parent.gfid, name), layout.subvolume(name)).await;
-    self.unpin(pinned);
-    if removed? { inode.lose_name(found.nlink); return Ok(()); }
-}
-Err(Errno::STALE)
-}
-
-/// False if the name has become another file's. On several subvolumes a rename takes several steps, and this must not come in between.
-async fn unlink_found(&self, caller: &Caller<'_>, inode: &Inode, (parent, name): (Gfid, &[u8]), hashed: Option<usize>) -> Result<bool, Errno> {
-    self.keep_open(caller, inode).await?;
-    let has = inode.subvolume();
-    let remove = self.remove_name(caller, has, parent, name, Dict::default());
-    let Some(hashed) = hashed.filter(|_| self.is_distributed()) else { return remove.await.map(|()| true) };
-    self.protected(hashed, (parent, name), async {
-        if !self.instance(has, inode.gfid).has_name(parent, name).await? { return Ok(false); }
-        remove.await?;
-        if hashed != has {
-            // If this fails, the next lookup removes it.
-            let _ = self.instance(hashed, inode.gfid).unlink(parent, name, &[ONLY_LINK_FILE]).await;
+        for _ in 0..ATTEMPTS_MAX {
+            let (inode, found) = self.lookup(caller, parent, name).await?;
+            if inode.is_directory() {
+                return Err(Errno::ISDIR);
+            }
+            let layout = self.layout(caller, parent).await?;
+            let pinned = if layout.is_migrating() { Some(Box::pin(self.pin(&inode)).await?) } else { None };
+            let removed =
+                self.unlink_found(caller, &inode, (parent.gfid, name), layout.subvolume(name)).await;
+            self.unpin(pinned);
+            if removed? {
+                inode.lose_name(found.nlink);
+                return Ok(());
+            }
         }
-        Ok(true)
-    }).await
-}
+        Err(Errno::STALE)
+    }
+
+    /// False if the name has become another file's. On several subvolumes a rename takes several steps, and this must not come in between.
+    async fn unlink_found(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        (parent, name): (Gfid, &[u8]),
+        hashed: Option<usize>,
+    ) -> Result<bool, Errno> {
+        self.keep_open(caller, inode).await?;
+        let has = inode.subvolume();
+        let remove = self.remove_name(caller, has, parent, name, Dict::default());
+        let Some(hashed) = hashed.filter(|_| self.is_distributed()) else {
+            return remove.await.map(|()| true);
+        };
+        self.protected(hashed, (parent, name), async {
+            if !self.instance(has, inode.gfid).has_name(parent, name).await? {
+                return Ok(false);
+            }
+            remove.await?;
+            if hashed != has {
+                // If this fails, the next lookup removes it.
+                let _ = self.instance(hashed, inode.gfid).unlink(parent, name, &[ONLY_LINK_FILE]).await;
+            }
+            Ok(true)
+        })
+        .await
+    }
 
     pub(super) async fn remove_name(
         &self,

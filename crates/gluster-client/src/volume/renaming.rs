@@ -8,6 +8,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Rename, Request};
 use gluster_format::rpc::Caller;
 
+use super::directories::NAMES;
 use super::instance::{ONLY_LINK_FILE, internal, optional};
 use super::lookup::{ATTEMPTS_MAX, file_among};
 use super::names::{INTERNAL, REPLACES};
@@ -33,15 +34,23 @@ impl Volume {
     ///
     /// # Errors
     /// NOENT, NOTEMPTY, ISDIR, NOTDIR; from the bricks.
-pub async fn rename(&self, caller: &Caller<'_>, old: (&Inode, &[u8]), new: (&Inode, &[u8])) -> Result<(), Errno> {
-for _ in 0..ATTEMPTS_MAX {
-    match self.try_to_rename(caller, old, new).await { Err(Errno::AGAIN) => {} done => return done }
-}
-Err(Errno::STALE)
-}
+    pub async fn rename(
+        &self,
+        caller: &Caller<'_>,
+        old: (&Inode, &[u8]),
+        new: (&Inode, &[u8]),
+    ) -> Result<(), Errno> {
+        for _ in 0..ATTEMPTS_MAX {
+            match self.try_to_rename(caller, old, new).await {
+                Err(Errno::AGAIN) => {}
+                done => return done,
+            }
+        }
+        Err(Errno::STALE)
+    }
 
-/// Fails with AGAIN if one of the names has changed before it was locked.
-async fn try_to_rename(
+    /// Fails with AGAIN if one of the names has changed before it was locked.
+    async fn try_to_rename(
         &self,
         caller: &Caller<'_>,
         (from, old): (&Inode, &[u8]),
@@ -69,10 +78,13 @@ async fn try_to_rename(
             let names = self.protect_both(&old, &new).await?;
             let done = Box::pin(self.rename_directory(caller, &source, &old, &new, target.as_deref())).await;
             self.release_names(names);
-            if done.is_ok() { source.set_name(new.parent, new.name); } else if target.is_some() {
-// This lookup or a later one makes the target again where it is gone.
-let _ = Box::pin(self.lookup(caller, to, new.name)).await; }
-return done;
+            if done.is_ok() {
+                source.set_name(new.parent, new.name);
+            } else if target.is_some() {
+                // This lookup or a later one makes the target again where it is gone.
+                let _ = Box::pin(self.lookup(caller, to, new.name)).await;
+            }
+            return done;
         }
         if let Some(target) = &target {
             self.keep_open(caller, target).await?;
@@ -137,7 +149,14 @@ return done;
         let order = |entry: &Entry<'a>| (&self.subvolumes[entry.belongs].name, entry.parent, entry.name);
         let [first, second] = if order(old) <= order(new) { [old, new] } else { [new, old] };
         let guard = self.protect(first.belongs, first.parent, first.name).await?;
-        match self.protect(second.belongs, second.parent, second.name).await {
+        let other = if (first.belongs, first.parent) == (second.belongs, second.parent) {
+            // A second read lock on the layout would queue behind a writer that waits for the first.
+            let lock = Lock::Name { domain: NAMES, directory: second.parent, name: second.name };
+            self.subvolumes[second.belongs].lock(vec![lock]).await
+        } else {
+            self.protect(second.belongs, second.parent, second.name).await
+        };
+        match other {
             Ok(other) => Ok(vec![(first.belongs, guard), (second.belongs, other)]),
             Err(errno) => {
                 self.subvolumes[first.belongs].unlock(guard);
@@ -150,33 +169,55 @@ return done;
         names.into_iter().rev().for_each(|(at, held)| self.subvolumes[at].unlock(held));
     }
 
-/// Fails with AGAIN unless a name, which is locked by now, still is that of this inode or of none.
-async fn confirm(&self, caller: &Caller<'_>, entry: &Entry<'_>, expected: Option<&Inode>) -> Result<(), Errno> {
-    let is_so = match expected {
-        _ if !self.is_distributed() => true,
-        Some(inode) => self.instance(inode.subvolume(), inode.gfid).has_name(entry.parent, entry.name).await?,
-        None => file_among(&self.look_at_all(caller, Place::Name(entry.parent, entry.name)).await, None).is_none(),
-    };
-    if is_so { Ok(()) } else { Err(Errno::AGAIN) }
-}
-
-/// On one subvolume first; if that works, on the others. If one of those refuses, it is undone.
-async fn rename_directory(&self, caller: &Caller<'_>, source: &Inode, old: &Entry<'_>, new: &Entry<'_>, target: Option<&Inode>) -> Result<(), Errno> {
-    if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) { return Err(Errno::NOTCONN); }
-    self.confirm(caller, old, Some(source)).await?;
-    self.confirm(caller, new, target).await?;
-    // Any subvolume may find the target not empty, and none can bring it back once it is replaced.
-    let first = match target { Some(target) => self.rmdir_but_one(caller, (new.parent, new.name), target).await?, None => new.belongs };
-    let xdata = &Dict::default();
-    self.rename_at(caller, first, old, new, target, xdata).await?;
-    let others = (0..self.subvolumes.len()).filter(|at| *at != first);
-    let renamed = join_all(others.map(async |at| (at, self.rename_at(caller, at, old, new, None, xdata).await))).await;
-    let Some(errno) = renamed.iter().find_map(|(_, done)| done.err()) else { return Ok(()) };
-    for at in renamed.iter().filter(|(_, done)| done.is_ok()).map(|(at, _)| *at).chain([first]) {
-        self.rename_at(caller, at, new, old, None, xdata).await?;
+    /// Fails with AGAIN unless a name, which is locked by now, still is that of this inode or of none.
+    async fn confirm(
+        &self,
+        caller: &Caller<'_>,
+        entry: &Entry<'_>,
+        expected: Option<&Inode>,
+    ) -> Result<(), Errno> {
+        let is_so = match expected {
+            _ if !self.is_distributed() => true,
+            Some(inode) => {
+                self.instance(inode.subvolume(), inode.gfid).has_name(entry.parent, entry.name).await?
+            }
+            None => file_among(&self.look_at_all(caller, Place::Name(entry.parent, entry.name)).await, None)
+                .is_none(),
+        };
+        if is_so { Ok(()) } else { Err(Errno::AGAIN) }
     }
-    Err(errno)
-}
+
+    /// On one subvolume first; if that works, on the others. If one of those refuses, it is undone.
+    async fn rename_directory(
+        &self,
+        caller: &Caller<'_>,
+        source: &Inode,
+        old: &Entry<'_>,
+        new: &Entry<'_>,
+        target: Option<&Inode>,
+    ) -> Result<(), Errno> {
+        if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
+            return Err(Errno::NOTCONN);
+        }
+        self.confirm(caller, old, Some(source)).await?;
+        self.confirm(caller, new, target).await?;
+        // Any subvolume may find the target not empty, and none can bring it back once it is replaced.
+        let first = match target {
+            Some(target) => self.rmdir_but_one(caller, (new.parent, new.name), target).await?,
+            None => new.belongs,
+        };
+        let xdata = &Dict::default();
+        self.rename_at(caller, first, old, new, target, xdata).await?;
+        let others = (0..self.subvolumes.len()).filter(|at| *at != first);
+        let renamed =
+            join_all(others.map(async |at| (at, self.rename_at(caller, at, old, new, None, xdata).await)))
+                .await;
+        let Some(errno) = renamed.iter().find_map(|(_, done)| done.err()) else { return Ok(()) };
+        for at in renamed.iter().filter(|(_, done)| done.is_ok()).map(|(at, _)| *at).chain([first]) {
+            self.rename_at(caller, at, new, old, None, xdata).await?;
+        }
+        Err(errno)
+    }
 
     pub(super) async fn rename_at(
         &self,
@@ -222,36 +263,49 @@ async fn rename_directory(&self, caller: &Caller<'_>, source: &Inode, old: &Entr
         old: &Entry<'_>,
         new: &Entry<'_>,
     ) -> Result<(), Errno> {
-self.confirm(caller, old, Some(source)).await?;
-self.confirm(caller, new, target).await?;
-let (has, had) = (source.subvolume(), target.map(Inode::subvolume));
-let none = &Dict::default();
-if has == new.belongs || had == Some(has) {
-    self.rename_at(caller, has, old, new, target, none).await?;
-    if has != new.belongs { self.make_link((new.belongs, has), source.gfid, new.parent, new.name).await?; }
-} else {
-    // The rename of a link file replaces the target in one step.
-if new.belongs != old.belongs || !self.instance(old.belongs, source.gfid).has_name(old.parent, old.name).await? { self.make_link((new.belongs, has), source.gfid, old.parent, old.name).await?; }
-    let xdata = [INTERNAL, REPLACES].into_iter().map(|key| (key.as_bytes(), Value::text("yes"))).collect();
-    let link = || self.add_name(caller, has, source.gfid, new.parent, new.name, &xdata);
-    match link().await {
-        // An interrupted rename has left a file there, hidden by the target.
-        Err(Errno::EXIST) => { self.remove_name(caller, has, new.parent, new.name, none.clone()).await?; link().await? }
-        linked => linked?,
-    };
-    if let Err(errno) = self.rename_at(caller, new.belongs, old, new, target, none).await {
-        if errno != Errno::NOTCONN { self.instance(has, source.gfid).unlink(new.parent, new.name, &[]).await?; }
-        return Err(errno);
+        self.confirm(caller, old, Some(source)).await?;
+        self.confirm(caller, new, target).await?;
+        let (has, had) = (source.subvolume(), target.map(Inode::subvolume));
+        let none = &Dict::default();
+        if has == new.belongs || had == Some(has) {
+            self.rename_at(caller, has, old, new, target, none).await?;
+            if has != new.belongs {
+                self.make_link((new.belongs, has), source.gfid, new.parent, new.name).await?;
+            }
+        } else {
+            // The rename of a link file replaces the target in one step.
+            if new.belongs != old.belongs
+                || !self.instance(old.belongs, source.gfid).has_name(old.parent, old.name).await?
+            {
+                self.make_link((new.belongs, has), source.gfid, old.parent, old.name).await?;
+            }
+            let xdata =
+                [INTERNAL, REPLACES].into_iter().map(|key| (key.as_bytes(), Value::text("yes"))).collect();
+            let link = || self.add_name(caller, has, source.gfid, new.parent, new.name, &xdata);
+            match link().await {
+                // An interrupted rename has left a file there, hidden by the target.
+                Err(Errno::EXIST) => {
+                    self.remove_name(caller, has, new.parent, new.name, none.clone()).await?;
+                    link().await?
+                }
+                linked => linked?,
+            };
+            if let Err(errno) = self.rename_at(caller, new.belongs, old, new, target, none).await {
+                if errno != Errno::NOTCONN {
+                    self.instance(has, source.gfid).unlink(new.parent, new.name, &[]).await?;
+                }
+                return Err(errno);
+            }
+            optional(self.remove_name(&Caller::default(), has, old.parent, old.name, internal()).await)?;
+        }
+        if let Some(had) = had.filter(|had| *had != new.belongs && *had != has) {
+            optional(self.remove_name(&Caller::default(), had, new.parent, new.name, internal()).await)?;
+        }
+        if old.belongs != has {
+            // If this fails, the next lookup removes it.
+            let _ =
+                self.instance(old.belongs, source.gfid).unlink(old.parent, old.name, &[ONLY_LINK_FILE]).await;
+        }
+        Ok(())
     }
-    optional(self.remove_name(&Caller::default(), has, old.parent, old.name, internal()).await)?;
-}
-if let Some(had) = had.filter(|had| *had != new.belongs && *had != has) {
-    optional(self.remove_name(&Caller::default(), had, new.parent, new.name, internal()).await)?;
-}
-if old.belongs != has {
-    // If this fails, the next lookup removes it.
-    let _ = self.instance(old.belongs, source.gfid).unlink(old.parent, old.name, &[ONLY_LINK_FILE]).await;
-}
-Ok(())
-}
 }

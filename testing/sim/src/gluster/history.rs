@@ -3,6 +3,7 @@
 //! A read may return the value of any write that began before the read ended, unless an acknowledged write lies wholly between the two.
 //! An operation that failed, or whose client died, may have taken effect or not, and may seem to do either until it is overwritten.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use gluster_format::Gfid;
@@ -96,7 +97,25 @@ impl View {
 }
 
 /// What operations have found in registers, as far as it is worked out. Concurrent renames can depend on each other.
-type Memo = Vec<((Id, Key), Vec<Id>)>;
+#[derive(Default)]
+struct Memo {
+    found: BTreeMap<(Id, Key), Vec<Id>>,
+    /// In this round.
+    visited: BTreeSet<(Id, Key)>,
+}
+
+/// Repeats a search until it learns nothing new.
+fn fixed_point(search: impl Fn(&mut Memo) -> Vec<Id>) -> Vec<Id> {
+    let mut memo = Memo::default();
+    loop {
+        let before = memo.found.clone();
+        let values = search(&mut memo);
+        if memo.found == before {
+            return values;
+        }
+        memo.visited.clear();
+    }
+}
 
 #[derive(Debug)]
 pub struct History {
@@ -194,20 +213,17 @@ impl History {
 
     /// What a read that ends now may return.
     pub fn possible(&self, key: Key, view: View) -> Vec<Id> {
-        self.values(key, view, None, &mut Vec::new())
+        fixed_point(|known| self.values(key, view, None, known))
     }
 
     /// What an operation may have found in a register.
     fn found_by(&self, operation: &Operation, key: Key, known: &mut Memo) -> Vec<Id> {
         let memo = (operation.id, key);
-        if let Some((_, values)) = known.iter().find(|(other, _)| *other == memo) {
-            return values.clone();
+        if known.visited.insert(memo) {
+            let values = self.values(key, View::since(operation.span.start), Some(operation), known);
+            known.found.insert(memo, values);
         }
-        let at = known.len();
-        known.push((memo, Vec::new()));
-        let values = self.values(key, View::since(operation.span.start), Some(operation), known);
-        known[at].1.clone_from(&values);
-        values
+        known.found.get(&memo).cloned().unwrap_or_default()
     }
 
     fn values(&self, key: Key, view: View, reader: Option<&Operation>, known: &mut Memo) -> Vec<Id> {
@@ -268,12 +284,12 @@ impl History {
             (_, Value::MovedTo(new)) => {
                 self.is_distributed
                     && !operation.is_certain()
-                    && self.found_by(operation, *new, &mut Vec::new()) != [NOTHING]
+                    && fixed_point(|known| self.found_by(operation, *new, known)) != [NOTHING]
             }
             _ => false,
         });
         removals
-            .flat_map(|(key, _)| self.found_by(operation, *key, &mut Vec::new()))
+            .flat_map(|(key, _)| fixed_point(|known| self.found_by(operation, *key, known)))
             .filter(|id| *id != NOTHING)
             .collect()
     }

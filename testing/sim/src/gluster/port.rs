@@ -77,9 +77,10 @@ impl World {
     /// A lookup that gives a gfid to what an interrupted mkdir has left finishes that mkdir, under a new number.
     fn record_adoption(&mut self, client: usize, request: &Request<'_>) {
         if let Request::Lookup(lookup) = request
+            && let [name] = *lookup.name
             && let Some(gluster_format::dict::Value::Gfid(gfid)) = lookup.xdata.get("gfid-req")
         {
-            let write = (Key::Name(id(&lookup.parent), lookup.name[0].into()), Value::Is(id(gfid)));
+            let write = (Key::Name(id(&lookup.parent), name.into()), Value::Is(id(gfid)));
             let (adoption, end) = (self.history.begin(client, self.now, vec![write]), self.horizon(client));
             self.history.end(adoption, end, false);
         }

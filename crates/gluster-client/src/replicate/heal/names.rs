@@ -3,7 +3,7 @@
 use futures_util::future::join;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    Link, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
+    Link, Lookup, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
@@ -259,10 +259,15 @@ impl Replicate {
     async fn make_rescue(&self, member: usize, rescue: &Rescue) -> Result<(), Errno> {
         let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(rescue.gfid))]);
         let name = rescue.name.as_bytes().into();
-        let request = MkDir { parent: ROOT, mode: 0o755, name, xdata, ..MkDir::default() };
+        let request = MkDir { parent: ROOT, mode: 0o755, name, xdata: xdata.clone(), ..MkDir::default() };
         match self.one(member, Request::MkDir(request)).await {
-            Ok(_) | Err(Errno::EXIST) => Ok(()),
-            Err(errno) => Err(errno),
+            // A crash may have left it without its gfid or its handle.
+            Err(Errno::EXIST) => {
+                let request =
+                    Lookup { parent: ROOT, name: rescue.name.as_bytes().into(), xdata, ..Lookup::default() };
+                self.one(member, Request::Lookup(request)).await.map(drop)
+            }
+            made => made.map(drop),
         }
     }
 
