@@ -262,11 +262,18 @@ struct Opened {
     locks: Vec<LockRange<'static>>,
     /// Somebody else has got one of them while bricks were away.
     has_lost_locks: bool,
+    is_closed: bool,
 }
 
 impl Handle {
     pub(crate) fn new(inode: Arc<Inode>, flags: u32, fds: Fds, connected: Connected) -> Arc<Self> {
-        let opened = Opened { fds: fds.on(&connected), connected, locks: Vec::new(), has_lost_locks: false };
+        let opened = Opened {
+            fds: fds.on(&connected),
+            connected,
+            locks: Vec::new(),
+            has_lost_locks: false,
+            is_closed: false,
+        };
         let handle = Arc::new(Self { inode, flags, opened: opened.into(), turn: ().into() });
         let mut handles = handle.inode.handles.lock().unwrap_or_else(PoisonError::into_inner);
         handles.retain(|known| known.strong_count() > 0);
@@ -324,6 +331,14 @@ impl Handle {
         let before = locks.len();
         locks.retain(|known| *known.owner != *owner);
         locks.len() < before
+    }
+
+    pub(crate) fn close(&self) {
+        self.opened().is_closed = true;
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.opened().is_closed
     }
 
     pub(crate) fn lose_locks(&self) {

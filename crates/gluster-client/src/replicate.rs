@@ -12,6 +12,7 @@ mod leased;
 mod lock;
 mod lookup;
 mod read_child;
+mod reading;
 mod writing;
 
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
@@ -29,11 +30,12 @@ use crate::graph::Subvolume;
 use crate::inode::{FILE, Inode, kind};
 use crate::layout::{LAYOUT, LINK, METADATA, Part, VOLUME_COMMIT};
 use crate::members::Members;
-use crate::port::{Answer, Port};
+use crate::port::Port;
 
 pub(crate) use answers::Answers;
 pub(crate) use change::Change;
 pub(crate) use changelog::Counter;
+pub(crate) use grip::BEFORE_POST_OP;
 pub use heal::{HealEntry, HealStatus, Resolution, Sweep, Unresolved};
 pub(crate) use heal::{RESCUED, Rescue};
 pub(crate) use lock::{Held, Lock, METADATA_START};
@@ -366,58 +368,6 @@ impl Replicate {
     /// Whether enough bricks are connected.
     pub fn is_connected(&self) -> bool {
         self.has_quorum(self.up())
-    }
-
-    /// Asks one that misses nothing; another one, if that is lost.
-    pub async fn read<'r>(
-        &self,
-        inode: &Inode,
-        caller: &Caller<'_>,
-        counter: Counter,
-        request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Answer, Errno> {
-        self.read_from(inode, caller, counter, request).await.map(|(_, answer)| answer)
-    }
-
-    /// The same, and which one it was.
-    pub async fn read_from<'r>(
-        &self,
-        inode: &Inode,
-        caller: &Caller<'_>,
-        counter: Counter,
-        request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<(usize, Answer), Errno> {
-        loop {
-            let epoch = self.port.epoch();
-            match self.try_to_read(inode, caller, counter, &request).await {
-                // Others are there now.
-                Err(Errno::IO | Errno::NOTCONN) if self.port.epoch() != epoch => {}
-                outcome => return outcome,
-            }
-        }
-    }
-
-    async fn try_to_read<'r>(
-        &self,
-        inode: &Inode,
-        caller: &Caller<'_>,
-        counter: Counter,
-        request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<(usize, Answer), Errno> {
-        let readable = self.readable(inode).await?;
-        let mut members = self.read_candidates(inode, readable, counter);
-        if members.is_empty() {
-            // Each misses something that another one has.
-            return Err(Errno::IO);
-        }
-        while let Some(place) = self.read_child(&inode.gfid, members, readable) {
-            let one = Members::one(place);
-            match self.measured(place, self.ask(one, caller, &[], &request)).await.into_best(one) {
-                Err(Errno::NOTCONN) => members = members.minus(one),
-                answer => return Ok((place, answer?)),
-            }
-        }
-        Err(Errno::NOTCONN)
     }
 }
 

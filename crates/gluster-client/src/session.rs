@@ -13,7 +13,7 @@ mod traffic;
 
 use std::time::Duration;
 
-use gluster_format::fop::{Effect, Listing, OpenedFd, Request, Values};
+use gluster_format::fop::{Effect, Listing, OpenedFd, PrePost, Request, Values};
 use gluster_format::lease::{Compound, Deferred, FIRST_CHOSEN_FD, Statement, Survey, TERM};
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
@@ -25,6 +25,7 @@ use locks::Locks;
 pub use traffic::Moment;
 
 use crate::port::Answer;
+use crate::replicate::BEFORE_POST_OP;
 
 /// `O_ACCMODE`
 const WRITES: u32 = 3;
@@ -106,6 +107,12 @@ impl Session {
                 self.defer(caller, request, None)?;
             }
             return Some(replies::success(()));
+        }
+        if let Request::Fsync(flush) = request
+            && flush.xdata.contains(BEFORE_POST_OP)
+            && self.cache.is_delegated(&flush.gfid)
+        {
+            return self.defer(caller, request, None).map(|()| replies::success(PrePost::default()));
         }
         let reach = request.reach().filter(|_| now < self.valid_until)?;
         let gfid = reach.inodes().next()?;

@@ -161,6 +161,8 @@ impl Brick {
                 client.files.alias(chosen, outcome.map(|()| fd)).map_err(Broken::Deferred)
             }
             (Request::Release(_), _, _) | (_, _, Ok(())) => Ok(()),
+            // The file is gone.
+            (Request::Fsync(_), _, Err(Errno::STALE | Errno::NOENT)) => Ok(()),
             // Every write that the mark is for fails in the same way.
             (Request::FXattrOp(mark), _, Err(errno))
                 if errno == Errno::ROFS

@@ -4,6 +4,7 @@ use gluster_format::Gfid;
 use gluster_format::fop::{Attributes, Reply};
 
 use crate::Errno;
+use crate::connected::Connected;
 use crate::members::Members;
 use crate::port::Answer;
 
@@ -13,6 +14,8 @@ pub(crate) struct Answers {
     pub(super) all: Vec<(usize, Result<Answer, Errno>)>,
     /// The bricks that have made the new inode of a change.
     pub created: Members,
+    /// The connections on which a change was made.
+    pub connected: Option<Connected>,
 }
 
 impl Answers {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{LockKind, Request, XattrOp};
+use gluster_format::fop::{Created, LockKind, Release, Reply, Request, XattrOp};
 use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
@@ -42,7 +42,12 @@ impl Replicate {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Answers, Errno> {
         if self.bricks.len() == 1 {
-            let answers = self.ask(self.all(), caller, &[], request).await;
+            // A mover reads the mode and writes it back under this lock. Upstream's clients take none on a single brick.
+            let is_chmod = matches!(request(0), Request::SetAttr(set) if set.attributes.mode != 0);
+            let held = if is_chmod { Some(Box::pin(self.lock(change.locks)).await?) } else { None };
+            let connected = Some(self.connected());
+            let answers = Answers { connected, ..self.ask(self.all(), caller, &[], request).await };
+            held.into_iter().for_each(|held| self.unlock(held));
             return if answers.succeeded().is_empty() { Err(answers.error()) } else { Ok(answers) };
         }
         let held = self.lock(std::mem::take(&mut change.locks)).await?;
@@ -53,14 +58,29 @@ impl Replicate {
                 Some(Box::pin(self.pre_op(&held, &change)).await?)
             };
             let whom = marked.map_or(held.members, |verdict| verdict.told);
-            let answers = self.ask_on(&held.connected, whom, caller, &[], &request).await;
-            // A stale brick may have another inode under the name, and then opens or moves that.
+            let mut answers = self.ask_on(&held.connected, whom, caller, &[], &request).await;
+            // A stale brick may have another inode under the name, and then moves that.
             let names_inode = change.creates.is_some() || matches!(request(0), Request::Rename(_));
-            self.conclude(&held, &change, marked, answers, names_inode).await
+            let concluded = self.conclude(&held, &change, marked, &mut answers, names_inode).await;
+            if concluded.is_err() && matches!(request(0), Request::Create(_)) {
+                self.close_created(&held, &answers);
+            }
+            concluded.map(|()| Answers { connected: Some(held.connected.clone()), ..answers })
         };
         let done = done.await;
         self.unlock(held);
         done
+    }
+
+    fn close_created(&self, held: &Held<'_>, answers: &Answers) {
+        for (member, answer) in answers.each().filter(|(member, _)| held.connected.lasts(*member)) {
+            if let Ok((Reply { body: Created { attributes, fd, .. }, .. }, _)) = answer.read() {
+                let request = |_| {
+                    Request::Release(Release { gfid: attributes.gfid, fd: fd as i64, ..Release::default() })
+                };
+                self.tell(Members::one(member), &held.owner, request);
+            }
+        }
     }
 
     /// Sets the dirty mark. Fails with IO if each of the bricks misses something: what they agreed on now would contradict the others.
@@ -78,9 +98,9 @@ impl Replicate {
         held: &Held<'_>,
         change: &Change<'_>,
         marked: Option<Verdict>,
-        mut answers: Answers,
+        answers: &mut Answers,
         names_inode: bool,
-    ) -> Result<Answers, Errno> {
+    ) -> Result<(), Errno> {
         if let Some(errno) = answers.common_error() {
             if let Some(verdict) = marked {
                 Box::pin(self.count(held, verdict.told, change, -1, Members::NONE)).await;
@@ -103,11 +123,11 @@ impl Replicate {
                 answers.refuse(answers.succeeded().minus(right));
             }
             answers.prefer(verdict.sources);
-            Box::pin(self.post_op(held, change, verdict, &answers)).await.map_err(|_| answers.error())?;
+            Box::pin(self.post_op(held, change, verdict, answers)).await.map_err(|_| answers.error())?;
         }
         answers.created =
             change.creates.map_or(Members::NONE, |(gfid, _)| with(gfid).and(answers.succeeded()));
-        Ok(answers)
+        Ok(())
     }
 
     /// Blames the bricks that have missed a change, and takes back the dirty mark, whose `verdict` is given.

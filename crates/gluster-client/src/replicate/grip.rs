@@ -2,6 +2,7 @@
 
 use futures_util::lock::Mutex;
 use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FXattrOp, Fsync, PrePost, Reply, Request};
 use gluster_format::rpc::Caller;
 
@@ -10,6 +11,9 @@ use crate::Errno;
 use crate::connected::Connected;
 use crate::inode::Fds;
 use crate::members::Members;
+
+/// Marks an FSYNC that no program waits for (upstream sends it too). A session may defer it together with the post-op.
+pub(crate) const BEFORE_POST_OP: &str = "batch-fsync";
 
 /// `O_DSYNC`, which `O_SYNC` includes.
 const SYNCS: u32 = 0o10_000;
@@ -131,7 +135,7 @@ impl Replicate {
                         gfid: grip.gfid,
                         fd: grip.fds[at],
                         data_only: 1,
-                        ..Fsync::default()
+                        xdata: Dict::from_iter([(BEFORE_POST_OP.as_bytes(), Value::Int(1))]),
                     })
                 };
                 stable = self

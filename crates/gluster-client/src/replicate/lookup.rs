@@ -175,18 +175,16 @@ impl Replicate {
             .fold(Members::NONE, Members::or)
     }
 
-    /// Of copies that are neither blamed nor being written, a shorter one has lost appends in a power cut (`afr_accuse_smallfiles`).
+    /// Appends are not flushed before the post-op, so a power cut can leave a short copy that no changelog accuses
+    /// (`afr_accuse_smallfiles`). The size of a dirty copy proves nothing: a write or a truncation may be under way.
     fn longest(replies: &Replies<'_>, among: Members) -> Members {
         let is_dirty = |reply: &Reply<'_, PrePost>| {
             reply.xdata.get(DIRTY).and_then(Value::as_bytes).is_some_and(|mark| Counter::Data.is_set(mark))
         };
-        if replies.iter().any(|(_, reply)| is_dirty(reply)) {
-            return among;
-        }
-        let sizes =
-            || replies.iter().filter(|(at, _)| among.has(*at)).map(|(at, reply)| (*at, reply.body.pre.size));
-        let most = sizes().map(|(_, size)| size).max();
-        sizes().filter(|(_, size)| Some(*size) == most).map(|(at, _)| at).collect()
+        let copies = replies.iter().filter(|(at, _)| among.has(*at));
+        let size =
+            copies.clone().filter(|(_, reply)| !is_dirty(reply)).map(|(_, reply)| reply.body.pre.size).max();
+        copies.filter(|(_, reply)| Some(reply.body.pre.size) >= size).map(|(at, _)| *at).collect()
     }
 
     /// What the replies about one inode come to. Fails with NOTCONN unless a quorum has it: fewer may not know that they are stale.

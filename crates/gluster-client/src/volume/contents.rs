@@ -106,10 +106,16 @@ impl Volume {
         let replicate = &self.subvolumes[at];
         let request = |_| Request::Open(Open { gfid: inode.gfid, flags, ..Open::default() });
         let mut fds = vec![ANONYMOUS_FD; replicate.size()];
-        for (member, answer) in replicate.ask_all(caller, request).await?.each() {
+        let connected = replicate.connected();
+        let answers = replicate.ask(connected.lasting(), caller, &[], request).await;
+        for (member, answer) in answers.each() {
             fds[member] = answer.read::<Reply<'_, OpenedFd>>()?.0.body.fd;
         }
-        Ok(fds)
+        if replicate.has_quorum(answers.succeeded()) {
+            return Ok(fds);
+        }
+        Box::pin(self.close_file(inode, &Fds::new(at, fds).on(&connected))).await;
+        Err(answers.error())
     }
 
     /// A file may lose its last name now: whoever has it open here goes on with it.
@@ -117,8 +123,9 @@ impl Volume {
         for handle in inode.handles() {
             // Where the file is now. Whoever has lost a lock is told when he uses it.
             let _ = self.fds(&handle).await;
+            let _turn = handle.turn.lock().await;
             let known = handle.fds();
-            if !known.is_open() {
+            if !known.is_open() && !handle.is_closed() {
                 let connected = self.subvolumes[known.subvolume].connected();
                 let fds = self.open_on_all(caller, known.subvolume, inode, handle.flags).await?;
                 handle.set_fds(known.subvolume, fds, connected);
@@ -129,7 +136,11 @@ impl Volume {
 
     /// Closes it.
     pub async fn release(&self, handle: &Handle) {
-        self.close_file(&handle.inode, &handle.fds()).await;
+        // A brick that has just returned must not get it opened again.
+        let _turn = handle.turn.lock().await;
+        let fds = handle.fds();
+        self.close_file(&handle.inode, &fds).await;
+        handle.close();
     }
 
     pub(super) async fn close_file(&self, inode: &Inode, fds: &Fds) {

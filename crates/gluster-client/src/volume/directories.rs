@@ -62,6 +62,12 @@ impl Volume {
                 Box::pin(self.heal_directory((parent, name), &found, &mut layout)).await?;
             }
             if !layout.is_whole() {
+                // Its creator holds the name until it has written the layout.
+                if let Place::Name(parent, name) = place
+                    && let Some(first) = layout.metadata
+                {
+                    Box::pin(self.protected(first, (parent, name), async { Ok(()) })).await?;
+                }
                 (layout, attributes) = self.lay_out(caller, gfid).await?;
             }
         }
@@ -146,23 +152,39 @@ impl Volume {
     }
 
     pub(super) async fn write_layout(&self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {
+        self.write_parts(gfid, layout, true).await
+    }
+
+    async fn write_parts(&self, gfid: Gfid, layout: &Layout, is_in_use: bool) -> Result<(), Errno> {
         let written = layout.parts.iter().enumerate().filter_map(|(at, part)| {
             let values =
                 Dict::from_iter([(LAYOUT.as_bytes(), Value::Binary((*part)?.encode().to_vec().into()))]);
-            Some(self.set_internal(at, gfid, values))
+            Some(self.write_part(at, gfid, values, is_in_use))
         });
         join_all(written).await.into_iter().collect()
     }
 
-    /// Sets an attribute that is GlusterFS's own.
-    async fn set_internal(&self, at: usize, gfid: Gfid, values: Dict<'static>) -> Result<(), Errno> {
+    /// In a directory that `is_in_use` no name is made meanwhile: some replicas would find its layout outdated, and others not.
+    async fn write_part(
+        &self,
+        at: usize,
+        gfid: Gfid,
+        values: Dict<'static>,
+        is_in_use: bool,
+    ) -> Result<(), Errno> {
         let xdata = Dict::from_iter([(INTERNAL.as_bytes(), Value::text("yes"))]);
         let request = |_| {
             let (values, xdata) = (values.clone(), xdata.clone());
             Request::SetXattr(SetXattr { gfid, values, xdata, ..SetXattr::default() })
         };
         let caller = Caller::default();
-        self.subvolumes[at].change(&caller, self.metadata_change(at, gfid, None), request).await.map(drop)
+        let mut change = self.metadata_change(at, gfid, None);
+        change.locks.extend(is_in_use.then(|| Lock::Name {
+            domain: &self.subvolumes[at].name,
+            directory: gfid,
+            name: b"",
+        }));
+        self.subvolumes[at].change(&caller, change, request).await.map(drop)
     }
 
     /// A change of an inode's attributes, in the words of replication.
@@ -240,10 +262,16 @@ impl Volume {
         let above = self.layout(caller, parent).await?;
         let first = above.subvolume(name).ok_or(Errno::IO)?;
         let gfid = self.port.new_gfid();
-        let guard = self.protect(first, parent.gfid, name).await?;
-        let made = self.mkdir_everywhere(caller, parent.gfid, name, mode, gfid, (&above, first)).await;
-        self.subvolumes[first].unlock(guard);
-        let attributes = match made {
+        let make = async {
+            let attributes =
+                self.mkdir_everywhere(caller, parent.gfid, name, mode, gfid, (&above, first)).await?;
+            let layout = self.child_layout(gfid, (parent.gfid, name), first).await;
+            let held = self.lock_layout(gfid).await?;
+            let written = self.write_parts(gfid, &layout, false).await;
+            self.unlock_layout(held);
+            written.map(|()| (attributes, layout))
+        };
+        let (attributes, layout) = match self.protected(first, (parent.gfid, name), make).await {
             // By an old layout it was sent to the wrong place.
             Err(Errno::IO) => {
                 self.find_directory(caller, Place::Inode(parent.gfid), parent.gfid).await?;
@@ -254,13 +282,6 @@ impl Volume {
             }
             made => made?,
         };
-        let layout = self.child_layout(gfid, (parent.gfid, name), first).await;
-        // Another client may have removed it already.
-        if let Some(held) = optional(self.lock_layout(gfid).await)? {
-            let written = self.write_layout(gfid, &layout).await;
-            self.unlock_layout(held);
-            optional(written)?;
-        }
         let inode = self.know_new(first, &attributes, Members::NONE);
         inode.set_readable(first, None);
         inode.set_layout(layout, self.port.now().0);
@@ -323,8 +344,8 @@ impl Volume {
         let above = self.layout(caller, parent).await?;
         let hashed = above.subvolume(name).ok_or(Errno::IO)?;
         let remove = async {
-            let last = self.rmdir_but_one(caller, (parent.gfid, name), &directory).await?;
-            self.rmdir_at(caller, last, parent.gfid, name, directory.gfid).await
+            self.rmdir_but_one(caller, (parent.gfid, name), &directory, hashed).await?;
+            self.rmdir_at(caller, hashed, parent.gfid, name, directory.gfid).await
         };
         let removed = self.protected(hashed, (parent.gfid, name), remove).await;
         if removed.is_err() && self.is_distributed() {
@@ -334,14 +355,14 @@ impl Volume {
         removed
     }
 
-    /// Removes a directory from all subvolumes but the one that has its metadata, which is returned. The caller protects the name.
+    /// Removes a directory from all subvolumes but the `last`, where its name hashes to. The caller protects the name.
     pub(super) async fn rmdir_but_one(
         &self,
         caller: &Caller<'_>,
         (parent, name): (Gfid, &[u8]),
         directory: &Inode,
-    ) -> Result<usize, Errno> {
-        let last = directory.subvolume();
+        last: usize,
+    ) -> Result<(), Errno> {
         if self.is_distributed() && !self.instance(last, directory.gfid).has_name(parent, name).await? {
             return Err(Errno::STALE);
         }
@@ -351,7 +372,7 @@ impl Volume {
         {
             optional(removed)?;
         }
-        Ok(last)
+        Ok(())
     }
 
     async fn rmdir_at(

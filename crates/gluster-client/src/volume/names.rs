@@ -108,7 +108,6 @@ impl Volume {
         (mode, umask): (u32, u32),
     ) -> Result<(Arc<Handle>, Iatt), Errno> {
         let caller = &self.at_this_time(caller, CTIME | MTIME | ATIME | PARENT);
-        let connected: Vec<_> = self.subvolumes.iter().map(|subvolume| subvolume.connected()).collect();
         let (at, answers) = self
             .make(caller, parent, (name, FILE), true, |xdata| {
                 let (parent, name) = (parent.gfid, name.into());
@@ -126,11 +125,11 @@ impl Volume {
         for (member, answer) in answers.each() {
             fds[member] = answer.read::<Reply<'_, Created>>()?.0.body.fd as i64;
         }
-        let made = answers.created;
+        let (made, connected) = (answers.created, answers.connected.clone().ok_or(Errno::NOTCONN)?);
         let best = answers.into_best(Members::NONE)?;
         let attributes = best.read::<Reply<'_, Created>>()?.0.body.attributes;
         let inode = self.know_new(at, &attributes, made);
-        Ok((Handle::new(inode, flags, Fds::new(at, fds), connected[at].clone()), attributes))
+        Ok((Handle::new(inode, flags, Fds::new(at, fds), connected), attributes))
     }
 
     /// Makes a pipe, a socket, a device, or a file that is not opened.

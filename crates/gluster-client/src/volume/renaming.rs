@@ -202,10 +202,10 @@ impl Volume {
         self.confirm(caller, old, Some(source)).await?;
         self.confirm(caller, new, target).await?;
         // Any subvolume may find the target not empty, and none can bring it back once it is replaced.
-        let first = match target {
-            Some(target) => self.rmdir_but_one(caller, (new.parent, new.name), target).await?,
-            None => new.belongs,
-        };
+        let first = new.belongs;
+        if let Some(target) = target {
+            self.rmdir_but_one(caller, (new.parent, new.name), target, first).await?;
+        }
         let xdata = &Dict::default();
         self.rename_at(caller, first, old, new, target, xdata).await?;
         let others = (0..self.subvolumes.len()).filter(|at| *at != first);

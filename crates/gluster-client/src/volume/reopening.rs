@@ -28,7 +28,9 @@ impl Volume {
         let is_elsewhere = || handle.fds().subvolume != handle.inode.subvolume();
         if handle.connected().epoch != self.port.epoch() || is_elsewhere() {
             let _turn = handle.turn.lock().await;
-            self.open_anew(handle).await;
+            if !handle.is_closed() {
+                self.open_anew(handle).await;
+            }
         }
         if handle.has_lost_locks() { Err(Errno::BADFD) } else { Ok(handle.fds()) }
     }

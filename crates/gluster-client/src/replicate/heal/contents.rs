@@ -79,6 +79,11 @@ impl Replicate {
         let direction = self.direction_of(job, seen, Counter::Data);
         let sources = direction.sources;
         let complete = sources.and(self.with_contents());
+        // A clean arbiter must not keep the one good copy from being forgiven.
+        let forgiven = direction.forgiven.and(self.with_contents());
+        if complete.is_empty() && forgiven.len() == 1 {
+            return forgiven;
+        }
         if complete.is_empty() {
             // Copies that are all empty cannot differ. Otherwise an arbiter knows of missed writes, but cannot supply them.
             let is_empty = !job.is_partial() && seen.iter().all(|seen| seen.attributes.size == 0);

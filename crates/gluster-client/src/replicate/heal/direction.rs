@@ -16,6 +16,8 @@ pub(super) struct Blames {
 pub(super) struct Direction {
     /// They miss nothing. None: each misses something that another one has.
     pub sources: Members,
+    /// They have missed nothing that was acknowledged, though a client may have begun to blame them.
+    pub forgiven: Members,
     /// Whom a source says to have missed something.
     pub sinks: Members,
     /// So many changes each brick knows of whose end it does not know.
@@ -55,7 +57,7 @@ impl Blames {
             }
             count
         });
-        Direction { sources, sinks, witness: witness.collect() }
+        Direction { sources, forgiven, sinks, witness: witness.collect() }
     }
 }
 

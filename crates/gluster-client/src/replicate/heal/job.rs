@@ -107,7 +107,12 @@ impl Replicate {
             return self.direction(seen, counter);
         }
         let sinks = job.members.and(blamed(seen, counter));
-        Direction { sources: job.members.minus(sinks), sinks, witness: vec![0; seen.len()] }
+        Direction {
+            sources: job.members.minus(sinks),
+            forgiven: Members::NONE,
+            sinks,
+            witness: vec![0; seen.len()],
+        }
     }
 
     /// Adds `by` to what the brick `on` records against the bricks `whom`.

@@ -106,10 +106,19 @@ impl Crawl<'_> {
                 stack.pop();
                 continue;
             };
-            let parent = parent.gfid;
+            let (above, parent) = (Arc::clone(parent), parent.gfid);
             let visit = async {
                 let (directory, _) =
-                    self.volume.find_directory(&maintainer(), Place::Name(parent, &name), gfid).await?;
+                    match self.volume.find_directory(&maintainer(), Place::Name(parent, &name), gfid).await {
+                        // It has been replaced, or lacks its gfid somewhere.
+                        Err(Errno::AGAIN | Errno::NODATA) => {
+                            Box::pin(self.volume.lookup(&maintainer(), &above, &name)).await?
+                        }
+                        found => found?,
+                    };
+                if !directory.is_directory() {
+                    return Err(Errno::NOENT);
+                }
                 Ok((self.visit(&directory).await?, directory))
             };
             let visited = optional(visit.await);

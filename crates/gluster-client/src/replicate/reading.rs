@@ -1,0 +1,64 @@
+//! Requests that one brick answers for all.
+
+use gluster_format::fop::Request;
+use gluster_format::rpc::Caller;
+
+use super::{Counter, Replicate};
+use crate::Errno;
+use crate::inode::Inode;
+use crate::members::Members;
+use crate::port::Answer;
+
+impl Replicate {
+    /// Asks one that misses nothing; another one, if that is lost.
+    pub async fn read<'r>(
+        &self,
+        inode: &Inode,
+        caller: &Caller<'_>,
+        counter: Counter,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Answer, Errno> {
+        self.read_from(inode, caller, counter, request).await.map(|(_, answer)| answer)
+    }
+
+    /// The same, and which one it was.
+    pub async fn read_from<'r>(
+        &self,
+        inode: &Inode,
+        caller: &Caller<'_>,
+        counter: Counter,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<(usize, Answer), Errno> {
+        loop {
+            let epoch = self.port.epoch();
+            match self.try_to_read(inode, caller, counter, &request).await {
+                // Others are there now.
+                Err(Errno::IO | Errno::NOTCONN) if self.port.epoch() != epoch => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn try_to_read<'r>(
+        &self,
+        inode: &Inode,
+        caller: &Caller<'_>,
+        counter: Counter,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<(usize, Answer), Errno> {
+        let readable = self.readable(inode).await?;
+        let mut members = self.read_candidates(inode, readable, counter);
+        if members.is_empty() {
+            // Each misses something that another one has.
+            return Err(Errno::IO);
+        }
+        while let Some(place) = self.read_child(&inode.gfid, members, readable) {
+            let one = Members::one(place);
+            match self.measured(place, self.ask(one, caller, &[], &request)).await.into_best(one) {
+                Err(Errno::NOTCONN) => members = members.minus(one),
+                answer => return Ok((place, answer?)),
+            }
+        }
+        Err(Errno::NOTCONN)
+    }
+}
