@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use super::history::Id;
+use super::history::{Id, Key, View};
+use super::shape::Replication;
 use super::world::{Connection, Effect, Event, TO_BRICK, TO_CLIENT, World};
 
 /// Calls that change nothing are hit so many times less often.
@@ -58,6 +59,20 @@ impl World {
             && self.shape.replicas() > 1
             && self.history.is_condemned(inode)
             && self.has_lost_copy(inode)
+    }
+
+    /// Whether the only copy that no changelog blames may be gone, so that nothing can be healed from it.
+    pub fn may_lack_source(&self, inode: Id) -> bool {
+        self.is_remnant(inode)
+            || self.shape.replication == Replication::Arbiter && self.history.is_creation_exposed(inode)
+    }
+
+    /// Whether a brick may lack a name that is one of several inodes': a healer replaces one by another in two steps.
+    pub fn may_be_half_healed(&self, key: Key, view: View) -> bool {
+        self.had_fault
+            && self.shape.replicas() > 1
+            && matches!(key, Key::Name(..))
+            && self.history.possible(key, view).len() > 1
     }
 
     fn disconnect(&mut self, client: usize, brick: usize) {

@@ -294,6 +294,11 @@ impl History {
             .collect()
     }
 
+    /// Whether a power cut may have undone an inode's creation on some bricks.
+    pub fn is_creation_exposed(&self, inode: Id) -> bool {
+        self.operations.iter().any(|operation| operation.id == inode && operation.is_exposed)
+    }
+
     /// Whether a program has asked for the removal of an inode. If only a part of that is done, it may have hit just the good copies.
     pub fn is_condemned(&self, inode: Id) -> bool {
         self.operations.iter().any(|operation| self.victims(operation).contains(&inode))

@@ -253,18 +253,21 @@ impl Mount {
         if self.world().had_power_cut && self.world().is_stormy {
             return Ok(names);
         }
+        let view = view();
         for name in FILES.into_iter().chain(DIRECTORIES) {
             let key = Key::Name(directory.id(), name);
             match names.iter().find(|(other, _)| *other == name) {
-                Some((_, Some(value))) => self.observe("readdir", key, view(), *value),
+                Some((_, Some(value))) => self.observe("readdir", key, view, *value),
                 Some(_) => {
-                    let (view, world) = (view(), self.world());
+                    let world = self.world();
                     assert!(
                         world.history.possible(key, view) != [NOTHING] || world.is_remnant(key.inode()),
                         "readdir has {key:?}"
                     );
                 }
-                None if is_whole => self.observe("readdir", key, view(), NOTHING),
+                None if is_whole && !self.world().may_be_half_healed(key, view) => {
+                    self.observe("readdir", key, view, NOTHING)
+                }
                 None => {}
             }
         }

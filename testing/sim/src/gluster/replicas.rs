@@ -87,6 +87,11 @@ impl World {
         })
     }
 
+    /// Inodes that are marked on any brick.
+    pub fn unhealed(&self) -> Vec<Id> {
+        (0..self.shape.bricks()).flat_map(|brick| self.marked(brick)).collect()
+    }
+
     /// Inodes that a brick's changelogs call dirty or pending.
     pub fn marked(&self, brick: usize) -> Vec<Id> {
         Replica::of(self, brick).marked

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gluster_client::{BrickPlace, Errno};
 
 use super::MS;
-use super::history::{Id, Key, View};
+use super::history::{Id, Key, NOTHING, View};
 use super::mount::{DIRECTORIES, FILES, Mount};
 use super::shape::Phase;
 use super::stage::{Stage, rebalance};
@@ -48,9 +48,10 @@ impl Stage {
         if failures == Ok(0) {
             return self.remount(Phase::After);
         }
-        // It leaves two files of one name to the administrator.
+        // It leaves two files of one name, and split brains, to the administrator.
+        let world = self.world.lock();
         assert!(
-            failures.is_ok() && self.world.lock().history.may_have_doubles(),
+            failures.is_ok() && (world.history.may_have_doubles() || !world.unhealed().is_empty()),
             "the rebalance ends with {failures:?}"
         );
     }
@@ -64,15 +65,26 @@ impl Stage {
         self.wait(20 * MS);
     }
 
-    /// The bricks' indices alone lead the daemon to everything that a changelog tells of, and none of it is in split brain.
+    /// The bricks' indices lead the daemon to everything that a changelog tells of, and none of it is in split brain.
     fn heal_marked(&mut self) {
         for round in 0.. {
             let mut is_clean = true;
             for brick in 0..self.shape.bricks() {
                 let marked = self.world.lock().marked(brick);
                 if !marked.is_empty() {
-                    assert!(round < ROUNDS_MAX, "{marked:?} on b{brick} is never healed");
-                    self.sweep(brick, false);
+                    let world = self.world.lock();
+                    if round >= ROUNDS_MAX {
+                        assert!(
+                            marked.iter().all(|inode| world.may_lack_source(*inode)),
+                            "{marked:?} on b{brick} is never healed"
+                        );
+                        continue;
+                    }
+                    // An inode can wait for a name that no changelog tells of.
+                    let is_full = round == ROUNDS_MAX / 2
+                        && world.differences().iter().any(|(key, _)| matches!(key, Key::Name(..)));
+                    drop(world);
+                    self.sweep(brick, is_full);
                     is_clean = false;
                 }
             }
@@ -87,7 +99,8 @@ impl Stage {
     fn heal_unmarked(&mut self) {
         for round in 0.. {
             let world = self.world.lock();
-            let mut differences = world.differences();
+            let (mut differences, unhealed) = (world.differences(), world.unhealed());
+            differences.retain(|(key, _)| !unhealed.contains(&key.inode()));
             for (key, values) in &differences {
                 let is_data = matches!(key, Key::Block(..) | Key::Covers(..));
                 assert!(
@@ -95,7 +108,8 @@ impl Stage {
                     "replicas differ unmarked: {key:?} is {values:?}"
                 );
                 // What one of several subvolumes has is not what the volume has.
-                let possible = world.history.possible(*key, View::since(world.now));
+                let mut possible = world.history.possible(*key, View::since(world.now));
+                possible.extend(world.may_be_half_healed(*key, View::since(world.now)).then_some(NOTHING));
                 let is_legal = self.shape.subvolumes > 1
                     || world.is_remnant(key.inode())
                     || values.iter().all(|value| possible.contains(value));
@@ -128,7 +142,10 @@ impl Mount {
                 }
                 let Some(found) = self.lookup(&directory, name).await? else { continue };
                 names.push((name, found.id()));
-                self.stat(&found).await?;
+                match self.stat(&found).await {
+                    Err(Errno::IO) if self.world().may_lack_source(found.id()) => continue,
+                    done => done?,
+                }
                 if found.inode.is_directory() { directories.push(found) } else { self.cat(&found).await? }
             }
             let mut listed = self.list(&directory).await?;

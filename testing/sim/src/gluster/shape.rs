@@ -173,6 +173,10 @@ impl Shape {
             subvolumes.push(format!("v-replicate-{subvolume}"));
         }
         text += "volume v-dht\n type cluster/distribute\n";
+        // It trusts the hashed subvolume, which may lose a directory or a link file with its power.
+        if self.faults.contains(&Fault::PowerCut) {
+            text += " option lookup-optimize off\n";
+        }
         if (self.rebalance, phase) == (Some(Rebalance::RemoveBrick), Phase::During) {
             text += &format!(" option decommissioned-bricks {}\n", subvolumes[self.subvolumes - 1]);
         }
