@@ -303,6 +303,10 @@ impl Brick {
             }
         }
         let object = if is_directory {
+            if is_same {
+                // After a crash a heal had made it a second time, and that one may be the one that is open.
+                self.tree.forget(&gfid);
+            }
             self.tree.add_directory(&gfid, &new.gfid, &request.new_name)?;
             drop(turn);
             self.tree.directory(&gfid)?.object()

@@ -19,6 +19,7 @@ pub(crate) mod rebalance;
 mod renaming;
 mod reopening;
 mod resuming;
+mod rmdir;
 mod space;
 mod split_brain;
 

@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::changelog::Verdict;
 use super::{Answers, Counter, Held, Lock, Replicate};
 use crate::Errno;
+use crate::connected::Connected;
 use crate::inode::SYMBOLIC_LINK;
 use crate::members::Members;
 
@@ -42,34 +43,50 @@ impl Replicate {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Answers, Errno> {
         if self.bricks.len() == 1 {
-            // A mover reads the mode and writes it back under this lock. Upstream's clients take none on a single brick.
-            let is_chmod = matches!(request(0), Request::SetAttr(set) if set.attributes.mode != 0);
-            let held = if is_chmod { Some(Box::pin(self.lock(change.locks)).await?) } else { None };
-            let connected = Some(self.connected());
-            let answers = Answers { connected, ..self.ask(self.all(), caller, &[], request).await };
-            held.into_iter().for_each(|held| self.unlock(held));
-            return if answers.succeeded().is_empty() { Err(answers.error()) } else { Ok(answers) };
+            return self.change_single(self.connected(), caller, request).await;
         }
         let held = self.lock(std::mem::take(&mut change.locks)).await?;
-        let done = async {
-            let marked = if held.members == self.all() {
-                None
-            } else {
-                Some(Box::pin(self.pre_op(&held, &change)).await?)
-            };
-            let whom = marked.map_or(held.members, |verdict| verdict.told);
-            let mut answers = self.ask_on(&held.connected, whom, caller, &[], &request).await;
-            // A stale brick may have another inode under the name, and then moves that.
-            let names_inode = change.creates.is_some() || matches!(request(0), Request::Rename(_));
-            let concluded = self.conclude(&held, &change, marked, &mut answers, names_inode).await;
-            if concluded.is_err() && matches!(request(0), Request::Create(_)) {
-                self.close_created(&held, &answers);
-            }
-            concluded.map(|()| Answers { connected: Some(held.connected.clone()), ..answers })
-        };
-        let done = done.await;
+        let done = self.change_under(&held, caller, &change, request).await;
         self.unlock(held);
         done
+    }
+
+    async fn change_single<'r>(
+        &self,
+        connected: Connected,
+        caller: &Caller<'_>,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Answers, Errno> {
+        let answers = self.ask_on(&connected, self.all(), caller, &[], request).await;
+        if answers.succeeded().is_empty() {
+            Err(answers.error())
+        } else {
+            Ok(Answers { connected: Some(connected), ..answers })
+        }
+    }
+
+    /// The same for a caller that has taken the change's locks itself.
+    pub async fn change_under<'r>(
+        &self,
+        held: &Held<'_>,
+        caller: &Caller<'_>,
+        change: &Change<'_>,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Answers, Errno> {
+        if self.bricks.len() == 1 {
+            return self.change_single(held.connected.clone(), caller, request).await;
+        }
+        let marked =
+            if held.members == self.all() { None } else { Some(Box::pin(self.pre_op(held, change)).await?) };
+        let whom = marked.map_or(held.members, |verdict| verdict.told);
+        let mut answers = self.ask_on(&held.connected, whom, caller, &[], &request).await;
+        // A stale brick may have another inode under the name, and then moves that.
+        let names_inode = change.creates.is_some() || matches!(request(0), Request::Rename(_));
+        let concluded = self.conclude(held, change, marked, &mut answers, names_inode).await;
+        if concluded.is_err() && matches!(request(0), Request::Create(_)) {
+            self.close_created(held, &answers);
+        }
+        concluded.map(|()| Answers { connected: Some(held.connected.clone()), ..answers })
     }
 
     fn close_created(&self, held: &Held<'_>, answers: &Answers) {

@@ -202,13 +202,28 @@ impl Replicate {
         let mut readable = Readable { data, metadata: unblamed(Counter::Metadata), epoch };
         self.review(gfid, mode, there, &mut readable);
         let choice = readable.is_split().then(|| self.split_brain_choice(&gfid)).flatten();
-        let best = |first: Members, second: Members| {
-            let rank = |at: usize| (choice != Some(at), !first.has(at), !second.has(at));
+        let best = |counter, first: Members, second: Members| {
+            // If all are blamed, a heal will forgive a brick that too few blame.
+            let accusers = |at| {
+                replies
+                    .iter()
+                    .filter(|(_, reply)| self.blamed_in(&reply.xdata, counter).has(at))
+                    .map(|(by, _)| *by)
+                    .collect()
+            };
+            let is_convicted = |at| {
+                first.is_empty()
+                    && (self.has_quorum(accusers(at))
+                        || counter == Counter::Data && !self.with_contents().has(at))
+            };
+            let rank = |at: usize| (choice != Some(at), !first.has(at), is_convicted(at), !second.has(at));
             &replies.iter().min_by_key(|(at, _)| rank(*at)).expect("a quorum has it").1
         };
         // One brick may have the contents and another one the permissions.
-        let (contents, reply) =
-            (best(readable.data, readable.metadata), best(readable.metadata, readable.data));
+        let (contents, reply) = (
+            best(Counter::Data, readable.data, readable.metadata),
+            best(Counter::Metadata, readable.metadata, readable.data),
+        );
         let Iatt { mode, uid, gid, .. } = reply.body.pre;
         let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
         Ok(Found {

@@ -16,7 +16,7 @@ use super::{CTIME, MTIME, Volume, as_directory, merge};
 use crate::Errno;
 use crate::inode::Inode;
 use crate::members::Members;
-use crate::replicate::Counter;
+use crate::replicate::{Answers, Counter};
 
 /// `GF_SET_ATTR_*`
 const SET_MODE: i32 = 0x1;
@@ -163,10 +163,21 @@ impl Volume {
                     None => Request::SetAttr(SetAttr { gfid, attributes, valid, ..SetAttr::default() }),
                 }
             };
-            let change = self.metadata_change(at, inode.gfid, open.as_ref());
-            let answer =
-                self.subvolumes[at].change(caller, change, request).await?.into_best(Members::NONE)?;
-            Ok(answer.read::<Reply<'_, PrePost>>()?.0.body)
+            let (replicate, mut change) =
+                (&self.subvolumes[at], self.metadata_change(at, inode.gfid, open.as_ref()));
+            let body =
+                |answers: Answers| Ok(answers.into_best(Members::NONE)?.read::<Reply<'_, PrePost>>()?.0.body);
+            if changes.mode.is_none() || inode.is_directory() || !self.is_distributed() {
+                return body(replicate.change(caller, change, request).await?);
+            }
+            // With another mode, what a migration has left behind would pass for the file. A mover switches under this lock.
+            let held = replicate.lock(std::mem::take(&mut change.locks)).await?;
+            let done = match Box::pin(self.confirm_place(inode, at)).await {
+                Ok(()) => replicate.change_under(&held, caller, &change, request).await,
+                Err(errno) => Err(errno),
+            };
+            replicate.unlock(held);
+            body(done?)
         };
         let set_all = async |at: usize| {
             self.subvolumes[at].refuse_split_brain(inode).await?;

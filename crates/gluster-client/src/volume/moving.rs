@@ -140,6 +140,13 @@ impl Volume {
         }
     }
 
+    /// Fails with STALE if the file has left this subvolume.
+    pub(super) async fn confirm_place(&self, inode: &Inode, at: usize) -> Result<(), Errno> {
+        let is_plain =
+            optional(self.instance(at, inode.gfid).lookup().await)?.is_some_and(|found| found.link.is_none());
+        if !is_plain && self.has_moved(inode, at).await? { Err(Errno::STALE) } else { Ok(()) }
+    }
+
     /// Fails if that cannot be known: what was done may have been done to a copy that does not count any more.
     async fn has_moved(&self, inode: &Inode, from: usize) -> Result<bool, Errno> {
         Ok(self.is_distributed()

@@ -42,7 +42,9 @@ impl Volume {
     ) -> Result<(), Errno> {
         for _ in 0..ATTEMPTS_MAX {
             match self.try_to_rename(caller, old, new).await {
-                Err(Errno::AGAIN) => {}
+                Err(Errno::AGAIN) => {
+                    Box::pin(self.find_directory(caller, Place::Inode(new.0.gfid), new.0.gfid)).await?;
+                }
                 done => return done,
             }
         }
@@ -187,6 +189,16 @@ impl Volume {
         if is_so { Ok(()) } else { Err(Errno::AGAIN) }
     }
 
+    /// Fails with AGAIN if a name hashes elsewhere by now, where other clients lock and create it.
+    async fn confirm_layout(&self, entry: &Entry<'_>) -> Result<(), Errno> {
+        if !self.is_distributed() {
+            return Ok(());
+        }
+        let mut layout = self.empty_layout();
+        layout.parts[entry.belongs] = self.instance(entry.belongs, entry.parent).lookup().await?.part;
+        layout.subvolume(entry.name).map(drop).ok_or(Errno::AGAIN)
+    }
+
     /// On one subvolume first; if that works, on the others. If one of those refuses, it is undone.
     async fn rename_directory(
         &self,
@@ -201,6 +213,7 @@ impl Volume {
         }
         self.confirm(caller, old, Some(source)).await?;
         self.confirm(caller, new, target).await?;
+        self.confirm_layout(new).await?;
         // Any subvolume may find the target not empty, and none can bring it back once it is replaced.
         let first = new.belongs;
         if let Some(target) = target {
@@ -265,6 +278,7 @@ impl Volume {
     ) -> Result<(), Errno> {
         self.confirm(caller, old, Some(source)).await?;
         self.confirm(caller, new, target).await?;
+        self.confirm_layout(new).await?;
         let (has, had) = (source.subvolume(), target.map(Inode::subvolume));
         let none = &Dict::default();
         if has == new.belongs || had == Some(has) {
@@ -291,7 +305,10 @@ impl Volume {
                 linked => linked?,
             };
             if let Err(errno) = self.rename_at(caller, new.belongs, old, new, target, none).await {
-                if errno != Errno::NOTCONN {
+                // After these errors some replicas may have replaced the target.
+                if target.is_none()
+                    || ![Errno::NOTCONN, Errno::IO, Errno::NOENT, Errno::STALE].contains(&errno)
+                {
                     self.instance(has, source.gfid).unlink(new.parent, new.name, &[]).await?;
                 }
                 return Err(errno);

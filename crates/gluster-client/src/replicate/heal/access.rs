@@ -121,11 +121,7 @@ impl Replicate {
     /// passes on a request for `replica.split-brain-status`.
     pub async fn split_brain_attributes(&self, gfid: Gfid) -> Result<Iatt, Errno> {
         let found = self.lookup(&Caller::default(), Place::Inode(gfid)).await?;
-        if found.readable.is_split() && self.up() == self.all() {
-            Ok(found.attributes)
-        } else {
-            Err(Errno::IO)
-        }
+        if found.readable.is_split() && found.is_from_all { Ok(found.attributes) } else { Err(Errno::IO) }
     }
 
     /// The brick that an administrator has chosen to inspect an inode in split brain.

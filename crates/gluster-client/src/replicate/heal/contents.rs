@@ -10,7 +10,7 @@ use gluster_format::fop::{
 use super::{Healed, Job, Seen};
 use crate::Errno;
 use crate::members::Members;
-use crate::replicate::{Counter, Replicate};
+use crate::replicate::{Counter, METADATA_START, Replicate};
 
 /// A file up to this size is healed under a single lock, together with its metadata.
 const SMALL_FILE_BYTES: u64 = 128 << 10;
@@ -57,7 +57,7 @@ impl Replicate {
     /// Heals a file's contents. Resets `needs_metadata` if it has healed the metadata on the way.
     pub(super) async fn heal_contents(&self, job: &Job, needs_metadata: &mut bool) -> Result<Healed, Errno> {
         let alone = self.lock_if_free(job.members, self.healers_lock(job.gfid)).await?;
-        let mut large = None;
+        let (mut large, with_metadata) = (None, *needs_metadata);
         let begin = async {
             let Some(plan) = self.plan_contents(job).await? else { return Ok(Healed::InUse) };
             if plan.size(plan.source) <= SMALL_FILE_BYTES {
@@ -65,6 +65,14 @@ impl Replicate {
             }
             large = Some(plan);
             Ok(Healed::InUse)
+        };
+        let begin = Box::pin(begin);
+        let begin = async {
+            if with_metadata {
+                self.under(job, self.bytes(job.gfid, METADATA_START, 0), begin).await
+            } else {
+                begin.await
+            }
         };
         let mut healed = self.under(job, self.bytes(job.gfid, 0, 0), begin).await;
         if let Some(plan) = large {

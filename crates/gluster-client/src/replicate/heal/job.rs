@@ -60,7 +60,7 @@ impl Replicate {
         if self.connected().to == job.connections { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
-    /// A byte range in the domain of writers. The whole file, `(0, 0)`, includes the range that stands for metadata.
+    /// A byte range in the domain of writers. Bricks keep the range that stands for metadata apart, even from the whole file, `(0, 0)`.
     pub(super) fn bytes(&self, gfid: Gfid, start: u64, length: u64) -> Lock<'_> {
         Lock::Inode { domain: &self.name, gfid, range: (start, length), kind: LockKind::Write }
     }

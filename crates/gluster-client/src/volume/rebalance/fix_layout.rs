@@ -42,7 +42,13 @@ impl Volume {
                 }
                 part.take_if(|part| Some(*part) == old.parts[at]);
             }
-            self.write_layout(gfid, &changed).await.map(|()| new)
+            self.write_layout(gfid, &changed).await?;
+            if !old.has_ranges_of(&new) {
+                // Files are about to be placed by these ranges, and a power cut must not bring back the old ones.
+                let flush = (0..self.subvolumes.len()).map(|at| self.instance(at, gfid).sync_directory(gfid));
+                futures_util::future::join_all(flush).await.into_iter().collect::<Result<(), _>>()?;
+            }
+            Ok(new)
         };
         let updated = updated.await;
         self.unlock_layout(held);

@@ -3,6 +3,7 @@
 
 use gluster_format::Gfid;
 use gluster_format::brick::CHANGED;
+use gluster_format::iatt::Iatt;
 
 use super::copy::is_equal;
 use super::migrate::{Migration, clear_marks, empty_trash};
@@ -114,12 +115,14 @@ async fn unmark(source: Instance<'_>, recorded_mode: u32) -> Result<(), Errno> {
         Record::Source { mode: recorded_mode }.write(locked).await?;
         locked.remove_xattrs(&[LINK]).await?;
         // chown clears the set-group-ID bit of an executable, and leaves the sticky bit.
-        let is_marked = |replica: &Replica| {
-            is_phase_one(&replica.attributes)
-                || replica.attributes.mode & 0o1777 == recorded_mode & 0o777 | 0o1000
-        };
-        if let Some(marked) = locked.inspect().await?.into_iter().find(is_marked) {
-            locked.chmod(marked.attributes.mode & (!COPIED | recorded_mode)).await?;
+        let is_marked =
+            |found: &Iatt| is_phase_one(found) || found.mode & 0o1777 == recorded_mode & 0o777 | 0o1000;
+        if locked.inspect().await?.iter().any(|replica| is_marked(&replica.attributes)) {
+            // The marked replica may have missed a chmod.
+            let now = locked.lookup().await?.attributes;
+            locked
+                .chmod(if is_marked(&now) { now.mode & (!COPIED | recorded_mode) } else { now.mode })
+                .await?;
         }
         clear_marks(locked).await
     };
