@@ -51,9 +51,21 @@ impl Volume {
     /// Keeps a file from being moved, so that its names can be changed. Waits for a running migration, and ends an abandoned one. Returns
     /// the file's subvolume, and the lock there.
     pub(super) async fn pin(&self, inode: &Inode) -> Result<(usize, Held<'static>), Errno> {
+        self.pin_on(inode, None).await
+    }
+
+    /// The same; fails with AGAIN if the file is not on the `expected` subvolume.
+    pub(super) async fn pin_on(
+        &self,
+        inode: &Inode,
+        expected: Option<usize>,
+    ) -> Result<(usize, Held<'static>), Errno> {
         let lock = Lock::Inode { domain: FILES, gfid: inode.gfid, range: (0, 0), kind: LockKind::Write };
         for attempt in 1..=PIN_ATTEMPTS {
             let at = inode.subvolume();
+            if expected.is_some_and(|expected| expected != at) {
+                return Err(Errno::AGAIN);
+            }
             if let Some(held) = optional(self.subvolumes[at].lock(vec![lock.clone()]).await)? {
                 if !self.is_distributed() {
                     return Ok((at, held));

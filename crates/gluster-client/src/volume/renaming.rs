@@ -124,12 +124,13 @@ impl Volume {
         source: &Arc<Inode>,
         target: Option<&Arc<Inode>>,
     ) -> Result<Vec<(usize, Held<'static>)>, Errno> {
-        let mut files: Vec<&Arc<Inode>> = std::iter::once(source).chain(target).collect();
-        // Everybody locks in this order.
-        files.sort_by_key(|file| (&self.subvolumes[file.subvolume()].name, file.gfid));
+        let mut files: Vec<_> =
+            std::iter::once(source).chain(target).map(|file| (file.subvolume(), file)).collect();
+        // Everybody locks in this order, which changes when a file moves.
+        files.sort_by_key(|(at, file)| (&self.subvolumes[*at].name, file.gfid));
         let mut all = Vec::new();
-        for file in files {
-            match self.pin(file).await {
+        for (at, file) in files {
+            match self.pin_on(file, Some(at)).await {
                 Ok(pinned) => all.push(pinned),
                 // Nothing has to be there to be replaced.
                 Err(Errno::NOENT | Errno::STALE) if file.gfid != source.gfid => {}
