@@ -104,9 +104,8 @@ impl Site {
         self.on_both("tail -n 20 /var/log/glusterfs/v-rebalance.log || true")
     }
 
-    /// Spreads the files over a third pair, then empties the first.
-    fn grow_and_drain(&self, bricks: Maker) -> anyhow::Result<()> {
-        self.add(2, bricks)?;
+    /// Spreads the files over all pairs, then empties the first.
+    fn spread_and_drain(&self) -> anyhow::Result<()> {
         self.volume("rebalance v start force")?;
         self.succeed("rebalance v")?;
         self.volume(&format!("{} start", removal()))?;
@@ -183,7 +182,8 @@ fn every_kind_of_file(bricks: Maker) -> anyhow::Result<()> {
     let site = Site::new("replica 2", bricks)?;
     site.judge(include_str!("rebalance/tree.sh"))?;
     let (before, names) = (site.judge(DESCRIBE)?, site.judge("find tree | xargs")?);
-    site.grow_and_drain(bricks)?;
+    site.add(2, bricks)?;
+    site.spread_and_drain()?;
     site.commit()?;
     same(&site.judge(DESCRIBE)?, &before, "after remove-brick")?;
     site.add(3, bricks)?;
@@ -199,10 +199,13 @@ fn every_kind_of_file(bricks: Maker) -> anyhow::Result<()> {
 
 fn under_both_clients(replicas: &str, bricks: Maker) -> anyhow::Result<()> {
     let site = Site::new(replicas, bricks)?;
+    // These layouts leave out the new pair.
+    site.judge("mkdir v real")?;
+    site.add(2, bricks)?;
     site.0.mount("v", Maker::Ours)?;
     site.mount_real("real")?;
     site.under_load(&[("v", "appends names lists"), ("real", "appends names retries")], || {
-        site.grow_and_drain(bricks)
+        site.spread_and_drain()
     })
 }
 

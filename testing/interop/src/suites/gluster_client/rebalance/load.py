@@ -1,8 +1,7 @@
 """load.py DIRECTORY FLAG [WORD...]: changes files until FLAG is removed, and prints what they must contain. FLAG is created once they exist.
 
 With the word `lists`, every listing has to be exact; with `appends`, a log grows by O_APPEND; with `names`, files are renamed and replaced.
-`retries` is for the original's client, whose rename fails with ENOENT if the file has moved since its last lookup (`dht_rename_lookup_cbk`),
-and with EINVAL while it knows no subvolume for a name (`dht_rename`).
+`retries` is for the original's client, whose rename fails with ENOENT if the file has moved since its last lookup (`dht_rename_lookup_cbk`).
 """
 import hashlib, os, random, sys, time
 
@@ -37,7 +36,7 @@ class File:
             old, self.path = self.path, self.new_path()
             try:
                 os.rename(old, self.path)
-            except OSError:
+            except FileNotFoundError:
                 if "retries" not in words:
                     raise
                 time.sleep(2.1)  # Until the kernel's and the client's caches have expired.
@@ -52,7 +51,7 @@ class File:
         assert os.pread(self.fd, PIECE, offset) == self.contents[offset : offset + PIECE], f"{self.path} differs at {offset}"
 
 
-os.mkdir(directory)
+os.makedirs(directory, exist_ok=True)
 files = [File(BYTES, os.O_APPEND if "appends" in words and n % 3 == 0 else 0) for n in range(FILES)]
 small = [File(100) for _ in range(20)]
 open(flag, "w").close()
