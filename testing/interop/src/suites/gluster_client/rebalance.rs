@@ -22,10 +22,10 @@ pub(super) const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("remove-brick-refuses-to-lose-a-file", false, |_| refuses_to_lose_a_file()),
 ];
 
-/// All that programs can see of `tree`.
+/// All that programs can see of `tree`. The original's client reads nothing from a file of mode 1000 that it has not cached (`dht_readv2`).
 const DESCRIBE: &str = "find tree ! -type d | sort | xargs stat -c '%N %F %a %u:%g %s %h %i %t:%T %y'
     find tree -type d | sort | xargs stat -c '%n %a %u:%g %i %y'
-    find tree -type f | sort | xargs md5sum
+    find tree -type f ! -perm 1000 | sort | xargs md5sum
     find tree -type f -o -type d | sort | xargs getfattr -d -e hex -m '^user|^system.posix'";
 
 /// Two servers with the started volume `v` on two pairs of bricks.
@@ -192,6 +192,7 @@ fn every_kind_of_file(bricks: Maker) -> anyhow::Result<()> {
     // By name before any listing: in a committed layout the client asks the hashed subvolume only.
     site.judge(&format!("stat {names}"))?;
     same(&site.judge(DESCRIBE)?, &before, "tree")?;
+    same(&site.0.run(0, "cat /srv/b[123]/tree/a/sticky? | sort | xargs")?, "1 2 3 4 5 6\n", "mode 1000")?;
     let filled = site.on_both("find /srv/b?/tree -name 'sparse*' -printf '%k %p\\n' | awk '$1 > 64'")?;
     ensure!(filled.is_empty(), "holes were filled:\n{filled}");
     Ok(())
