@@ -18,7 +18,7 @@ macro_rules! workloads {
 }
 
 pub const SCENARIOS: &[Scenario<Ground>] = workloads![
-    // As with the original client, a rename does not update the ctime of the file that it replaces.
+    // Bricks do not update the ctime of a file that a rename replaces.
     "pjdfstest": concat!(include_str!("../gluster_servers/cases/pjdfstest.sh"), "grep -q '^Summary' report && echo others: $(grep 'FAILED$' report | grep -vc ^rename::to_multiply_linked)"), "others: 0\n";
     "fsx": include_str!("../gluster_servers/cases/fsx.sh"), &"All operations completed A-OK!\n".repeat(3);
     "untar": UNTAR, "the same\n";
