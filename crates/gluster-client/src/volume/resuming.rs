@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{LockCommand, LockRange, Lookup, PrePost, Rename, Reply, Read, ReadReply, Request, Write};
+use gluster_format::fop::{
+    LockCommand, LockRange, Lookup, PrePost, Read, ReadReply, Rename, Reply, Request, Write,
+};
 use gluster_format::rpc::Caller;
 
 use super::instance::optional;
@@ -148,7 +150,9 @@ impl Volume {
     ) -> Result<bool, Errno> {
         let caller = &self.at_this_time(&Caller::default(), CTIME | PARENT);
         let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
-for replicate in self.subvolumes.iter().filter(|replicate| replicate.size() > 1) { rename_on_laggards(replicate, caller, &old, &new).await?; }
+        for replicate in self.subvolumes.iter().filter(|replicate| replicate.size() > 1) {
+            rename_on_laggards(replicate, caller, &old, &new).await?;
+        }
         let (olds, news) = (self.copies(&old).await?, self.copies(&new).await?);
         let is_source = |(_, found): &&(usize, Found)| !found.is_link() && is_known(&found.attributes.gfid);
         // Once the old name is gone, the subvolume of the new name says which inode it has.
@@ -188,22 +192,39 @@ for replicate in self.subvolumes.iter().filter(|replicate| replicate.size() > 1)
 }
 
 /// Repeats a rename on the replicas that it has not reached. Healing would keep both names, or find a split brain at the new one.
-async fn rename_on_laggards(replicate: &Replicate, caller: &Caller<'_>, old: &Entry<'_>, new: &Entry<'_>) -> Result<(), Errno> {
+async fn rename_on_laggards(
+    replicate: &Replicate,
+    caller: &Caller<'_>,
+    old: &Entry<'_>,
+    new: &Entry<'_>,
+) -> Result<(), Errno> {
     let mut names = [(old.parent, old.name), (new.parent, new.name)];
     names.sort_unstable();
     let locks = names.map(|(directory, name)| Lock::Name { domain: &replicate.name, directory, name });
     let Some(held) = optional(replicate.lock(locks.into()).await)? else { return Ok(()) };
     let gfids = async |entry: &Entry<'_>| -> Vec<(usize, Gfid)> {
-        let request = |_| Request::Lookup(Lookup { parent: entry.parent, name: entry.name.into(), ..Lookup::default() });
+        let request = |_| {
+            Request::Lookup(Lookup { parent: entry.parent, name: entry.name.into(), ..Lookup::default() })
+        };
         let answers = replicate.ask(held.members, caller, &[], request).await;
-        answers.each().filter_map(|(at, answer)| Some((at, answer.read::<Reply<'_, PrePost>>().ok()?.0.body.pre.gfid))).collect()
+        answers
+            .each()
+            .filter_map(|(at, answer)| Some((at, answer.read::<Reply<'_, PrePost>>().ok()?.0.body.pre.gfid)))
+            .collect()
     };
     let (olds, news) = (gfids(old).await, gfids(new).await);
     let is_renamed = |gfid: Gfid| news.iter().any(|copy| copy.1 == gfid && !olds.contains(copy));
-    let laggards: Members = olds.iter().filter(|copy| is_renamed(copy.1) && !news.contains(copy)).map(|(at, _)| *at).collect();
+    let laggards: Members =
+        olds.iter().filter(|copy| is_renamed(copy.1) && !news.contains(copy)).map(|(at, _)| *at).collect();
     let request = |_| {
         let (old_name, new_name) = (old.name.into(), new.name.into());
-        Request::Rename(Rename { old_parent: old.parent, new_parent: new.parent, old_name, new_name, ..Rename::default() })
+        Request::Rename(Rename {
+            old_parent: old.parent,
+            new_parent: new.parent,
+            old_name,
+            new_name,
+            ..Rename::default()
+        })
     };
     let answers = replicate.ask(laggards, caller, &[], request).await;
     replicate.unlock(held);

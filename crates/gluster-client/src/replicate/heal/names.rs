@@ -338,6 +338,10 @@ impl Replicate {
             }
             _ => {
                 xdata.push(&b"glusterfs-internal-fop"[..], Value::Int(1));
+                if let Some(link) = wanted.xattrs.get(crate::layout::LINK.as_bytes()) {
+                    // Until its metadata is healed, a link file without this would pass for an empty data file.
+                    xdata.push(crate::layout::LINK.as_bytes(), Value::Binary(link.clone().into()));
+                }
                 let dev = attributes.device_number().into();
                 Request::MkNod(MkNod { parent, dev, mode, name: name.into(), xdata, ..MkNod::default() })
             }

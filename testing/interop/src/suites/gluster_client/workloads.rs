@@ -35,7 +35,9 @@ fn run(servers: Maker, script: &str, expected: &str) -> anyhow::Result<()> {
     let pool = stage(&[servers; 2])?;
     pool.mount("v", Ours)?;
     let path = std::env::var("PATH")?;
-    let script = format!("PATH='{path}'; mkdir /mnt/v/work && cd /mnt/v/work || exit\n{script}");
+    let script = format!(
+        "exec 2>&1; PATH='{path}'; mkdir /mnt/v/work && cd /mnt/v/work || exit\nbash <<'END'\n{script}\nEND"
+    );
     let said = pool.run_at_client(&script).with_context(|| logs(&pool))?;
     ensure!(said.contains(expected), "{expected:?} is not in:\n{said}");
     Ok(())
