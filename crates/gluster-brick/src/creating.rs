@@ -141,7 +141,8 @@ impl Brick {
         let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
         let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
         // A pointer to a file that this brick has under another name is one more name of it.
-        let existing = match request.xdata.contains("glusterfs-internal-fop") {
+        // Asked anew for the second attempt: the name that gave way may have been its last.
+        let existing = || match request.xdata.contains("glusterfs-internal-fop") {
             true => self.inode(&gfid).ok().or_else(|| self.opened.any_object(&gfid)),
             false => None,
         };
@@ -152,7 +153,7 @@ impl Brick {
             kind => kind,
         };
         let make = || -> Result<bool> {
-            if let Some(object) = &existing {
+            if let Some(object) = &existing() {
                 let is_linked = linked(self.relink(object, &gfid, &directory, &request.name))?;
                 if is_linked {
                     entitle(object, &directory, &request.name, &request.xdata)?;

@@ -204,6 +204,12 @@ impl Handler {
             _ if request.unique.is_resent() => Box::pin(self.answer_resent(&request, &promise)).await,
             _ => self.answer(&request, &promise).await,
         };
+        if let (Err(Errno::NOENT), Operation::Open(_) | Operation::Readlink | Operation::Getattr(_)) =
+            (&outcome, request.operation)
+        {
+            // The inode is gone, but its name may be another one's now: this makes the kernel look it up again.
+            outcome = Err(Errno::STALE);
+        }
         self.check_pages(&promise, &request, &mut outcome).await;
         let outcome = self.with_timeouts(&promise, &request, outcome);
         call.answer(outcome);

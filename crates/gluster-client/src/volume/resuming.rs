@@ -155,8 +155,13 @@ impl Volume {
         }
         let (olds, news) = (self.copies(&old).await?, self.copies(&new).await?);
         let is_source = |(_, found): &&(usize, Found)| !found.is_link() && is_known(&found.attributes.gfid);
-        // Once the old name is gone, the subvolume of the new name says which inode it has.
-        let moved = || news.iter().find(|(at, _)| *at == new.belongs).or_else(|| news.iter().find(is_source));
+        // Once the old name is gone, the subvolume of the new name says which inode it has, unless its link file leads nowhere.
+        let named = news.iter().find(|(at, _)| *at == new.belongs).map(|(_, found)| found.attributes.gfid);
+        let moved = || {
+            news.iter()
+                .filter(|(_, found)| !found.is_link())
+                .min_by_key(|(_, found)| Some(found.attributes.gfid) != named)
+        };
         let Some((_, source)) = olds.iter().find(is_source).or_else(moved) else { return Ok(false) };
         let gfid = source.attributes.gfid;
         let is_same = |(_, found): &&(usize, Found)| found.attributes.gfid == gfid;

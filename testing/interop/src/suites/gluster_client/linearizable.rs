@@ -33,8 +33,8 @@ const KILL_BRICK: &str =
 
 /// Each kind of work runs alone first, which gives the most contention, and then all together.
 const KINDS: &str = "data,log,replace,listing,locks,owner";
-const ALONE_MS: u32 = 1500;
-const TOGETHER_MS: u32 = 4000;
+const ALONE_MS: u32 = 3000;
+const TOGETHER_MS: u32 = 6000;
 
 /// Fewer operations prove nothing.
 const OPERATIONS_MIN: usize = 20;
