@@ -295,7 +295,16 @@ impl Volume {
                 return Err(Errno::ISDIR);
             }
             let layout = self.layout(caller, parent).await?;
-            let pinned = if layout.is_migrating() { Some(Box::pin(self.pin(&inode)).await?) } else { None };
+            // GlusterFS's bricks hold an UNLINK back while another client has the inode locked (`pl_inode_remove_prepare`). A rename
+            // locks the inode before the name, so this has to do the same.
+            let may_wait = self.is_distributed() && !self.subvolumes[inode.subvolume()].has_leases();
+            let mut pinned = None;
+            if may_wait || layout.is_migrating() {
+                pinned = super::instance::optional(Box::pin(self.pin(&inode)).await)?;
+                if pinned.is_none() {
+                    continue;
+                }
+            }
             let removed =
                 self.unlink_found(caller, &inode, (parent.gfid, name), layout.subvolume(name)).await;
             self.unpin(pinned);

@@ -62,9 +62,12 @@ fn run(servers: Maker, mounts: [&str; MOUNTS], fault: Option<&str>) -> anyhow::R
 fn round(pool: &Pool, kinds: &str, ms: u32, fault: Option<&str>) -> anyhow::Result<()> {
     let program = std::env::current_exe()?.display().to_string();
     pool.run_at_client(&format!("{program} prepare /mnt/0/{kinds}"))?;
+    // While a change of a name or owner runs, other threads of that mount may still hit the kernel's cache (docs/gluster-mount.md).
+    let threads = if kinds.contains("owner") || kinds.contains("replace") { 1 } else { 2 };
     let work = &|number: usize| -> anyhow::Result<Vec<Event>> {
-        let line =
-            format!("{program} work /mnt/{number}/{kinds} --worker {number} --ms {ms} --kinds {kinds}");
+        let line = format!(
+            "{program} work /mnt/{number}/{kinds} --worker {number} --threads {threads} --ms {ms} --kinds {kinds}"
+        );
         pool.run_at_client(&line)?.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
     };
     let events = std::thread::scope(|scope| {
