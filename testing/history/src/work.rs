@@ -294,7 +294,8 @@ impl<'a> Thread<'a> {
             Act::Replace(number, value) => {
                 let draft = top.join(format!("names/draft-{value}"));
                 symlink(value.to_string(), &draft)?;
-                return named(std::fs::rename(draft, name(number)));
+                std::fs::rename(draft, name(number))?;
+                self.sync_directory("names")?;
             }
             Act::Remove(number) => return named(std::fs::remove_file(name(number))),
             Act::Rename(from, to) => {
