@@ -24,13 +24,13 @@ use gluster_format::fop::Request;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use crate::Errno;
 use crate::connected::Connected;
 use crate::graph::Subvolume;
 use crate::inode::{FILE, Inode, kind};
 use crate::layout::{LAYOUT, LINK, METADATA, Part, VOLUME_COMMIT};
 use crate::members::Members;
 use crate::port::Port;
+use crate::{Errno, Moment};
 
 pub(crate) use answers::Answers;
 pub(crate) use change::Change;
@@ -95,7 +95,7 @@ pub(crate) struct Readable {
     pub data: Members,
     pub metadata: Members,
     /// When that was so.
-    epoch: u64,
+    epoch: (u64, Moment),
 }
 
 /// Where something is looked up.
@@ -320,8 +320,8 @@ impl Replicate {
     }
 
     /// Changes whenever what was readable may not be any more.
-    fn trust_epoch(&self) -> u64 {
-        self.port.epoch() + self.distrusted.load(Ordering::Acquire)
+    fn trust_epoch(&self) -> (u64, Moment) {
+        (self.port.epoch() + self.distrusted.load(Ordering::Acquire), Moment::now())
     }
 
     /// These bricks have just been blamed. One that is away changes the port's epoch when it returns.
@@ -335,11 +335,14 @@ impl Replicate {
     pub async fn readable(&self, inode: &Inode) -> Result<Readable, Errno> {
         if self.bricks.len() == 1 {
             let one = Members::one(0);
-            return Ok(Readable { data: one, metadata: one, epoch: 0 });
+            return Ok(Readable { data: one, metadata: one, ..Readable::default() });
         }
         let known = inode.readable(self.at);
+        // Another client recalls the leases before it blames a brick.
+        let is_current =
+            |(epoch, since)| epoch == self.trust_epoch().0 && self.keeps_leases(&inode.gfid, since);
         // A split brain may be resolved at any time.
-        if let Some(known) = known.filter(|known| known.epoch == self.trust_epoch() && !known.is_split()) {
+        if let Some(known) = known.filter(|known| is_current(known.epoch) && !known.is_split()) {
             return Ok(known);
         }
         let (caller, place) = (Caller::default(), Place::Inode(inode.gfid));

@@ -130,12 +130,16 @@ impl Replicate {
         if !progress.is_torn && progress.changes > progress.synced {
             let mut stable = grip.connected.lasting();
             if self.ensures_durability && progress.overwritten > progress.synced {
+                // All calls of a connection wait behind what is deferred.
+                let is_brief = progress.changes - progress.synced == 1;
                 let request = |at: usize| {
                     Request::Fsync(Fsync {
                         gfid: grip.gfid,
                         fd: grip.fds[at],
                         data_only: 1,
-                        xdata: Dict::from_iter([(BEFORE_POST_OP.as_bytes(), Value::Int(1))]),
+                        xdata: Dict::from_iter(
+                            is_brief.then_some((BEFORE_POST_OP.as_bytes(), Value::Int(1))),
+                        ),
                     })
                 };
                 stable = self

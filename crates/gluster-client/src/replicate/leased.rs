@@ -8,7 +8,7 @@ use gluster_format::rpc::Caller;
 
 use super::Replicate;
 use crate::inode::Inode;
-use crate::session::{Listed, Session};
+use crate::session::{Cover, Listed, Moment, Session};
 
 impl Replicate {
     fn with_session<T>(
@@ -24,6 +24,12 @@ impl Replicate {
     /// Whether leases are agreed with all members that are connected.
     pub fn has_leases(&self) -> bool {
         self.up().iter().all(|member| self.with_session(member, |_, _| Some(())).is_some())
+    }
+
+    /// Whether each member that grants leases has leased an inode ever since a moment.
+    pub(super) fn keeps_leases(&self, gfid: &Gfid, since: Moment) -> bool {
+        let cover = |member| self.with_session(member, |session, _| Some(session.cover(gfid, since)));
+        self.all().iter().filter_map(cover).all(|cover| matches!(cover, Cover::Until(_)))
     }
 
     /// Has the sessions of all members learn what is in a directory, as far as they can.

@@ -7,10 +7,10 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::{Answers, Counter, DIRTY, Found, Lock, Place, Readable, Replicate};
-use crate::Errno;
 use crate::inode::{DIRECTORY, FILE, kind};
 use crate::layout::{LAYOUT, LINK, METADATA, Part, VOLUME_COMMIT};
 use crate::members::Members;
+use crate::{Errno, Moment};
 
 /// The replies of the bricks that have what was looked up, by their places.
 type Replies<'a> = Vec<(usize, Reply<'a, PrePost>)>;
@@ -188,7 +188,7 @@ impl Replicate {
     }
 
     /// What the replies about one inode come to. Fails with NOTCONN unless a quorum has it: fewer may not know that they are stale.
-    fn found(&self, replies: &Replies<'_>, epoch: u64) -> Result<Found, Errno> {
+    fn found(&self, replies: &Replies<'_>, epoch: (u64, Moment)) -> Result<Found, Errno> {
         let there = places(replies);
         if !self.has_quorum(there) {
             return Err(Errno::NOTCONN);
