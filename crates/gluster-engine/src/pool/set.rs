@@ -90,7 +90,9 @@ impl Pool {
         self.change_volume(name, |volume| {
             volume.options.retain(|(own, _)| key.is_some_and(|key| own != key));
             // Upstream gives back what every volume begins with, but not what it set for replicas alone at the beginning.
-            for (own, value) in standard_options(volume.is_replicated()).into_iter().rev() {
+            // Once it has run, names may be missing that granular healing has no record of.
+            let is_granular = volume.is_replicated() && volume.state == State::Created;
+            for (own, value) in standard_options(is_granular).into_iter().rev() {
                 let is_reset = key.is_none_or(|key| own == key) && own != "performance.client-io-threads";
                 if is_reset && !volume.options.iter().any(|(there, _)| *there == own) {
                     volume.options.insert(0, (own, value));
