@@ -117,13 +117,19 @@ impl Opened {
     }
 
     /// An inode that is open and not parked: a client that asks for a parked one has to look on other bricks.
+    /// Not a directory: once removed it is gone, and a heal may make it again.
     pub fn object(&self, gfid: &Gfid) -> Option<Object> {
         self.any_object(gfid).filter(|_| !self.all().parked.contains_key(gfid))
     }
 
     /// An inode that is open.
     pub fn any_object(&self, gfid: &Gfid) -> Option<Object> {
-        self.all().by_gfid.get(gfid).and_then(|files| files.first()).map(|file| file.object())
+        self.all()
+            .by_gfid
+            .get(gfid)
+            .and_then(|files| files.first())
+            .filter(|file| !file.is_directory)
+            .map(|file| file.object())
     }
 }
 

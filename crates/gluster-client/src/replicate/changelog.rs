@@ -42,7 +42,7 @@ fn counts(counters: &[Counter], by: i32) -> Value<'static> {
 pub(super) struct Verdict {
     /// The bricks that have answered.
     pub told: Members,
-    /// Those of them that none of them blames.
+    /// Those of them that none of them blames; for data, not an arbiter.
     pub sources: Members,
     /// The bricks that all of them blame.
     pub convicted: Members,
@@ -61,7 +61,8 @@ impl Replicate {
     /// Reads the answers to an XATTROP, which have the new counts.
     pub(super) fn verdict(&self, answers: &Answers, counter: Counter) -> Verdict {
         let told = answers.succeeded();
-        let mut verdict = Verdict { told, sources: told, convicted: self.all() };
+        let sources = if counter == Counter::Data { told.and(self.with_contents()) } else { told };
+        let mut verdict = Verdict { told, sources, convicted: self.all() };
         for (_, answer) in answers.each() {
             let reply = answer.read::<Reply<'_, Values<'_>>>();
             let blamed = reply.map_or(self.all(), |(reply, _)| self.blamed_in(&reply.body.values, counter));

@@ -56,7 +56,7 @@ impl Replicate {
         // What a lookup has said before the lock was held may be outdated.
         let answers = self.count_data(&grip, members, 1, none).await;
         let verdict = self.verdict(&answers, Counter::Data);
-        (grip.marked, grip.sources) = (verdict.told, verdict.sources.and(self.with_contents()));
+        (grip.marked, grip.sources) = (verdict.told, verdict.sources);
         let kept = self.keep_in_step(&grip, &mut *grip.progress.lock().await, grip.marked).await;
         if let Err(errno) = kept {
             self.end_grip(&grip, grip.marked).await;

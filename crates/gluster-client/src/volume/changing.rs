@@ -66,7 +66,10 @@ impl Volume {
             at = self.inodes.known(&parent);
         }
         for (parent, name, gfid) in path.into_iter().rev() {
-            self.find_directory(caller, Place::Name(parent, &name), gfid).await?;
+            // The name may be another directory's by now.
+            self.find_directory(caller, Place::Name(parent, &name), gfid)
+                .await
+                .map_err(|errno| if errno == Errno::AGAIN { Errno::STALE } else { errno })?;
         }
         Ok(())
     }

@@ -273,6 +273,10 @@ impl Volume {
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let above = self.layout(caller, parent).await?;
         let first = above.subvolume(name).ok_or(Errno::IO)?;
+        if above.parts.contains(&None) {
+            // A subvolume that came later has not got all directories yet.
+            Box::pin(self.complete(caller, parent.gfid)).await?;
+        }
         let make = async {
             if above.is_migrating() {
                 // An interrupted mkdir may have left it where the name hashed to before.
@@ -291,6 +295,11 @@ impl Volume {
             written.map(|()| (attributes, layout))
         };
         let (attributes, layout) = match self.protected(first, (parent.gfid, name), make).await {
+            // Not under the lock: the parent may need a new layout.
+            Err(Errno::AGAIN) => {
+                Box::pin(self.complete(caller, parent.gfid)).await?;
+                return Box::pin(self.lookup(caller, parent, name)).await;
+            }
             // By an old layout it was sent to the wrong place.
             Err(Errno::IO) => {
                 self.find_directory(caller, Place::Inode(parent.gfid), parent.gfid).await?;
@@ -308,7 +317,7 @@ impl Volume {
         Ok((inode, as_directory(attributes)))
     }
 
-    /// First where the name belongs, whose owner and mode count; then on the others.
+    /// First where the name belongs, whose owner and mode count; then on the others. Fails with AGAIN if one of those lacks the parent.
     async fn mkdir_everywhere(
         &self,
         caller: &Caller<'_>,
@@ -336,16 +345,6 @@ impl Volume {
                 Ok(_) => {}
             }
         }
-        if is_above_missing {
-            // A subvolume that came later has not got all directories yet. This one it gets with them.
-            self.complete(caller, parent).await?;
-            for at in (0..self.subvolumes.len()).filter(|at| *at != first) {
-                match self.mkdir_at(caller, at, (parent, name), mode, gfid, new_gfid(gfid)).await {
-                    Ok(_) | Err(Errno::EXIST) => {}
-                    Err(errno) => return Err(errno),
-                }
-            }
-        }
-        Ok(attributes)
+        if is_above_missing { Err(Errno::AGAIN) } else { Ok(attributes) }
     }
 }

@@ -173,8 +173,10 @@ impl Shape {
             subvolumes.push(format!("v-replicate-{subvolume}"));
         }
         text += "volume v-dht\n type cluster/distribute\n";
-        // It trusts the hashed subvolume, which may lose a directory or a link file with its power.
-        if self.faults.contains(&Fault::PowerCut) {
+        // It trusts the hashed subvolume, which may lack a directory or a link file after a power cut or an interrupted rename.
+        if self.faults.contains(&Fault::PowerCut)
+            || !self.faults.is_empty() && self.actions.contains(&Action::Rename)
+        {
             text += " option lookup-optimize off\n";
         }
         if (self.rebalance, phase) == (Some(Rebalance::RemoveBrick), Phase::During) {

@@ -140,7 +140,9 @@ impl Replicate {
         }
         let may_have_majority = |(_, copy): &(usize, &Seen)| {
             let have = holders(there, copy);
-            have.and(sources).is_empty() && has_majority(have.or(job.absent))
+            // An fsync would have left it so, while the sources were away and lost the name.
+            let is_ahead = sources.iter().all(|source| copy.blames(source, Counter::Data));
+            is_ahead && have.and(sources).is_empty() && has_majority(have.or(job.absent))
         };
         if copies.iter().any(may_have_majority) {
             return Err(Errno::NOTCONN);
