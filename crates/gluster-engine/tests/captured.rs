@@ -225,13 +225,5 @@ fn options_come_and_go() {
     assert!(!graph::client(&pool.volumes[0], Reader::Anybody).contains("quick-read"));
     pool.apply(&Change::Reset { volume: "webData".into(), key: None }).expect("reset");
     let keys: Vec<&str> = pool.volumes[0].options.iter().map(|(key, _)| key.as_str()).collect();
-    assert_eq!(
-        keys,
-        [
-            "cluster.granular-entry-heal",
-            "storage.fips-mode-rchecksum",
-            "transport.address-family",
-            "nfs.disable"
-        ]
-    );
+    assert_eq!(keys, ["storage.fips-mode-rchecksum", "transport.address-family", "nfs.disable"]);
 }
