@@ -52,7 +52,7 @@ fn three_servers_share_a_file_system_and_survive_one() {
     lab.boot("c", &["net"]);
     let _disk = Disk::new(&lab, file.path());
     let mount = "mount -t gfs2 -o noatime /dev/shared /clustered";
-    lab.inside("a", "mkfs.gfs2 -O -J 8 -j 3 -p lock_dlm -t lab:g /dev/shared");
+    lab.inside("a", "mkfs.gfs2 -O -J 8 -j 2 -p lock_dlm -t lab:g /dev/shared");
     let said = lab.refused("a", mount, 32);
     assert!(said.contains("whose daemon does not run on this node"), "{said}");
     cluster::start(&lab, &NODES, None);
@@ -61,6 +61,8 @@ fn three_servers_share_a_file_system_and_survive_one() {
     assert!(said.contains("`ocf:pacemaker:controld` starts it"), "{said}");
     lab.within(PATIENCE, "a", "crm configure primitive dlm ocf:pacemaker:controld");
     lab.inside("a", "crm -w configure clone dlms dlm");
+    let said = lab.refused("a", &format!("{mount} -o locktable=other:g"), 32);
+    assert!(said.contains("it belongs to the cluster `other`, and this is `lab`"), "{said}");
     // Either all of them or one.
     let alone = "mount -t gfs2 -o lockproto=lock_nolock /dev/shared /clustered";
     lab.within(PATIENCE, "b", "dlm_tool ls");
@@ -73,6 +75,9 @@ fn three_servers_share_a_file_system_and_survive_one() {
     }
     let said = lab.refused("c", alone, 32);
     assert!(said.contains("other nodes of the cluster have it mounted"), "{said}");
+    let said = lab.refused("c", mount, 32);
+    assert!(said.contains("gfs2_jadd"), "{said}");
+    lab.inside("a", "gfs2_jadd -J 8 -j 1 /clustered");
     lab.within(PATIENCE, "c", mount);
 
     std::thread::scope(|scope| {
