@@ -75,11 +75,18 @@ impl<'a> Instance<'a> {
 
     /// Runs `work` while replication's clients and healers change neither contents nor metadata. On a single brick they take no locks.
     pub(super) async fn frozen<T>(self, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
+        self.locked(&self.subvolume().name, self.with_metadata_locked(work)).await
+    }
+
+    pub(super) async fn with_metadata_locked<T>(
+        self,
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
         let domain = &self.subvolume().name;
         // Bricks keep this range in a domain of its own.
         let metadata =
             Lock::Inode { domain, gfid: self.gfid, range: (METADATA_START, 0), kind: LockKind::Write };
-        self.locked(domain, self.under(metadata, Box::pin(work))).await
+        self.under(metadata, Box::pin(work)).await
     }
 
     const fn whole_lock(self, domain: &str) -> Lock<'_> {

@@ -196,9 +196,15 @@ impl<'a> Migration<'a> {
 
     /// Repeats the last step of a commit that has reached a brick with these attributes.
     pub async fn complete_commit(&self, attributes: &Iatt) -> Result<(), Errno> {
-        let own = self.destination.file.xattrs().await?.remove(ACCESS_ACL);
-        let acl = own.or(self.source.file.xattrs().await?.remove(ACCESS_ACL));
-        publish(self.destination.file, attributes, acl).await
+        let locked = Instance { is_locked: true, ..self.destination.file };
+        let complete = async {
+            // Clients use the destination already, and may have changed its mode since.
+            let now = locked.lookup().await?;
+            let own = locked.xattrs().await?.remove(ACCESS_ACL);
+            let acl = own.or(self.source.file.xattrs().await?.remove(ACCESS_ACL));
+            publish(locked, if now.is_link() { attributes } else { &now.attributes }, acl).await
+        };
+        self.destination.file.with_metadata_locked(complete).await
     }
 
     /// Puts the source into the trash (phase 2: a link file that keeps its contents), checks the destination, and then removes the source.
