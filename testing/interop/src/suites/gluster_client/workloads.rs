@@ -10,7 +10,10 @@ use crate::suites::gluster_servers::cases::NEEDS;
 
 macro_rules! workloads {
     ($($name:literal: $script:expr, $expected:expr;)*) => {
-        &[$(
+        &[
+            Scenario { name: "2x2-pjdfstest-on-real-bricks", quick: false, needs: NEEDS, run: |_| posix(Original) },
+            Scenario { name: "2x2-pjdfstest-on-ours", quick: false, needs: NEEDS, run: |_| posix(Ours) },
+        $(
             Scenario { name: concat!("2x2-", $name, "-on-real-bricks"), quick: false, needs: NEEDS, run: |_| run(Original, $script, $expected) },
             Scenario { name: concat!("2x2-", $name, "-on-ours"), quick: false, needs: NEEDS, run: |_| run(Ours, $script, $expected) },
         )*]
@@ -18,8 +21,6 @@ macro_rules! workloads {
 }
 
 pub const SCENARIOS: &[Scenario<Ground>] = workloads![
-    // Bricks do not update the ctime of a file that a rename replaces.
-    "pjdfstest": concat!(include_str!("../gluster_servers/cases/pjdfstest.sh"), "grep -q '^Summary' report && echo others: $(grep 'FAILED$' report | grep -vc ^rename::to_multiply_linked)"), "others: 0\n";
     "fsx": include_str!("../gluster_servers/cases/fsx.sh"), &"All operations completed A-OK!\n".repeat(3);
     "untar": UNTAR, "the same\n";
     "compile": include_str!("../gluster_servers/cases/compile.sh"), "650\n";
@@ -31,14 +32,35 @@ const UNTAR: &str = "set -e; tar -cf /run/linux.tar -C /usr/include linux; tar -
     tar -df /run/linux.tar -C /mnt/other/work; diff -r /usr/include/linux /mnt/other/work/linux
     rm -r linux; echo the same";
 
-fn run(servers: Maker, script: &str, expected: &str) -> anyhow::Result<()> {
+fn output(servers: Maker, client: Maker, script: &str) -> anyhow::Result<String> {
     let pool = stage(&[servers; 2])?;
-    pool.mount("v", Ours)?;
+    match client {
+        Ours => pool.mount("v", Ours)?,
+        // On this stage mount(8) calls our helper.
+        Original => {
+            drop(pool.run_at_client("mkdir /mnt/v; glusterfs -s gluster-00-servers --volfile-id v /mnt/v")?)
+        }
+    }
     let path = std::env::var("PATH")?;
     let script = format!(
         "exec 2>&1; PATH='{path}'; mkdir /mnt/v/work && cd /mnt/v/work || exit\nbash <<'END'\n{script}\nEND"
     );
-    let said = pool.run_at_client(&script).with_context(|| logs(&pool))?;
+    pool.run_at_client(&script).with_context(|| logs(&pool))
+}
+
+fn run(servers: Maker, script: &str, expected: &str) -> anyhow::Result<()> {
+    let said = output(servers, Ours, script)?;
     ensure!(said.contains(expected), "{expected:?} is not in:\n{said}");
+    Ok(())
+}
+
+/// Our client fails no test of pjdfstest that the original's passes on its own servers.
+fn posix(servers: Maker) -> anyhow::Result<()> {
+    const SCRIPT: &str =
+        concat!(include_str!("../gluster_servers/cases/pjdfstest.sh"), "grep -q ^Summary report");
+    let (real, ours) = (output(Original, Original, SCRIPT)?, output(servers, Ours, SCRIPT)?);
+    println!("    the original fails {} tests, ours {}", real.lines().count(), ours.lines().count());
+    let own: Vec<_> = ours.lines().filter(|failure| !real.lines().any(|line| line == *failure)).collect();
+    ensure!(own.is_empty(), "only with our client: {own:#?}");
     Ok(())
 }
