@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn who_puts_names_elsewhere_is_not_mounted() {
         assert_eq!(read("").unwrap().subvolumes.len(), 2);
-        let refused = read(" option extra-hash-regex (.*)_\\1\n").unwrap_err();
+        let refused = read(" option extra-hash-regex (.*)(?=_)\n").unwrap_err();
         assert_eq!(refused, Unsupported::Option("extra-hash-regex"));
     }
 }

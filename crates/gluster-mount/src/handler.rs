@@ -297,7 +297,7 @@ impl Handler {
             | Operation::Listxattr(_)
             | Operation::Setxattr { .. }
             | Operation::Removexattr(_) => self.xattr(caller, volume, &inode, request.operation).await,
-            Operation::Fsyncdir(_) => Ok(Answer::Done),
+            Operation::Fsyncdir(_) => done(volume.sync_directory(&inode).await),
             _ => Err(Errno::NOSYS),
         }
     }

@@ -227,6 +227,11 @@ impl<'a> Instance<'a> {
 
     /// Flushes the entries of a directory of the same subvolume to stable storage, on every brick.
     pub async fn sync_directory(self, gfid: Gfid) -> Result<(), Errno> {
+        self.sync_directory_on_each(gfid).await.into_iter().collect()
+    }
+
+    /// The same, with each brick's outcome.
+    pub async fn sync_directory_on_each(self, gfid: Gfid) -> Vec<Result<(), Errno>> {
         let sync = async |member: usize| {
             let one = Members::one(member);
             let opened =
@@ -239,7 +244,7 @@ impl<'a> Instance<'a> {
             });
             synced.map(drop)
         };
-        futures_util::future::join_all(self.members().iter().map(&sync)).await.into_iter().collect()
+        futures_util::future::join_all(self.members().iter().map(&sync)).await
     }
 }
 

@@ -120,6 +120,24 @@ impl Volume {
         Ok(true)
     }
 
+    /// Has a directory's names on stable storage, on all connected bricks that have it. GlusterFS's bricks only say so.
+    ///
+    /// # Errors
+    /// NOTCONN if a subvolume has no quorum; from the bricks.
+    pub async fn sync_directory(&self, directory: &Inode) -> Result<(), Errno> {
+        let sync = |at| self.instance(at, directory.gfid).sync_directory_on_each(directory.gfid);
+        for (subvolume, all) in
+            self.subvolumes.iter().zip(join_all((0..self.subvolumes.len()).map(sync)).await)
+        {
+            for done in
+                all.into_iter().filter(|done| *done != Err(Errno::NOTCONN) || !subvolume.is_connected())
+            {
+                super::instance::optional(done)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Ends to read a directory.
     pub async fn end_list(&self, listing: &Listing) {
         let mut cursor = listing.cursor.lock().await;

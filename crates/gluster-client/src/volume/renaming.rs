@@ -285,7 +285,7 @@ impl Volume {
         if has == new.belongs || had == Some(has) {
             self.rename_at(caller, has, old, new, target, none).await?;
             if has != new.belongs {
-                self.make_link((new.belongs, has), source.gfid, new.parent, new.name).await?;
+                self.replace_link(new, has, source.gfid).await?;
             }
         } else {
             // The rename of a link file replaces the target in one step.
@@ -325,5 +325,22 @@ impl Volume {
                 self.instance(old.belongs, source.gfid).unlink(old.parent, old.name, &[ONLY_LINK_FILE]).await;
         }
         Ok(())
+    }
+
+    /// Makes the link file of a name in the place of its former file's. GlusterFS's bricks do not always honour `force-replace`.
+    pub(super) async fn replace_link(&self, entry: &Entry<'_>, has: usize, gfid: Gfid) -> Result<(), Errno> {
+        let make = || self.make_link((entry.belongs, has), gfid, entry.parent, entry.name);
+        match make().await {
+            Err(Errno::EXIST) => {
+                let mut xdata = internal();
+                xdata.push(ONLY_LINK_FILE.as_bytes(), Value::Int(1));
+                optional(
+                    self.remove_name(&Caller::default(), entry.belongs, entry.parent, entry.name, xdata)
+                        .await,
+                )?;
+                make().await
+            }
+            made => made,
+        }
     }
 }

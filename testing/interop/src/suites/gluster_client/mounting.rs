@@ -14,6 +14,8 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("daemon-killed-in-a-recall", false, |_| check(Ours, "killed_in_a_recall")),
     scenario("mount-set-id-bits", false, |_| check(Ours, "set_id_bits")),
     scenario("leases-evicted", false, |_| check(Ours, "small_caches")),
+    scenario("renames-over-files", false, |_| check(Original, "renames_over_files")),
+    scenario("renames-over-files-on-ours", false, |_| check(Ours, "renames_over_files")),
     scenario("leases-outlast-timeouts", false, |_| check(Ours, "leases_outlast_timeouts")),
     scenario("mount-from-fstab", false, |_| check(Original, "fstab")),
     scenario("mount-from-fstab-on-ours", false, |_| check(Ours, "fstab")),

@@ -131,3 +131,13 @@ def small_caches():
     for number in range(3000): (place / str(number)).touch()
     for number in range(0, 3000, 100): os.truncate(other / str(number), 1)
     assert sum(entry.stat().st_size for entry in os.scandir(place)) == 30
+
+def renames_over_files():
+    """With each of the two names and the two files on either subvolume."""
+    os.chdir(mount('v'))
+    for n in range(64):
+        Path(f'a{n}').write_text(str(n)), os.rename(f'a{n}', f'b{n}'), os.rename(f'b{n}', 'last')
+        assert os.listdir() == ['last'] and Path('last').read_text() == str(n)
+    before = counts('.')['calls']
+    os.fsync(os.open('.', os.O_RDONLY))
+    assert counts('.')['calls'] >= before + 8, 'every brick opens and syncs the directory'
