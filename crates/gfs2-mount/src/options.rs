@@ -29,7 +29,7 @@ mount(8) calls it for `mount -t gfs2`. Options beside those that mount(8) knows:
                           The cluster's lock manager must run (`ocf:pacemaker:controld`). The mount does not outlive its daemon then
   lockproto=lock_nolock   nobody else has it mounted, although it was made for a cluster
   localflocks             locks of flock(2) and fcntl(2) hold on this node only
-  locktable=NAME          accepted
+  locktable=CLUSTER:NAME  in the place of the file system's own; all nodes have to use the same
   memory=MIB              metadata kept in memory at most (256)
   nowait                  fail where the cluster has no majority on this node or has not started its lock manager yet, instead of
                           waiting for that
@@ -64,6 +64,10 @@ pub struct Request {
     pub over_io_uring: bool,
     /// `localflocks`: other nodes need not know.
     pub has_local_locks: bool,
+    /// `lockproto=lock_dlm`, whatever the superblock says.
+    pub is_shared: bool,
+    /// `locktable=`.
+    pub lock_table: Option<String>,
     /// Unless `nowait`.
     pub waits_for_majority: bool,
     /// `remount`: it is mounted already, and gets other flags.
@@ -138,8 +142,7 @@ const ACCEPTED: &[&str] = &[
 ];
 
 /// The same, with any value.
-const ACCEPTED_VALUES: &[&str] =
-    &["locktable", "statfs_quantum", "statfs_percent", "quota_quantum", "comment"];
+const ACCEPTED_VALUES: &[&str] = &["statfs_quantum", "statfs_percent", "quota_quantum", "comment"];
 
 impl Request {
     /// From the words after the program's name.
@@ -157,6 +160,8 @@ impl Request {
             ends_on_damage: false,
             over_io_uring: false,
             has_local_locks: false,
+            is_shared: false,
+            lock_table: None,
             waits_for_majority: true,
             remounts: false,
             is_dry: false,
@@ -296,7 +301,10 @@ impl Request {
                 let jid = value.split(':').find_map(|part| part.strip_prefix("jid="));
                 self.options.jid = jid.and_then(|jid| jid.parse().ok()).ok_or_else(|| expected("jid=N"))?;
             }
-            ("lockproto", "lock_nolock" | "lock_dlm") => self.options.is_alone = value == "lock_nolock",
+            ("lockproto", "lock_nolock" | "lock_dlm") => {
+                (self.options.is_alone, self.is_shared) = (value == "lock_nolock", value == "lock_dlm");
+            }
+            ("locktable", _) => self.lock_table = Some(value.to_owned()),
             ("lockproto", _) => return Err(expected("lock_nolock or lock_dlm")),
             ("remount", "") => self.remounts = true,
             _ if ACCEPTED.contains(&option) || ACCEPTED_VALUES.contains(&name) || name.starts_with("x-") => {}

@@ -246,10 +246,12 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
     })
 }
 
-/// The lock table of one that was made for a cluster.
+/// The lock table of one that was made for a cluster, or is to be mounted as if it were.
 fn lock_table(request: &Request) -> Result<Option<String>, Failure> {
     let device = FileDevice::open(&request.device, false).map_err(system("open"))?;
-    Ok(gfs2_fs::lock_table(&device)?)
+    let own = gfs2_fs::lock_table(&device)?.or_else(|| request.is_shared.then(String::new));
+    // With lock_nolock its own tells whether other nodes have it mounted.
+    Ok(own.map(|own| request.lock_table.clone().filter(|_| !request.options.is_alone).unwrap_or(own)))
 }
 
 fn mount(request: &Request, caller: &str, block_bytes: u32, is_shared: bool) -> Result<Server, Failure> {

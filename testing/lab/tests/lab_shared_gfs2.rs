@@ -52,6 +52,9 @@ fn three_servers_share_a_file_system_and_survive_one() {
     lab.boot("c", &["net"]);
     let _disk = Disk::new(&lab, file.path());
     let mount = "mount -t gfs2 -o noatime /dev/shared /clustered";
+    lab.inside("a", "mkfs.gfs2 -O -J 8 -p lock_nolock /dev/shared");
+    let said = lab.refused("a", &format!("{mount} -o lockproto=lock_dlm,locktable=lab:g"), 32);
+    assert!(said.contains("whose daemon does not run on this node"), "{said}");
     lab.inside("a", "mkfs.gfs2 -O -J 8 -j 2 -p lock_dlm -t lab:g /dev/shared");
     let said = lab.refused("a", mount, 32);
     assert!(said.contains("whose daemon does not run on this node"), "{said}");
