@@ -80,7 +80,7 @@ fn three_servers_share_a_file_system_and_survive_one() {
     assert!(said.contains("other nodes of the cluster have it mounted"), "{said}");
     let said = lab.refused("c", mount, 32);
     assert!(said.contains("gfs2_jadd"), "{said}");
-    lab.inside("a", "gfs2_jadd -J 8 -j 1 /clustered");
+    lab.inside("a", "gfs2_jadd -J 32 -j 1 /clustered");
     lab.within(PATIENCE, "c", mount);
 
     std::thread::scope(|scope| {
