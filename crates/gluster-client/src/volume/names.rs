@@ -217,6 +217,7 @@ impl Volume {
     /// Where a name belongs whose contents are elsewhere there is a file that says where.
     pub(super) async fn make_link(
         &self,
+        caller: &Caller<'_>,
         (belongs, has): (usize, usize),
         gfid: Gfid,
         parent: Gfid,
@@ -231,7 +232,8 @@ impl Volume {
             ]
             .map(|(key, value)| (key.as_bytes(), value)),
         );
-        let caller = self.at_this_time(&Caller::default(), CTIME | MTIME | ATIME | PARENT);
+        // It becomes the caller's, who can then rename it in a sticky directory.
+        let caller = self.at_this_time(caller, CTIME | MTIME | ATIME | PARENT);
         let request = |_| {
             let (name, xdata) = (name.into(), xdata.clone());
             Request::MkNod(MkNod { parent, mode: LINK_MODE, name, xdata, ..MkNod::default() })

@@ -282,21 +282,36 @@ impl Volume {
         self.confirm_layout(new).await?;
         let (has, had) = (source.subvolume(), target.map(Inode::subvolume));
         let none = &Dict::default();
+        // A rename needs no right to link the file (`protected_hardlinks`), and the sticky bit, which the mount's kernel has
+        // checked, is not about link files, which may be root's.
+        let root = &Caller { time: caller.time, ..Caller::default() };
+        let rename = async |at| match self.rename_at(caller, at, old, new, target, none).await {
+            Err(Errno::PERM) if self.is_distributed() => {
+                Box::pin(self.rename_at(root, at, old, new, target, none)).await
+            }
+            done => done,
+        };
         if has == new.belongs || had == Some(has) {
-            self.rename_at(caller, has, old, new, target, none).await?;
+            rename(has).await?;
             if has != new.belongs {
-                self.replace_link(new, has, source.gfid).await?;
+                self.replace_link(caller, new, has, source.gfid).await?;
             }
         } else {
             // The rename of a link file replaces the target in one step.
             if new.belongs != old.belongs
                 || !self.instance(old.belongs, source.gfid).has_name(old.parent, old.name).await?
             {
-                self.make_link((new.belongs, has), source.gfid, old.parent, old.name).await?;
+                self.make_link(caller, (new.belongs, has), source.gfid, old.parent, old.name).await?;
             }
             let xdata =
                 [INTERNAL, REPLACES].into_iter().map(|key| (key.as_bytes(), Value::text("yes"))).collect();
-            let link = || self.add_name(caller, has, source.gfid, new.parent, new.name, &xdata);
+            let link =
+                async || match self.add_name(caller, has, source.gfid, new.parent, new.name, &xdata).await {
+                    Err(Errno::PERM) => {
+                        Box::pin(self.add_name(root, has, source.gfid, new.parent, new.name, &xdata)).await
+                    }
+                    linked => linked,
+                };
             match link().await {
                 // An interrupted rename has left a file there, hidden by the target.
                 Err(Errno::EXIST) => {
@@ -305,7 +320,7 @@ impl Volume {
                 }
                 linked => linked?,
             };
-            if let Err(errno) = self.rename_at(caller, new.belongs, old, new, target, none).await {
+            if let Err(errno) = rename(new.belongs).await {
                 // After these errors some replicas may have replaced the target.
                 if target.is_none()
                     || ![Errno::NOTCONN, Errno::IO, Errno::NOENT, Errno::STALE].contains(&errno)
@@ -328,8 +343,14 @@ impl Volume {
     }
 
     /// Makes the link file of a name in the place of its former file's. GlusterFS's bricks do not always honour `force-replace`.
-    pub(super) async fn replace_link(&self, entry: &Entry<'_>, has: usize, gfid: Gfid) -> Result<(), Errno> {
-        let make = || self.make_link((entry.belongs, has), gfid, entry.parent, entry.name);
+    pub(super) async fn replace_link(
+        &self,
+        caller: &Caller<'_>,
+        entry: &Entry<'_>,
+        has: usize,
+        gfid: Gfid,
+    ) -> Result<(), Errno> {
+        let make = || self.make_link(caller, (entry.belongs, has), gfid, entry.parent, entry.name);
         match make().await {
             Err(Errno::EXIST) => {
                 let mut xdata = internal();

@@ -176,7 +176,7 @@ impl Volume {
             optional(self.remove_name(caller, *at, new.parent, new.name, Dict::default()).await)?;
         }
         if *has != new.belongs {
-            self.replace_link(&new, *has, gfid).await?;
+            self.replace_link(caller, &new, *has, gfid).await?;
         }
         for (at, _) in olds.iter().filter(is_same) {
             optional(self.remove_name(caller, *at, old.parent, old.name, Dict::default()).await)?;

@@ -138,6 +138,10 @@ def renames_over_files():
     for n in range(64):
         Path(f'a{n}').write_text(str(n)), os.rename(f'a{n}', f'b{n}'), os.rename(f'b{n}', 'last')
         assert os.listdir() == ['last'] and Path('last').read_text() == str(n)
+    # A user renames files of root's, and files of its own in a sticky directory.
+    sh('mkdir -m 777 open; mkdir -m 1777 sticky; cd open; touch $(seq 16)')
+    work = 'mv open/$n open/b$n; touch sticky/$n; mv sticky/$n sticky/b$n; mv sticky/b$n sticky/last'
+    sh(f"setpriv --reuid 1 --regid 1 --clear-groups sh -ec 'for n in $(seq 16); do {work}; done'")
     before = counts('.')['calls']
     os.fsync(os.open('.', os.O_RDONLY))
     assert counts('.')['calls'] >= before + 8, 'every brick opens and syncs the directory'
