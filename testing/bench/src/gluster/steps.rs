@@ -43,8 +43,9 @@ const fn step(
     Step { what, goals: Goals { servers, client }, measure, before, script }
 }
 
-/// Forgets what kernels have read. The volume is mounted anew before it, so that the client's daemon forgets too.
-pub const COLD: &str = "sync; echo 3 > /proc/sys/vm/drop_caches";
+/// Forgets what kernels have read. The volume is mounted anew before it, so that the client's daemon forgets too. A file that another client,
+/// such as a self-heal daemon, has just locked is not leased for a second.
+pub const COLD: &str = "sleep 1.5; sync; echo 3 > /proc/sys/vm/drop_caches";
 
 /// A tree as programs come in: 300 files in 60 directories.
 const TREE: &str = "mkdir /run/tree; cd /run/tree
