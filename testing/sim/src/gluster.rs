@@ -3,6 +3,8 @@
 //! A seed chooses a `shape`. Several clients run a `workload` on the same few names while `faults` strike between and inside calls. Every
 //! result is checked against the `history` of what was acknowledged. Then the faults stop, and the volume is healed and checked at `rest`.
 
+#[cfg(test)]
+mod cases;
 mod disk;
 mod faults;
 mod history;
@@ -24,8 +26,12 @@ const S: u64 = 1000 * MS;
 
 /// Runs one seed; with `tracing` it prints what happens.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
-    let shared = world::Shared::new(seed, tracing);
-    let fault = caught(|| stage::Stage::new(&shared).run());
+    play(&world::Shared::new(shape::Shape::new(seed), seed, tracing), stage::Stage::storm)
+}
+
+/// Boots a world, lets a `course` happen in it, and checks it at rest.
+fn play(shared: &world::Shared, course: impl FnOnce(&mut stage::Stage)) -> Outcome {
+    let fault = caught(|| stage::Stage::new(shared).run(course));
     let mut world = shared.lock();
     let fault = fault.map(|fault| format!("{fault} [{}]", world.shape));
     let outcome =

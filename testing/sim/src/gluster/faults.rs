@@ -24,6 +24,9 @@ impl Fault {
     pub const ALL: [Self; 4] = [Self::Disconnect, Self::KillClient, Self::KillBrick, Self::PowerCut];
 }
 
+/// A scripted fault. It is given each call's line of the trace, its brick and its changes to the disk, and tells when it has struck.
+pub type Ambush = Box<dyn FnMut(&mut World, &str, usize, Range<usize>) -> bool + Send>;
+
 impl World {
     /// Perhaps breaks something. The call that came by `connection` has made `changes` to its brick's disk.
     pub fn strike(&mut self, connection: usize, changes: Range<usize>) {
@@ -40,10 +43,8 @@ impl World {
             Fault::KillClient => self.kill_client(client),
             Fault::KillBrick => {
                 self.kill_brick(brick);
-                if brick == serving && !changes.is_empty() {
-                    let made = self.rng.below(changes.len() as u64 + 1) as usize;
-                    self.note(|| format!("== after {made} of {} system calls", changes.len()));
-                    self.servers[brick].disk.rewind(changes.start + made);
+                if brick == serving {
+                    self.interrupt(brick, changes);
                 }
             }
             Fault::PowerCut if self.rng.chance(20) => {
@@ -75,7 +76,7 @@ impl World {
             && self.history.possible(key, view).len() > 1
     }
 
-    fn disconnect(&mut self, client: usize, brick: usize) {
+    pub fn disconnect(&mut self, client: usize, brick: usize) {
         let Some(connection) = self.links[client].to[brick] else { return };
         self.end_at_client(connection);
         // What is on its way is lost, or still served.
@@ -86,7 +87,7 @@ impl World {
         }
     }
 
-    fn kill_client(&mut self, client: usize) {
+    pub fn kill_client(&mut self, client: usize) {
         if !std::mem::take(&mut self.links[client].is_alive) {
             return;
         }
@@ -99,7 +100,7 @@ impl World {
         self.plan(delay, Event::Restart { client });
     }
 
-    fn kill_brick(&mut self, brick: usize) {
+    pub fn kill_brick(&mut self, brick: usize) {
         if self.servers[brick].brick.take().is_none() {
             return;
         }
@@ -117,7 +118,16 @@ impl World {
         self.plan(delay.max(known_at - self.now), Event::Boot { brick });
     }
 
-    fn cut_power(&mut self, brick: usize) {
+    /// A killed brick has made only some of the `changes` of its last call.
+    pub fn interrupt(&mut self, brick: usize, changes: Range<usize>) {
+        if !changes.is_empty() {
+            let made = self.rng.below(changes.len() as u64 + 1) as usize;
+            self.note(|| format!("== after {made} of {} system calls", changes.len()));
+            self.servers[brick].disk.rewind(changes.start + made);
+        }
+    }
+
+    pub fn cut_power(&mut self, brick: usize) {
         self.kill_brick(brick);
         let disk = &self.servers[brick].disk;
         let before = disk.changes();

@@ -60,22 +60,27 @@ impl Stage {
         Process { pool: LocalPool::new(), mount: Rc::new(mount), jobs: Rc::default() }
     }
 
-    pub fn run(&mut self) {
-        self.prepare();
-        self.world.lock().is_stormy = true;
-        (0..self.shape.clients()).for_each(|client| self.start_jobs(client));
-        self.finish("the workload");
+    pub fn run(&mut self, course: impl FnOnce(&mut Self)) {
+        (0..self.shape.bricks()).for_each(|brick| self.world.lock().boot(brick));
+        self.world.lock().tick_leases(0);
+        self.wait(self.shape.outage);
+        course(self);
         self.world.lock().is_stormy = false;
         self.wait(2 * S + 100 * MS);
         self.world.lock().note(|| "== at rest".into());
         self.check_at_rest();
     }
 
+    /// Random programs under random faults.
+    pub fn storm(&mut self) {
+        self.prepare();
+        self.world.lock().is_stormy = true;
+        (0..self.shape.clients()).for_each(|client| self.start_jobs(client));
+        self.finish("the workload");
+    }
+
     /// A volume with a few files, all of it on stable storage.
     fn prepare(&mut self) {
-        (0..self.shape.bricks()).for_each(|brick| self.world.lock().boot(brick));
-        self.world.lock().tick_leases(0);
-        self.wait(self.shape.outage);
         let least = if self.shape.rebalance.is_some() { 2 } else { 0 };
         self.on(0, "the first mount", async move |mount| {
             mount.root().await.expect("nothing is broken yet");
@@ -161,11 +166,19 @@ impl Stage {
     }
 
     /// Goes on until all clients are alive and have done their jobs.
-    fn finish(&mut self, what: &str) {
+    pub fn finish(&mut self, what: &str) {
         let until = self.world.lock().now + PATIENCE;
         let is_idle = |process: &Process| Rc::strong_count(&process.jobs) == 1;
         while !self.processes.iter().all(|process| process.as_ref().is_some_and(is_idle)) {
             assert!(self.step(until), "{what} does not come to an end");
+        }
+    }
+
+    /// Gives a client a job, unless it is dead.
+    pub fn start(&mut self, client: usize, job: impl AsyncFnOnce(&Mount) + 'static) {
+        if let Some(process) = &self.processes[client] {
+            process.start(job);
+            self.poll(client);
         }
     }
 
@@ -177,9 +190,7 @@ impl Stage {
         job: impl AsyncFnOnce(&Mount) -> T + 'static,
     ) -> T {
         let (sender, receiver) = futures_channel::oneshot::channel();
-        let process = self.processes[client].as_ref().expect("all are alive");
-        process.start(async |mount| drop(sender.send(job(mount).await)));
-        self.poll(client);
+        self.start(client, async |mount| drop(sender.send(job(mount).await)));
         self.finish(what);
         receiver.now_or_never().and_then(Result::ok).expect("the job is done")
     }

@@ -46,11 +46,20 @@ impl Action {
 }
 
 /// A name in a directory, just looked up.
-struct Entry {
+pub struct Entry {
     parent: Found,
     name: [u8; 1],
     key: Key,
-    found: Option<Found>,
+    pub found: Option<Found>,
+}
+
+/// What is done with an open file, and at which block.
+#[derive(Clone, Copy)]
+pub enum Use {
+    Read,
+    Write(u32),
+    Truncate(u32),
+    Sync { data_only: bool },
 }
 
 fn truncation(file: &Found, blocks: u32) -> Vec<(Key, Value)> {
@@ -101,6 +110,10 @@ impl Mount {
         let parent = self.directory().await?;
         let names = if is_directory { &DIRECTORIES[..] } else { &FILES[..self.world().shape.names] };
         let name = self.world().rng.pick(names);
+        self.entry_in(parent, name).await
+    }
+
+    pub async fn entry_in(&self, parent: Found, name: char) -> Result<Entry, Errno> {
         let found = self.lookup(&parent, name).await?;
         Ok(Entry { key: Key::Name(parent.id(), name), parent, name: [name as u8], found })
     }
@@ -116,16 +129,33 @@ impl Mount {
             Action::Chmod | Action::SetXattr | Action::Stat => self.random(4) == 0,
             _ => false,
         };
+        self.act_on(action, &self.entry(is_directory).await?, None, None).await
+    }
+
+    /// The `second` name of a link or a rename, and the `uses` of a file that is opened, are random unless they are given.
+    pub async fn act_on(
+        &self,
+        action: Action,
+        entry: &Entry,
+        second: Option<Entry>,
+        uses: Option<&[Use]>,
+    ) -> Result<(), Errno> {
         let (volume, caller) = (&self.volume, &self.caller);
-        let entry = self.entry(is_directory).await?;
+        let is_directory = DIRECTORIES.contains(&entry.name[0].into());
         let Some(found) = &entry.found else {
-            return if is_directory { self.mkdir(&entry).await } else { self.create(&entry).await };
+            return if is_directory { self.mkdir(entry).await } else { self.create(entry, uses).await };
+        };
+        let second = async {
+            match second {
+                Some(second) => Ok(second),
+                None => self.entry(is_directory).await,
+            }
         };
         let removal = vec![(entry.key, Value::Is(NOTHING))];
         match action {
             Action::Write => {
                 let handle = volume.open(caller, Arc::clone(&found.inode), OFlags::RDWR.bits()).await?;
-                self.use_file(found, &handle).await
+                self.use_file(found, &handle, uses).await
             }
             Action::Read => self.cat(found).await,
             Action::Truncate => {
@@ -142,15 +172,15 @@ impl Mount {
                 .record(removal, async |_| volume.rmdir(caller, &entry.parent.inode, &entry.name).await)
                 .await
                 .map(drop),
-            Action::Rename | Action::RenameDirectory => self.rename(&entry, found).await,
-            Action::Link => self.link(found).await,
+            Action::Rename | Action::RenameDirectory => self.rename(entry, found, second.await?).await,
+            Action::Link => self.link(found, second.await?).await,
             Action::Chmod => self.chmod(found).await,
             Action::SetXattr => self.set_xattr(found).await,
             Action::Stat | Action::Mkdir | Action::List => self.stat(found).await,
         }
     }
 
-    async fn create(&self, entry: &Entry) -> Result<(), Errno> {
+    async fn create(&self, entry: &Entry, uses: Option<&[Use]>) -> Result<(), Errno> {
         let flags = OFlags::CREATE | OFlags::RDWR | self.world().rng.pick(&[OFlags::EXCL, OFlags::empty()]);
         let at = self.now();
         let run = async |_| {
@@ -164,7 +194,7 @@ impl Mount {
             before = id(&handle.inode.gfid);
         }
         self.observe("create", entry.key, View::since(at), before);
-        self.use_file(&self.keep(Arc::clone(&handle.inode), at), &handle).await
+        self.use_file(&self.keep(Arc::clone(&handle.inode), at), &handle, uses).await
     }
 
     async fn mkdir(&self, entry: &Entry) -> Result<(), Errno> {
@@ -177,8 +207,8 @@ impl Mount {
         Ok(())
     }
 
-    async fn link(&self, file: &Found) -> Result<(), Errno> {
-        let Entry { parent, name, key, found: None } = self.entry(false).await? else { return Ok(()) };
+    async fn link(&self, file: &Found, new: Entry) -> Result<(), Errno> {
+        let Entry { parent, name, key, found: None } = new else { return Ok(()) };
         let at = self.now();
         let run = async |_| self.volume.link(&self.caller, &file.inode, &parent.inode, &name).await;
         self.record(vec![(key, Value::Is(file.id()))], run).await?;
@@ -186,8 +216,7 @@ impl Mount {
         Ok(())
     }
 
-    async fn rename(&self, old: &Entry, moved: &Found) -> Result<(), Errno> {
-        let new = self.entry(moved.inode.is_directory()).await?;
+    async fn rename(&self, old: &Entry, moved: &Found, new: Entry) -> Result<(), Errno> {
         // The kernel answers these itself.
         let replaced = new.found.as_ref().map(Found::id);
         if new.key == old.key || new.parent.id() == moved.id() || replaced == Some(old.parent.id()) {
@@ -220,9 +249,20 @@ impl Mount {
         self.record(vec![(Key::Xattr(found.id()), value)], run).await.map(drop)
     }
 
-    async fn use_file(&self, file: &Found, handle: &Handle) -> Result<(), Errno> {
-        for _ in 0..=self.random(4) {
-            if let Err(errno) = self.use_once(file, handle).await {
+    fn random_use(&self) -> Use {
+        let at = self.random(BLOCKS.into()) as u32;
+        match self.random(10) {
+            0 | 1 => Use::Read,
+            2 => Use::Truncate(at),
+            3 | 4 => Use::Sync { data_only: at == 0 },
+            _ => Use::Write(at),
+        }
+    }
+
+    async fn use_file(&self, file: &Found, handle: &Handle, uses: Option<&[Use]>) -> Result<(), Errno> {
+        for turn in 0..uses.map_or_else(|| 1 + self.random(4) as usize, <[Use]>::len) {
+            let how = uses.map_or_else(|| self.random_use(), |uses| uses[turn]);
+            if let Err(errno) = self.use_once(file, handle, how).await {
                 self.excuse(errno);
             }
             // Now and then for longer than a client keeps an idle lock.
@@ -233,28 +273,29 @@ impl Mount {
         flushed
     }
 
-    async fn use_once(&self, file: &Found, handle: &Handle) -> Result<(), Errno> {
+    async fn use_once(&self, file: &Found, handle: &Handle, how: Use) -> Result<(), Errno> {
         let (volume, caller) = (&self.volume, &self.caller);
-        let at = self.random(BLOCKS.into()) as u32;
-        let offset = u64::from(at * BLOCK_BYTES);
-        match self.random(10) {
-            0 | 1 => self.read(file, handle).await,
-            2 => self
-                .record(truncation(file, at), async |_| volume.truncate_open(caller, handle, offset).await)
+        let offset = |at| u64::from(at * BLOCK_BYTES);
+        match how {
+            Use::Read => self.read(file, handle).await,
+            Use::Truncate(at) => self
+                .record(truncation(file, at), async |_| {
+                    volume.truncate_open(caller, handle, offset(at)).await
+                })
                 .await
                 .map(drop),
-            3 | 4 => {
+            Use::Sync { data_only } => {
                 let begun = self.now();
-                volume.sync(caller, handle, at == 0).await?;
+                volume.sync(caller, handle, data_only).await?;
                 self.world().note(|| format!("-- #{} is synced", file.id()));
                 self.world().history.synced(file.id(), begun);
                 Ok(())
             }
-            _ => {
+            Use::Write(at) => {
                 let mut writes = vec![(Key::Block(file.id(), at), Value::Own)];
                 writes.extend((0..=at).map(|at| (Key::Covers(file.id(), at), Value::Is(1))));
                 self.record(writes, async |own| {
-                    volume.write(caller, handle, offset, &own.to_be_bytes()).await
+                    volume.write(caller, handle, offset(at), &own.to_be_bytes()).await
                 })
                 .await
                 .map(drop)

@@ -16,6 +16,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::xdr::Reader;
 
 use super::disk::Disk;
+use super::faults::Ambush;
 use super::history::{History, Id};
 use super::shape::{Shape, VOLUME_ID};
 use super::{MS, story};
@@ -126,6 +127,9 @@ pub struct World {
     /// One has.
     pub had_fault: bool,
     pub had_power_cut: bool,
+    /// Clients and the bricks to which they cannot connect.
+    pub cuts: Vec<(usize, usize)>,
+    pub ambush: Option<Ambush>,
     is_traced: bool,
     pub trace_hash: u64,
     pub events: u64,
@@ -137,8 +141,7 @@ pub struct World {
 pub struct Shared(Arc<Mutex<World>>);
 
 impl Shared {
-    pub fn new(seed: u64, is_traced: bool) -> Self {
-        let shape = Shape::new(seed);
+    pub fn new(shape: Shape, seed: u64, is_traced: bool) -> Self {
         let world = World {
             now: 0,
             rng: Rng::new(seed, 2),
@@ -156,6 +159,8 @@ impl Shared {
             is_stormy: false,
             had_fault: false,
             had_power_cut: false,
+            cuts: Vec::new(),
+            ambush: None,
             is_traced,
             trace_hash: 0,
             events: 0,
@@ -262,11 +267,16 @@ impl World {
             None => served.serve_compound(&call, message.xid, &message.arguments),
         };
         let changes = before..disk.changes();
-        self.note(|| format!("c{client}>b{brick} {}", story::tell(message, answer.reply.as_deref())));
+        let (client, brick) = (*client, *brick);
+        let line = || format!("c{client}>b{brick} {}", story::tell(message, answer.reply.as_deref()));
+        self.note(line);
         assert!(broken.is_none(), "b{brick} disconnects c{client}: {broken:?}");
         let mut hasher = DefaultHasher::new();
         (self.trace_hash, self.now, connection, message.arguments.len(), changes.end).hash(&mut hasher);
         (self.trace_hash, self.calls) = (hasher.finish(), self.calls + 1);
+        if let Some(mut ambush) = self.ambush.take() {
+            self.ambush = (!ambush(self, &line(), brick, changes.clone())).then_some(ambush);
+        }
         self.strike(connection, changes);
         self.notify(answer.notices);
         if let Some(mut reply) = answer.reply {
@@ -335,7 +345,10 @@ impl World {
         }
     }
 
-    fn connect(&mut self, client: usize, brick: usize) {
+    pub fn connect(&mut self, client: usize, brick: usize) {
+        if self.cuts.contains(&(client, brick)) {
+            return;
+        }
         let (links, number) = (&mut self.links[client], self.connections.len());
         if self.servers[brick].brick.is_none() || links.to[brick].is_some() || !links.is_alive {
             return;

@@ -1,0 +1,195 @@
+//! What seeds have found, as scripts: a seed's course changes with the code, and a script's does not. Each runs with many timings, with
+//! and without leases, under all checks of the simulation.
+//!
+//! Steps end with `;` or the line. Clients `c0` and `c1` are mounts, `c2` heals, `c3` moves. `a` to `c` are files, `d` and `e` directories.
+//!
+//! | step | |
+//! |---|---|
+//! | `c0 Rename d/a b` | an [`Action`] on a path, which is created instead if it is missing; with a final `&` the next step does not wait |
+//! | `c0 Write a w0 t1 r s` | writes block 0, truncates to one block, reads, syncs |
+//! | `c2 heal b0`, `c2 heal b0 full` | a sweep |
+//! | `remount`, `c3 rebalance` | the volfile of the shape's rebalance, and the mover |
+//! | `cut b1`, `cut b1 c0`, `mend` | all clients lose a brick, or one does; until all is mended |
+//! | `kill c0`, `kill b1`, `power b1` | they start again at once |
+//! | `sync`, `sync b1` | disks write back |
+//! | `on c2>b1 MkDir: kill c2, cut b1` | faults before the reply to the next call with this text in its line of the trace |
+//! | `within 9: kill c0` | the same for any of the next 9 calls that change a disk |
+
+mod replication;
+
+use std::ops::Range;
+
+use gluster_client::{BrickPlace, Errno};
+
+use super::mount::Mount;
+use super::shape::{Phase, Replication, Shape};
+use super::stage::{Stage, rebalance};
+use super::workload::{Action, Entry, Use};
+use super::world::{Shared, World};
+use super::{MS, play};
+
+const TIMINGS: u64 = 120;
+
+/// A volume on which nothing happens by itself.
+fn volume(subvolumes: usize, replication: Replication) -> Shape {
+    Shape {
+        replication,
+        subvolumes,
+        rebalance: None,
+        mounts_heal: false,
+        is_granular: true,
+        mounts: 2,
+        steps: 0,
+        faults: Vec::new(),
+        outage: 2 * MS,
+        heals_early: false,
+        ..Shape::new(0)
+    }
+}
+
+/// Fails with the trace of the first timing in which a check fails.
+#[track_caller]
+fn check(shape: &Shape, script: &'static str) {
+    let mut is_complete = false;
+    for seed in 0..TIMINGS {
+        let mut run = |is_traced| {
+            let shape = Shape { leasing: if seed % 2 == 0 { 0 } else { u64::MAX }, ..shape.clone() };
+            play(&Shared::new(shape, seed, is_traced), |stage| is_complete |= stage.follow(script)).fault
+        };
+        if let Some(fault) = run(false).and_then(|_| run(true)) {
+            panic!("timing {seed}: {fault}");
+        }
+    }
+    assert!(is_complete, "a fault of the script waits for a call that is never made");
+}
+
+/// The number in `b1` or `c0`.
+fn number(word: &str) -> usize {
+    word[1..].parse().expect("a letter and a number")
+}
+
+impl Stage {
+    /// Tells whether all faults have struck.
+    fn follow(&mut self, script: &'static str) -> bool {
+        let mut is_complete = true;
+        self.on(0, "the first mount", Mount::root).expect("nothing is broken yet");
+        self.wait(40 * MS);
+        self.world.lock().befall("sync", None);
+        self.world.lock().is_stormy = true;
+        for step in script.split([';', '\n']).map(str::trim).filter(|step| !step.is_empty()) {
+            self.world.lock().note(|| format!("## {step}"));
+            let words: Vec<&str> = step.trim_end_matches('&').split_whitespace().collect();
+            match words[0] {
+                "on" | "within" => is_complete &= self.world.lock().lie_in_wait(step),
+                "remount" => self.remount(Phase::During),
+                "c0" | "c1" | "c2" | "c3" => self.start(number(words[0]), async move |mount| {
+                    mount.obey(&words[1..]).await.unwrap_or_else(|errno| mount.excuse(errno));
+                }),
+                _ => self.world.lock().befall(step, None),
+            }
+            if !step.ends_with('&') {
+                self.finish(step);
+                self.wait(40 * MS);
+            }
+        }
+        let mut world = self.world.lock();
+        world.befall("mend", None);
+        world.ambush.take().is_none() && is_complete
+    }
+}
+
+impl World {
+    /// Tells whether the ambush before has struck.
+    fn lie_in_wait(&mut self, step: &'static str) -> bool {
+        let (when, faults) = step.split_once(": ").expect("WHEN: FAULTS");
+        let calls = when.strip_prefix("within ").map_or(1, |calls| calls.parse().expect("a number"));
+        let mut left = 1 + self.rng.below(calls);
+        let ambush = move |world: &mut Self, line: &str, brick, changes: Range<usize>| {
+            left -=
+                u64::from(when.strip_prefix("on ").map_or(!changes.is_empty(), |text| line.contains(text)));
+            if left == 0 {
+                faults.split(", ").for_each(|fault| world.befall(fault, Some((brick, changes.clone()))));
+            }
+            left == 0
+        };
+        self.ambush.replace(Box::new(ambush)).is_none()
+    }
+
+    /// `call` is the one that is being served: its brick, and its changes.
+    fn befall(&mut self, step: &str, call: Option<(usize, Range<usize>)>) {
+        self.had_fault |= !step.starts_with("sync") && step != "mend";
+        match step.split(' ').collect::<Vec<_>>()[..] {
+            ["sync"] => {
+                self.servers.iter().for_each(|server| server.disk.write_back());
+                self.history.written_back();
+            }
+            ["sync", brick] => self.servers[number(brick)].disk.write_back(),
+            ["mend"] => std::mem::take(&mut self.cuts)
+                .into_iter()
+                .for_each(|(client, brick)| self.connect(client, brick)),
+            ["cut", brick, ref only @ ..] => {
+                for client in
+                    (0..self.links.len()).filter(|client| only.iter().all(|only| number(only) == *client))
+                {
+                    self.cuts.push((client, number(brick)));
+                    self.disconnect(client, number(brick));
+                }
+            }
+            ["kill", client] if client.starts_with('c') => self.kill_client(number(client)),
+            ["kill", brick] => {
+                self.kill_brick(number(brick));
+                if let Some((brick, changes)) = call.filter(|(serving, _)| *serving == number(brick)) {
+                    self.interrupt(brick, changes);
+                }
+            }
+            ["power", brick] => self.cut_power(number(brick)),
+            _ => panic!("unknown step: {step}"),
+        }
+    }
+}
+
+impl Mount {
+    async fn obey(&self, words: &[&str]) -> Result<(), Errno> {
+        match *words {
+            ["rebalance"] => rebalance(self).await.map(drop),
+            ["heal", brick, ref full @ ..] => {
+                let (brick, replicas) = (number(brick), self.world().shape.replicas());
+                let place = BrickPlace { subvolume: brick / replicas, member: brick % replicas };
+                self.volume.heal(place, !full.is_empty()).await.map(drop)
+            }
+            ["List"] => self.list(&self.look_up_root().await?).await.map(drop),
+            ["List", path] => {
+                self.list(&self.entry_at(path).await?.found.ok_or(Errno::NOENT)?).await.map(drop)
+            }
+            ["Write", path, ref uses @ ..] => {
+                let read = |word: &&str| match &word[..1] {
+                    "w" => Use::Write(number(word) as u32),
+                    "t" => Use::Truncate(number(word) as u32),
+                    "s" => Use::Sync { data_only: false },
+                    _ => Use::Read,
+                };
+                let uses: Vec<Use> = uses.iter().map(read).collect();
+                self.act_on(Action::Write, &self.entry_at(path).await?, None, Some(&uses)).await
+            }
+            [action, path, ref second @ ..] => {
+                let action = Action::ALL.into_iter().find(|known| format!("{known:?}") == action);
+                let entry = self.entry_at(path).await?;
+                let second = match second {
+                    [path] => Some(self.entry_at(path).await?),
+                    _ => None,
+                };
+                self.act_on(action.expect("an action"), &entry, second, Some(&[])).await
+            }
+            _ => panic!("unknown step: {words:?}"),
+        }
+    }
+
+    async fn entry_at(&self, path: &str) -> Result<Entry, Errno> {
+        let mut names = path.chars().filter(|name| *name != '/');
+        let mut entry = self.entry_in(self.root().await?, names.next().expect("a path")).await?;
+        for name in names {
+            entry = self.entry_in(entry.found.ok_or(Errno::NOENT)?, name).await?;
+        }
+        Ok(entry)
+    }
+}
