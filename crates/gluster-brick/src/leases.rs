@@ -1,7 +1,8 @@
 //! Leases: every request passes here, of whichever client (docs/gluster-leases.md).
 //!
 //! *Invariant:* an inode is changed only while no other client holds a lease on it, and locked only while it is delegated to no other
-//! client. *Invariant:* a lease is granted before anything is read that the client may keep under it.
+//! client. *Invariant:* a lease is granted before anything is read that the client may keep under it. *Invariant:* no
+//! program sees a holder's change of names or attributes while that holder's kernel may still show the state before it.
 
 mod compound;
 mod statement;
@@ -52,6 +53,19 @@ struct Asked<'a> {
     is_compound: bool,
 }
 
+impl Asked<'_> {
+    /// Recalls the leases that are in its way and parks it; none if there are none.
+    fn wait_for_recalls(&self, table: &mut Table, inodes: &[Gfid], effect: Effect) -> Option<Answer> {
+        let &Self { call, xid, request, payload, is_compound } = self;
+        let held: Vec<_> =
+            inodes.iter().filter(|gfid| table.recall(call.client.id, **gfid, effect)).collect();
+        let gfid = **held.first()?;
+        let (client, call) = (call.client.clone(), Deferred::new(call.caller, request, payload));
+        let is_parked = table.park(gfid, Parked { client, xid, call, is_compound });
+        Some(if is_parked { Answer::default() } else { refused(request, Errno::NOMEM) })
+    }
+}
+
 impl Brick {
     /// Carries out a request, now or when other clients have returned their leases; `payload` is what followed it.
     pub fn serve(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Answer {
@@ -67,9 +81,9 @@ impl Brick {
     }
 
     fn pass(&self, asked: &Asked<'_>) -> (Answer, Statement<'static>) {
-        match asked.request.reach() {
+        let done = match asked.request.reach() {
             Some(reach) if matches!(reach.effect, Effect::Changes | Effect::Locks) => {
-                self.break_leases(asked, &reach)
+                return self.break_leases(asked, &reach);
             }
             Some(reach) if asked.is_compound => {
                 let client = asked.call.client.id;
@@ -78,7 +92,24 @@ impl Brick {
                 (self.run(asked), self.state(asked, &reach, grants))
             }
             _ => (self.run(asked), Statement::default()),
+        };
+        self.withhold(asked).map_or(done, |answer| (answer, Statement::default()))
+    }
+
+    /// Parks a request that has just read what a lagging holder has changed. Asked before the reading, a change could come in between.
+    fn withhold(&self, asked: &Asked<'_>) -> Option<Answer> {
+        // Healers and movers show nothing to programs.
+        if asked.call.caller.pid < 0 || !self.leases.table().has_lagging() {
+            return None;
         }
+        let inodes = match asked.request {
+            Request::ReadDir(listing) | Request::ReadDirP(listing) => vec![listing.gfid],
+            request => {
+                let reach = request.reach().filter(|reach| reach.effect == Effect::Inspects)?;
+                reach.inodes().chain(self.named(&reach)).collect()
+            }
+        };
+        asked.wait_for_recalls(&mut self.leases.table(), &inodes, Effect::Inspects)
     }
 
     fn run(&self, asked: &Asked<'_>) -> Answer {
@@ -87,20 +118,18 @@ impl Brick {
 
     /// A change or a lock request: it is parked if leases have to be recalled for it.
     fn break_leases(&self, asked: &Asked<'_>, reach: &Reach<'_>) -> (Answer, Statement<'static>) {
-        let &Asked { call, xid, request, payload, is_compound } = asked;
+        let &Asked { call, is_compound, .. } = asked;
         let client = call.client.id;
         let _turns = self.leases.directories.take_all(reach.names().map(|(directory, _)| directory));
         let mut inodes: Vec<Gfid> = reach.inodes().chain(self.named(reach)).collect();
         inodes.sort_unstable();
         inodes.dedup();
         let mut table = self.leases.table();
-        let held: Vec<_> = inodes.iter().filter(|gfid| table.recall(client, **gfid, reach.effect)).collect();
-        if let Some(gfid) = held.first() {
-            let (client, call) = (call.client.clone(), Deferred::new(call.caller, request, payload));
-            if table.park(**gfid, Parked { client, xid, call, is_compound }) {
-                return (Answer::default(), Statement::default());
-            }
-            return (refused(request, Errno::NOMEM), Statement::default());
+        if let Some(answer) = asked.wait_for_recalls(&mut table, &inodes, reach.effect) {
+            return (answer, Statement::default());
+        }
+        if reach.effect == Effect::Changes {
+            table.change(client, &inodes);
         }
         table.enter(client, &inodes);
         drop(table);

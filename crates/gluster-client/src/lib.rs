@@ -24,6 +24,6 @@ pub use graph::{Graph, Unsupported};
 pub use inode::{Handle, Inode};
 pub use port::{Answer, Port, Task};
 pub use replicate::{HealEntry, HealStatus, Resolution, Sweep, Unresolved};
-pub use session::{Cover, Errand, HANDED_ON_MAX, Listed, Moment, Sent, Session};
+pub use session::{Cover, Errand, Listed, Moment, Sent, Session};
 pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
 pub use volume::{Allocation, BrickPlace, FileName, Listing, Named, ReadBytes, SetAttributes, Volume};

@@ -20,7 +20,7 @@ use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, Malformed};
 
 use cache::Cache;
-pub use cache::{HANDED_ON_MAX, Listed};
+pub use cache::Listed;
 use locks::Locks;
 pub use traffic::Moment;
 

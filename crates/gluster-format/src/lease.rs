@@ -26,6 +26,9 @@ pub const TERM: Duration = Duration::from_secs(6);
 /// that run at different rates, and the brick's coarse one.
 pub const PATIENCE: Duration = Duration::from_secs(8);
 
+/// For this long at most a client's user relies on an answer without asking again: the kernel's timeouts.
+pub const HANDED_ON_MAX: Duration = Duration::from_secs(1);
+
 /// Descriptors from here on are chosen by the client, for an OPEN that it has deferred.
 pub const FIRST_CHOSEN_FD: i64 = 1 << 32;
 

@@ -14,8 +14,9 @@ use std::time::Duration;
 use fuse::abi::InitFlags;
 use fuse::{Device, Notifier, Server};
 use futures_channel::oneshot;
-use gluster_client::{HANDED_ON_MAX, Moment};
+use gluster_client::Moment;
 use gluster_format::Gfid;
+use gluster_format::lease::HANDED_ON_MAX;
 
 use crate::links::{Links, uptime};
 use crate::nodes::{Nodes, held};

@@ -122,7 +122,7 @@ impl Brick {
                 self.pass(&Asked { call, xid, request, payload: from.rest(), is_compound: true });
             self.count(request, &own, begun.elapsed());
         }
-        if let Some(survey) = &compound.survey {
+        if let Some(survey) = compound.survey.as_ref().filter(|_| own.reply.is_some()) {
             self.survey(call, survey, &mut statement);
         }
         answer.turns.append(&mut own.turns);

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::fop::Effect;
-use gluster_format::lease::{Deferred, Grant, PATIENCE};
+use gluster_format::lease::{Deferred, Grant, HANDED_ON_MAX, PATIENCE};
 use gluster_format::program::Callback;
 
+use super::TICK;
 use crate::{Client, ClientId, Notice};
 
 /// Leases of one client at most.
@@ -58,6 +59,8 @@ pub struct Table {
     /// Changes and lock requests that are being carried out: a few for each serving thread.
     busy: Vec<(Gfid, ClientId)>,
     contended: HashMap<Gfid, Contention>,
+    /// Who has lately changed an inode under a lease, and when. Its kernel shows the old state until the system call returns.
+    lagging: HashMap<Gfid, (ClientId, Duration)>,
     /// When each unanswered recall was made.
     recalls: BTreeMap<(ClientId, Gfid), Duration>,
     parked: BTreeMap<Gfid, Vec<Parked>>,
@@ -68,9 +71,15 @@ pub struct Table {
 impl Table {
     /// Recalls the leases of other clients that are in the way of a request; whether there are any.
     pub fn recall(&mut self, client: ClientId, gfid: Gfid, effect: Effect) -> bool {
+        let lagging = self.lagging.get(&gfid).map(|(changer, _)| *changer);
+        let is_in_the_way = |holder: &Holder| match effect {
+            Effect::Changes => true,
+            Effect::Locks => holder.is_delegate,
+            Effect::Inspects | Effect::Reads => lagging == Some(holder.client),
+        };
         let holders = self.holders.get_mut(&gfid).into_iter().flatten();
         let mut is_held = false;
-        for holder in holders.filter(|h| h.client != client && (h.is_delegate || effect == Effect::Changes)) {
+        for holder in holders.filter(|holder| holder.client != client && is_in_the_way(holder)) {
             is_held = true;
             if !std::mem::replace(&mut holder.is_recalled, true) {
                 self.recalls.insert((holder.client, gfid), self.now);
@@ -107,6 +116,20 @@ impl Table {
         }
     }
 
+    /// A client is about to change inodes.
+    pub fn change(&mut self, client: ClientId, inodes: &[Gfid]) {
+        for gfid in inodes {
+            if self.holders.get(gfid).is_some_and(|all| all.iter().any(|holder| holder.client == client)) {
+                self.lagging.insert(*gfid, (client, self.now));
+            }
+        }
+    }
+
+    /// Whether any holder's kernel may be behind the brick.
+    pub fn has_lagging(&self) -> bool {
+        !self.lagging.is_empty()
+    }
+
     pub fn leave(&mut self, client: ClientId, inodes: &[Gfid]) {
         for gfid in inodes {
             let at = self.busy.iter().position(|busy| *busy == (*gfid, client)).expect("it has entered");
@@ -118,6 +141,7 @@ impl Table {
     pub fn grant(&mut self, client: ClientId, gfid: Gfid, may_delegate: bool) -> Grant<'static> {
         let is_wanted = self.touch(client, &gfid, false)
             || self.busy.iter().any(|(busy, by)| *busy == gfid && *by != client)
+            || self.lagging.get(&gfid).is_some_and(|(changer, _)| *changer != client)
             || self.parked.contains_key(&gfid);
         let leases = &mut self.usage.entry(client).or_default().leases;
         let holders = self.holders.get(&gfid).map_or(&[][..], Vec::as_slice);
@@ -154,6 +178,7 @@ impl Table {
         holders.remove(at);
         if holders.is_empty() {
             self.holders.remove(&gfid);
+            self.lagging.remove(&gfid);
         }
         self.usage.entry(client).and_modify(|usage| usage.leases -= 1);
         if self.recalls.remove(&(client, gfid)).is_some() {
@@ -188,6 +213,7 @@ impl Table {
         self.now += by;
         let now = self.now;
         self.contended.retain(|_, contention| now <= contention.shared_at.min(contention.changed_at) + CALM);
+        self.lagging.retain(|_, (_, since)| now <= *since + HANDED_ON_MAX + TICK);
         let overdue = self.recalls.iter().filter(|(_, since)| now > **since + PATIENCE);
         let mut overdue: Vec<ClientId> = overdue.map(|((client, _), _)| *client).collect();
         overdue.dedup();
@@ -246,6 +272,22 @@ mod tests {
         }
         table.advance(2 * CALM);
         assert!(table.grant(A, ROOT, true).is_leased);
+    }
+
+    #[test]
+    fn a_reader_recalls_only_a_holder_that_has_just_made_a_change() {
+        let mut table = Table::default();
+        table.grant(A, ROOT, true);
+        table.change(A, &[ROOT]);
+        table.advance(2 * HANDED_ON_MAX);
+        assert!(!table.recall(B, ROOT, Effect::Inspects));
+        table.change(A, &[ROOT]);
+        table.advance(HANDED_ON_MAX);
+        assert!(!table.grant(B, ROOT, true).is_leased);
+        assert!(!table.recall(A, ROOT, Effect::Inspects));
+        assert!(table.recall(B, ROOT, Effect::Inspects));
+        table.take_back(A, ROOT);
+        assert!(!table.recall(B, ROOT, Effect::Inspects));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::FXattrOp;
 use gluster_format::iatt::Iatt;
-use gluster_format::lease::{Facts, Grant, Statement, Survey};
+use gluster_format::lease::{Facts, Grant, HANDED_ON_MAX, Statement, Survey};
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, ROOT, brick};
@@ -18,9 +18,6 @@ use super::traffic::{Moment, Traffic};
 use super::{Cover, Sent};
 use crate::layout::LINK;
 use crate::replicate::DIRTY;
-
-/// For this long at most a session's user relies on an answer without asking again: the kernel's timeouts.
-pub const HANDED_ON_MAX: Duration = Duration::from_secs(1);
 
 /// Memory for a lease beside its facts and names, and for the names of a directory beside each of them.
 const LEASE_BYTES: usize = 160;

@@ -2,7 +2,7 @@
 
 use gluster_format::ROOT;
 use gluster_format::fop::{EntryLk, EntryLockCommand, SetAttr, Stat};
-use gluster_format::lease::{Facts, Grant};
+use gluster_format::lease::{Facts, Grant, HANDED_ON_MAX};
 
 use super::*;
 

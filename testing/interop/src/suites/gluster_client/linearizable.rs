@@ -18,6 +18,7 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
 ];
 
 const MOUNTS: usize = 4;
+const THREADS: usize = 2;
 
 /// Ways to mount the volume, before the mount point.
 const DEFAULT: &str = "mount -t glusterfs gluster-00-servers:/v";
@@ -62,11 +63,9 @@ fn run(servers: Maker, mounts: [&str; MOUNTS], fault: Option<&str>) -> anyhow::R
 fn round(pool: &Pool, kinds: &str, ms: u32, fault: Option<&str>) -> anyhow::Result<()> {
     let program = std::env::current_exe()?.display().to_string();
     pool.run_at_client(&format!("{program} prepare /mnt/0/{kinds}"))?;
-    // While a change of a name or owner runs, other threads of that mount may still hit the kernel's cache (docs/gluster-mount.md).
-    let threads = if kinds.contains("owner") || kinds.contains("replace") { 1 } else { 2 };
     let work = &|number: usize| -> anyhow::Result<Vec<Event>> {
         let line = format!(
-            "{program} work /mnt/{number}/{kinds} --worker {number} --threads {threads} --ms {ms} --kinds {kinds}"
+            "{program} work /mnt/{number}/{kinds} --worker {number} --threads {THREADS} --ms {ms} --kinds {kinds}"
         );
         pool.run_at_client(&line)?.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
     };

@@ -43,6 +43,7 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("daemon-keeps-contended-locks", false, |_| check(Ours, "grace_period")),
     scenario("daemon-reports-a-lost-lock", false, |_| check(Original, "lost_lock")),
     scenario("leases-show-the-real-clients-changes", false, |_| check(Ours, "real_clients_changes")),
+    scenario("leases-and-an-unfinished-change", false, |_| check(Ours, "unfinished_change")),
     scenario("leases-and-an-open-reader", false, |_| check(Ours, "open_reader")),
     scenario("leases-of-a-stopped-daemon-end", false, |_| check(Ours, "stopped_holder")),
 ];

@@ -28,6 +28,28 @@ def open_reader():
         if text == b'z': time.sleep(2), (a / 'f').stat()
         assert (os.pread(reader, 99, 0), os.lseek(reader, 0, os.SEEK_END)) == (text, len(text)), text
 
+def unfinished_change():
+    """Once another mount has seen a change, the mount that makes it shows it too, although the call has not returned."""
+    a, b = mount('a'), mount('b')
+    # Whoever makes the change gets no processor when its answer comes.
+    processor = {min(os.sched_getaffinity(0))}
+    def crowd():
+        os.sched_setaffinity(0, processor)
+        while True: pass
+    def slowly(change, file, begun):
+        os.sched_setaffinity(0, processor), os.nice(19), file.stat(), begun.set()
+        change(file)
+    spawn(crowd)
+    changes = 30 * [(lambda file: os.chown(file, 7, 7), lambda file: file.stat().st_uid == 7), (os.unlink, lambda file: not file.exists())]
+    for number, (change, shows) in enumerate(changes):
+        name, begun = f'{number}/f', multiprocessing.Event()
+        (a / name).parent.mkdir(), (a / name).touch()
+        changer = spawn(slowly, change, a / name, begun)
+        begun.wait()
+        while not shows(b / name): pass
+        assert shows(a / name), name
+        finish(changer)
+
 def stopped_holder():
     a, b = mount('a'), mount('b')
     (a / 'f').write_text('old')
