@@ -43,8 +43,12 @@ pub use sweep::Sweep;
 /// Data, metadata and entries are all healed.
 const ALL_KINDS: [bool; 3] = [true; 3];
 
-/// `GF_CLIENT_PID_SELF_HEALD`: bricks know by this who heals.
-const HEALER: i32 = -6;
+/// `GF_CLIENT_PID_SELF_HEALD`. Upstream's bricks need it where a healer creates an inode: for their changelog, and to accept the gfid.
+const SELF_HEALD: i32 = -6;
+
+/// `GF_CLIENT_PID_NO_ROOT_SQUASH`, for all other calls. Upstream's bricks serve any other internal pid from one thread, and their idle
+/// threads spin while a second such call is queued (`iot_worker`). The throttle is what keeps bricks free for programs.
+const HEALER: i32 = -4;
 
 /// `GF_SET_ATTR_ATIME | GF_SET_ATTR_MTIME | GF_SET_ATTR_CTIME`
 const TIMES: i32 = 0x10 | 0x20 | 0x40;
@@ -174,7 +178,7 @@ fn differ<'a, K: PartialEq>(seen: &'a [Seen], among: Members, key: impl Fn(&'a S
 }
 
 impl Replicate {
-    fn healer(&self) -> Caller<'static> {
+    pub(super) fn healer(&self) -> Caller<'static> {
         Caller { pid: HEALER, ..self.oneself() }
     }
 
@@ -187,7 +191,9 @@ impl Replicate {
     /// Calls one brick as the healer.
     async fn one(&self, member: usize, request: Request<'_>) -> Result<Answer, Errno> {
         let one = Members::one(member);
-        self.ask(one, &self.healer(), &[], |_| request.clone()).await.into_best(one)
+        let creates = matches!(request, Request::MkNod(_) | Request::MkDir(_));
+        let caller = Caller { pid: if creates { SELF_HEALD } else { HEALER }, ..self.oneself() };
+        self.ask(one, &caller, &[], |_| request.clone()).await.into_best(one)
     }
 
     /// Changes something on one brick, unless the job's locks may be lost.
