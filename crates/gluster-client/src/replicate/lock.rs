@@ -100,11 +100,19 @@ pub(crate) struct Held<'a> {
 }
 
 impl Replicate {
+    /// A new owner for a lock. Upstream's bricks hold back an UNLINK for any INODELK whose pid is not negative, and a healer keeps its own
+    /// lock while it waits for the writers': under that one the mover unlinks a file.
+    fn owner_for(&self, lock: Option<&Lock<'_>>) -> Caller<'static> {
+        match lock {
+            Some(Lock::Inode { domain, .. }) if *domain == self.healing => self.healer(),
+            _ => self.oneself(),
+        }
+    }
+
     /// Locks something for one's own doings, on all that are connected. Fails unless those are a quorum: fewer exclude nobody.
     pub async fn lock<'a>(&self, locks: Vec<Lock<'a>>) -> Result<Held<'a>, Errno> {
-        let connected = self.connected();
-        let mut held =
-            Held { owner: self.oneself(), members: connected.lasting(), connected, locks: Vec::new() };
+        let (owner, connected) = (self.owner_for(locks.first()), self.connected());
+        let mut held = Held { owner, members: connected.lasting(), connected, locks: Vec::new() };
         if !self.has_quorum(held.members) {
             return Err(Errno::NOTCONN);
         }
@@ -126,7 +134,7 @@ impl Replicate {
     /// Locks something on all of `members`, unless somebody else has it on most of them (`afr_selfheal_tie_breaker_inodelk`): he does then what was to be
     /// done.
     pub async fn lock_if_free<'a>(&self, members: Members, lock: Lock<'a>) -> Result<Held<'a>, Errno> {
-        let (owner, connected) = (self.oneself(), self.connected());
+        let (owner, connected) = (self.owner_for(Some(&lock)), self.connected());
         let tried = self.ask(members, &owner, &[], |member| lock.request(&Step::Try, member)).await;
         let got = tried.succeeded();
         let held = Held { owner, members: got, connected, locks: vec![(lock.clone(), got)] };

@@ -15,6 +15,7 @@ pub(super) const SCENARIOS: &[Scenario<Ground>] = &[
         under_both_clients("replica 2", Maker::Original)
     }),
     scenario("rebalance-under-load-without-replicas", false, |_| under_both_clients("", Maker::Ours)),
+    scenario("rebalance-beside-a-healer", false, |_| beside_a_healer()),
     scenario("rebalance-there-and-back", true, |_| there_and_back()),
     scenario("rebalance-of-shards", false, |_| shards()),
     scenario("rebalance-survives-kills", false, |_| survives_kills()),
@@ -86,7 +87,7 @@ impl Site {
                 .and_then(|rest| rest.split('<').next())
                 .unwrap_or_default()
         };
-        ensure!(total("statusStr").ends_with("completed"), "{status}{}", self.logs()?);
+        ensure!(total("statusStr").ends_with("completed"), "{status}{}{}", self.logs()?, self.locks()?);
         Ok((total("files").parse()?, total("failures").parse()?))
     }
 
@@ -102,6 +103,14 @@ impl Site {
 
     fn logs(&self) -> anyhow::Result<String> {
         self.on_both("tail -n 20 /var/log/glusterfs/v-rebalance.log || true")
+    }
+
+    /// The locks on all bricks, from their statedumps: who waits for whom if a task hangs.
+    fn locks(&self) -> anyhow::Result<String> {
+        self.on_both(
+            "kill -USR1 $(cat /run/gluster/vols/v/*-b?.pid); sleep 2
+            grep -hE '^path=|domain.domain=|ACTIVE|BLOCKED' /run/gluster/*.dump.* | grep -B2 -E 'ACTIVE|BLOCKED' || true",
+        )
     }
 
     /// Spreads the files over all pairs, then empties the first.
@@ -208,6 +217,22 @@ fn under_both_clients(replicas: &str, bricks: Maker) -> anyhow::Result<()> {
     site.under_load(&[("v", "appends names lists"), ("real", "appends names retries")], || {
         site.spread_and_drain()
     })
+}
+
+/// A file that is being written is dirty, so a crawl that meets it queues behind the mover, which is about to unlink it. New bricks start
+/// such a crawl. Here one follows the other, and every file that is being copied is marked as a writer would.
+fn beside_a_healer() -> anyhow::Result<()> {
+    const DISTURB: &str = "while sleep 0.02; do
+        find /srv/b0/tree -type f -perm -3000 -exec setfattr -n trusted.afr.dirty -v 0x000000010000000000000000 {} +
+        gluster volume heal v full
+    done > /dev/null 2>&1 &";
+    let site = Site::new("replica 2", Maker::Original)?;
+    site.judge("mkdir tree; for n in $(seq 40); do head -c 2M /dev/urandom > tree/$n; done")?;
+    let before = site.judge(DESCRIBE)?;
+    site.0.run(0, DISTURB)?;
+    site.volume(&format!("{} start", removal()))?;
+    site.succeed(&removal())?;
+    same(&site.judge(DESCRIBE)?, &before, "tree")
 }
 
 /// Files leave a brick and return while both clients keep them open without using them; what they write then is in the files.
