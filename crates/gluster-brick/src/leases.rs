@@ -69,6 +69,8 @@ impl Asked<'_> {
 impl Brick {
     /// Carries out a request, now or when other clients have returned their leases; `payload` is what followed it.
     pub fn serve(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Answer {
+        let translated = call.client.translate(request);
+        let request = translated.as_ref().unwrap_or(request);
         let (mut answer, _) = self.pass(&Asked { call, xid, request, payload, is_compound: false });
         answer.notices.append(&mut self.leases.table().notices);
         answer
@@ -154,7 +156,7 @@ impl Brick {
     }
 
     /// The inode of a name; none if the directory is there and the name is not.
-    fn resolve(&self, directory: &Gfid, name: &[u8]) -> Result<Option<Gfid>> {
+    pub(crate) fn resolve(&self, directory: &Gfid, name: &[u8]) -> Result<Option<Gfid>> {
         match self.tree.entry(&*self.parent(directory, name)?, name) {
             Err(Errno::NOENT) => Ok(None),
             found => found?.1.map(Some).ok_or(Errno::NODATA),

@@ -32,13 +32,14 @@ mod setting;
 mod setup;
 mod space;
 mod statistics;
+mod subdirectory;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod xattrs;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, OnceLock, RwLock};
 
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::rpc::{CallTime, Caller};
@@ -92,12 +93,20 @@ pub struct Client {
     files: Arc<Files>,
     preludes: Arc<Preludes>,
     is_gone: Arc<AtomicBool>,
+    /// The subdirectory that it has mounted, if any.
+    root: OnceLock<Gfid>,
 }
 
 impl Client {
     /// Somebody who has nothing open yet. No two may have the same number.
     pub fn new(id: ClientId) -> Self {
-        Self { id, files: Arc::default(), preludes: Arc::default(), is_gone: Arc::default() }
+        Self {
+            id,
+            files: Arc::default(),
+            preludes: Arc::default(),
+            is_gone: Arc::default(),
+            root: OnceLock::new(),
+        }
     }
 }
 

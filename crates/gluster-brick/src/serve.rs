@@ -60,10 +60,17 @@ impl Brick {
                 let outcome = self.lookup(call, r);
                 let gfid = outcome.as_ref().map_or(r.gfid, |done| done.body.pre.gfid);
                 self.seen(call.client.id, gfid);
+                let outcome = call.client.show(outcome, |body| &mut body.pre);
                 encode(self.counted(outcome, &r.xdata, &gfid, Some((&r.parent, &r.name)))).into()
             }
-            Request::Stat(r) => encode(self.counted(self.stat(r), &r.xdata, &r.gfid, None)).into(),
-            Request::FStat(r) => encode(self.counted(self.fstat(call, r), &r.xdata, &r.gfid, None)).into(),
+            Request::Stat(r) => {
+                let outcome = call.client.show(self.stat(r), |body| &mut body.attributes);
+                encode(self.counted(outcome, &r.xdata, &r.gfid, None)).into()
+            }
+            Request::FStat(r) => {
+                let outcome = call.client.show(self.fstat(call, r), |body| &mut body.attributes);
+                encode(self.counted(outcome, &r.xdata, &r.gfid, None)).into()
+            }
             Request::Access(r) => plain(self.access(call, r)),
             Request::ReadLink(r) => encode(self.read_link(call, r)).into(),
             Request::Create(r) => encode(self.create(call, r)).into(),

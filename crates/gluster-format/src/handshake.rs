@@ -8,6 +8,9 @@ use crate::{Gfid, Malformed};
 /// `GF_GETSPEC_FLAG_SERVERS_LIST`: the client also wants to know who else could answer.
 pub const GETSPEC_SERVERS_LIST: u32 = 1;
 
+/// Key in SETVOLUME: the path of the directory that the client means by the root's gfid.
+pub const SUBDIRECTORY_KEY: &str = "subdir-mount";
+
 /// Lockstep's key in SETVOLUME: a random number that all connections of one mount share, also across restarts of its daemon.
 pub const MOUNT_ID_KEY: &str = "lockstep.mount-id";
 

@@ -15,6 +15,7 @@ use crate::nodes::held;
 
 const SESSION: &str = "session";
 const VOLFILE: &str = "volfile";
+const CONFINED: &str = "confined";
 const MOUNT_ID: &str = "mount-id";
 
 /// The connection to the holder, and what a predecessor has left there.
@@ -77,6 +78,15 @@ impl Store {
         let file = File::from(memfd_create(VOLFILE, MemfdFlags::CLOEXEC)?);
         file.write_all_at(text.as_bytes(), 0)?;
         self.keep(VOLFILE, &[], &[file.as_fd()])
+    }
+
+    /// Whether the predecessor has asked the bricks for a subdirectory only.
+    pub fn is_confined(&self) -> bool {
+        self.left.iter().any(|kept| kept.name == CONFINED)
+    }
+
+    pub fn keep_confined(&self) -> io::Result<()> {
+        self.keep(CONFINED, &[], &[])
     }
 
     /// The predecessor's FUSE session, whose unanswered requests come again.

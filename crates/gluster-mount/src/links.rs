@@ -15,7 +15,7 @@ use gluster_client::{self as client, Answer, Errand, Port, Session, Task};
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::Request;
-use gluster_format::handshake::{SetVolume, SetVolumeReply};
+use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
 use gluster_format::lease::{AGREEMENT, Survey};
 use gluster_format::program::{FOP, HANDSHAKE, Handshake};
 use gluster_format::rpc::Caller;
@@ -44,6 +44,8 @@ pub struct Links {
     pub reactor: Arc<Reactor>,
     /// Set if bricks are asked for leases.
     leasing: OnceLock<Arc<Leasing>>,
+    /// Set if bricks are asked for this directory only, which they then show as the root.
+    pub subdirectory: OnceLock<String>,
     /// The volume's name.
     name: String,
     /// The same for all bricks and all their connections.
@@ -110,6 +112,7 @@ impl Links {
             links: RwLock::default(),
             reactor: Reactor::start()?,
             leasing: OnceLock::new(),
+            subdirectory: OnceLock::new(),
             name: name.to_owned(),
             identity: format!("CTX_ID:{context}-GRAPH_ID:0-PID:{process}-HOST:{host}-PC_NAME:"),
             above: Mutex::default(),
@@ -244,12 +247,18 @@ impl Links {
 
     /// Bricks that are not connected, each with the reason.
     pub fn missing(&self) -> String {
-        let missing = self.all().into_iter().filter(|link| link.connection().is_none());
+        let missing =
+            self.all().into_iter().filter(|link| link.connection().is_none() && !link.ends.load(Acquire));
         let tell = |link: Arc<Link>| {
             let (host, path) = link.place();
             format!("{}:{}: {}", host.unwrap_or_default(), path.unwrap_or_default(), held(&link.why))
         };
         missing.map(tell).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Whether a brick that is not connected has refused this client's address.
+    pub fn is_refused(&self) -> bool {
+        self.missing().contains("Authentication failed")
     }
 
     /// A brick is connected, or lost.
@@ -287,6 +296,9 @@ impl Links {
         // Whom it wants, and the name and password of the pool's own.
         for (key, value) in &link.volume.options {
             dict.set(key.clone().into_bytes(), Value::text(value));
+        }
+        if let Some(path) = self.subdirectory.get() {
+            dict.set(SUBDIRECTORY_KEY.as_bytes(), Value::text(path));
         }
         if self.leasing.get().is_some() {
             dict.set(AGREEMENT.as_bytes(), Value::Int(1));

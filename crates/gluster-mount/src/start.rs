@@ -144,7 +144,11 @@ fn start_log(request: &Request) {
 
 /// The volume of a volfile, and its bricks' numbers.
 pub(crate) fn build(text: &str, links: &Arc<Links>) -> Result<(Arc<Volume>, Vec<usize>), String> {
-    let graph = Graph::read(text).map_err(|why| why.to_string())?;
+    let mut graph = Graph::read(text).map_err(|why| why.to_string())?;
+    for subvolume in graph.subvolumes.iter_mut().filter(|_| links.subdirectory.get().is_some()) {
+        // That folder belongs into the true root.
+        subvolume.replicate.options.retain(|(key, _)| key != "use-anonymous-inode");
+    }
     let bricks = links.connect(&graph.bricks).map_err(|why| format!("threads: {why}"))?;
     let volume = Arc::new(Volume::new(&graph, &bricks, Arc::clone(links) as Arc<dyn gluster_client::Port>));
     links.carry(&volume);

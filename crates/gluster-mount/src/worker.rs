@@ -41,11 +41,11 @@ pub fn serve(request: &Request) -> Result<(), String> {
     if request.cache_bytes > 0 {
         links.ask_for_leases(request.cache_bytes);
     }
-    let (volume, _) = build(&text, &links)?;
+    let (volume, below) = connect(&request.below, &text, &links, &store)?;
     let (server, root) = match store.session().map_err(failed("resume"))? {
         Some(server) => (server, None),
         None => {
-            let root = root(&volume, &request.below).map_err(|why| match links.missing() {
+            let root = root(&volume, below).map_err(|why| match links.missing() {
                 missing if missing.is_empty() => why,
                 missing => format!("{why} ({missing})"),
             })?;
@@ -78,6 +78,30 @@ pub fn serve(request: &Request) -> Result<(), String> {
     block_on(links.settle());
     links.end_others(&[]);
     served
+}
+
+/// The volume, and the path in it that is still to be looked up.
+///
+/// Bricks are asked for the subdirectory only if they refuse the whole volume: a client that sees the directories above its own can create
+/// them on new bricks, and gets leases.
+fn connect<'a>(
+    below: &'a str,
+    text: &str,
+    links: &Arc<Links>,
+    store: &Store,
+) -> Result<(Arc<Volume>, &'a str), String> {
+    let path: String =
+        below.split('/').filter(|name| !name.is_empty()).flat_map(|name| ["/", name]).collect();
+    if !store.is_confined() {
+        let (volume, _) = build(text, links)?;
+        if path.is_empty() || store.is_successor || !links.is_refused() {
+            return Ok((volume, below));
+        }
+        links.end_others(&[]);
+        store.keep_confined().map_err(failed("holder"))?;
+    }
+    let _ = links.subdirectory.set(path);
+    Ok((build(text, links)?.0, ""))
 }
 
 fn attach(request: &Request) -> Result<Server, String> {

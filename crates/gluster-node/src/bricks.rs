@@ -78,6 +78,8 @@ struct Choice {
     is_trusted: bool,
     /// Leases and compound calls are agreed.
     has_leases: bool,
+    /// What it has mounted; `/` as a rule.
+    directory: Vec<u8>,
 }
 
 impl Session {
@@ -120,9 +122,8 @@ impl Bricks {
         let terms = new.terms();
         served.set_terms(Arc::clone(&terms));
         for connection in self.users(number) {
-            let is_trusted = connection.session().choice.get().is_some_and(|choice| choice.is_trusted);
-            let has_leases = connection.session().choice.get().is_some_and(|choice| choice.has_leases);
-            if has_leases && terms.squash.is_on() {
+            let Some(choice) = connection.session().choice.get() else { continue };
+            if choice.has_leases && terms.squash.is_on() {
                 tracing::info!(
                     "client {} at {:?} has to go on without leases",
                     connection.id,
@@ -130,7 +131,7 @@ impl Bricks {
                 );
                 connection.close();
             }
-            if !is_trusted && !terms.access.admits_from(connection.peer) {
+            if !choice.is_trusted && !terms.access.admits_from(connection.peer, &choice.directory) {
                 tracing::info!("client {} at {:?} may not use it any more", connection.id, connection.peer);
                 connection.close();
             }
@@ -255,9 +256,17 @@ impl Bricks {
         if !served.terms().access.admits(connection.peer, asked) {
             return Err((EACCES, "Authentication failed".into()));
         }
+        let directory = access::subdirectory(asked).to_vec();
+        let is_whole = directory == b"/";
+        if !is_whole && brick.confine(&connection.session().client, &directory).is_err() {
+            return Err((
+                ENOENT,
+                format!("subdirectory for mount \"{}\" is not found", directory.escape_ascii()),
+            ));
+        }
         // What a squashed user may see and open only the brick can tell.
-        let has_leases = asked.contains(lease::AGREEMENT) && !served.terms().squash.is_on();
-        Ok(Choice { number, brick, is_trusted: asked.text("username").is_some(), has_leases })
+        let has_leases = asked.contains(lease::AGREEMENT) && !served.terms().squash.is_on() && is_whole;
+        Ok(Choice { number, brick, is_trusted: asked.text("username").is_some(), has_leases, directory })
     }
 
     fn operate(&self, connection: &Connection<Session>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {

@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 
 use gluster_format::dict::Dict;
+use gluster_format::handshake::SUBDIRECTORY_KEY;
 use gluster_format::rpc::Caller;
 
 /// What `protocol/server` was told.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Access {
-    /// `auth.addr.BRICK.allow`: patterns with `*`; all if there are none.
+    /// `auth.addr.BRICK.allow`: patterns with `*`, or `/DIRECTORY(PATTERN|PATTERN)`; all if there are none.
     pub allow: Vec<String>,
     /// `auth.addr.BRICK.reject`: they count more.
     pub reject: Vec<String>,
@@ -25,14 +26,38 @@ impl Access {
             };
             return self.logins.iter().any(knows);
         }
-        self.admits_from(peer)
+        self.admits_from(peer, subdirectory(asked))
     }
 
-    /// Whether somebody who knows no password may use the brick.
-    pub fn admits_from(&self, peer: Option<SocketAddr>) -> bool {
+    /// Whether somebody who knows no password may mount this directory of the brick.
+    pub fn admits_from(&self, peer: Option<SocketAddr>, directory: &[u8]) -> bool {
         let address = peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
-        let is_in = |patterns: &[String]| patterns.iter().any(|pattern| matches(pattern, &address));
+        let is_in = |entries: &[String]| {
+            entries
+                .iter()
+                .flat_map(|entry| patterns(entry, directory))
+                .any(|pattern| matches(pattern, &address))
+        };
         !is_in(&self.reject) && (self.allow.is_empty() || is_in(&self.allow))
+    }
+}
+
+/// The directory that a client wants to mount.
+pub fn subdirectory<'a>(asked: &'a Dict<'_>) -> &'a [u8] {
+    asked.text(SUBDIRECTORY_KEY).unwrap_or(b"/")
+}
+
+/// The patterns of an entry that apply to a directory. One that names a directory says nothing of those below it.
+fn patterns<'a>(entry: &'a str, directory: &[u8]) -> Vec<&'a str> {
+    fn names(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+        path.split(|byte| *byte == b'/').filter(|name| !name.is_empty())
+    }
+    match entry.split_once('(') {
+        None => vec![entry],
+        Some((path, list)) if names(path.as_bytes()).eq(names(directory)) => {
+            list.trim_end_matches(')').split('|').collect()
+        }
+        Some(_) => Vec::new(),
     }
 }
 
@@ -105,6 +130,16 @@ mod tests {
         let access = Access { reject: vec!["10.*".into()], ..Access::default() };
         assert!(!access.admits(from("10.0.0.1"), &Dict::default()));
         assert!(access.admits(from("11.0.0.1"), &Dict::default()));
+    }
+
+    #[test]
+    fn by_directory() {
+        let (allow, reject) =
+            (vec!["/(11.*)".into(), "/a(12.*|10.*)".into(), "/b(*)".into()], vec!["/b(10.*)".into()]);
+        let access = Access { allow, reject, ..Access::default() };
+        let admits = |directory: &str| access.admits_from("10.0.0.1:1023".parse().ok(), directory.as_bytes());
+        assert!(admits("/a"));
+        assert!(!["/", "", "/a/..", "/a/below", "/ab", "/b", "//b/"].into_iter().any(admits));
     }
 
     #[test]

@@ -27,6 +27,8 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("mount-timeouts", false, |_| check(Original, "timeouts")),
     scenario("mount-subdirectory", false, |_| check(Original, "subdirectory")),
     scenario("mount-subdirectory-on-ours", false, |_| check(Ours, "subdirectory")),
+    scenario("mount-subdirectory-allowed", false, |_| allowed_subdirectory(Original)),
+    scenario("mount-subdirectory-allowed-on-ours", false, |_| allowed_subdirectory(Ours)),
     scenario("mount-read-only", false, |_| check(Ours, "read_only")),
     scenario("mount-sigterm", false, |_| check(Ours, "sigterm")),
     scenario("lock-wait-interrupted", false, |_| check(Original, "interrupted_locks")),
@@ -86,6 +88,24 @@ fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
 
 fn check(servers: Maker, function: &str) -> anyhow::Result<()> {
     call(&stage(&[servers; 2])?, function)
+}
+
+/// `auth.allow` gives the client one directory of the volume, and later takes it away.
+fn allowed_subdirectory(servers: Maker) -> anyhow::Result<()> {
+    let pool = stage(&[servers; 2])?;
+    let allow = |who: &str| {
+        let rules = format!("/(10.0.0.1),/some/where(10.*|{who}),/other(10.*),/none(*)");
+        pool.run(0, &format!("gluster volume set v auth.allow '{rules}'"))
+    };
+    pool.mount("v", Ours)?;
+    pool.run_at_client(
+        "mkdir -p /mnt/v/some/where /mnt/v/other; echo old > /mnt/v/some/where/old; umount /mnt/v",
+    )?;
+    allow("192.168.50.*")?;
+    call(&pool, "allowed_subdirectory")?;
+    pool.run(0, "grep -x text /srv/b?/some/where/ours /srv/b?/some/where/real")?;
+    allow("10.0.0.2")?;
+    call(&pool, "subdirectory_taken_away")
 }
 
 /// The first volfile server is dead from the start, the second dies under the mount, and in the end all are dead.

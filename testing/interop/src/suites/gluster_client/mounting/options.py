@@ -70,6 +70,23 @@ def subdirectory():
     for below, why in ('none', 'No such file'), ('some/where/old', 'no directory'):
         assert why in refused(f'mkdir -p /mnt/b; mount -t glusterfs {SERVER}:/v/{below} /mnt/b')[1]
 
+def allowed_subdirectory():
+    ours = lambda below: f'mkdir -p /mnt/b; mount -t glusterfs {SERVER}:/v{below} /mnt/b'
+    # Bricks learn of an option a moment after the command has returned.
+    until(lambda: subprocess.run(ours('') + ' 2>/dev/null && umount /mnt/b', shell=True).returncode)
+    for below in '', '/some', '/other', '/some/where/..':
+        assert 'Authentication failed' in refused(ours(below))[1], below
+    assert 'subdirectory for mount "/none" is not found' in refused(ours('/none'))[1]
+    a, real = mount('a', 'attribute-timeout=0,entry-timeout=0', f'{SERVER}:/v/some/where/'), mount_real('real', '--subdir-mount=/some/where')
+    for place, name in (a, 'ours'), (real, 'real'):
+        sh(f'set -e; cd {place}; mkdir new; echo text > new/file; mv new/file moved; ln moved {name}; rm moved; rmdir new; chmod 750 .')
+        kill(a)
+    for place in a, real:
+        assert sh(f'cd {place}; stat -c "%i %a" .; grep . *') == '1 750\nold:old\nours:text\nreal:text\n', place
+
+def subdirectory_taken_away():
+    until(lambda: error(os.listdir, '/mnt/a') == errno.ENOTCONN)
+
 def read_only():
     (mount('other') / 'file').write_text('text')
     a = mount('a', 'ro')

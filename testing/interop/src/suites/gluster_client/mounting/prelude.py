@@ -19,8 +19,8 @@ def mount(name, options='defaults', source=f'{SERVER}:/v', helper='mount -t glus
     assert daemon(place), 'it is not mounted by Lockstep'
     return place
 
-def mount_real(name):
-    sh(f'mkdir /mnt/{name}; glusterfs -s {SERVER} --volfile-id v --attribute-timeout=0 --entry-timeout=0 /mnt/{name}')
+def mount_real(name, options=''):
+    sh(f'mkdir /mnt/{name}; glusterfs -s {SERVER} --volfile-id v --attribute-timeout=0 --entry-timeout=0 {options} /mnt/{name}')
     return Path('/mnt', name)
 
 def daemon(place, role='--worker'):

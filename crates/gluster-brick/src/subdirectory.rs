@@ -1,0 +1,63 @@
+//! Clients that have mounted a subdirectory (`subdir-mount`): for them the root's gfid stands for that directory.
+//!
+//! As with upstream this confines names only. A client that knows the gfid of something outside can reach it.
+
+use gluster_format::fop::Request;
+use gluster_format::iatt::Iatt;
+use gluster_format::{Gfid, ROOT};
+use rustix::io::{Errno, Result};
+
+use crate::answer::Outcome;
+use crate::{Brick, Client};
+
+impl Brick {
+    /// Makes the directory at this path a client's root. Such a client must not make compound calls: leases go by true gfids.
+    ///
+    /// # Errors
+    /// If there is no such directory, or the client has a root already.
+    pub fn confine(&self, client: &Client, path: &[u8]) -> Result<()> {
+        let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
+        let gfid = names.try_fold(ROOT, |parent, name| self.resolve(&parent, name)?.ok_or(Errno::NOENT))?;
+        self.directory(&gfid)?;
+        client.root.set(gfid).map_err(|_| Errno::ALREADY)
+    }
+}
+
+impl Client {
+    /// A request with true gfids; none if the client has the whole volume.
+    pub(crate) fn translate<'a>(&self, request: &Request<'a>) -> Option<Request<'a>> {
+        let (root, mut request) = (self.root.get()?, request.clone());
+        gfids(&mut request).into_iter().filter(|gfid| **gfid == ROOT).for_each(|gfid| *gfid = *root);
+        Some(request)
+    }
+
+    /// Gives the attributes of the client's root in a result the gfid and number of a root.
+    pub(crate) fn show<B>(&self, mut outcome: Outcome<B>, of: fn(&mut B) -> &mut Iatt) -> Outcome<B> {
+        if let Ok(attributes) = outcome.as_mut().map(|done| of(&mut done.body))
+            && self.root.get() == Some(&attributes.gfid)
+        {
+            (attributes.gfid, attributes.ino) = (ROOT, 1);
+        }
+        outcome
+    }
+}
+
+/// All that a request names.
+fn gfids<'r>(request: &'r mut Request<'_>) -> Vec<&'r mut Gfid> {
+    macro_rules! fields {
+        ($($name:ident($($field:ident),*))*) => {
+            match request { $(Request::$name(_body) => vec![$(&mut _body.$field),*],)* }
+        };
+    }
+    fields! {
+        Stat(gfid) ReadLink(gfid) MkNod(parent) MkDir(parent) Unlink(parent) RmDir(parent) SymLink(parent)
+        Rename(old_parent, new_parent) Link(gfid, new_parent) Truncate(gfid) Open(gfid) Read(gfid) Write(gfid)
+        StatFs(gfid) Flush(gfid) Fsync(gfid) SetXattr(gfid) GetXattr(gfid) RemoveXattr(gfid) OpenDir(gfid)
+        FsyncDir(gfid) Access(gfid) Create(parent) FTruncate(gfid) FStat(gfid) Lk(gfid) Lookup(gfid, parent)
+        ReadDir(gfid) InodeLk(gfid) FInodeLk(gfid) EntryLk(gfid) FEntryLk(gfid) XattrOp(gfid) FXattrOp(gfid)
+        FGetXattr(gfid) FSetXattr(gfid) RChecksum(gfid) SetAttr(gfid) FSetAttr(gfid) ReadDirP(gfid)
+        Release(gfid) ReleaseDir(gfid) FRemoveXattr(gfid) Fallocate(gfid) Discard(gfid) ZeroFill(gfid) Ipc()
+        Seek(gfid) Lease(gfid) GetActiveLk(gfid) SetActiveLk(gfid) ICreate(gfid) NameLink(parent) Put(parent)
+        CopyFileRange(gfid, to_gfid)
+    }
+}
