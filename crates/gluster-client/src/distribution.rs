@@ -46,7 +46,7 @@ pub(crate) struct Distribution {
     pub is_weighted: bool,
     /// `randomize-hash-range-by-gfid`: a directory's gfid, not its path, selects the subvolume with the first range.
     pub rotates_by_gfid: bool,
-    /// `lookup-optimize`: in a committed layout, a name that its hashed subvolume lacks does not exist.
+    /// `lookup-optimize`: new layouts are committed, so upstream's clients ask only a name's hashed subvolume.
     pub optimizes_lookups: bool,
     /// `directory-layout-spread`: the most subvolumes that share a directory.
     pub spread: usize,

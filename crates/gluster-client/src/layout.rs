@@ -8,6 +8,8 @@ use crate::hash::NameHash;
 pub(crate) const LAYOUT: &str = "trusted.glusterfs.dht";
 /// On the directory of the subvolume whose owner, mode and attributes count.
 pub(crate) const METADATA: &str = "trusted.glusterfs.dht.mds";
+/// On a directory while it is renamed: both its names. Upstream ignores it.
+pub(crate) const RENAME: &str = "trusted.glusterfs.dht.rename";
 /// On a file without contents: the subvolume that has it.
 pub(crate) const LINK: &str = gluster_format::brick::LINK_TO;
 

@@ -27,7 +27,7 @@ use gluster_format::rpc::Caller;
 use crate::connected::Connected;
 use crate::graph::Subvolume;
 use crate::inode::{FILE, Inode, kind};
-use crate::layout::{LAYOUT, LINK, METADATA, Part, VOLUME_COMMIT};
+use crate::layout::{LAYOUT, LINK, METADATA, Part, RENAME, VOLUME_COMMIT};
 use crate::members::Members;
 use crate::port::Port;
 use crate::{Errno, Moment};
@@ -116,6 +116,8 @@ pub(crate) struct Found {
     is_from_all: bool,
     /// Of a directory.
     pub part: Option<Part>,
+    /// Of a directory: the record of a rename that may not be complete.
+    pub rename: Option<Vec<u8>>,
     /// Of the root: the volume's commit hash.
     pub commit: Option<u32>,
     /// This subvolume's owner, mode and attributes of the directory count.
@@ -170,7 +172,7 @@ impl Replicate {
             }
             wishes.push(DIRTY.as_bytes(), Value::Uint(12));
         }
-        for (key, size) in [(LAYOUT, 16), (METADATA, 4), (LINK, 256), (VOLUME_COMMIT, 4)] {
+        for (key, size) in [(LAYOUT, 16), (METADATA, 4), (LINK, 256), (VOLUME_COMMIT, 4), (RENAME, 1024)] {
             wishes.push(key.as_bytes(), Value::Uint(size));
         }
         Self {

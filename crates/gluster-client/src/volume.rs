@@ -4,6 +4,7 @@ mod attributes;
 mod changing;
 mod contents;
 mod directories;
+mod directory_renames;
 mod healing;
 mod health;
 mod instance;

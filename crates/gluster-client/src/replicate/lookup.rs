@@ -8,7 +8,7 @@ use gluster_format::rpc::Caller;
 
 use super::{Answers, Counter, DIRTY, Found, Lock, Place, Readable, Replicate};
 use crate::inode::{DIRECTORY, FILE, kind};
-use crate::layout::{LAYOUT, LINK, METADATA, Part, VOLUME_COMMIT};
+use crate::layout::{LAYOUT, LINK, METADATA, Part, RENAME, VOLUME_COMMIT};
 use crate::members::Members;
 use crate::{Errno, Moment};
 
@@ -232,6 +232,7 @@ impl Replicate {
             is_from_all: there == self.all(),
             part: bytes(LAYOUT).and_then(Part::decode),
             commit: reply.xdata.text(VOLUME_COMMIT).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
+            rename: bytes(RENAME).map(<[u8]>::to_vec),
             has_metadata: bytes(METADATA).is_some(),
             link: reply.xdata.text(LINK).map(|name| String::from_utf8_lossy(name).into_owned()),
         })

@@ -10,6 +10,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::instance::optional;
+use super::lookup::is_complete;
 use super::names::{INTERNAL, is_directory, new_gfid};
 use super::{ATIME, CTIME, MTIME, PARENT, Volume, as_directory, merge};
 use crate::Errno;
@@ -33,7 +34,7 @@ impl Volume {
         gfid: Gfid,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let read_s = self.port.now().0;
-        let found = self.look_at_all(caller, place).await;
+        let found = self.look_past_renames(caller, place).await?;
         if gfid == gluster_format::ROOT {
             self.learn_commit(&found);
         }
@@ -46,7 +47,6 @@ impl Volume {
             return Err(Errno::AGAIN);
         }
         let (mut layout, mut attributes) = self.gather(&found, gfid)?;
-        let is_connected = !found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO)));
         let inode = self.inodes.get(gfid, attributes.mode, layout.model().unwrap_or_default());
         for (at, found) in found.iter().enumerate() {
             inode.set_readable(at, found.as_ref().ok().map(|found| found.readable));
@@ -54,7 +54,7 @@ impl Volume {
         if let Place::Name(parent, name) = place {
             inode.set_name(parent, name);
         }
-        if is_connected {
+        if is_complete(&found) {
             self.heal_owner(&found, &layout).await;
             if let Place::Name(parent, name) = place
                 && found.iter().any(Result::is_err)

@@ -7,7 +7,8 @@ use gluster_format::fop::{MkDir, Request};
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use super::instance::Instance;
+use super::directory_renames::Intent;
+use super::instance::{Instance, optional};
 use super::names::new_gfid;
 use super::{SetAttributes, Volume};
 use crate::Errno;
@@ -124,34 +125,49 @@ impl Volume {
         let missing: Vec<_> = (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NOENT))).collect();
         let at = layout.model().or_else(|| found.iter().position(Result::is_ok)).unwrap_or_default();
         let (Ok(model), false) = (&found[at], missing.is_empty()) else { return Ok(()) };
+        let record = &model.rename;
         let (mode, model) = (model.attributes.mode & 0o7777, self.instance(at, model.attributes.gfid));
         // Without the lock, a directory that is half removed or renamed would come back.
         let above = self.inodes.known(&parent).and_then(|parent| parent.layout());
         let hashed = above.and_then(|above| above.subvolume(name)).unwrap_or(model.at);
         let guard = self.protect(hashed, parent, name).await?;
         let healed = async {
-            if !model.has_name(parent, name).await? {
+            if !model.has_name(parent, name).await? || model.lookup().await?.rename != *record {
                 return Err(Errno::AGAIN);
             }
             for at in &missing {
                 let copy = self.instance(*at, model.gfid);
+                if let Some(found) = optional(copy.lookup().await)? {
+                    // Its creator has finished meanwhile.
+                    if copy.has_name(parent, name).await? {
+                        continue;
+                    }
+                    let member = found.readable.data.iter().next().unwrap_or_default();
+                    return Ok(Some(copy.subvolume().locate(member, copy.gfid).await.ok_or(Errno::AGAIN)?));
+                }
                 let mut xdata = new_gfid(model.gfid);
                 let part = Part { commit: layout.commit().unwrap_or(UNCOMMITTED), ..Part::default() };
                 xdata.push(LAYOUT.as_bytes(), Value::Binary(part.encode().to_vec().into()));
                 let request = MkDir { parent, mode, umask: 0, name: name.into(), xdata };
                 match copy.create(parent, name, DIRECTORY, Request::MkDir(request)).await {
-                    // Its creator has finished meanwhile.
-                    Err(Errno::EXIST) => continue,
+                    Err(Errno::EXIST) if copy.has_name(parent, name).await? => continue,
+                    Err(Errno::EXIST) => return Err(Errno::AGAIN),
                     made => made?,
                 }
                 copy_directory_metadata(model, copy).await?;
                 layout.parts[*at] = Some(part);
             }
-            Ok(())
+            Ok(None)
         };
         let healed = healed.await;
         self.subvolumes[hashed].unlock(guard);
-        healed
+        let Some((other_parent, other_name)) = healed? else { return Ok(()) };
+        // Upstream's renames leave no record. A second directory of this gfid would hide the files of the first.
+        let intent = Intent { old: (other_parent, &other_name), new: (parent, name) };
+        if intent.old != intent.new {
+            self.end_rename(model.gfid, intent).await?;
+        }
+        Err(Errno::AGAIN)
     }
 }
 

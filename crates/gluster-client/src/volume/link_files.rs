@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
-use gluster_format::{Gfid, ROOT};
 
 use super::Volume;
 use super::instance::{ONLY_CLOSED, ONLY_LINK_FILE, maintainer, optional};
@@ -27,30 +27,17 @@ impl Volume {
         self.commit.store(root.iter().flatten().find_map(|found| found.commit).unwrap_or(0), Relaxed);
     }
 
-    /// Whether a name that the hashed subvolume has just denied cannot be elsewhere (`lookup-optimize`). Upstream trusts its cached layout
-    /// here, and misses files right after a layout has changed. Confirming it costs two lookups, whatever the number of subvolumes.
-    async fn is_miss_final(&self, parent: Gfid, layout: &Layout, hashed: usize) -> bool {
-        let is_worth_it = self.distribution.optimizes_lookups && self.subvolumes.len() > 2;
-        if !is_worth_it || layout.commit() != Some(self.known_commit()) {
-            return false;
-        }
-        let lookup = |gfid| self.instance(hashed, gfid).lookup();
-        let (directory, root) = futures_util::future::join(lookup(parent), lookup(ROOT)).await;
-        root.is_ok_and(|root| layout.commit() == Some(root.commit.unwrap_or(0)))
-            && directory.is_ok_and(|found| found.part == layout.parts[hashed])
-    }
-
     /// Continues a lookup after the hashed subvolume had nothing, or a link file that leads nowhere (`has_link`).
+    ///
+    /// Upstream stops here in a committed layout (`lookup-optimize`). But a power cut can take a link file or a directory from the hashed
+    /// subvolume alone, and leaves the layout committed: a synced file would be out of reach.
     pub(super) async fn look_elsewhere(
         &self,
         caller: &Caller<'_>,
         (parent, name): (Gfid, &[u8]),
-        (layout, hashed): (&Layout, usize),
+        hashed: usize,
         has_link: bool,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        if !has_link && self.is_miss_final(parent, layout, hashed).await {
-            return Err(Errno::NOENT);
-        }
         let found = self.search(caller, Place::Name(parent, name)).await;
         let needs_repair = match &found {
             Ok((inode, _)) => !inode.is_directory() && inode.subvolume() != hashed,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use futures_util::lock::Mutex;
+use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
     EntryPlus, Listing as Entries, OpenDir, OpenedFd, ReadDir, Release, Reply, Request,
@@ -125,7 +126,11 @@ impl Volume {
     /// # Errors
     /// NOTCONN if a subvolume has no quorum; from the bricks.
     pub async fn sync_directory(&self, directory: &Inode) -> Result<(), Errno> {
-        let sync = |at| self.instance(at, directory.gfid).sync_directory_on_each(directory.gfid);
+        self.flush_directory(directory.gfid).await
+    }
+
+    pub(super) async fn flush_directory(&self, gfid: Gfid) -> Result<(), Errno> {
+        let sync = |at| self.instance(at, gfid).sync_directory_on_each(gfid);
         for (subvolume, all) in
             self.subvolumes.iter().zip(join_all((0..self.subvolumes.len()).map(sync)).await)
         {
@@ -288,6 +293,18 @@ impl Volume {
         let is_known =
             named.is_hashed && named.attributes.gfid != [0; 16] && !is_directory(&named.attributes);
         is_known.then(|| self.inodes.get(named.attributes.gfid, named.attributes.mode, named.at))
+    }
+
+    /// Whether one subvolume's copy of a directory has no entry.
+    pub(super) async fn is_empty_on(&self, at: usize, directory: &Inode) -> Result<bool, Errno> {
+        let mut cursor = Cursor::on(at);
+        while let Some(names) = self.fetch(&super::instance::maintainer(), directory, &mut cursor).await? {
+            if !names.iter().all(Named::is_dot) {
+                self.close(directory, &mut cursor);
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Removes the links that are all that is left in a directory.

@@ -27,6 +27,11 @@ pub(super) fn file_among(found: &[Result<Found, Errno>], hashed: Option<usize>) 
     there().filter(|(_, found)| !found.is_link()).min_by_key(|(_, found)| rank(found))
 }
 
+/// Whether every subvolume has said what it has.
+pub(super) fn is_complete(found: &[Result<Found, Errno>]) -> bool {
+    !found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO)))
+}
+
 impl Volume {
     /// What has a name in a directory.
     ///
@@ -57,7 +62,7 @@ impl Volume {
         let layout = self.layout(caller, parent).await?;
         let place = Place::Name(parent.gfid, name);
         let Some(mut at) = layout.subvolume(name) else { return Box::pin(self.search(caller, place)).await };
-        let hashed = (&*layout, at);
+        let hashed = at;
         let elsewhere =
             |has_link| Box::pin(self.look_elsewhere(caller, (parent.gfid, name), hashed, has_link));
         let mut found = match self.subvolumes[at].lookup(caller, place).await {
@@ -85,7 +90,7 @@ impl Volume {
     }
 
     /// Waits for a client that is changing a name. Gives a gfid to what has none, because it was put on a brick by hand or the brick
-    /// was killed while it made it. Fails with IO if the subvolumes have different directories.
+    /// was killed while it made it. Fails with IO if the subvolumes have different directories, none of them empty.
     async fn settle_name(&self, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         let hashed = self.layout(&maintainer(), parent).await?.subvolume(name).unwrap_or_default();
         let parent = parent.gfid;
@@ -94,12 +99,10 @@ impl Volume {
             let all = || found.iter().flatten().map(|found| &found.attributes);
             let mut directory: Option<Gfid> = all().find(|found| is_directory(found)).map(|found| found.gfid);
             if directory.is_some_and(|gfid| all().any(|other| other.gfid != gfid)) {
-                return Err(Errno::IO);
+                return self.remove_rival((parent, name), &found).await;
             }
             for at in (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NODATA))) {
-                if directory.is_none()
-                    && found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO)))
-                {
+                if directory.is_none() && !is_complete(&found) {
                     return Err(Errno::NOTCONN);
                 }
                 let gfid = *directory.get_or_insert_with(|| self.port.new_gfid());

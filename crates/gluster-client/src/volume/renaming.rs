@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Rename, Request};
@@ -27,6 +26,12 @@ pub(super) struct Entry<'a> {
     pub name: &'a [u8],
     /// The subvolume where it belongs.
     pub belongs: usize,
+}
+
+impl<'a> Entry<'a> {
+    pub const fn place(&self) -> (Gfid, &'a [u8]) {
+        (self.parent, self.name)
+    }
 }
 
 impl Volume {
@@ -76,6 +81,10 @@ impl Volume {
         if source.is_directory() {
             if let Some(target) = &target {
                 self.clear_links(caller, target).await?;
+            }
+            if to.layout().is_some_and(|layout| layout.parts.contains(&None)) {
+                // A subvolume that came later has not got all directories yet.
+                Box::pin(self.complete(caller, to.gfid)).await?;
             }
             let names = self.protect_both(&old, &new).await?;
             let done = Box::pin(self.rename_directory(caller, &source, &old, &new, target.as_deref())).await;
@@ -144,7 +153,7 @@ impl Volume {
     }
 
     /// Both names, in the order in which everybody locks two (`dht_order_rename_lock`).
-    async fn protect_both<'a>(
+    pub(super) async fn protect_both<'a>(
         &self,
         old: &Entry<'a>,
         new: &Entry<'a>,
@@ -168,12 +177,12 @@ impl Volume {
         }
     }
 
-    fn release_names(&self, names: Vec<(usize, Held<'_>)>) {
+    pub(super) fn release_names(&self, names: Vec<(usize, Held<'_>)>) {
         names.into_iter().rev().for_each(|(at, held)| self.subvolumes[at].unlock(held));
     }
 
     /// Fails with AGAIN unless a name, which is locked by now, still is that of this inode or of none.
-    async fn confirm(
+    pub(super) async fn confirm(
         &self,
         caller: &Caller<'_>,
         entry: &Entry<'_>,
@@ -191,7 +200,7 @@ impl Volume {
     }
 
     /// Fails with AGAIN if a name hashes elsewhere by now, where other clients lock and create it.
-    async fn confirm_layout(&self, entry: &Entry<'_>) -> Result<(), Errno> {
+    pub(super) async fn confirm_layout(&self, entry: &Entry<'_>) -> Result<(), Errno> {
         if !self.is_distributed() {
             return Ok(());
         }
@@ -200,68 +209,29 @@ impl Volume {
         layout.subvolume(entry.name).map(drop).ok_or(Errno::AGAIN)
     }
 
-    /// On one subvolume first; if that works, on the others. If one of those refuses, it is undone.
-    async fn rename_directory(
-        &self,
-        caller: &Caller<'_>,
-        source: &Inode,
-        old: &Entry<'_>,
-        new: &Entry<'_>,
-        target: Option<&Inode>,
-    ) -> Result<(), Errno> {
-        if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
-            return Err(Errno::NOTCONN);
-        }
-        self.confirm(caller, old, Some(source)).await?;
-        self.confirm(caller, new, target).await?;
-        self.confirm_layout(new).await?;
-        // Any subvolume may find the target not empty, and none can bring it back once it is replaced.
-        let first = new.belongs;
-        if let Some(target) = target {
-            self.rmdir_but_one(caller, (new.parent, new.name), target, first).await?;
-        }
-        let xdata = &Dict::default();
-        self.rename_at(caller, first, old, new, target, xdata).await?;
-        let others = (0..self.subvolumes.len()).filter(|at| *at != first);
-        let renamed =
-            join_all(others.map(async |at| (at, self.rename_at(caller, at, old, new, None, xdata).await)))
-                .await;
-        let Some(errno) = renamed.iter().find_map(|(_, done)| done.err()) else { return Ok(()) };
-        for at in renamed.iter().filter(|(_, done)| done.is_ok()).map(|(at, _)| *at).chain([first]) {
-            self.rename_at(caller, at, new, old, None, xdata).await?;
-        }
-        Err(errno)
-    }
-
     pub(super) async fn rename_at(
         &self,
         caller: &Caller<'_>,
         at: usize,
-        old: &Entry<'_>,
-        new: &Entry<'_>,
+        old: (Gfid, &[u8]),
+        new: (Gfid, &[u8]),
         target: Option<&Inode>,
-        xdata: &Dict<'static>,
     ) -> Result<(), Errno> {
         let domain = &*self.subvolumes[at].name;
-        let lock = |entry: &Entry<'_>| (entry.parent, entry.name.to_vec());
-        let mut names = vec![lock(old), lock(new)];
-        names.extend(target.filter(|target| target.is_directory()).map(|target| (target.gfid, Vec::new())));
+        let mut names = vec![old, new];
+        names.extend(target.filter(|target| target.is_directory()).map(|target| (target.gfid, &[][..])));
         names.sort_unstable();
         names.dedup();
         let locks = names.iter().map(|(directory, name)| Lock::Name { domain, directory: *directory, name });
-        let change = Change {
-            counter: Counter::Entry,
-            locks: locks.collect(),
-            places: vec![(old.parent, old.name), (new.parent, new.name)],
-            creates: None,
-        };
+        let change =
+            Change { counter: Counter::Entry, locks: locks.collect(), places: vec![old, new], creates: None };
         let request = |_| {
             Request::Rename(Rename {
-                old_parent: old.parent,
-                new_parent: new.parent,
-                old_name: old.name.into(),
-                new_name: new.name.into(),
-                xdata: xdata.clone(),
+                old_parent: old.0,
+                new_parent: new.0,
+                old_name: old.1.into(),
+                new_name: new.1.into(),
+                xdata: Dict::default(),
             })
         };
         self.subvolumes[at].change(caller, change, request).await.map(drop)
@@ -281,13 +251,12 @@ impl Volume {
         self.confirm(caller, new, target).await?;
         self.confirm_layout(new).await?;
         let (has, had) = (source.subvolume(), target.map(Inode::subvolume));
-        let none = &Dict::default();
         // A rename needs no right to link the file (`protected_hardlinks`), and the sticky bit, which the mount's kernel has
         // checked, is not about link files, which may be root's.
         let root = &Caller { time: caller.time, ..Caller::default() };
-        let rename = async |at| match self.rename_at(caller, at, old, new, target, none).await {
+        let rename = async |at| match self.rename_at(caller, at, old.place(), new.place(), target).await {
             Err(Errno::PERM) if self.is_distributed() => {
-                Box::pin(self.rename_at(root, at, old, new, target, none)).await
+                Box::pin(self.rename_at(root, at, old.place(), new.place(), target)).await
             }
             done => done,
         };
@@ -315,7 +284,7 @@ impl Volume {
             match link().await {
                 // An interrupted rename has left a file there, hidden by the target.
                 Err(Errno::EXIST) => {
-                    self.remove_name(caller, has, new.parent, new.name, none.clone()).await?;
+                    self.remove_name(caller, has, new.parent, new.name, Dict::default()).await?;
                     link().await?
                 }
                 linked => linked?,

@@ -168,7 +168,7 @@ impl Volume {
         let Some((has, _)) = news.iter().filter(is_same).find(is_source) else { return Ok(false) };
         if is_directory(&source.attributes) {
             for (at, _) in olds.iter().filter(is_same) {
-                optional(self.rename_at(caller, *at, &old, &new, None, &Dict::default()).await)?;
+                optional(self.rename_at(caller, *at, old.place(), new.place(), None).await)?;
             }
             return Ok(true);
         }
@@ -184,7 +184,7 @@ impl Volume {
         Ok(true)
     }
 
-    /// What each subvolume has under a name. An ordinary lookup would recreate a half-renamed directory under both names.
+    /// What each subvolume has under a name. Unlike a lookup, this repairs nothing.
     async fn copies(&self, entry: &Entry<'_>) -> Result<Vec<(usize, Found)>, Errno> {
         let (caller, place) = (Caller::default(), Place::Name(entry.parent, entry.name));
         let all = join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(&caller, place))).await;

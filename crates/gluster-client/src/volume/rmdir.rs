@@ -5,11 +5,13 @@ use gluster_format::Gfid;
 use gluster_format::fop::{Request, RmDir};
 use gluster_format::rpc::Caller;
 
-use super::instance::optional;
+use super::instance::{maintainer, optional};
+use super::lookup::is_complete;
+use super::names::is_directory;
 use super::{CTIME, PARENT, Volume};
 use crate::Errno;
 use crate::inode::Inode;
-use crate::replicate::Lock;
+use crate::replicate::{Found, Lock};
 
 impl Volume {
     /// Removes an empty directory.
@@ -45,9 +47,14 @@ impl Volume {
         directory: &Inode,
         last: usize,
     ) -> Result<(), Errno> {
-        if self.is_distributed() && !self.instance(last, directory.gfid).has_name(parent, name).await? {
+        if !self.is_distributed() {
+            return Ok(());
+        }
+        if !self.instance(last, directory.gfid).has_name(parent, name).await? {
             return Err(Errno::STALE);
         }
+        // A power cut may bring back one copy when the name is another directory's. Only an empty one can give way.
+        Box::pin(self.flush_directory(directory.gfid)).await?;
         let others = (0..self.subvolumes.len()).filter(|at| *at != last);
         for removed in
             join_all(others.map(|at| self.rmdir_at(caller, at, parent, name, directory.gfid))).await
@@ -55,6 +62,41 @@ impl Volume {
             optional(removed)?;
         }
         Ok(())
+    }
+
+    /// Of different inodes that were `found` under a name, removes an empty directory: a power cut has undone its removal on some
+    /// subvolumes, or its creation has failed halfway. Fails with IO if there is none. The caller protects the name.
+    pub(super) async fn remove_rival(
+        &self,
+        (parent, name): (Gfid, &[u8]),
+        found: &[Result<Found, Errno>],
+    ) -> Result<(), Errno> {
+        if !is_complete(found) {
+            return Err(Errno::NOTCONN);
+        }
+        let copies = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref().ok()?)));
+        let mut rivals: Vec<_> = copies().filter(|(_, found)| is_directory(&found.attributes)).collect();
+        // The end of a rename settles that one. Of the others, one without a layout was never used, and the older one was removed.
+        rivals.retain(|(_, found)| found.rename.is_none());
+        rivals.sort_by_key(|(_, found)| {
+            (found.part.is_some(), found.attributes.ctime, found.attributes.ctime_nsec)
+        });
+        for (at, rival) in rivals {
+            let directory = self.know(at, rival);
+            let own =
+                || copies().filter(|(_, found)| found.attributes.gfid == directory.gfid).map(|(at, _)| at);
+            let mut is_empty = true;
+            for at in own() {
+                is_empty &= optional(self.is_empty_on(at, &directory).await)?.unwrap_or(true);
+            }
+            if is_empty {
+                for at in own() {
+                    optional(self.rmdir_at(&maintainer(), at, parent, name, directory.gfid).await)?;
+                }
+                return Ok(());
+            }
+        }
+        if copies().any(|(_, found)| found.rename.is_some()) { Ok(()) } else { Err(Errno::IO) }
     }
 
     async fn rmdir_at(

@@ -76,12 +76,6 @@ impl Shape {
         let rebalance = (subvolumes > 1 && rng.chance(35))
             .then(|| rng.pick(&[Rebalance::AddBrick, Rebalance::RemoveBrick]));
         let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| rng.chance(45)).collect();
-        // DHT keeps no record of these: done on only some subvolumes, they leave a directory with two names, or two with one.
-        actions.retain(|action| match action {
-            Action::RenameDirectory => subvolumes == 1 || faults.is_empty(),
-            Action::Rmdir => subvolumes == 1 || !faults.contains(&Fault::PowerCut),
-            _ => true,
-        });
         let some_bricks = rng.next();
         Self {
             replication,
@@ -173,12 +167,6 @@ impl Shape {
             subvolumes.push(format!("v-replicate-{subvolume}"));
         }
         text += "volume v-dht\n type cluster/distribute\n";
-        // It trusts the hashed subvolume, which may lack a directory or a link file after a power cut or an interrupted rename.
-        if self.faults.contains(&Fault::PowerCut)
-            || !self.faults.is_empty() && self.actions.contains(&Action::Rename)
-        {
-            text += " option lookup-optimize off\n";
-        }
         if (self.rebalance, phase) == (Some(Rebalance::RemoveBrick), Phase::During) {
             text += &format!(" option decommissioned-bricks {}\n", subvolumes[self.subvolumes - 1]);
         }
