@@ -23,6 +23,8 @@ mod resuming;
 mod rmdir;
 mod space;
 mod split_brain;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;

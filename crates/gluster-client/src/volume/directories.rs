@@ -17,7 +17,7 @@ use crate::Errno;
 use crate::inode::{DIRECTORY, Fds, Inode};
 use crate::layout::{LAYOUT, Layout, METADATA, UNCOMMITTED};
 use crate::members::Members;
-use crate::replicate::{Change, Counter, Found, Held, Lock, METADATA_START, Place};
+use crate::replicate::{Change, Counter, Found, Held, Lock, METADATA_START, Place, Replicate};
 
 /// `DHT_LAYOUT_HEAL_DOMAIN`: who changes a layout; readers make names by it.
 const LAYOUTS: &str = "dht.layout.heal";
@@ -131,10 +131,17 @@ impl Volume {
         done
     }
 
-    /// Locks a directory's layout against everybody, on all subvolumes in their order.
+    /// By name, as renames and upstream lock them (`dht_lock_request_cmp`): number 10 comes before number 2.
+    fn in_lock_order(&self) -> Vec<&Arc<Replicate>> {
+        let mut all: Vec<_> = self.subvolumes.iter().collect();
+        all.sort_by_key(|subvolume| &subvolume.name);
+        all
+    }
+
+    /// Locks a directory's layout against everybody, on all subvolumes.
     pub(super) async fn lock_layout(&self, gfid: Gfid) -> Result<Vec<Held<'static>>, Errno> {
         let mut all = Vec::new();
-        for subvolume in &self.subvolumes {
+        for subvolume in self.in_lock_order() {
             let lock = Lock::Inode { domain: LAYOUTS, gfid, range: (0, 0), kind: LockKind::Write };
             match subvolume.lock(vec![lock]).await {
                 Ok(held) => all.push(held),
@@ -148,7 +155,7 @@ impl Volume {
     }
 
     pub(super) fn unlock_layout(&self, all: Vec<Held<'static>>) {
-        self.subvolumes.iter().zip(all).for_each(|(subvolume, held)| subvolume.unlock(held));
+        self.in_lock_order().into_iter().zip(all).for_each(|(subvolume, held)| subvolume.unlock(held));
     }
 
     pub(super) async fn write_layout(&self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {

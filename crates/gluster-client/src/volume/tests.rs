@@ -1,0 +1,53 @@
+use std::sync::Mutex;
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use futures_util::FutureExt;
+use gluster_format::Gfid;
+use gluster_format::fop::Request;
+
+use super::*;
+use crate::port::{Answer, Task};
+
+/// Bricks that agree to everything, and the order in which they were called.
+#[derive(Default)]
+struct Called(Mutex<Vec<usize>>);
+
+impl Port for Called {
+    fn call(&self, brick: usize, _: &Caller<'_>, _: &Request<'_>, _: &[u8]) -> oneshot::Receiver<Answer> {
+        self.0.lock().unwrap().push(brick);
+        let (sender, receiver) = oneshot::channel();
+        sender.send(Answer { record: vec![0; 20], results: 0 }).unwrap();
+        receiver
+    }
+    fn connection(&self, _: usize) -> Option<u32> {
+        Some(1)
+    }
+    fn epoch(&self) -> u64 {
+        1
+    }
+    fn now(&self) -> (u64, u32) {
+        (0, 0)
+    }
+    fn sleep(&self, _: Duration) -> oneshot::Receiver<()> {
+        oneshot::channel().1
+    }
+    fn spawn(&self, _: Task) {}
+    fn new_gfid(&self) -> Gfid {
+        ROOT
+    }
+    fn new_owner(&self) -> u64 {
+        1
+    }
+}
+
+#[test]
+fn a_layout_is_locked_in_the_order_of_the_subvolumes_names() {
+    let volfile = "volume v-client-9 type protocol/client end-volume
+        volume v-client-10 type protocol/client end-volume
+        volume v-dht type cluster/distribute subvolumes v-client-9 v-client-10 end-volume";
+    let port = Arc::new(Called::default());
+    let volume = Volume::new(&Graph::read(volfile).unwrap(), &[9, 10], Arc::clone(&port) as _);
+    volume.unlock_layout(volume.lock_layout(ROOT).now_or_never().unwrap().unwrap());
+    assert_eq!(*port.0.lock().unwrap(), [10, 9, 10, 9]);
+}
