@@ -203,8 +203,12 @@ impl Index {
         let name = Uuid::from_bytes(*gfid);
         let mut is_healed = false;
         for (part, is_zero) in self.zeroes(values) {
-            if is_zero == Some(true) && (part != Part::Pending || self.has_pending()) {
-                self.remove(&format!("{}/{name}", part.folder()), AtFlags::empty())?;
+            if is_zero == Some(true) {
+                let path = format!("{}/{name}", part.folder());
+                // After a write it is not pending as a rule, and an unlink would lock the folder.
+                if part != Part::Pending || self.root.stat(path.as_bytes()).is_ok() {
+                    self.remove(&path, AtFlags::empty())?;
+                }
                 is_healed |= part == Part::Pending;
             }
         }
