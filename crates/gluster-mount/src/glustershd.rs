@@ -105,6 +105,7 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
             .map_err(|why| format!("{}: {why}", server.0))?,
     };
     let links = Links::new(name).map_err(|why| format!("threads: {why}"))?;
+    let _ = links.retry.set(healer::RECONNECT);
     let volume = build(&text, &links)?.0;
     let mut listeners = Vec::new();
     if let Some(path) = &arguments.socket_file {

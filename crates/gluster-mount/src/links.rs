@@ -46,6 +46,8 @@ pub struct Links {
     leasing: OnceLock<Arc<Leasing>>,
     /// Set if bricks are asked for this directory only, which they then show as the root.
     pub subdirectory: OnceLock<String>,
+    /// Between two attempts to reach a brick, if not [`RETRY`].
+    pub retry: OnceLock<Duration>,
     /// The volume's name.
     name: String,
     /// The same for all bricks and all their connections.
@@ -113,6 +115,7 @@ impl Links {
             reactor: Reactor::start()?,
             leasing: OnceLock::new(),
             subdirectory: OnceLock::new(),
+            retry: OnceLock::new(),
             name: name.to_owned(),
             identity: format!("CTX_ID:{context}-GRAPH_ID:0-PID:{process}-HOST:{host}-PC_NAME:"),
             above: Mutex::default(),
@@ -241,7 +244,7 @@ impl Links {
                 tracing::warn!("no connection to {}: {why}", link.volume.name);
             }
             link.was_tried.store(true, Release);
-            std::thread::sleep(RETRY);
+            std::thread::sleep(*self.retry.get().unwrap_or(&RETRY));
         }
     }
 

@@ -21,8 +21,11 @@ use super::held;
 /// The first pause between two sweeps. It doubles, up to `heal-timeout`, whenever nothing was healed.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 
+/// Between two attempts to reach a brick. A volume has few healers, and lacks redundancy until they are connected.
+pub const RECONNECT: Duration = Duration::from_millis(100);
+
 /// A brick that has connected is noticed within this time.
-const CONNECTION_POLL: Duration = Duration::from_millis(100);
+const CONNECTION_POLL: Duration = Duration::from_millis(25);
 
 /// An order waits so long for the connection to a brick that has just been started.
 const CONNECTION_PATIENCE: Duration = Duration::from_secs(2);
