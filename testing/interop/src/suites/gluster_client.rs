@@ -1,5 +1,6 @@
 //! Our client on real servers, on ours, on both at once, and beside the real client.
 
+mod durability;
 mod healing;
 mod layouts;
 mod linearizable;
@@ -72,6 +73,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
             .chain(mounting::SCENARIOS)
             .chain(linearizable::SCENARIOS)
             .chain(workloads::SCENARIOS)
+            .chain(durability::SCENARIOS)
             .chain(healing::SCENARIOS)
             .chain(layouts::SCENARIOS)
             .chain(rebalance::SCENARIOS)

@@ -1,0 +1,50 @@
+//! What a program has flushed is on the disks of both replicas, with the original and with ours alike.
+
+use anyhow::ensure;
+
+use super::pair;
+use crate::scenario::Scenario;
+use crate::suites::gluster_servers::Maker::{self, Original, Ours};
+use crate::suites::gluster_servers::{Ground, Pool, scenario};
+
+pub const SCENARIOS: &[Scenario<Ground>] = &[
+    scenario("durable-with-the-original", false, |_| flushed_is_on_disk(Original, Original)),
+    scenario("durable-on-real-bricks", false, |_| flushed_is_on_disk(Original, Ours)),
+    scenario("durable-on-ours", false, |_| flushed_is_on_disk(Ours, Ours)),
+];
+
+/// The ways to flush, as words of dd(1).
+const FLUSHES: [&str; 4] = ["conv=fsync", "conv=fdatasync", "oflag=sync", "oflag=dsync"];
+
+/// The file behind a server's loop device has what a power cut would leave. This mounts a copy of it, and prints the brick's files.
+const AFTER_A_POWER_CUT: &str = "set -e
+    disk=$(losetup -nO BACK-FILE $(findmnt -no SOURCE /srv))
+    cp $disk $disk.cut; mount -o loop $disk.cut /mnt; cd /mnt/b0; grep -a . *";
+
+fn flushed_is_on_disk(servers: Maker, client: Maker) -> anyhow::Result<()> {
+    let pool = Pool::joined(&[servers; 2])?;
+    pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} force", pair(0)))?;
+    pool.run(0, "gluster volume start v")?;
+    pool.wait_for(0, "[ $(gluster volume status v | grep -c '^Brick.* Y ') = 2 ]")?;
+    pool.mount("v", client)?;
+    pool.run_at_client(&format!(
+        "set -e; cd /mnt/v; echo written > unflushed
+        for flush in {}; do
+            echo earlier | dd of=old-$flush conv=fsync
+            for file in old new; do echo written | dd of=$file-$flush conv=notrunc $flush; done
+        done",
+        FLUSHES.join(" ")
+    ))?;
+    for server in 0..2 {
+        let left = pool.run(server, AFTER_A_POWER_CUT)?;
+        let has = |name: &str| left.contains(&format!("{name}:written\n"));
+        let is_kept = |flush| has(&format!("old-{flush}")) && has(&format!("new-{flush}"));
+        ensure!(FLUSHES.into_iter().all(is_kept), "the disk of server {server} has only:\n{left}");
+        // No failure: sync(2) by anybody on this machine writes it.
+        println!(
+            "    server {server} has {} the unflushed file",
+            if has("unflushed") { "kept" } else { "lost" }
+        );
+    }
+    Ok(())
+}
