@@ -8,7 +8,13 @@ use crate::setup;
 use crate::workspace::{Profile, Workspace};
 
 /// Builds and runs the program `bench`.
-pub fn run(workspace: &Workspace, name: &str, json: Option<&Path>, quick: bool) -> anyhow::Result<bool> {
+pub fn run(
+    workspace: &Workspace,
+    name: &str,
+    json: Option<&Path>,
+    quick: bool,
+    limit_mbit: Option<u32>,
+) -> anyhow::Result<bool> {
     setup::quietly("bench")?;
     let programs = workspace.build(&["lockstep", "bench"], Profile::Release)?;
     let mut bench = Command::new(programs.join("bench"));
@@ -19,5 +25,6 @@ pub fn run(workspace: &Workspace, name: &str, json: Option<&Path>, quick: bool) 
     if quick {
         bench.arg("--quick");
     }
+    bench.args(limit_mbit.map(|mbit| format!("--limit-mbit={mbit}")));
     process::succeeds(&mut bench)
 }

@@ -130,6 +130,12 @@ enum Command {
         /// Short rounds: shows that it runs, measures nothing
         #[arg(long)]
         quick: bool,
+        /// gluster: the client's link takes and gives only so many megabits a second
+        #[arg(long, value_name = "NUMBER")]
+        limit_mbit: Option<u32>,
+        /// gluster: links are as fast as this machine, as with `nova boot --no-limits`; the default
+        #[arg(long, conflicts_with = "limit_mbit")]
+        no_limits: bool,
     },
     /// The binary, its names as links, units and manual pages
     Install {
@@ -172,7 +178,9 @@ fn run(command: Command) -> anyhow::Result<bool> {
         Command::Fuzz { target, seconds, seed, guided, list } => {
             suite::fuzz(&workspace, target.as_deref(), seconds, seed, guided, list)
         }
-        Command::Bench { name, json, quick } => bench::run(&workspace, &name, json.as_deref(), quick),
+        Command::Bench { name, json, quick, limit_mbit, .. } => {
+            bench::run(&workspace, &name, json.as_deref(), quick, limit_mbit)
+        }
         Command::Install { prefix } => install::run(&workspace, &prefix),
     }
 }

@@ -2,8 +2,8 @@
 //! of both makes below the real client. `bench gluster-memory`: our mount over a million files.
 //!
 //! Each deployment is a new one, in the tutorial's shape: four servers, every file on two of them. Deployments of one make differ by half
-//! and more, which is why a round has one of each. The disks are in memory and no link has a rate limit: what is measured is the work of
-//! programs.
+//! and more, which is why a round has one of each. The disks are in memory and no link has a rate limit unless `--limit-mbit` gives
+//! one: what is measured is the work of programs.
 
 mod deployment;
 mod steps;

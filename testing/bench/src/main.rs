@@ -40,6 +40,12 @@ struct Cli {
     /// One short round: shows that it runs, measures nothing
     #[arg(long, global = true)]
     quick: bool,
+    /// gluster: the client's link takes and gives only so many megabits a second
+    #[arg(long, value_name = "NUMBER", global = true)]
+    limit_mbit: Option<u32>,
+    /// gluster: links are as fast as this machine, as with `nova boot --no-limits`; the default
+    #[arg(long, global = true, conflicts_with = "limit_mbit")]
+    no_limits: bool,
 }
 
 #[derive(Subcommand)]
@@ -80,6 +86,8 @@ pub struct Effort {
     pub seconds: u32,
     /// Rounds; the median counts.
     pub rounds: usize,
+    /// The rate of a GlusterFS client's link; none if it is as fast as this machine.
+    pub limit_mbit: Option<u32>,
 }
 
 fn main() -> ExitCode {
@@ -88,7 +96,8 @@ fn main() -> ExitCode {
         interop::uml::guest_main(&name);
     }
     let cli = Cli::parse();
-    let effort = if cli.quick { Effort { seconds: 1, rounds: 1 } } else { Effort { seconds: 4, rounds: 3 } };
+    let (seconds, rounds) = if cli.quick { (1, 1) } else { (4, 3) };
+    let effort = Effort { seconds, rounds, limit_mbit: cli.limit_mbit };
     let (name, run) = match &cli.what {
         What::Drbd => ("drbd", drbd::run as fn(Effort) -> anyhow::Result<Report>),
         What::Uml => ("uml", uml::run as _),

@@ -70,6 +70,7 @@ impl Deployment {
 
     /// A value for each step; of a volume then the seconds for healing and for `heal info`.
     pub fn measure(&self, effort: Effort, with_client: bool) -> anyhow::Result<Vec<f64>> {
+        effort.limit_mbit.map_or(Ok(()), |mbit| self.pool.limit_client(mbit))?;
         let (mut values, mut processor_s) = (Vec::new(), 0.0);
         for step in STEPS {
             if let (COLD, Contender::Volume { client, .. }) = (step.before, self.contender) {

@@ -137,6 +137,14 @@ impl Pool {
         format!("p{}-{}-{card}", self.number, name.trim_start_matches("gluster-"))
     }
 
+    /// The client's link carries so many megabits a second, each way.
+    pub fn limit_client(&self, mbit: u32) -> anyhow::Result<()> {
+        let limit =
+            |card: &str| format!("tc qdisc add dev {card} root tbf rate {mbit}mbit burst 256k latency 50ms");
+        output(&mut words(&limit(&self.port("web0", "eth2"))))?;
+        self.run_at_client(&limit("eth2")).map(drop)
+    }
+
     /// Types something at a server, where `gluster` is of the same make as `glusterd`.
     pub fn finish(&self, server: usize, line: &str) -> anyhow::Result<Finished> {
         self.finish_within(server, line, SHELL_TIME_MAX)
