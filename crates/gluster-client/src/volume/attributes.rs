@@ -165,8 +165,9 @@ impl Volume {
             };
             let (replicate, mut change) =
                 (&self.subvolumes[at], self.metadata_change(at, inode.gfid, open.as_ref()));
+            let current = inode.readable(at).map_or(Members::NONE, |readable| readable.metadata);
             let body =
-                |answers: Answers| Ok(answers.into_best(Members::NONE)?.read::<Reply<'_, PrePost>>()?.0.body);
+                |answers: Answers| Ok(answers.into_best(current)?.read::<Reply<'_, PrePost>>()?.0.body);
             if changes.mode.is_none() || inode.is_directory() || !self.is_distributed() {
                 return body(replicate.change(caller, change, request).await?);
             }
@@ -291,8 +292,16 @@ impl Volume {
                     xdata: self.wish_for_attributes(),
                 }),
             };
-            let done =
-                self.subvolumes[at].change(caller, self.metadata_change(at, gfid, None), request).await;
+            let (replicate, mut change) = (&self.subvolumes[at], self.metadata_change(at, gfid, None));
+            let done = if self.is_distributed() && !inode.is_directory() {
+                // Also on a single brick: a mover copies the attributes and switches under this lock.
+                let held = replicate.lock(std::mem::take(&mut change.locks)).await?;
+                let done = replicate.change_under(&held, caller, &change, request).await;
+                replicate.unlock(held);
+                done
+            } else {
+                replicate.change(caller, change, request).await
+            };
             Ok(((), super::moving::attributes_in(&done?)))
         };
         if inode.is_directory() {

@@ -55,11 +55,15 @@ impl Volume {
             inode.set_name(parent, name);
         }
         if is_complete(&found) {
+            // If it is gone by now, a rename may have given its name to another one.
+            let replaced = |errno| {
+                if errno == Errno::NOENT && matches!(place, Place::Name(..)) { Errno::AGAIN } else { errno }
+            };
             self.heal_owner(&found, &layout).await;
             if let Place::Name(parent, name) = place
                 && found.iter().any(Result::is_err)
             {
-                Box::pin(self.heal_directory((parent, name), &found, &mut layout)).await?;
+                Box::pin(self.heal_directory((parent, name), &found, &mut layout)).await.map_err(replaced)?;
             }
             if !layout.is_whole() {
                 // Its creator holds the name until it has written the layout.
@@ -68,7 +72,7 @@ impl Volume {
                 {
                     Box::pin(self.protected(first, (parent, name), async { Ok(()) })).await?;
                 }
-                (layout, attributes) = self.lay_out(caller, gfid).await?;
+                (layout, attributes) = self.lay_out(caller, gfid).await.map_err(replaced)?;
             }
         }
         inode.set_layout(layout, read_s);

@@ -70,6 +70,7 @@ impl Volume {
         let epoch = self.port.epoch();
         self.confirm(caller, old, Some(source)).await?;
         self.confirm(caller, new, target).await?;
+        self.confirm_layout(old).await?;
         self.confirm_layout(new).await?;
         // Any subvolume may find the target not empty, and none can bring it back once it is replaced.
         if let Some(target) = target {
@@ -187,7 +188,10 @@ impl Volume {
     }
 
     /// Where a name is locked; nowhere if that copy of its directory has been removed.
-    async fn lockable<'a>(&self, (parent, name): (Gfid, &'a [u8])) -> Result<Option<Entry<'a>>, Errno> {
+    pub(super) async fn lockable<'a>(
+        &self,
+        (parent, name): (Gfid, &'a [u8]),
+    ) -> Result<Option<Entry<'a>>, Errno> {
         let found = self.look_at_all(&maintainer(), Place::Inode(parent)).await;
         if !is_complete(&found) {
             return Err(Errno::NOTCONN);

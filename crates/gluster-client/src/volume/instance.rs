@@ -125,23 +125,33 @@ impl<'a> Instance<'a> {
         replies.map(|reply| reply.map(|(reply, _)| (reply.body.pre, owned(&reply.xdata)))).collect()
     }
 
-    /// Returns the attributes from before the change.
-    pub async fn set(self, changes: SetAttributes) -> Result<Iatt, Errno> {
+    async fn set_on_each(self, changes: SetAttributes) -> Result<Answers, Errno> {
         let (attributes, valid) = changes.request();
         let request = SetAttr { gfid: self.gfid, attributes, valid, ..SetAttr::default() };
-        let answer = self.change_metadata(Request::SetAttr(request)).await?.into_best(Members::NONE)?;
+        self.change_metadata(Request::SetAttr(request)).await
+    }
+
+    pub async fn set(self, changes: SetAttributes) -> Result<(), Errno> {
+        self.set_on_each(changes).await.map(drop)
+    }
+
+    /// A chmod that returns the attributes from before it, as a brick had them that has missed no change.
+    pub async fn replace_mode(self, mode: u32) -> Result<Iatt, Errno> {
+        let current = self.lookup().await?.readable.metadata;
+        let changes = SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() };
+        let answer = self.set_on_each(changes).await?.into_best(current)?;
         Ok(answer.read::<Reply<'_, PrePost>>()?.0.body.pre)
     }
 
-    pub async fn chmod(self, mode: u32) -> Result<Iatt, Errno> {
+    pub async fn chmod(self, mode: u32) -> Result<(), Errno> {
         self.set(SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() }).await
     }
 
-    pub async fn chown(self, like: &Iatt) -> Result<Iatt, Errno> {
+    pub async fn chown(self, like: &Iatt) -> Result<(), Errno> {
         self.set(SetAttributes { uid: Some(like.uid), gid: Some(like.gid), ..SetAttributes::default() }).await
     }
 
-    pub async fn set_times(self, like: &Iatt) -> Result<Iatt, Errno> {
+    pub async fn set_times(self, like: &Iatt) -> Result<(), Errno> {
         let (atime, mtime) = (Some((like.atime, like.atime_nsec)), Some((like.mtime, like.mtime_nsec)));
         self.set(SetAttributes { atime, mtime, ..SetAttributes::default() }).await
     }
@@ -155,7 +165,11 @@ impl<'a> Instance<'a> {
 
     /// The extended attributes that belong to the file rather than to its place: those of programs, and the stored times.
     pub async fn xattrs(self) -> Result<Xattrs, Errno> {
-        let member = Members::one(self.lookup().await?.readable.metadata.iter().next().ok_or(Errno::IO)?);
+        self.xattrs_on(self.lookup().await?.readable.metadata.iter().next().ok_or(Errno::IO)?).await
+    }
+
+    async fn xattrs_on(self, member: usize) -> Result<Xattrs, Errno> {
+        let member = Members::one(member);
         let request = |_| Request::GetXattr(GetXattr { gfid: self.gfid, ..GetXattr::default() });
         let answer = self.ask(member, &[], request).await?.into_best(member)?;
         let mut xattrs = owned(&answer.read::<Reply<'_, Values<'_>>>()?.0.body.values);
@@ -163,14 +177,20 @@ impl<'a> Instance<'a> {
         Ok(xattrs)
     }
 
-    /// Makes [`Self::xattrs`] equal to `wanted`.
+    /// Makes [`Self::xattrs`] equal to `wanted`. An earlier attempt may have reached only some bricks, which leaves no mark.
     pub async fn replace_xattrs(self, wanted: &Xattrs) -> Result<(), Errno> {
-        let present = self.xattrs().await?;
-        for key in present.keys().filter(|key| !wanted.contains_key(*key) && !is_own(key)) {
-            self.remove_xattrs(&[key]).await?;
+        let current = self.lookup().await?.readable.metadata;
+        if current.is_empty() {
+            return Err(Errno::IO);
         }
-        for (key, value) in wanted.iter().filter(|(key, value)| present.get(*key) != Some(value)) {
-            self.set_xattr(key, value).await?;
+        for member in current.iter() {
+            let present = self.xattrs_on(member).await?;
+            for key in present.keys().filter(|key| !wanted.contains_key(*key) && !is_own(key)) {
+                self.remove_xattrs(&[key]).await?;
+            }
+            for (key, value) in wanted.iter().filter(|(key, value)| present.get(*key) != Some(value)) {
+                self.set_xattr(key, value).await?;
+            }
         }
         Ok(())
     }

@@ -128,8 +128,7 @@ impl Volume {
         let record = &model.rename;
         let (mode, model) = (model.attributes.mode & 0o7777, self.instance(at, model.attributes.gfid));
         // Without the lock, a directory that is half removed or renamed would come back.
-        let above = self.inodes.known(&parent).and_then(|parent| parent.layout());
-        let hashed = above.and_then(|above| above.subvolume(name)).unwrap_or(model.at);
+        let hashed = self.lockable((parent, name)).await?.map_or(model.at, |entry| entry.belongs);
         let guard = self.protect(hashed, parent, name).await?;
         let healed = async {
             if !model.has_name(parent, name).await? || model.lookup().await?.rename != *record {
@@ -176,5 +175,5 @@ pub(super) async fn copy_directory_metadata(model: Instance<'_>, copy: Instance<
     copy.chown(&attributes).await?;
     copy.replace_xattrs(&model.xattrs().await?).await?;
     copy.chmod(attributes.mode).await?;
-    copy.set_times(&attributes).await.map(drop)
+    copy.set_times(&attributes).await
 }

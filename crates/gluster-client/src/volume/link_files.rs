@@ -92,7 +92,7 @@ impl Volume {
             Some((has, data)) if !is_linked && !super::names::is_directory(&data.attributes) => {
                 let link = self.instance(hashed, data.attributes.gfid);
                 link.create_link_file(parent, name, has).await?;
-                link.chown(&data.attributes).await.map(|_| true)
+                link.chown(&data.attributes).await.map(|()| true)
             }
             _ => Ok(data.is_some()),
         }

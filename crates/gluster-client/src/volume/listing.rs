@@ -14,12 +14,13 @@ use gluster_format::rpc::Caller;
 
 use super::Volume;
 use super::listed_once::ListedOnce;
+use super::lookup::file_among;
 use super::names::is_directory;
 use super::rebalance::RECORD;
 use crate::inode::Inode;
 use crate::layout::{LINK, Layout};
 use crate::members::Members;
-use crate::replicate::{Counter, RESCUED, is_link};
+use crate::replicate::{Counter, Place, RESCUED, is_link};
 use crate::{Errno, Listed};
 
 /// Asked of a brick at once.
@@ -170,6 +171,10 @@ impl Volume {
         while cursor.subvolume < self.subvolumes.len() {
             match self.next_batch(caller, directory, cursor).await {
                 Ok(Some(mut names)) => {
+                    names
+                        .iter()
+                        .filter(|named| named.is_link)
+                        .for_each(|link| cursor.once.expect(&link.name));
                     names.retain(|named| {
                         self.is_shown(layout, named, &cursor.once)
                             && (!self.is_distributed() || cursor.once.admit(&named.name))
@@ -195,7 +200,22 @@ impl Volume {
                 cursor.subvolume = 0;
             }
         }
-        Ok(false)
+        while self.subvolumes.iter().all(|subvolume| subvolume.is_connected())
+            && let Some(name) = cursor.once.next_unresolved()
+        {
+            let found = Box::pin(self.look_at_all(caller, Place::Name(directory.gfid, &name))).await;
+            cursor.batch.extend(file_among(&found, layout.subvolume(&name)).map(|(at, file)| Named {
+                name: name.into(),
+                kind: file.attributes.mode >> 12,
+                attributes: file.attributes.clone(),
+                is_leased: false,
+                is_hashed: false,
+                at,
+                is_link: false,
+                is_in_migration: file.link.is_some(),
+            }));
+        }
+        Ok(!cursor.batch.is_empty())
     }
 
     /// As `fetch`, but from a session if that knows all of the subvolume's entries.

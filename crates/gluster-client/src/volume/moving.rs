@@ -147,7 +147,13 @@ impl Volume {
                 Err(errno) => matches!(*errno, Errno::NOENT | Errno::STALE),
             };
             if !may_be_elsewhere || !Box::pin(self.has_moved(inode, at)).await? {
-                return outcome.map(|(done, _)| done);
+                let (done, seen) = outcome?;
+                if seen.as_ref().is_some_and(is_link) && self.is_distributed() && !inode.is_nameless() {
+                    // It may have been moved and then removed: what is still open here is the emptied source.
+                    optional(Box::pin(self.search(&Caller::default(), Place::Inode(inode.gfid))).await)?
+                        .ok_or(Errno::STALE)?;
+                }
+                return Ok(done);
             }
         }
     }

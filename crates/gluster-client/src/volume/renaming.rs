@@ -48,7 +48,9 @@ impl Volume {
         for _ in 0..ATTEMPTS_MAX {
             match self.try_to_rename(caller, old, new).await {
                 Err(Errno::AGAIN) => {
-                    Box::pin(self.find_directory(caller, Place::Inode(new.0.gfid), new.0.gfid)).await?;
+                    for parent in [old.0.gfid, new.0.gfid] {
+                        Box::pin(self.find_directory(caller, Place::Inode(parent), parent)).await?;
+                    }
                 }
                 done => return done,
             }

@@ -6,12 +6,12 @@ use gluster_format::fop::{Request, RmDir};
 use gluster_format::rpc::Caller;
 
 use super::instance::{maintainer, optional};
-use super::lookup::is_complete;
+use super::lookup::{ATTEMPTS_MAX, is_complete};
 use super::names::is_directory;
 use super::{CTIME, PARENT, Volume};
 use crate::Errno;
 use crate::inode::Inode;
-use crate::replicate::{Found, Lock};
+use crate::replicate::{Found, Lock, Place};
 
 impl Volume {
     /// Removes an empty directory.
@@ -19,15 +19,29 @@ impl Volume {
     /// # Errors
     /// NOTEMPTY, NOTDIR, NOENT; from the bricks.
     pub async fn rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+        for _ in 0..ATTEMPTS_MAX {
+            match self.try_rmdir(caller, parent, name).await {
+                Err(Errno::AGAIN) => {
+                    Box::pin(self.find_directory(caller, Place::Inode(parent.gfid), parent.gfid)).await?;
+                }
+                done => return done,
+            }
+        }
+        Err(Errno::STALE)
+    }
+
+    /// Fails with AGAIN if the parent's layout has changed.
+    async fn try_rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         let caller = &self.at_this_time(caller, CTIME | PARENT);
         let (directory, _) = self.lookup(caller, parent, name).await?;
         if !directory.is_directory() {
             return Err(Errno::NOTDIR);
         }
         self.clear_links(caller, &directory).await?;
-        let above = self.layout(caller, parent).await?;
-        let hashed = above.subvolume(name).ok_or(Errno::IO)?;
+        let entry = self.entry(caller, parent, name).await?;
+        let hashed = entry.belongs;
         let remove = async {
+            self.confirm_layout(&entry).await?;
             self.rmdir_but_one(caller, (parent.gfid, name), &directory, hashed).await?;
             self.rmdir_at(caller, hashed, parent.gfid, name, directory.gfid).await
         };
@@ -87,7 +101,8 @@ impl Volume {
                 || copies().filter(|(_, found)| found.attributes.gfid == directory.gfid).map(|(at, _)| at);
             let mut is_empty = true;
             for at in own() {
-                is_empty &= optional(self.is_empty_on(at, &directory).await)?.unwrap_or(true);
+                let Some(is_so) = optional(self.is_empty_on(at, &directory).await)? else { return Ok(()) };
+                is_empty &= is_so;
             }
             if is_empty {
                 for at in own() {

@@ -13,8 +13,10 @@
 //! | `kill c0`, `kill b1`, `power b1` | they start again at once |
 //! | `sync`, `sync b1` | disks write back |
 //! | `on c2>b1 MkDir: kill c2, cut b1` | faults before the reply to the next call with this text in its line of the trace |
+//! | `until c3>b1 Fsync &` | steps that are running go on until such a call is served |
 //! | `within 9: kill c0` | the same for any of the next 9 calls that change a disk |
 
+mod distribution;
 mod replication;
 
 use std::ops::Range;
@@ -69,6 +71,14 @@ fn number(word: &str) -> usize {
 }
 
 impl Stage {
+    /// Tells whether a call with this text has come within five seconds.
+    fn wait_for(&mut self, text: String) -> bool {
+        self.world.lock().ambush = Some(Box::new(move |_, line, _, _| line.contains(&text)));
+        let until = self.world.lock().now + 5000 * MS;
+        while self.world.lock().ambush.is_some() && self.step(until) {}
+        self.world.lock().ambush.take().is_none()
+    }
+
     /// Tells whether all faults have struck.
     fn follow(&mut self, script: &'static str) -> bool {
         let mut is_complete = true;
@@ -81,6 +91,7 @@ impl Stage {
             let words: Vec<&str> = step.trim_end_matches('&').split_whitespace().collect();
             match words[0] {
                 "on" | "within" => is_complete &= self.world.lock().lie_in_wait(step),
+                "until" => is_complete &= self.wait_for(words[1..].join(" ")),
                 "remount" => self.remount(Phase::During),
                 "c0" | "c1" | "c2" | "c3" => self.start(number(words[0]), async move |mount| {
                     mount.obey(&words[1..]).await.unwrap_or_else(|errno| mount.excuse(errno));

@@ -78,6 +78,16 @@ impl World {
             .collect()
     }
 
+    /// The names under which bricks have a file's contents.
+    pub fn file_names(&self, file: Id) -> Vec<Key> {
+        let all = (0..self.shape.bricks()).map(|brick| Replica::of(self, brick).registers);
+        let registers = all.filter(|registers| registers.contains_key(&Key::Block(file, 0))).flatten();
+        registers
+            .filter(|(key, value)| matches!(key, Key::Name(..)) && *value == file)
+            .map(|(key, _)| key)
+            .collect()
+    }
+
     /// Whether any brick has removed the last link to a copy of an inode.
     pub fn has_lost_copy(&self, inode: Id) -> bool {
         self.servers.iter().any(|server| {

@@ -35,8 +35,13 @@ impl Stage {
             );
         }
         for survivor in world.history.survivors() {
+            // A power cut has undone its rename on its subvolume, and another subvolume has a new file of its old name.
+            let is_hidden = |name: &Key| {
+                world.history.is_exposed(*name) && first.get(name).is_some_and(|other| *other != NOTHING)
+            };
             assert!(
-                first.contains_key(&Key::Mode(survivor)),
+                first.contains_key(&Key::Mode(survivor))
+                    || self.shape.subvolumes > 1 && world.file_names(survivor).iter().any(is_hidden),
                 "#{survivor} was never removed and has no name"
             );
         }

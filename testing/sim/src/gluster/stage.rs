@@ -138,7 +138,7 @@ impl Stage {
         }
     }
 
-    fn step(&mut self, until: u64) -> bool {
+    pub fn step(&mut self, until: u64) -> bool {
         let mut world = self.world.lock();
         let has_stepped = world.step(until);
         let effects = std::mem::take(&mut world.effects);

@@ -33,7 +33,7 @@ impl Replicate {
         None
     }
 
-    pub(super) fn is_rescue(&self, directory: Gfid) -> bool {
+    pub fn is_rescue(&self, directory: Gfid) -> bool {
         self.rescue.as_ref().is_some_and(|rescue| rescue.gfid == directory)
     }
 

@@ -241,7 +241,7 @@ impl Replicate {
     ///
     /// # Errors
     /// NOTCONN if the brick is lost.
-    async fn clear_rescued(&self, member: usize) -> Result<(), Errno> {
+    pub async fn clear_rescued(&self, member: usize) -> Result<(), Errno> {
         let Some(rescue) = &self.rescue else { return Ok(()) };
         let mut list = match self.list(member, rescue.gfid).await {
             Err(Errno::NOENT | Errno::STALE) => return Ok(()),

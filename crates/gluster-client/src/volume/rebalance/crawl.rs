@@ -74,6 +74,17 @@ impl Volume {
             if tally.failures == 0 && tally.leaving == 0 {
                 break;
             }
+            // A name that a heal has left in its rescue folder counts as a hard link, and keeps the file from moving.
+            for subvolume in plan
+                .subvolumes
+                .iter()
+                .filter_map(|at| self.subvolumes.get(*at))
+                .filter(|_| tally.failures > 0)
+            {
+                for member in 0..subvolume.size() {
+                    subvolume.clear_rescued(member).await?;
+                }
+            }
         }
         Ok(())
     }

@@ -141,7 +141,7 @@ impl<'a> Migration<'a> {
             destination.set_xattr(key, value).await?;
         }
         // The mode first: a file of mode 1000 with a link-to attribute would be a link file.
-        let replaced = source.chmod(before.mode | COPIED).await?;
+        let replaced = source.replace_mode(before.mode | COPIED).await?;
         if replaced.mode != before.mode {
             source.chmod(replaced.mode).await?;
             return Err(Errno::BUSY);
@@ -217,7 +217,7 @@ impl<'a> Migration<'a> {
         for (parent, name) in self.names.iter().filter(|name| !names.contains(name)) {
             destination.unlink(*parent, name, &[]).await?;
         }
-        let Some(last) = optional(source.chmod(LINK_MODE).await)? else { return Ok(()) };
+        let Some(last) = optional(source.replace_mode(LINK_MODE).await)? else { return Ok(()) };
         if !is_phase_one(&last) && !is_link(&last) {
             // A client has changed the source's mode since the commit, and perhaps more.
             if is_equal(&self.source, &self.destination).await != Ok(true) {

@@ -94,7 +94,7 @@ impl Instance<'_> {
         let candidates: std::collections::BTreeSet<Name> = stored.chain(known.iter().cloned()).collect();
         let mut names = Vec::new();
         for (parent, name) in candidates {
-            if self.has_name(parent, &name).await? {
+            if !self.subvolume().is_rescue(parent) && self.has_name(parent, &name).await? {
                 names.push((parent, name));
             }
         }

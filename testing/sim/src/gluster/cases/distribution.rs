@@ -1,0 +1,90 @@
+//! Several subvolumes.
+
+use super::Replication::{self, Single, Three};
+use super::{Shape, check, volume};
+use crate::gluster::shape::Rebalance;
+
+/// A second subvolume is added, to which `a` moves.
+fn growing(replication: Replication) -> Shape {
+    Shape { rebalance: Some(Rebalance::AddBrick), ..volume(2, replication) }
+}
+
+#[test]
+fn a_lookup_ends_the_interrupted_rename_of_a_directory() {
+    check(
+        &volume(3, Single),
+        "c0 Mkdir d; c0 Mkdir e; c0 Write d/a w0; c0 Write d/b w0; c0 Write d/c w0
+         within 9: kill c0; c0 RenameDirectory d e",
+    );
+}
+
+#[test]
+fn the_rename_of_a_directory_outlasts_a_power_cut() {
+    check(
+        &volume(2, Single),
+        "c0 Mkdir d; c0 Write d/a w0; c0 Write d/b w0; sync
+         c0 RenameDirectory d e; c0 Mkdir d; power b1",
+    );
+}
+
+#[test]
+fn a_removed_directory_that_comes_back_gives_way() {
+    check(
+        &volume(3, Single),
+        "c0 Mkdir d; c0 Write d/a; c0 Write d/b; sync
+         c0 Unlink d/a; c0 Unlink d/b; c0 Rmdir d; c0 Mkdir d; c0 Write d/a w0 s
+         power b0; power b1; power b2",
+    );
+}
+
+#[test]
+fn a_file_is_found_without_its_link_file() {
+    check(
+        &volume(3, Single),
+        "c0 Mkdir d; c0 Write a w0; c0 Write b w0; sync; c0 Rename a d/a; c0 Rename b d/c
+         power b0; power b1; power b2",
+    );
+}
+
+#[test]
+fn a_name_is_listed_while_a_rename_replaces_its_file() {
+    check(&volume(3, Single), "c0 Write a; c0 Write b; c0 Rename a b &; until MkNod &; c1 List &; c0 List");
+}
+
+#[test]
+fn an_extended_attribute_is_not_lost_in_the_switch() {
+    check(
+        &growing(Single),
+        "c0 Write a w0; remount; c3 rebalance &; until Fsync #1 &; until c3>b1 SetXattr #1 &; c0 SetXattr a",
+    );
+}
+
+#[test]
+fn the_mover_does_not_spread_the_mode_of_a_stale_brick() {
+    check(&growing(Three), "c0 Write a w0; cut b0; c0 Chmod a; mend; remount; c3 rebalance");
+}
+
+#[test]
+fn the_emptied_source_of_a_removed_file_is_not_read() {
+    check(
+        &growing(Single),
+        "c0 Write a w0; remount; c3 rebalance &; until SetAttr #1 &
+         c0 Write a r r r r r r r r &; c1 Unlink a",
+    );
+}
+
+#[test]
+fn a_rescued_name_does_not_keep_a_file_on_a_leaving_brick() {
+    check(
+        &Shape { rebalance: Some(Rebalance::RemoveBrick), ..volume(2, Three) },
+        "c0 Mkdir d; c0 Write a w0; c0 Write b w0; cut b3; c0 Rename a d/a; c0 Rename b d/b; mend; c2 heal b4; remount",
+    );
+}
+
+#[test]
+fn an_extended_attribute_that_a_dying_mover_gave_to_one_brick_reaches_all() {
+    check(
+        &growing(Three),
+        "c0 Write a w0; c0 SetXattr a; remount; on c3>b3 SetXattr #1 user.tag: kill c3; c3 rebalance",
+    );
+}
