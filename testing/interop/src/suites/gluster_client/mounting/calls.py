@@ -86,6 +86,8 @@ def calls_beside_the_real_client():
 def leases_outlast_timeouts():
     """Longer than a lease's term nothing is asked again, and then another client's changes show at once."""
     place, real = mount('v'), mount_real('real')
+    # Its first look at the root comes after it has mounted, and would recall a lease that has just been used for a change.
+    real.stat(), time.sleep(2)
     (place / 'd').mkdir()
     (place / 'd/f').write_text('one')
     look = lambda: (sorted(os.listdir(place / 'd')), (place / 'd/f').read_text(), (place / 'd/g').exists())
@@ -105,6 +107,8 @@ def killed_in_a_recall():
     """The daemon dies while its notification waits for a directory that one of its own requests has locked."""
     place, stopped, third = mount('v'), mount('stopped'), mount('third', 'cache-size=0')
     (place / 'd').mkdir()
+    # Both are to hold a lease: a listing right after the change would end the first.
+    time.sleep(2)
     os.listdir(stopped / 'd')
     os.kill(daemon(stopped), signal.SIGSTOP)
     creators = [spawn(create, place / 'd/f')]
