@@ -287,11 +287,16 @@ impl Brick {
             Err(Errno::NOENT) => None,
             Err(error) => return Err(error.into()),
         };
-        // Whoever looks a directory up takes it for lost while its handle tells the old place.
-        let turn = is_directory.then(|| self.turns.take(&gfid));
-        {
+        let rename = || {
             let _acting = Acting::begin(call.caller);
-            old.fd.rename(&request.old_name, &*new.fd, &request.new_name)?;
+            old.fd.rename(&request.old_name, &*new.fd, &request.new_name)
+        };
+        if is_directory {
+            // Whoever looks a directory up takes it for lost while its handle tells the old place.
+            let _turn = self.turns.take(&gfid);
+            self.tree.move_directory(&gfid, (&new.gfid, &request.new_name), rename)?;
+        } else {
+            rename()?;
         }
         // Two names of one file: nothing was moved (rename(2)).
         let is_same = victim.as_ref().is_some_and(|(_, other)| *other == Some(gfid));
@@ -307,8 +312,6 @@ impl Brick {
                 // After a crash a heal had made it a second time, and that one may be the one that is open.
                 self.tree.forget(&gfid);
             }
-            self.tree.add_directory(&gfid, &new.gfid, &request.new_name)?;
-            drop(turn);
             self.tree.directory(&gfid)?.object()
         } else {
             let object = self.inode(&gfid)?;

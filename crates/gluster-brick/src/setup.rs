@@ -101,6 +101,7 @@ impl Brick {
                 Err(error) => return Err(system("its private folders cannot be made")(error)),
             }
         }
+        tree.finish_moves().map_err(system("its interrupted renames cannot be finished"))?;
         crate::parked::clear(&tree.root.fd).map_err(system("its unlinked files cannot be removed"))?;
         let handle = brick::handle(&ROOT);
         for length in [brick::PRIVATE.len() + 3, brick::PRIVATE.len() + 6] {

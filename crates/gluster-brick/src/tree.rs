@@ -15,6 +15,7 @@ use uuid::Uuid;
 use crate::attributes::Turns;
 use crate::disk::{Fd, Flush};
 use crate::object::Object;
+use crate::parked;
 
 /// Directories that are kept open, of the million descriptors that a brick's process may have.
 const DIRECTORIES_OPEN: NonZeroUsize = NonZeroUsize::new(4096).expect("not 0");
@@ -95,7 +96,10 @@ impl Tree {
 
     /// Where a directory is, by its handle: the parent's gfid and the name there.
     fn place(&self, gfid: &Gfid) -> Result<(Gfid, Vec<u8>)> {
-        let handle = brick::handle(gfid);
+        self.read_handle(&brick::handle(gfid))
+    }
+
+    fn read_handle(&self, handle: &str) -> Result<(Gfid, Vec<u8>)> {
         let target = match self.root.fd.read_link(handle.as_bytes()) {
             Ok(target) => target,
             Err(Errno::INVAL) => return Err(Errno::NOTDIR),
@@ -221,7 +225,44 @@ impl Tree {
         }
     }
 
-    /// The same, with the two folders above it if they are not there.
+    /// Has `rename` move a directory to a new place, and lets its handle follow. The new handle is prepared first, for [`Self::finish_moves`]
+    /// to find after a crash: a healer that does not reach the directory by its gfid would make it a second time.
+    pub fn move_directory(
+        &self,
+        gfid: &Gfid,
+        (parent, name): (&Gfid, &[u8]),
+        rename: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        let (root, prepared) = (&self.root.fd, prepared_handle(gfid));
+        root.symlink(prepared.as_bytes(), &brick::directory_target(parent, name))?;
+        rename().and_then(|()| self.install_handle(gfid)).inspect_err(|_| {
+            // The first error is the one to tell.
+            let _ = root.unlink(prepared.as_bytes(), AtFlags::empty());
+        })
+    }
+
+    fn install_handle(&self, gfid: &Gfid) -> Result<()> {
+        let (root, prepared) = (&self.root.fd, prepared_handle(gfid));
+        self.make_handle(gfid, |handle| root.rename(prepared.as_bytes(), &**root, handle.as_bytes()))
+    }
+
+    /// Installs the handles that an earlier process has prepared for directories that it did move.
+    pub fn finish_moves(&self) -> Result<()> {
+        let names = self.root.fd.open_directory(parked::FOLDER.as_bytes())?.names(|_| true, usize::MAX)?;
+        let mut waiting: Vec<Gfid> =
+            names.iter().filter_map(|name| Some(Uuid::try_parse_ascii(name).ok()?.into_bytes())).collect();
+        let open = |gfid: &Gfid| {
+            let (parent, name) = self.read_handle(&prepared_handle(gfid))?;
+            self.child(&*self.directory(&parent)?, &name, gfid)
+        };
+        // One may have been moved into another.
+        while let Some(at) = waiting.iter().position(|gfid| open(gfid).is_ok()) {
+            self.install_handle(&waiting.swap_remove(at))?;
+        }
+        Ok(())
+    }
+
+    /// Makes a handle, with the two folders above it if they are not there.
     fn make_handle(&self, gfid: &Gfid, make: impl Fn(&str) -> Result<()>) -> Result<()> {
         let handle = brick::handle(gfid);
         match make(&handle) {
@@ -248,6 +289,11 @@ impl Tree {
         }
         Ok(())
     }
+}
+
+/// In a folder that is emptied at each start, by upstream too.
+fn prepared_handle(gfid: &Gfid) -> String {
+    format!("{}/{}", parked::FOLDER, Uuid::from_bytes(*gfid))
 }
 
 /// Whether these bytes may name an entry: whatever leads out of a directory may not.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Created, LockKind, Release, Reply, Request, XattrOp};
+use gluster_format::fop::{Created, LockKind, Release, Reply, Request, Unlink, XattrOp};
 use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
@@ -83,8 +83,20 @@ impl Replicate {
         // A stale brick may have another inode under the name, and then moves that.
         let names_inode = change.creates.is_some() || matches!(request(0), Request::Rename(_));
         let concluded = self.conclude(held, change, marked, &mut answers, names_inode).await;
-        if concluded.is_err() && matches!(request(0), Request::Create(_)) {
-            self.close_created(held, &answers);
+        match concluded.is_err().then(|| request(0)) {
+            Some(Request::Create(_)) => self.close_created(held, &answers),
+            // No lock orders a link and the removal of the file's last name, so bricks can decide that race differently.
+            Some(Request::Link(link)) if !answers.absent().is_empty() => {
+                let undo = |_| {
+                    Request::Unlink(Unlink {
+                        parent: link.new_parent,
+                        name: link.new_name.clone(),
+                        ..Unlink::default()
+                    })
+                };
+                Box::pin(self.ask_on(&held.connected, answers.succeeded(), caller, &[], undo)).await;
+            }
+            _ => {}
         }
         concluded.map(|()| Answers { connected: Some(held.connected.clone()), ..answers })
     }

@@ -13,6 +13,7 @@ mod job;
 mod metadata;
 mod moved;
 mod names;
+mod naming;
 mod options;
 mod split_brain;
 mod sweep;
@@ -36,7 +37,7 @@ use crate::port::Answer;
 
 pub use info::{HealEntry, HealStatus};
 use job::{Job, blamed};
-pub(crate) use names::{RESCUED, Rescue};
+pub(crate) use naming::{RESCUED, Rescue};
 pub use split_brain::{Resolution, Unresolved};
 pub use sweep::Sweep;
 
@@ -226,6 +227,12 @@ impl Replicate {
         counters.retain(|counter| kinds[*counter as usize]);
         if counters.is_empty() {
             return Ok(Healed::Nothing);
+        }
+        // A crash can leave a brick with the handle of a file and without its name. Nothing would tell of that once the file is healed.
+        let named: Members = job.members.iter().filter(|at| seen[*at].attributes.nlink > 0).collect();
+        if let Some(member) = named.iter().next().filter(|_| named != job.members) {
+            // If that fails, `heal … full` is left.
+            let _ = Box::pin(self.heal_path(member, gfid)).await;
         }
         if job.is_partial() {
             counters.retain(|counter| !blamed(&seen, *counter).and(job.members).is_empty());

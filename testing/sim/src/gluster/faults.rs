@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::history::{Id, Key, View};
+use super::mount::DIRECTORIES;
 use super::shape::Replication;
 use super::world::{Connection, Effect, Event, TO_BRICK, TO_CLIENT, World};
 
@@ -68,11 +69,11 @@ impl World {
             || self.shape.replication == Replication::Arbiter && self.history.is_creation_exposed(inode)
     }
 
-    /// Whether a brick may lack a name that is one of several inodes': a healer replaces one by another in two steps.
+    /// Whether a brick may lack a name that is one of several directories': a healer replaces one by another in two steps.
     pub fn may_be_half_healed(&self, key: Key, view: View) -> bool {
         self.had_fault
             && self.shape.replicas() > 1
-            && matches!(key, Key::Name(..))
+            && matches!(key, Key::Name(_, name) if DIRECTORIES.contains(&name))
             && self.history.possible(key, view).len() > 1
     }
 
@@ -129,6 +130,7 @@ impl World {
 
     pub fn cut_power(&mut self, brick: usize) {
         self.kill_brick(brick);
+        self.once_removed.extend(self.removed(brick));
         let disk = &self.servers[brick].disk;
         let before = disk.changes();
         disk.cut_power(&mut self.rng);

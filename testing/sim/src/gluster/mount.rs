@@ -129,14 +129,21 @@ impl Mount {
             polled
         })
         .await;
+        self.world().note(|| format!("-- c{client} ends {id}: {:?}", outcome.as_ref().map(drop)));
+        let done = outcome.inspect_err(|_| self.fail(id))?;
+        let end = self.now();
+        self.world().history.end(id, end, true);
+        Ok((id, done))
+    }
+
+    /// An operation ends unacknowledged. Before the first fault it must have had no effect.
+    pub fn fail(&self, id: Id) {
         let mut world = self.world();
-        world.note(|| format!("-- c{client} ends {id}: {:?}", outcome.as_ref().map(drop)));
-        let end = if outcome.is_ok() { world.tick() } else { world.horizon(client) };
-        world.history.end(id, end, outcome.is_ok());
-        if outcome.is_err() && !world.had_fault {
+        let end = world.horizon(self.line.client);
+        world.history.end(id, end, false);
+        if !world.had_fault {
             world.history.retract(id);
         }
-        outcome.map(|done| (id, done))
     }
 
     pub fn keep(&self, inode: Arc<Inode>, at: u64) -> Found {

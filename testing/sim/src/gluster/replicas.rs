@@ -88,13 +88,17 @@ impl World {
             .collect()
     }
 
-    /// Whether any brick has removed the last link to a copy of an inode.
+    /// Inodes of which a brick has removed the last link to its copy.
+    pub fn removed(&self, brick: usize) -> Vec<Id> {
+        let nameless =
+            |image: &Image| image.nodes.iter().filter(|node| node.names == 0).filter_map(id_of).collect();
+        self.servers[brick].disk.inspect(nameless)
+    }
+
+    /// Whether any brick has done that to an inode, even if a power cut has undone it.
     pub fn has_lost_copy(&self, inode: Id) -> bool {
-        self.servers.iter().any(|server| {
-            server
-                .disk
-                .inspect(|image| image.nodes.iter().any(|node| node.names == 0 && id_of(node) == Some(inode)))
-        })
+        self.once_removed.contains(&inode)
+            || (0..self.servers.len()).any(|brick| self.removed(brick).contains(&inode))
     }
 
     /// Inodes that are marked on any brick.

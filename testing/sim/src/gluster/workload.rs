@@ -190,7 +190,7 @@ impl Mount {
         let mut before = NOTHING;
         if id(&handle.inode.gfid) != own {
             assert!(!flags.contains(OFlags::EXCL), "O_EXCL opens a file that was there");
-            self.world().history.retract(own);
+            self.fail(own);
             before = id(&handle.inode.gfid);
         }
         self.observe("create", entry.key, View::since(at), before);

@@ -127,6 +127,8 @@ pub struct World {
     /// One has.
     pub had_fault: bool,
     pub had_power_cut: bool,
+    /// Inodes that a brick had removed when it lost power.
+    pub once_removed: Vec<Id>,
     /// Clients and the bricks to which they cannot connect.
     pub cuts: Vec<(usize, usize)>,
     pub ambush: Option<Ambush>,
@@ -159,6 +161,7 @@ impl Shared {
             is_stormy: false,
             had_fault: false,
             had_power_cut: false,
+            once_removed: Vec::new(),
             cuts: Vec::new(),
             ambush: None,
             is_traced,

@@ -85,13 +85,17 @@ impl Replicate {
     /// The bricks whose contents count; none in a split brain.
     pub(super) fn data_sources(&self, job: &Job, seen: &[Seen]) -> Members {
         let direction = self.direction_of(job, seen, Counter::Data);
-        let sources = direction.sources;
-        let complete = sources.and(self.with_contents());
-        // A clean arbiter must not keep the one good copy from being forgiven.
-        let forgiven = direction.forgiven.and(self.with_contents());
-        if complete.is_empty() && forgiven.len() == 1 {
-            return forgiven;
+        let (mut sources, forgiven) = (direction.sources, direction.forgiven.and(self.with_contents()));
+        // Of two copies that blame each other both are good if the arbiter knows of no more. It may have been added to a split brain, though.
+        let is_interrupted = self.all().minus(self.with_contents()).iter().any(|arbiter| {
+            direction.witness[arbiter] != 0 && !seen[arbiter].blames(arbiter, Counter::Data)
+                || direction.forgiven.has(arbiter) && direction.witness.iter().any(|count| *count != 0)
+        });
+        // A clean arbiter must not keep them from being forgiven.
+        if sources.and(self.with_contents()).is_empty() && (forgiven.len() == 1 || is_interrupted) {
+            sources = forgiven;
         }
+        let complete = sources.and(self.with_contents());
         if complete.is_empty() {
             // Copies that are all empty cannot differ. Otherwise an arbiter knows of missed writes, but cannot supply them.
             let is_empty = !job.is_partial() && seen.iter().all(|seen| seen.attributes.size == 0);

@@ -1,6 +1,6 @@
 //! Inodes that some bricks have under another name, or not at all, because a rename or a creation was interrupted.
 
-use gluster_format::fop::{Lookup, Rename, Request};
+use gluster_format::fop::{Lookup, Request};
 use gluster_format::{Gfid, ROOT};
 
 use super::Job;
@@ -84,7 +84,7 @@ impl Replicate {
         on: usize,
         gfid: Gfid,
         (old_parent, old_name): (Gfid, &[u8]),
-        (new_parent, new_name): (Gfid, &[u8]),
+        new: (Gfid, &[u8]),
         other: &Entry,
     ) -> Result<(), Errno> {
         let lock = Lock::Name { domain: &self.name, directory: other.0, name: &other.1 };
@@ -94,9 +94,7 @@ impl Replicate {
             if self.seen(&self.one(on, Request::Lookup(request)).await?)?.attributes.gfid != gfid {
                 return Err(Errno::AGAIN);
             }
-            let (old_name, new_name) = (old_name.into(), new_name.into());
-            let request = Rename { old_parent, new_parent, old_name, new_name, ..Rename::default() };
-            self.mend(job, on, Request::Rename(request)).await.map(drop)
+            self.rename_on(job, on, (old_parent, old_name), new).await
         };
         let moved = moved.await;
         self.unlock(held);

@@ -1,37 +1,13 @@
 //! Name heal. A name that no source has is removed, and one that any source has is created on the other bricks.
 
 use futures_util::future::join;
-use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{
-    Link, Lookup, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
-};
-use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
-use uuid::Uuid;
 
-use super::{Job, Resolution, Seen, Unresolved, changelog_value};
+use super::{Job, RESCUED, Resolution, Seen, Unresolved};
 use crate::Errno;
-use crate::inode::{DIRECTORY, FILE, SYMBOLIC_LINK, kind};
+use crate::inode::{DIRECTORY, FILE};
 use crate::members::Members;
 use crate::replicate::{Counter, Lock, Place, Replicate};
-
-pub(crate) use gluster_format::brick::RESCUED;
-
-/// That folder: its name in the root, and its gfid.
-#[derive(Clone, Debug)]
-pub(crate) struct Rescue {
-    pub name: String,
-    pub gfid: Gfid,
-}
-
-impl Rescue {
-    /// Of a volume.
-    pub fn of(volume: Uuid) -> Self {
-        let mut gfid = volume.into_bytes();
-        gfid[0] ^= 1;
-        Self { name: format!("{RESCUED}{volume}"), gfid }
-    }
-}
 
 /// What a brick has under a name, unless it has died before it gave that a gfid.
 fn identified(reply: &Result<Seen, Errno>) -> Option<&Seen> {
@@ -39,7 +15,7 @@ fn identified(reply: &Result<Seen, Errno>) -> Option<&Seen> {
 }
 
 /// The bricks on which a name leads to this inode.
-fn holders(there: &[Result<Seen, Errno>], inode: &Seen) -> Members {
+pub(super) fn holders(there: &[Result<Seen, Errno>], inode: &Seen) -> Members {
     (0..there.len())
         .filter(|place| {
             there[*place].as_ref().is_ok_and(|seen| seen.attributes.gfid == inode.attributes.gfid)
@@ -103,20 +79,12 @@ impl Replicate {
         let wanted = source.and_then(found);
         let have = wanted.map_or(Members::NONE, |wanted| holders(&there, wanted));
         for sink in job.members.minus(have).iter() {
-            if let Ok(found) = &there[sink] {
-                // It may have been put on the brick by hand: a client's lookup gives it a gfid.
-                if identified(&there[sink]).is_none()
-                    && wanted.is_none()
-                    && self.entry_sources(job, &parent)?.has(sink)
-                {
-                    continue;
-                }
-                let _turn = self.linking(found).await;
-                self.remove(job, sink, name, found).await?;
-            }
-            if let Some((source, wanted)) = source.zip(wanted) {
-                let _turn = self.linking(wanted).await;
-                self.make(job, sink, source, name, wanted).await?;
+            // It may have been put on the brick by hand: a client's lookup gives it a gfid. A healer's copy blames itself.
+            let old = there[sink].as_ref().ok();
+            let is_foreign =
+                found(sink).is_none() && old.is_some_and(|old| !old.blames(sink, Counter::Metadata));
+            if !(is_foreign && wanted.is_none() && self.entry_sources(job, &parent)?.has(sink)) {
+                self.replace(job, sink, name, old, source.zip(wanted)).await?;
             }
         }
         Ok(())
@@ -208,146 +176,5 @@ impl Replicate {
             return Err(Errno::IO.into());
         }
         self.choose_copy(copies, resolution).map(Some)
-    }
-
-    /// Waits until no other name of this inode is being created or removed by this healer.
-    async fn linking(&self, inode: &Seen) -> futures_util::lock::MutexGuard<'_, ()> {
-        let stripes = &self.self_heal.linking;
-        stripes[usize::from(inode.attributes.gfid[15]) % stripes.len()].lock().await
-    }
-
-    /// A brick does not have this name any more. What has other names stays.
-    async fn remove(&self, job: &Job, sink: usize, name: &[u8], found: &Seen) -> Result<(), Errno> {
-        let parent = job.gfid;
-        let Iatt { gfid, mode, .. } = found.attributes;
-        let is_directory = kind(mode) == DIRECTORY;
-        if let Some(rescue) = self.rescue.as_ref().filter(|_| gfid != Gfid::default()) {
-            let elsewhere = async {
-                let there = self.look(Place::Inode(gfid)).await;
-                there.iter().filter(|seen| !matches!(seen, Err(Errno::NOENT | Errno::STALE))).count() > 1
-            };
-            if is_directory || elsewhere.await {
-                self.make_rescue(sink, rescue).await?;
-                let new_name = Uuid::from_bytes(gfid).to_string().into_bytes().into();
-                let new_parent = rescue.gfid;
-                if is_directory {
-                    let old_name = name.into();
-                    let request =
-                        Rename { old_parent: parent, new_parent, old_name, new_name, ..Rename::default() };
-                    return self.mend(job, sink, Request::Rename(request)).await.map(drop);
-                }
-                // It may be there already, and rename(2) does nothing with two names of one file.
-                let request = Link { gfid, new_parent, new_name, ..Link::default() };
-                match self.mend(job, sink, Request::Link(request)).await {
-                    Ok(_) | Err(Errno::EXIST) => {}
-                    Err(errno) => return Err(errno),
-                }
-            }
-        }
-        let name = name.into();
-        let request = if is_directory {
-            Request::RmDir(RmDir {
-                parent,
-                flags: (gfid != Gfid::default()).into(),
-                name,
-                ..RmDir::default()
-            })
-        } else {
-            Request::Unlink(Unlink { parent, name, ..Unlink::default() })
-        };
-        self.mend(job, sink, request).await.map(drop)
-    }
-
-    async fn make_rescue(&self, member: usize, rescue: &Rescue) -> Result<(), Errno> {
-        let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(rescue.gfid))]);
-        let name = rescue.name.as_bytes().into();
-        let request = MkDir { parent: ROOT, mode: 0o755, name, xdata: xdata.clone(), ..MkDir::default() };
-        match self.one(member, Request::MkDir(request)).await {
-            // A crash may have left it without its gfid or its handle.
-            Err(Errno::EXIST) => {
-                let request =
-                    Lookup { parent: ROOT, name: rescue.name.as_bytes().into(), xdata, ..Lookup::default() };
-                self.one(member, Request::Lookup(request)).await.map(drop)
-            }
-            made => made.map(drop),
-        }
-    }
-
-    /// Before a sink gets an empty copy of an inode: the other `copies` blame it, and `xdata` gets the changelog that it starts with.
-    async fn announce_copy(
-        &self,
-        job: &Job,
-        sink: usize,
-        inode: &Seen,
-        copies: &[Result<Seen, Errno>],
-        xdata: &mut Dict<'static>,
-    ) -> Result<(), Errno> {
-        let (have, gfid) = (holders(copies, inode), inode.attributes.gfid);
-        self.check(job)?;
-        if have.is_empty()
-            || self.blame_for_all(&self.healer(), have, Members::one(sink), gfid, inode.kind()).await != have
-        {
-            return Err(Errno::AGAIN);
-        }
-        // The others may be away later, and be the only ones that know what it misses, and which other bricks do.
-        for (place, brick) in self.bricks.iter().enumerate() {
-            let is_blamed = |counter| {
-                place == sink && self.all_of(inode.kind()).contains(&counter)
-                    || copies.iter().flatten().any(|copy| copy.blames(place, counter))
-            };
-            let counts =
-                [Counter::Data, Counter::Metadata, Counter::Entry].map(|counter| is_blamed(counter).into());
-            if counts != [0; 3] {
-                xdata.push(brick.key.clone().into_bytes(), changelog_value(counts));
-            }
-        }
-        Ok(())
-    }
-
-    /// A brick gets a name for what others have.
-    async fn make(
-        &self,
-        job: &Job,
-        sink: usize,
-        source: usize,
-        name: &[u8],
-        wanted: &Seen,
-    ) -> Result<(), Errno> {
-        let attributes = &wanted.attributes;
-        let (gfid, mode) = (attributes.gfid, attributes.mode);
-        let (parent, copies) = (job.gfid, self.look(Place::Inode(gfid)).await);
-        let is_known = match copies[sink] {
-            Ok(_) => true,
-            Err(Errno::NOENT | Errno::STALE) => false,
-            Err(errno) => return Err(errno),
-        };
-        let mut xdata = Dict::from_iter([(b"gfid-req".to_vec(), Value::Gfid(gfid))]);
-        if !is_known {
-            self.announce_copy(job, sink, wanted, &copies, &mut xdata).await?;
-        } else if kind(mode) == DIRECTORY {
-            return Box::pin(self.fetch_directory(job, sink, gfid, name)).await;
-        }
-        let request = match kind(mode) {
-            DIRECTORY => Request::MkDir(MkDir { parent, mode, name: name.into(), xdata, ..MkDir::default() }),
-            SYMBOLIC_LINK if is_known => {
-                Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), ..Link::default() })
-            }
-            SYMBOLIC_LINK => {
-                let request = ReadLink { gfid, size: 4096, ..ReadLink::default() };
-                let answer = self.one(source, Request::ReadLink(request)).await?;
-                let target = answer.read::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned().into();
-                Request::SymLink(SymLink { parent, name: name.into(), target, xdata, ..SymLink::default() })
-            }
-            _ => {
-                xdata.push(&b"glusterfs-internal-fop"[..], Value::Int(1));
-                if let Some(link) = wanted.xattrs.get(crate::layout::LINK.as_bytes()) {
-                    // Until its metadata is healed, a link file without this would pass for an empty data file.
-                    xdata.push(crate::layout::LINK.as_bytes(), Value::Binary(link.clone().into()));
-                }
-                let dev = attributes.device_number().into();
-                Request::MkNod(MkNod { parent, dev, mode, name: name.into(), xdata, ..MkNod::default() })
-            }
-        };
-        self.mend(job, sink, request).await.map(drop)
     }
 }

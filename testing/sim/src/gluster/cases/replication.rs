@@ -1,6 +1,6 @@
 //! One replica set.
 
-use super::Replication::{Arbiter, Three, TwoAuto};
+use super::Replication::{Arbiter, Three, TwoAuto, TwoFixed};
 use super::{check, volume};
 
 #[test]
@@ -14,4 +14,56 @@ fn a_healer_may_die_at_any_call() {
              cut b0; c1 Read e/b; c1 Read c",
         );
     }
+}
+
+#[test]
+fn half_of_a_healers_copy_is_not_adopted() {
+    check(&volume(1, TwoFixed), "c0 Mkdir d; power b1; sync; c1 Stat d; c0 Rmdir d; power b1");
+}
+
+#[test]
+fn two_interrupted_accusations_beside_an_arbiter_are_no_split_brain() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Write a w0 s; sync
+         cut b1 c0; on c0>b0 FXattrOp #1 fd 0 v-client-1: kill c0; c0 Write a w1
+         cut b0 c1; on c1>b1 FXattrOp #1 fd 0 v-client-0: kill c1; c1 Write a w0",
+    );
+}
+
+#[test]
+fn a_directory_keeps_its_handle_when_a_brick_dies_renaming_it() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; cut b2; on c0>b1 XattrOp: kill c0; c0 Chmod d; mend
+         on c0>b1 Rename: kill b1, kill c0; c0 RenameDirectory d e",
+    );
+}
+
+#[test]
+fn a_link_that_loses_to_an_unlink_leaves_no_name() {
+    check(
+        &volume(1, TwoFixed),
+        "c0 Write a; c1 Stat a; c1 Link a b &; c0 Unlink a
+         c0 Write c; c1 Link c a &; c0 Unlink c",
+    );
+}
+
+#[test]
+fn a_handle_without_a_name_gets_it_back() {
+    check(
+        &volume(1, Three),
+        "c0 Write a; cut b1; c0 Write a w0 s; power b1; c0 Write b; mend; c2 heal b0; sync
+         c0 Write c; on c0>b0 Fsync: power b1; c0 Write c w0 s",
+    );
+}
+
+#[test]
+fn a_name_is_replaced_in_one_step() {
+    check(
+        &volume(1, Three),
+        "c0 Write a; c0 Write b; cut b2; c0 Write c; mend; sync
+         cut b1; on c0>b2 Rename: kill c0; c0 Rename a b; mend
+         within 4: kill c1; c1 Stat b; cut b0; c1 Stat b",
+    );
 }
