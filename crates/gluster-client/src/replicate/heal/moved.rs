@@ -6,7 +6,7 @@ use gluster_format::{Gfid, ROOT};
 use super::Job;
 use crate::Errno;
 use crate::members::Members;
-use crate::replicate::{Lock, Replicate};
+use crate::replicate::{Counter, Lock, Place, Replicate};
 
 /// A directory, and a name in it.
 type Entry = (Gfid, Vec<u8>);
@@ -65,6 +65,27 @@ impl Replicate {
         named.find(|place| self.outvote(holders(place))).cloned()
     }
 
+    /// Where one of the `others` has an inode, if it alone has it, as a sink of another directory that is healed from `source`.
+    pub(super) async fn doomed_place(
+        &self,
+        job: &Job,
+        others: Members,
+        source: usize,
+        gfid: Gfid,
+    ) -> Option<Entry> {
+        let copies = self.look(Place::Inode(gfid)).await;
+        let holders: Members = others.iter().filter(|member| copies[*member].is_ok()).collect();
+        let holder = holders.iter().next().filter(|_| holders.len() == 1 && !job.is_partial())?;
+        let (parent, name) = self.locate(holder, gfid).await.filter(|(parent, _)| *parent != job.gfid)?;
+        let sources =
+            self.direction(&self.inspect(&self.job(parent).ok()?).await.ok()?, Counter::Entry).sources;
+        if sources.has(holder) || !sources.has(source) {
+            return None;
+        }
+        let there = self.look(Place::Name(parent, &name)).await.swap_remove(source);
+        (!there.is_ok_and(|seen| seen.attributes.gfid == gfid)).then_some((parent, name))
+    }
+
     /// Moves a directory on one brick from wherever it is to a name that the caller has locked. Fails with AGAIN if it cannot be done now.
     pub(super) async fn fetch_directory(
         &self,
@@ -74,11 +95,11 @@ impl Replicate {
         name: &[u8],
     ) -> Result<(), Errno> {
         let old = self.locate(sink, gfid).await.ok_or(Errno::AGAIN)?;
-        self.move_directory(job, sink, gfid, (old.0, &old.1), (job.gfid, name), &old).await
+        self.move_name(job, sink, gfid, (old.0, &old.1), (job.gfid, name), &old).await
     }
 
-    /// Renames a directory on one brick. The caller has locked one of the names; to wait for the `other` one could deadlock.
-    pub(super) async fn move_directory(
+    /// Renames an inode on one brick. The caller has locked one of the names; to wait for the `other` one could deadlock.
+    pub(super) async fn move_name(
         &self,
         job: &Job,
         on: usize,

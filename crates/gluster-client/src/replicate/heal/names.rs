@@ -66,7 +66,9 @@ impl Replicate {
         }
         let found = |place: usize| identified(&there[place]);
         let mut copies = self.claims(job, &parent, &there, resolution.is_some())?;
-        if self.return_strays(job, name, &there, &mut copies).await? {
+        if self.return_strays(job, name, &there, &mut copies).await?
+            || self.save_last_names(job, name, &there, &mut copies).await?
+        {
             return Box::pin(self.heal_name_locked(job, name, resolution)).await;
         }
         let source = match self.name_source(job, &parent, &copies, resolution) {
@@ -139,11 +141,37 @@ impl Replicate {
             else {
                 continue;
             };
-            match Box::pin(self.move_directory(job, member, gfid, (job.gfid, name), (home.0, &home.1), &home))
+            match Box::pin(self.move_name(job, member, gfid, (job.gfid, name), (home.0, &home.1), &home))
                 .await
             {
                 Err(Errno::AGAIN) => copies.retain(|(other, _)| *other != member),
                 moved => return moved.map(|()| true),
+            }
+        }
+        Ok(false)
+    }
+
+    /// After an interrupted rename each of two bricks can have an inode in a directory for which it is a sink, and both names would go. Such
+    /// a name stays. If another inode claims it, its own gets the other name; tells whether that has happened.
+    async fn save_last_names<'a>(
+        &self,
+        job: &Job,
+        name: &[u8],
+        there: &'a [Result<Seen, Errno>],
+        copies: &mut Vec<(usize, &'a Seen)>,
+    ) -> Result<bool, Errno> {
+        for (sink, copy) in job.members.iter().filter_map(|at| Some((at, identified(&there[at])?))) {
+            let (gfid, others) = (copy.attributes.gfid, job.members.minus(holders(there, copy)));
+            if copies.iter().any(|(_, claim)| claim.attributes.gfid == gfid) {
+                continue;
+            }
+            let Some(other) = Box::pin(self.doomed_place(job, others, sink, gfid)).await else { continue };
+            if copies.is_empty() {
+                copies.push((sink, copy));
+            } else if matches!(self.look(Place::Name(other.0, &other.1)).await[sink], Err(Errno::NOENT)) {
+                Box::pin(self.move_name(job, sink, gfid, (job.gfid, name), (other.0, &other.1), &other))
+                    .await?;
+                return Ok(true);
             }
         }
         Ok(false)

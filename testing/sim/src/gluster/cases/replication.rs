@@ -67,3 +67,21 @@ fn a_name_is_replaced_in_one_step() {
          within 4: kill c1; c1 Stat b; cut b0; c1 Stat b",
     );
 }
+
+#[test]
+fn a_rename_between_directories_with_different_sources_keeps_a_name() {
+    check(
+        &volume(1, TwoAuto),
+        "on c0>b1 MkDir: kill b0; c0 Mkdir d; c0 Mkdir d/e; c0 Mkdir e; cut b1; c0 Write c; mend
+         on c0>b0 Rename: kill b1; c0 RenameDirectory e d/e",
+    );
+}
+
+#[test]
+fn so_does_that_of_a_file() {
+    check(
+        &volume(1, TwoAuto),
+        "on c0>b1 MkDir: kill b0; c0 Mkdir d; c0 Write d/b; c0 Write a; cut b1; c0 Write c; mend
+         on c0>b0 Rename: kill b1; c0 Rename a d/a",
+    );
+}
