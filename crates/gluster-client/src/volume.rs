@@ -133,6 +133,17 @@ impl Volume {
         directory.layout().ok_or(Errno::STALE)
     }
 
+    /// Reads a layout again after a name that was placed by it has been refused. Fails with IO if it was not `outdated` after all.
+    async fn newer_layout(
+        &self,
+        caller: &Caller<'_>,
+        directory: &Inode,
+        outdated: &Layout,
+    ) -> Result<Arc<Layout>, Errno> {
+        Box::pin(self.find_directory(caller, Place::Inode(directory.gfid), directory.gfid)).await?;
+        directory.layout().filter(|layout| **layout != *outdated).ok_or(Errno::IO)
+    }
+
     /// The subvolume of a link's name.
     fn linked(&self, name: &str) -> Option<usize> {
         self.subvolumes.iter().position(|subvolume| subvolume.name == name)

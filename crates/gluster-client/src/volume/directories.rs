@@ -313,10 +313,7 @@ impl Volume {
             }
             // By an old layout it was sent to the wrong place.
             Err(Errno::IO) => {
-                self.find_directory(caller, Place::Inode(parent.gfid), parent.gfid).await?;
-                if self.layout(caller, parent).await? == above {
-                    return Err(Errno::IO);
-                }
+                self.newer_layout(caller, parent, &above).await?;
                 return Box::pin(self.mkdir_as(caller, parent, name, mode, gfid)).await;
             }
             made => made?,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gluster_format::brick::MDATA;
 use gluster_format::dict::Value;
 use gluster_format::fop::{MkDir, Request};
 use gluster_format::{Gfid, ROOT};
@@ -9,6 +10,7 @@ use uuid::Uuid;
 
 use super::directory_renames::Intent;
 use super::instance::{Instance, optional};
+use super::lookup::ATTEMPTS_MAX;
 use super::names::new_gfid;
 use super::{SetAttributes, Volume};
 use crate::Errno;
@@ -170,10 +172,22 @@ impl Volume {
     }
 }
 
+/// Clients change all copies at once, and this may overwrite such a change. So it goes on until the model has stayed the same.
 pub(super) async fn copy_directory_metadata(model: Instance<'_>, copy: Instance<'_>) -> Result<(), Errno> {
-    let attributes = model.lookup().await?.attributes;
-    copy.chown(&attributes).await?;
-    copy.replace_xattrs(&model.xattrs().await?).await?;
-    copy.chmod(attributes.mode).await?;
-    copy.set_times(&attributes).await
+    let mut copied = None;
+    for _ in 0..ATTEMPTS_MAX {
+        let (attributes, xattrs) = (model.lookup().await?.attributes, model.xattrs().await?);
+        let mut timeless = xattrs.clone();
+        timeless.remove(MDATA.as_bytes());
+        let state = Some((attributes.mode, attributes.uid, attributes.gid, timeless));
+        if copied == state {
+            break;
+        }
+        copy.chown(&attributes).await?;
+        copy.replace_xattrs(&xattrs).await?;
+        copy.chmod(attributes.mode).await?;
+        copy.set_times(&attributes).await?;
+        copied = state;
+    }
+    Ok(())
 }

@@ -11,6 +11,7 @@ use gluster_format::rpc::Caller;
 use super::Volume;
 use super::instance::{ONLY_CLOSED, ONLY_LINK_FILE, maintainer, optional};
 use super::lookup::file_among;
+use super::renaming::Entry;
 use crate::Errno;
 use crate::inode::Inode;
 use crate::layout::Layout;
@@ -63,7 +64,12 @@ impl Volume {
         self.protected(hashed, (parent, name), self.repair_protected(parent, name, hashed)).await
     }
 
-    async fn repair_protected(&self, parent: Gfid, name: &[u8], hashed: usize) -> Result<bool, Errno> {
+    pub(super) async fn repair_protected(
+        &self,
+        parent: Gfid,
+        name: &[u8],
+        hashed: usize,
+    ) -> Result<bool, Errno> {
         let found = self.look_at_all(&maintainer(), Place::Name(parent, name)).await;
         let data = file_among(&found, Some(hashed));
         let found: Vec<_> = found.iter().cloned().map(optional).collect::<Result<_, _>>()?;
@@ -99,26 +105,26 @@ impl Volume {
     }
 
     /// Runs `create`, which makes a name on the subvolume `at`. If that is not the hashed one, a link file claims the name there first.
+    /// Fails with AGAIN if the name hashes elsewhere by now, unless the brick has refused a `create` that `is_checked` for that reason.
     pub(super) async fn create_at<T>(
         &self,
         (parent, name): (Gfid, &[u8]),
         layout: &Layout,
         gfid: Gfid,
         (hashed, at): (usize, usize),
+        is_checked: bool,
         create: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
-        if at == hashed && !layout.is_migrating() {
+        if at == hashed && !layout.is_migrating() && (is_checked || !self.is_distributed()) {
             return create.await;
         }
         // Keeps lookups from removing the link file as stale.
         let guard = self.protect(hashed, parent, name).await?;
         let link = self.instance(hashed, gfid);
         let created = async {
+            self.confirm_layout(&Entry { parent, name, belongs: hashed }).await?;
             // A client with the earlier layout may have made the name elsewhere.
-            if layout.is_migrating()
-                && file_among(&self.look_at_all(&maintainer(), Place::Name(parent, name)).await, None)
-                    .is_some()
-            {
+            if layout.is_migrating() && !self.is_free(&maintainer(), parent, name).await? {
                 return Err(Errno::EXIST);
             }
             if at != hashed {
@@ -127,7 +133,7 @@ impl Volume {
             create.await
         };
         let created = created.await;
-        if created.is_err() {
+        if created.as_ref().is_err_and(|errno| *errno != Errno::AGAIN) {
             // If this fails too, the next lookup repairs it.
             let _ = Box::pin(self.repair_protected(parent, name, hashed)).await;
         }

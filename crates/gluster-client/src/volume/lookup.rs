@@ -126,6 +126,20 @@ impl Volume {
         .await
     }
 
+    /// Whether no subvolume has more than a link file under a name.
+    pub(super) async fn is_free(
+        &self,
+        caller: &Caller<'_>,
+        parent: Gfid,
+        name: &[u8],
+    ) -> Result<bool, Errno> {
+        let found = self.look_at_all(caller, Place::Name(parent, name)).await;
+        match file_among(&found, None) {
+            None if !is_complete(&found) => Err(Errno::NOTCONN),
+            file => Ok(file.is_none()),
+        }
+    }
+
     /// Looks on all subvolumes: what was moved may not be where its name belongs.
     pub(super) async fn search(
         &self,

@@ -19,7 +19,7 @@ use crate::Errno;
 use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
 use crate::layout::{LAYOUT, LINK, Layout};
 use crate::members::Members;
-use crate::replicate::{Answers, Change, Counter, Lock, Place};
+use crate::replicate::{Answers, Change, Counter, Lock};
 
 /// The gfid that a new inode is to get.
 const NEW_GFID: &str = "gfid-req";
@@ -199,16 +199,9 @@ impl Volume {
             let xdata = if is_checked { Self::request_for(&layout, at, gfid) } else { new_gfid(gfid) };
             let change = Change { creates: Some((gfid, kind)), ..self.entry_change(at, parent.gfid, name) };
             let create = self.subvolumes[at].change(caller, change, |_| request(&xdata));
-            match self.create_at((parent.gfid, name), &layout, gfid, (hashed, at), create).await {
+            match self.create_at((parent.gfid, name), &layout, gfid, (hashed, at), is_checked, create).await {
                 Ok(answers) => return Ok((at, answers)),
-                Err(Errno::IO) => {
-                    let before = layout;
-                    self.find_directory(caller, Place::Inode(parent.gfid), parent.gfid).await?;
-                    layout = self.layout(caller, parent).await?;
-                    if before == layout {
-                        return Err(Errno::IO);
-                    }
-                }
+                Err(Errno::IO | Errno::AGAIN) => layout = self.newer_layout(caller, parent, &layout).await?,
                 Err(errno) => return Err(errno),
             }
         }
@@ -256,14 +249,20 @@ impl Volume {
         parent: &Inode,
         name: &[u8],
     ) -> Result<Iatt, Errno> {
-        let layout = self.layout(caller, parent).await?;
-        let belongs = layout.subvolume(name).ok_or(Errno::IO)?;
-        let pinned = if self.is_distributed() { Some(self.pin(inode).await?) } else { None };
-        let (has, xdata) = (inode.subvolume(), Dict::default());
-        let link = self.add_name(caller, has, inode.gfid, parent.gfid, name, &xdata);
-        let linked = self.create_at((parent.gfid, name), &layout, inode.gfid, (belongs, has), link).await;
-        self.unpin(pinned);
-        linked
+        let mut layout = self.layout(caller, parent).await?;
+        loop {
+            let belongs = layout.subvolume(name).ok_or(Errno::IO)?;
+            let pinned = if self.is_distributed() { Some(self.pin(inode).await?) } else { None };
+            let (has, xdata) = (inode.subvolume(), Dict::default());
+            let link = self.add_name(caller, has, inode.gfid, parent.gfid, name, &xdata);
+            let linked =
+                self.create_at((parent.gfid, name), &layout, inode.gfid, (belongs, has), false, link).await;
+            self.unpin(pinned);
+            match linked {
+                Err(Errno::AGAIN) => layout = self.newer_layout(caller, parent, &layout).await?,
+                linked => return linked,
+            }
+        }
     }
 
     pub(super) async fn add_name(

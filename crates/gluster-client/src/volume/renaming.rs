@@ -9,7 +9,7 @@ use gluster_format::rpc::Caller;
 
 use super::directories::NAMES;
 use super::instance::{ONLY_LINK_FILE, internal, optional};
-use super::lookup::{ATTEMPTS_MAX, file_among};
+use super::lookup::ATTEMPTS_MAX;
 use super::names::{INTERNAL, REPLACES};
 use super::{CTIME, PARENT, Volume};
 use crate::Errno;
@@ -195,8 +195,7 @@ impl Volume {
             Some(inode) => {
                 self.instance(inode.subvolume(), inode.gfid).has_name(entry.parent, entry.name).await?
             }
-            None => file_among(&self.look_at_all(caller, Place::Name(entry.parent, entry.name)).await, None)
-                .is_none(),
+            None => self.is_free(caller, entry.parent, entry.name).await?,
         };
         if is_so { Ok(()) } else { Err(Errno::AGAIN) }
     }
@@ -267,6 +266,21 @@ impl Volume {
             if has != new.belongs {
                 self.replace_link(caller, new, has, source.gfid).await?;
             }
+        } else if target.is_none() {
+            // The link file claims the name: a create takes no lock, and would make a second file of it.
+            match self.replace_link(caller, new, has, source.gfid).await {
+                Err(Errno::BUSY | Errno::EXIST) => return Err(Errno::AGAIN),
+                claimed => claimed?,
+            }
+            let renamed = rename(has).await;
+            // Upstream's lookups remove a link file that leads nowhere, without a lock.
+            if renamed.is_err()
+                || self.instance(new.belongs, source.gfid).has_name(new.parent, new.name).await == Ok(false)
+            {
+                // If this fails, the next lookup repairs it.
+                let _ = Box::pin(self.repair_protected(new.parent, new.name, new.belongs)).await;
+            }
+            renamed?;
         } else {
             // The rename of a link file replaces the target in one step.
             if new.belongs != old.belongs
@@ -293,9 +307,7 @@ impl Volume {
             };
             if let Err(errno) = rename(new.belongs).await {
                 // After these errors some replicas may have replaced the target.
-                if target.is_none()
-                    || ![Errno::NOTCONN, Errno::IO, Errno::NOENT, Errno::STALE].contains(&errno)
-                {
+                if ![Errno::NOTCONN, Errno::IO, Errno::NOENT, Errno::STALE].contains(&errno) {
                     self.instance(has, source.gfid).unlink(new.parent, new.name, &[]).await?;
                 }
                 return Err(errno);

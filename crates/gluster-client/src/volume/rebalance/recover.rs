@@ -87,14 +87,16 @@ async fn recover_source(
             return Err(Errno::EXIST);
         }
         match published {
+            // A chmod has ended phase 1 before the source was frozen.
+            None if !source.inspect().await?.iter().all(Replica::is_mirrored) => return Ok(false),
             None => migration.commit(mode).await?,
             Some(copy) => migration.complete_commit(&copy.attributes).await?,
         }
-        migration.retire().await
+        migration.retire().await.map(|()| true)
     };
     let done = source.frozen(roll_forward).await;
     migration.close();
-    done
+    if done? { Ok(()) } else { roll_back(source, Some(destination), mode).await }
 }
 
 /// The destination becomes an ordinary link file.

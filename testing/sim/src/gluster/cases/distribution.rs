@@ -88,3 +88,38 @@ fn an_extended_attribute_that_a_dying_mover_gave_to_one_brick_reaches_all() {
         "c0 Write a w0; c0 SetXattr a; remount; on c3>b3 SetXattr #1 user.tag: kill c3; c3 rebalance",
     );
 }
+
+#[test]
+fn a_hard_link_is_not_placed_by_an_outdated_layout() {
+    check(
+        &growing(Single),
+        "c0 Write b w0; remount; c0 Stat b; c3 rebalance &; until ReadDirP &
+         c0 Link b a &; c1 Write a; c1 Unlink a",
+    );
+}
+
+#[test]
+fn a_create_that_only_a_stale_replica_has_accepted_is_not_repeated_elsewhere() {
+    check(
+        &growing(Three),
+        "remount; c0 List; on c3>b3 SetAttr #0: cut b0; c3 rebalance; mend
+         on MkNod #0/a: cut b0; c0 Write a w0; mend",
+    );
+}
+
+#[test]
+fn an_interrupted_rename_and_a_create_do_not_share_a_name() {
+    check(
+        &Shape { rebalance: Some(Rebalance::RemoveBrick), ..volume(3, Single) },
+        "c0 Write a w0; within 2: kill c0; c0 Rename a b &; c1 Write b w0; remount",
+    );
+}
+
+#[test]
+fn a_chmod_stops_the_roll_forward_of_a_migration() {
+    check(
+        &growing(Single),
+        "c0 Write a w0; remount; on c3>b1 SetXattr #1 trusted.glusterfs.mdata: kill c3; c3 rebalance
+         c3 rebalance &; until dht.file.migrate &; c0 Chmod a &; until c0>b0 SetAttr &; c0 Write a w1 w2",
+    );
+}
