@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use super::history::{Id, Key, View};
 use super::mount::DIRECTORIES;
-use super::shape::Replication;
 use super::world::{Connection, Effect, Event, TO_BRICK, TO_CLIENT, World};
 
 /// Calls that change nothing are hit so many times less often.
@@ -66,7 +65,9 @@ impl World {
     /// Whether the only copy that no changelog blames may be gone, so that nothing can be healed from it.
     pub fn may_lack_source(&self, inode: Id) -> bool {
         self.is_remnant(inode)
-            || self.shape.replication == Replication::Arbiter && self.history.is_creation_exposed(inode)
+            || self.shape.replicas() > 2
+                && self.uncreated.contains(&inode)
+                && self.history.is_creation_exposed(inode)
     }
 
     /// Whether a brick may lack a name that is one of several directories': a healer replaces one by another in two steps.
@@ -131,10 +132,13 @@ impl World {
     pub fn cut_power(&mut self, brick: usize) {
         self.kill_brick(brick);
         self.once_removed.extend(self.removed(brick));
+        let had = self.inodes(brick);
         let disk = &self.servers[brick].disk;
         let before = disk.changes();
         disk.cut_power(&mut self.rng);
         self.note(|| format!("== b{brick} loses power and {} changes", before - disk.changes()));
+        let has = self.inodes(brick);
+        self.uncreated.extend(had.into_iter().filter(|inode| !has.contains(inode)));
         self.history.cut_power();
         self.had_power_cut = true;
     }

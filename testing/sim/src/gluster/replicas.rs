@@ -88,6 +88,13 @@ impl World {
             .collect()
     }
 
+    /// Inodes of which a brick has a copy.
+    pub fn inodes(&self, brick: usize) -> Vec<Id> {
+        let linked =
+            |image: &Image| image.nodes.iter().filter(|node| node.names > 0).filter_map(id_of).collect();
+        self.servers[brick].disk.inspect(linked)
+    }
+
     /// Inodes of which a brick has removed the last link to its copy.
     pub fn removed(&self, brick: usize) -> Vec<Id> {
         let nameless =

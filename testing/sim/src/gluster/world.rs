@@ -129,6 +129,8 @@ pub struct World {
     pub had_power_cut: bool,
     /// Inodes that a brick had removed when it lost power.
     pub once_removed: Vec<Id>,
+    /// Inodes that a brick has lost with its power.
+    pub uncreated: Vec<Id>,
     /// Clients and the bricks to which they cannot connect.
     pub cuts: Vec<(usize, usize)>,
     pub ambush: Option<Ambush>,
@@ -161,6 +163,7 @@ impl Shared {
             is_stormy: false,
             had_fault: false,
             had_power_cut: false,
+            uncreated: Vec::new(),
             once_removed: Vec::new(),
             cuts: Vec::new(),
             ambush: None,

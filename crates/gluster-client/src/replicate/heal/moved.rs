@@ -65,17 +65,14 @@ impl Replicate {
         named.find(|place| self.outvote(holders(place))).cloned()
     }
 
-    /// Where one of the `others` has an inode, if it alone has it, as a sink of another directory that is healed from `source`.
+    /// Where the `holder` has an inode in another directory, if a heal from `source` would remove it there.
     pub(super) async fn doomed_place(
         &self,
         job: &Job,
-        others: Members,
+        holder: usize,
         source: usize,
         gfid: Gfid,
     ) -> Option<Entry> {
-        let copies = self.look(Place::Inode(gfid)).await;
-        let holders: Members = others.iter().filter(|member| copies[*member].is_ok()).collect();
-        let holder = holders.iter().next().filter(|_| holders.len() == 1 && !job.is_partial())?;
         let (parent, name) = self.locate(holder, gfid).await.filter(|(parent, _)| *parent != job.gfid)?;
         let sources =
             self.direction(&self.inspect(&self.job(parent).ok()?).await.ok()?, Counter::Entry).sources;

@@ -105,15 +105,18 @@ impl Replicate {
             job.members.iter().filter_map(|place| Some((place, identified(&there[place])?))).collect();
         // What a majority still has was never removed with an acknowledgement. The source has lost it to a power cut or an interrupted change.
         let has_majority = |members: Members| self.outvote(members) && 2 * members.len() > self.size();
-        if !is_chosen && let Some(copy) = copies.iter().find(|(_, copy)| has_majority(holders(there, copy))) {
+        // An fsync would have left it so, while the sources were away and lost the name.
+        let is_ahead = |copy: &Seen| {
+            holders(there, copy).and(sources).is_empty()
+                && sources.iter().all(|source| copy.blames(source, Counter::Data))
+        };
+        let prevails =
+            |copy| has_majority(holders(there, copy)) || is_ahead(copy) && self.outvote(holders(there, copy));
+        if !is_chosen && let Some(copy) = copies.iter().find(|(_, copy)| prevails(copy)) {
             return Ok(vec![*copy]);
         }
-        let may_have_majority = |(_, copy): &(usize, &Seen)| {
-            let have = holders(there, copy);
-            // An fsync would have left it so, while the sources were away and lost the name.
-            let is_ahead = sources.iter().all(|source| copy.blames(source, Counter::Data));
-            is_ahead && have.and(sources).is_empty() && has_majority(have.or(job.absent))
-        };
+        let may_have_majority =
+            |(_, copy): &(usize, &Seen)| is_ahead(copy) && has_majority(holders(there, copy).or(job.absent));
         if copies.iter().any(may_have_majority) {
             return Err(Errno::NOTCONN);
         }
@@ -160,12 +163,16 @@ impl Replicate {
         there: &'a [Result<Seen, Errno>],
         copies: &mut Vec<(usize, &'a Seen)>,
     ) -> Result<bool, Errno> {
+        // Among more bricks a majority has one of the names, or has removed the inode.
+        if self.size() != 2 {
+            return Ok(false);
+        }
         for (sink, copy) in job.members.iter().filter_map(|at| Some((at, identified(&there[at])?))) {
-            let (gfid, others) = (copy.attributes.gfid, job.members.minus(holders(there, copy)));
+            let gfid = copy.attributes.gfid;
             if copies.iter().any(|(_, claim)| claim.attributes.gfid == gfid) {
                 continue;
             }
-            let Some(other) = Box::pin(self.doomed_place(job, others, sink, gfid)).await else { continue };
+            let Some(other) = Box::pin(self.doomed_place(job, 1 - sink, sink, gfid)).await else { continue };
             if copies.is_empty() {
                 copies.push((sink, copy));
             } else if matches!(self.look(Place::Name(other.0, &other.1)).await[sink], Err(Errno::NOENT)) {

@@ -12,7 +12,7 @@ use super::{Job, Seen, changelog_value};
 use crate::Errno;
 use crate::inode::{DIRECTORY, SYMBOLIC_LINK, kind};
 use crate::members::Members;
-use crate::replicate::{Counter, Place, Replicate};
+use crate::replicate::{Counter, Place, Replicate, is_link};
 
 pub(crate) use gluster_format::brick::RESCUED;
 
@@ -200,7 +200,8 @@ impl Replicate {
         }
         let request = match kind(mode) {
             DIRECTORY => Request::MkDir(MkDir { parent, mode, name: name.into(), xdata, ..MkDir::default() }),
-            SYMBOLIC_LINK if is_known => {
+            // MKNOD would make an empty file that nobody blames, if the inode has lost its other names meanwhile.
+            _ if is_known && !is_link(attributes) => {
                 Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), ..Link::default() })
             }
             SYMBOLIC_LINK => {

@@ -85,3 +85,30 @@ fn so_does_that_of_a_file() {
          on c0>b0 Rename: kill b1; c0 Rename a d/a",
     );
 }
+
+#[test]
+fn a_synced_file_survives_the_power_cut_of_its_directorys_source() {
+    check(
+        &volume(1, TwoAuto),
+        "on c0>b1 MkDir: kill b0; c0 Mkdir d; c0 Stat d; sync
+         on c0>b0 Fsync: power b1; c0 Write d/a w0 s
+         sync; c0 Write d/b; on c0>b0 Write: cut b1; c0 Write d/b w0 s; power b1",
+    );
+}
+
+#[test]
+fn a_healer_does_not_link_to_a_file_that_has_just_gone() {
+    check(
+        &volume(1, TwoAuto),
+        "c0 Write a w0; c1 Stat a; on c0>b1 Link: kill c0; c0 Link a b
+         c1 Stat b &; c0 Unlink a",
+    );
+}
+
+#[test]
+fn two_stale_names_do_not_bring_a_removed_file_back() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; c0 Write d/a; cut b1; c0 Rename d/a a; mend; c0 Stat a; cut b0; c0 Unlink a; mend; c1 Stat a",
+    );
+}
