@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use gluster_format::Gfid;
-use gluster_format::fop::{Lookup, Request};
+use gluster_format::fop::{Lookup, Request, Stat};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
-use super::instance::maintainer;
+use super::instance::{maintainer, optional};
 use super::moving::is_phase_one;
 use super::names::{is_directory, new_gfid};
 use crate::Errno;
@@ -133,11 +133,35 @@ impl Volume {
         parent: Gfid,
         name: &[u8],
     ) -> Result<bool, Errno> {
-        let found = self.look_at_all(caller, Place::Name(parent, name)).await;
-        match file_among(&found, None) {
-            None if !is_complete(&found) => Err(Errno::NOTCONN),
-            file => Ok(file.is_none()),
+        let layout = self.inodes.known(&parent).and_then(|parent| parent.layout());
+        let is_migrating = layout.is_some_and(|layout| layout.is_migrating());
+        for _ in 0..ATTEMPTS_MAX {
+            let epoch = self.port.epoch();
+            if is_migrating {
+                Box::pin(self.overrule_absent(parent, name)).await?;
+            }
+            let found = self.look_at_all(caller, Place::Name(parent, name)).await;
+            match file_among(&found, None) {
+                None if !is_complete(&found) => break,
+                None if is_migrating && self.port.epoch() != epoch => {}
+                file => return Ok(file.is_none()),
+            }
         }
+        Err(Errno::NOTCONN)
+    }
+
+    /// Blames the bricks that are away for a name, by a change that changes nothing. One of them may have accepted a create by the earlier
+    /// layout that the others have refused, and a heal would spread that file when the name is another subvolume's.
+    async fn overrule_absent(&self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+        for (at, subvolume) in self.subvolumes.iter().enumerate() {
+            if subvolume.connected().to.contains(&None) {
+                let nothing = Request::Stat(Stat { gfid: parent, ..Stat::default() });
+                optional(
+                    self.instance(at, parent).change(self.entry_change(at, parent, name), nothing).await,
+                )?;
+            }
+        }
+        Ok(())
     }
 
     /// Looks on all subvolumes: what was moved may not be where its name belongs.

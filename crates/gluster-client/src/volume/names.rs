@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
@@ -13,6 +14,7 @@ use gluster_format::rpc::Caller;
 use super::contents::TRUNCATES;
 use super::instance::{ONLY_LINK_FILE, optional};
 use super::lookup::ATTEMPTS_MAX;
+use super::renaming::Entry;
 use super::reopening::ONCE;
 use super::{ATIME, CTIME, MTIME, PARENT, Volume};
 use crate::Errno;
@@ -309,7 +311,9 @@ impl Volume {
             let removed =
                 self.unlink_found(caller, &inode, (parent.gfid, name), layout.subvolume(name)).await;
             self.unpin(pinned);
-            if removed? {
+            if removed == Err(Errno::AGAIN) {
+                self.newer_layout(caller, parent, &layout).await?;
+            } else if removed? {
                 inode.lose_name(found.nlink);
                 return Ok(());
             }
@@ -318,6 +322,7 @@ impl Volume {
     }
 
     /// False if the name has become another file's. On several subvolumes a rename takes several steps, and this must not come in between.
+    /// Fails with AGAIN if the name hashes elsewhere by now.
     async fn unlink_found(
         &self,
         caller: &Caller<'_>,
@@ -332,7 +337,9 @@ impl Volume {
             return remove.await.map(|()| true);
         };
         self.protected(hashed, (parent, name), async {
-            if !self.instance(has, inode.gfid).has_name(parent, name).await? {
+            let (entry, file) = (Entry { parent, name, belongs: hashed }, self.instance(has, inode.gfid));
+            let (is_current, has_name) = join(self.confirm_layout(&entry), file.has_name(parent, name)).await;
+            if !is_current.and(has_name)? {
                 return Ok(false);
             }
             remove.await?;

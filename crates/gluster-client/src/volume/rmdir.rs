@@ -70,12 +70,15 @@ impl Volume {
         // A power cut may bring back one copy when the name is another directory's. Only an empty one can give way.
         Box::pin(self.flush_directory(directory.gfid)).await?;
         let others = (0..self.subvolumes.len()).filter(|at| *at != last);
-        for removed in
-            join_all(others.map(|at| self.rmdir_at(caller, at, parent, name, directory.gfid))).await
-        {
-            optional(removed)?;
-        }
-        Ok(())
+        let remove = async |at| {
+            let removed = optional(self.rmdir_at(caller, at, parent, name, directory.gfid).await)?;
+            // One replica's ENOENT hides the refusal of the others.
+            if removed.is_none() && self.instance(at, directory.gfid).has_name(parent, name).await? {
+                return Err(Errno::NOTEMPTY);
+            }
+            Ok(())
+        };
+        join_all(others.map(&remove)).await.into_iter().collect()
     }
 
     /// Of different inodes that were `found` under a name, removes an empty directory: a power cut has undone its removal on some

@@ -140,6 +140,7 @@ impl<'a> Migration<'a> {
         for (key, value) in &extent.shard {
             destination.set_xattr(key, value).await?;
         }
+        self.check()?;
         // The mode first: a file of mode 1000 with a link-to attribute would be a link file.
         let replaced = source.replace_mode(before.mode | COPIED).await?;
         if replaced.mode != before.mode {

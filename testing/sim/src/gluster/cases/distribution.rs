@@ -48,7 +48,7 @@ fn a_file_is_found_without_its_link_file() {
 
 #[test]
 fn a_name_is_listed_while_a_rename_replaces_its_file() {
-    check(&volume(3, Single), "c0 Write a; c0 Write b; c0 Rename a b &; until MkNod &; c1 List &; c0 List");
+    check(&volume(3, Single), "c0 Write a; c0 Write b; c1 List &; c0 Rename a b");
 }
 
 #[test]
@@ -77,7 +77,8 @@ fn the_emptied_source_of_a_removed_file_is_not_read() {
 fn a_rescued_name_does_not_keep_a_file_on_a_leaving_brick() {
     check(
         &Shape { rebalance: Some(Rebalance::RemoveBrick), ..volume(2, Three) },
-        "c0 Mkdir d; c0 Write a w0; c0 Write b w0; cut b3; c0 Rename a d/a; c0 Rename b d/b; mend; c2 heal b4; remount",
+        "c0 Mkdir d; c0 Write d/a w0; c0 Write d/b w0
+         cut b3; c0 Rename d/a a; c0 Rename d/b b; mend; c2 heal b4; remount",
     );
 }
 
@@ -111,7 +112,8 @@ fn a_create_that_only_a_stale_replica_has_accepted_is_not_repeated_elsewhere() {
 fn an_interrupted_rename_and_a_create_do_not_share_a_name() {
     check(
         &Shape { rebalance: Some(Rebalance::RemoveBrick), ..volume(3, Single) },
-        "c0 Write a w0; within 2: kill c0; c0 Rename a b &; c1 Write b w0; remount",
+        "c0 Write a w0; c0 Rename a b &; until dht.entry.sync 2 b &
+         c1 Write b w0 &; until #0/b #1 &; kill c0; remount",
     );
 }
 
@@ -121,5 +123,14 @@ fn a_chmod_stops_the_roll_forward_of_a_migration() {
         &growing(Single),
         "c0 Write a w0; remount; on c3>b1 SetXattr #1 trusted.glusterfs.mdata: kill c3; c3 rebalance
          c3 rebalance &; until dht.file.migrate &; c0 Chmod a &; until c0>b0 SetAttr &; c0 Write a w1 w2",
+    );
+}
+
+#[test]
+fn a_refused_create_does_not_come_back_with_the_replica_that_has_accepted_it() {
+    check(
+        &growing(Three),
+        "remount; c0 List; on c3>b3 SetAttr #0: cut b0; c3 rebalance; mend
+         on c0>b0 Create: cut b0; c0 Write a w0; mend",
     );
 }
