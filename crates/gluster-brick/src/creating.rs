@@ -14,7 +14,7 @@ use crate::attributes::{self, Whose};
 use crate::disk::Fd;
 use crate::interest::ENTERED;
 use crate::naming::gfid_request;
-use crate::object::{Object, Pinned};
+use crate::object::Object;
 use crate::tree::Directory;
 use crate::{Brick, Call, Opening};
 
@@ -221,19 +221,21 @@ impl Brick {
     ) -> Result<()> {
         let object = Object::within(&directory.fd, name);
         let is_directory = FileType::from_raw_mode(object.stat()?.st_mode).is_dir();
-        let settled = self.furnish(call, &object, directory, name, gfid, xdata).and_then(|()| {
-            if is_directory {
-                self.tree.forget(&gfid);
-                self.tree.add_directory(&gfid, &directory.gfid, name)
-            } else {
-                let file: Pinned = object.pin()?;
-                self.tree.add_file(&gfid, &file)
-            }
-        });
+        let furnish = || self.furnish(call, &object, directory, name, gfid, xdata);
+        let settled = if is_directory {
+            // The handle first: a healer would make a directory again that has a gfid and cannot be reached by it.
+            self.tree.forget(&gfid);
+            self.tree.add_directory(&gfid, &directory.gfid, name).and_then(|()| furnish())
+        } else {
+            furnish().and_then(|()| self.tree.add_file(&gfid, &object.pin()?))
+        };
         settled.inspect_err(|_| {
             let flags = if is_directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
             // The first error is the one to tell.
             let _ = directory.fd.unlink(name, flags);
+            if self.tree.is_at(&gfid, &directory.gfid, name) {
+                let _ = self.tree.remove(&gfid);
+            }
         })
     }
 

@@ -43,9 +43,13 @@ impl Answers {
 
     /// The bricks that do not have what was asked for.
     pub(super) fn absent(&self) -> Members {
+        self.failed_with(Errno::NOENT).or(self.failed_with(Errno::STALE))
+    }
+
+    pub(super) fn failed_with(&self, errno: Errno) -> Members {
         self.all
             .iter()
-            .filter(|(_, answer)| matches!(answer, Err(Errno::NOENT | Errno::STALE)))
+            .filter(|(_, answer)| answer.as_ref().err() == Some(&errno))
             .map(|(place, _)| *place)
             .collect()
     }

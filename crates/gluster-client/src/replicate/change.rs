@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Created, LockKind, Release, Reply, Request, Unlink, XattrOp};
+use gluster_format::fop::{Created, LockKind, Release, Reply, Request, RmDir, Unlink, XattrOp};
 use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
@@ -80,25 +80,47 @@ impl Replicate {
             if held.members == self.all() { None } else { Some(Box::pin(self.pre_op(held, change)).await?) };
         let whom = marked.map_or(held.members, |verdict| verdict.told);
         let mut answers = self.ask_on(&held.connected, whom, caller, &[], &request).await;
+        // Bricks check the directory's layout, which may be on its way, or have reached only some of them.
+        let (done, refusing) = (answers.succeeded(), answers.failed_with(Errno::IO));
+        if change.creates.is_some() && !done.is_empty() && !self.has_quorum(done) && !refusing.is_empty() {
+            // If that fails, they refuse again.
+            let _ = Box::pin(self.agree_on_metadata(change.places[0].0)).await;
+            answers.all.retain(|(place, _)| !refusing.has(*place));
+            answers
+                .all
+                .extend(Box::pin(self.ask_on(&held.connected, refusing, caller, &[], &request)).await.all);
+        }
         // A stale brick may have another inode under the name, and then moves that.
         let names_inode = change.creates.is_some() || matches!(request(0), Request::Rename(_));
         let concluded = self.conclude(held, change, marked, &mut answers, names_inode).await;
-        match concluded.is_err().then(|| request(0)) {
-            Some(Request::Create(_)) => self.close_created(held, &answers),
-            // No lock orders a link and the removal of the file's last name, so bricks can decide that race differently.
-            Some(Request::Link(link)) if !answers.absent().is_empty() => {
-                let undo = |_| {
-                    Request::Unlink(Unlink {
-                        parent: link.new_parent,
-                        name: link.new_name.clone(),
-                        ..Unlink::default()
-                    })
-                };
-                Box::pin(self.ask_on(&held.connected, answers.succeeded(), caller, &[], undo)).await;
-            }
-            _ => {}
+        if concluded.is_err() {
+            Box::pin(self.undo(held, change, &request(0), &answers)).await;
         }
         concluded.map(|()| Answers { connected: Some(held.connected.clone()), ..answers })
+    }
+
+    /// Removes a new name that has failed because bricks have decided a race differently, which no lock orders: with a new layout, or
+    /// with the removal of the linked file.
+    async fn undo(&self, held: &Held<'_>, change: &Change<'_>, request: &Request<'_>, answers: &Answers) {
+        if matches!(request, Request::Create(_)) {
+            self.close_created(held, answers);
+        }
+        let made = match (request, change.creates) {
+            (Request::Link(_), _) if !answers.absent().is_empty() => answers.succeeded(),
+            (_, Some((new, _))) if !answers.failed_with(Errno::IO).is_empty() => {
+                answers.inodes().into_iter().filter(|(_, gfid)| *gfid == new).map(|(at, _)| at).collect()
+            }
+            _ => return,
+        };
+        let (parent, name) = change.places[0];
+        let removal = |_| match request {
+            Request::MkDir(_) => Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() }),
+            _ => Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() }),
+        };
+        // Where a quorum has it, another client may be using it.
+        if !self.has_quorum(made.or(answers.unheard())) {
+            self.ask_on(&held.connected, made, &held.owner, &[], removal).await;
+        }
     }
 
     fn close_created(&self, held: &Held<'_>, answers: &Answers) {

@@ -175,6 +175,12 @@ impl Replicate {
             .fold(Members::NONE, Members::or)
     }
 
+    /// Whether a quorum blames a brick. If all are blamed, a heal will forgive the others.
+    fn is_convicted(&self, replies: &Replies<'_>, counter: Counter, brick: usize) -> bool {
+        let accusers = replies.iter().filter(|(_, reply)| self.blamed_in(&reply.xdata, counter).has(brick));
+        self.has_quorum(accusers.map(|(by, _)| *by).collect())
+    }
+
     /// Appends are not flushed before the post-op, so a power cut can leave a short copy that no changelog accuses
     /// (`afr_accuse_smallfiles`). The size of a dirty copy proves nothing: a write or a truncation may be under way.
     fn longest(replies: &Replies<'_>, among: Members) -> Members {
@@ -196,6 +202,14 @@ impl Replicate {
         let Iatt { gfid, mode, .. } = replies[0].1.body.pre;
         let unblamed = |counter| there.minus(self.accused(replies, counter));
         let data = match kind(mode) {
+            DIRECTORY if unblamed(Counter::Entry).is_empty() && there == self.all() => {
+                let sane = replies
+                    .iter()
+                    .filter(|(at, reply)| !self.blamed_in(&reply.xdata, Counter::Entry).has(*at));
+                sane.map(|(at, _)| *at)
+                    .filter(|at| !self.is_convicted(replies, Counter::Entry, *at))
+                    .collect()
+            }
             DIRECTORY => unblamed(Counter::Entry),
             _ => Self::longest(replies, unblamed(Counter::Data).and(self.with_contents())),
         };
@@ -203,17 +217,9 @@ impl Replicate {
         self.review(gfid, mode, there, &mut readable);
         let choice = readable.is_split().then(|| self.split_brain_choice(&gfid)).flatten();
         let best = |counter, first: Members, second: Members| {
-            // If all are blamed, a heal will forgive a brick that too few blame.
-            let accusers = |at| {
-                replies
-                    .iter()
-                    .filter(|(_, reply)| self.blamed_in(&reply.xdata, counter).has(at))
-                    .map(|(by, _)| *by)
-                    .collect()
-            };
             let is_convicted = |at| {
                 first.is_empty()
-                    && (self.has_quorum(accusers(at))
+                    && (self.is_convicted(replies, counter, at)
                         || counter == Counter::Data && !self.with_contents().has(at))
             };
             let rank = |at: usize| (choice != Some(at), !first.has(at), is_convicted(at), !second.has(at));

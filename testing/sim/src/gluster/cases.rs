@@ -5,7 +5,7 @@
 //!
 //! | step | |
 //! |---|---|
-//! | `c0 Rename d/a b` | an [`Action`] on a path, which is created instead if it is missing; with a final `&` the next step does not wait |
+//! | `c0 Rename d/a b` | an [`Action`] on a path, which is created instead if it is missing; with a final `&` the next step does not wait, with `!` it has to succeed |
 //! | `c0 Write a w0 t1 r s` | writes block 0, truncates to one block, reads, syncs |
 //! | `c2 heal b0`, `c2 heal b0 full` | a sweep |
 //! | `remount`, `c3 rebalance` | the volfile of the shape's rebalance, and the mover |
@@ -88,13 +88,16 @@ impl Stage {
         self.world.lock().is_stormy = true;
         for step in script.split([';', '\n']).map(str::trim).filter(|step| !step.is_empty()) {
             self.world.lock().note(|| format!("## {step}"));
-            let words: Vec<&str> = step.trim_end_matches('&').split_whitespace().collect();
+            let words: Vec<&str> = step.trim_end_matches(['&', '!']).split_whitespace().collect();
             match words[0] {
                 "on" | "within" => is_complete &= self.world.lock().lie_in_wait(step),
                 "until" => is_complete &= self.wait_for(words[1..].join(" ")),
                 "remount" => self.remount(Phase::During),
                 "c0" | "c1" | "c2" | "c3" => self.start(number(words[0]), async move |mount| {
-                    mount.obey(&words[1..]).await.unwrap_or_else(|errno| mount.excuse(errno));
+                    if let Err(errno) = mount.obey(&words[1..]).await {
+                        assert!(!step.ends_with('!'), "{step} fails with {errno:?}");
+                        mount.excuse(errno);
+                    }
                 }),
                 _ => self.world.lock().befall(step, None),
             }

@@ -294,6 +294,17 @@ impl History {
             .collect()
     }
 
+    /// Whether a rename of an inode may have been undone after its old name had been used again.
+    pub fn may_be_crowded_out(&self, inode: Id) -> bool {
+        self.operations.iter().filter(|rename| !rename.is_certain()).any(|rename| {
+            let [(old, Value::MovedTo(_)), _] = rename.writes[..] else { return false };
+            fixed_point(|known| self.found_by(rename, old, known)).contains(&inode)
+                && self
+                    .writes(old)
+                    .any(|(other, _)| other.id != rename.id && other.span.end > rename.span.start)
+        })
+    }
+
     /// Whether a power cut may have undone an inode's creation on some bricks.
     pub fn is_creation_exposed(&self, inode: Id) -> bool {
         self.operations.iter().any(|operation| operation.id == inode && operation.is_exposed)

@@ -175,7 +175,10 @@ impl Mount {
                 Ok(Some(self.keep(inode, at)))
             }
             Err(Errno::NOENT) => {
-                self.observe("lookup", key, view, NOTHING);
+                let is_stormy = self.world().is_stormy;
+                if !(is_stormy && self.world().may_be_half_healed(key, view)) {
+                    self.observe("lookup", key, view, NOTHING);
+                }
                 Ok(None)
             }
             Err(errno) => Err(errno),

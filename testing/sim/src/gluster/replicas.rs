@@ -7,6 +7,7 @@ use gluster_format::brick;
 use super::disk::{Image, Ino, Node, ROOT};
 use super::history::{Id, Key, NOTHING, id};
 use super::mount::{BLOCK_BYTES, BLOCKS, MODE, XATTR, block};
+use super::shape::VOLUME_ID;
 use super::world::World;
 
 /// One brick's inodes that have a name.
@@ -86,6 +87,18 @@ impl World {
             .filter(|(key, value)| matches!(key, Key::Name(..)) && *value == file)
             .map(|(key, _)| key)
             .collect()
+    }
+
+    /// Whether a brick keeps an inode, with its contents, in the folder for those that have lost their names.
+    pub fn is_rescued(&self, inode: Id) -> bool {
+        let name = format!("{}{VOLUME_ID}", brick::RESCUED);
+        let keeps = |image: &Image| {
+            let gfid = image.nodes.iter().find(|node| id_of(node) == Some(inode))?.xattr(brick::GFID)?;
+            let folder = &image.nodes[image.nodes[ROOT].entry(name.as_bytes())?];
+            folder.entry(uuid::Uuid::from_slice(gfid).ok()?.to_string().as_bytes())
+        };
+        (0..self.servers.len())
+            .any(|brick| !self.shape.is_arbiter(brick) && self.servers[brick].disk.inspect(keeps).is_some())
     }
 
     /// Inodes of which a brick has a copy.

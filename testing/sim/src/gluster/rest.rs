@@ -41,6 +41,7 @@ impl Stage {
             };
             assert!(
                 first.contains_key(&Key::Mode(survivor))
+                    || world.is_rescued(survivor) && world.history.may_be_crowded_out(survivor)
                     || self.shape.subvolumes > 1 && world.file_names(survivor).iter().any(is_hidden),
                 "#{survivor} was never removed and has no name"
             );
@@ -115,7 +116,12 @@ impl Stage {
                 // What one of several subvolumes has is not what the volume has.
                 let mut possible = world.history.possible(*key, View::since(world.now));
                 possible.extend(world.may_be_half_healed(*key, View::since(world.now)).then_some(NOTHING));
+                // A file's changelog leads the healer to one of its names only.
+                let has_another_name = |file: &Id| world.file_names(*file).iter().any(|name| name != key);
                 let is_legal = self.shape.subvolumes > 1
+                    || matches!(key, Key::Name(..))
+                        && world.had_power_cut
+                        && possible.iter().any(has_another_name)
                     || world.is_remnant(key.inode())
                     || values.iter().all(|value| possible.contains(value));
                 assert!(is_legal, "replicas after healing: {key:?} is {values:?}, and can be {possible:?}");

@@ -44,7 +44,9 @@ impl Blames {
         sources = [clean, forgiven].into_iter().find(|some| !some.is_empty()).unwrap_or(sources);
         let nobody_blames_others = !all.clone().any(blames_others);
         let witness = all.clone().map(|who| {
-            let mut count = i64::from(self.dirty[who]);
+            // A source that is blamed was forgiven: some change has not come to its end.
+            let is_doubted = sources.has(who) && !accusers(who).is_empty();
+            let mut count = i64::from(self.dirty[who]) + i64::from(is_doubted);
             if is_fool(who) {
                 count += all
                     .clone()
@@ -69,6 +71,13 @@ mod tests {
         let blames = Blames { by: by.iter().map(|row| row.to_vec()).collect(), dirty: vec![0; 3] };
         let found = blames.direction(|accusers| accusers.len() < 2);
         (found.sources, found.sinks)
+    }
+
+    /// Else all would be sources, and nobody would clear the changelogs.
+    #[test]
+    fn a_forgiven_brick_counts_as_interrupted() {
+        let blames = Blames { by: vec![vec![0, 0, 0], vec![1, 0, 1], vec![0, 1, 0]], dirty: vec![0; 3] };
+        assert_eq!(blames.direction(|accusers| accusers.len() < 2).witness, [1; 3]);
     }
 
     #[test]

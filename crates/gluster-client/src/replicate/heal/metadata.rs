@@ -1,5 +1,6 @@
 //! Metadata heal: owners, permissions, times and extended attributes.
 
+use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{RemoveXattr, Request, SetAttr, SetXattr};
 
@@ -13,6 +14,11 @@ use crate::replicate::{Counter, METADATA_START, Replicate};
 const OWNER: i32 = 0x1 | 0x2 | 0x4;
 
 impl Replicate {
+    /// Waits for a change of an inode's metadata that is under way, and heals one that was interrupted.
+    pub(in crate::replicate) async fn agree_on_metadata(&self, gfid: Gfid) -> Result<Healed, Errno> {
+        self.heal_metadata(&self.job(gfid)?).await
+    }
+
     pub(super) async fn heal_metadata(&self, job: &Job) -> Result<Healed, Errno> {
         self.under(job, self.bytes(job.gfid, METADATA_START, 0), self.heal_metadata_locked(job)).await
     }

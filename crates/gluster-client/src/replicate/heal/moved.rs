@@ -6,10 +6,10 @@ use gluster_format::{Gfid, ROOT};
 use super::Job;
 use crate::Errno;
 use crate::members::Members;
-use crate::replicate::{Counter, Lock, Place, Replicate};
+use crate::replicate::{Lock, Replicate};
 
 /// A directory, and a name in it.
-type Entry = (Gfid, Vec<u8>);
+pub(super) type Entry = (Gfid, Vec<u8>);
 
 impl Replicate {
     /// Where a brick has an inode; one of the places, if it has several names.
@@ -63,24 +63,6 @@ impl Replicate {
         };
         let mut named = places.iter().map(|(_, place)| place).filter(|place| !self.is_rescue(place.0));
         named.find(|place| self.outvote(holders(place))).cloned()
-    }
-
-    /// Where the `holder` has an inode in another directory, if a heal from `source` would remove it there.
-    pub(super) async fn doomed_place(
-        &self,
-        job: &Job,
-        holder: usize,
-        source: usize,
-        gfid: Gfid,
-    ) -> Option<Entry> {
-        let (parent, name) = self.locate(holder, gfid).await.filter(|(parent, _)| *parent != job.gfid)?;
-        let sources =
-            self.direction(&self.inspect(&self.job(parent).ok()?).await.ok()?, Counter::Entry).sources;
-        if sources.has(holder) || !sources.has(source) {
-            return None;
-        }
-        let there = self.look(Place::Name(parent, &name)).await.swap_remove(source);
-        (!there.is_ok_and(|seen| seen.attributes.gfid == gfid)).then_some((parent, name))
     }
 
     /// Moves a directory on one brick from wherever it is to a name that the caller has locked. Fails with AGAIN if it cannot be done now.

@@ -3,6 +3,7 @@
 use futures_util::future::join;
 use gluster_format::{Gfid, ROOT};
 
+use super::moved::Entry;
 use super::{Job, RESCUED, Resolution, Seen, Unresolved};
 use crate::Errno;
 use crate::inode::{DIRECTORY, FILE};
@@ -67,7 +68,7 @@ impl Replicate {
         let found = |place: usize| identified(&there[place]);
         let mut copies = self.claims(job, &parent, &there, resolution.is_some())?;
         if self.return_strays(job, name, &there, &mut copies).await?
-            || self.save_last_names(job, name, &there, &mut copies).await?
+            || self.save_last_names(job, &parent, name, &there, &mut copies).await?
         {
             return Box::pin(self.heal_name_locked(job, name, resolution)).await;
         }
@@ -108,7 +109,9 @@ impl Replicate {
         // An fsync would have left it so, while the sources were away and lost the name.
         let is_ahead = |copy: &Seen| {
             holders(there, copy).and(sources).is_empty()
-                && sources.iter().all(|source| copy.blames(source, Counter::Data))
+                && sources
+                    .iter()
+                    .all(|source| copy.blames(source, Counter::Data) || copy.blames(source, Counter::Entry))
         };
         let prevails =
             |copy| has_majority(holders(there, copy)) || is_ahead(copy) && self.outvote(holders(there, copy));
@@ -154,25 +157,28 @@ impl Replicate {
         Ok(false)
     }
 
-    /// After an interrupted rename each of two bricks can have an inode in a directory for which it is a sink, and both names would go. Such
-    /// a name stays. If another inode claims it, its own gets the other name; tells whether that has happened.
+    /// After an interrupted rename two bricks can have an inode under different names, each of which would lose. Such a name stays. If
+    /// another inode claims it, its own gets the other name; tells whether that has happened.
     async fn save_last_names<'a>(
         &self,
         job: &Job,
+        parent: &[Seen],
         name: &[u8],
         there: &'a [Result<Seen, Errno>],
         copies: &mut Vec<(usize, &'a Seen)>,
     ) -> Result<bool, Errno> {
-        // Among more bricks a majority has one of the names, or has removed the inode.
-        if self.size() != 2 {
-            return Ok(false);
-        }
+        let sources = self.entry_sources(job, parent)?;
         for (sink, copy) in job.members.iter().filter_map(|at| Some((at, identified(&there[at])?))) {
             let gfid = copy.attributes.gfid;
-            if copies.iter().any(|(_, claim)| claim.attributes.gfid == gfid) {
+            if job.is_partial() || copies.first().is_some_and(|(_, claim)| claim.attributes.gfid == gfid) {
                 continue;
             }
-            let Some(other) = Box::pin(self.doomed_place(job, 1 - sink, sink, gfid)).await else { continue };
+            let Some(other) =
+                Box::pin(self.doomed_place(job.members.minus(holders(there, copy)), gfid, sources.has(sink)))
+                    .await
+            else {
+                continue;
+            };
             if copies.is_empty() {
                 copies.push((sink, copy));
             } else if matches!(self.look(Place::Name(other.0, &other.1)).await[sink], Err(Errno::NOENT)) {
@@ -182,6 +188,27 @@ impl Replicate {
             }
         }
         Ok(false)
+    }
+
+    /// Where the one of the `others` that has an inode has it, if a heal would remove it there. Among more than two bricks both may have
+    /// missed its removal, so one has to be a source; the first one is if it `is_current`.
+    async fn doomed_place(&self, others: Members, gfid: Gfid, is_current: bool) -> Option<Entry> {
+        let copies = self.look(Place::Inode(gfid)).await;
+        let named: Members = others
+            .iter()
+            .filter(|at| copies[*at].as_ref().is_ok_and(|copy| copy.attributes.nlink > 0))
+            .collect();
+        let holder = named.iter().next().filter(|_| named.len() == 1)?;
+        let (directory, name) =
+            self.locate(holder, gfid).await.filter(|(parent, _)| !self.is_rescue(*parent))?;
+        let job = self.job(directory).ok()?;
+        let (parent, there) = join(self.inspect(&job), self.look(Place::Name(directory, &name))).await;
+        let parent = parent.ok()?;
+        let is_alive = is_current || self.size() == 2 || self.entry_sources(&job, &parent).ok()?.has(holder);
+        let claims = self.claims(&job, &parent, &there, false).ok()?;
+        let is_doomed = claims.first().is_none_or(|(_, claim)| claim.attributes.gfid != gfid);
+        let is_there = there[holder].as_ref().is_ok_and(|seen| seen.attributes.gfid == gfid);
+        (is_alive && is_doomed && is_there).then_some((directory, name))
     }
 
     /// Which of the sources' `copies` keeps the name; none if no source has it.

@@ -260,7 +260,15 @@ impl Replicate {
                 // Nobody else has it, or only here; or it has another name on this brick.
                 let is_nowhere_else =
                     there.iter().zip(&named).all(|(inode, name)| inode.is_err() || name.is_ok());
-                if is_nowhere_else || !is_directory && own.attributes.nlink > 1 {
+                let is_named = !is_directory && own.attributes.nlink > 1;
+                // Each brick has given it up for the sake of another's name, so perhaps no program has removed it.
+                if is_nowhere_else && named.iter().flatten().count() > 1 && !is_named {
+                    let (brick, folder) = (&self.self_heal.children[member], &rescue.name);
+                    tracing::warn!(
+                        brick,
+                        "{folder}/{gfid} has lost its names to an interrupted rename: copy it back, or remove it"
+                    );
+                } else if is_nowhere_else || is_named {
                     self.forget(member, rescue.gfid, &name, is_directory).await;
                 }
             }

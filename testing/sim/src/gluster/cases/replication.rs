@@ -112,3 +112,42 @@ fn two_stale_names_do_not_bring_a_removed_file_back() {
         "c0 Mkdir d; c0 Write d/a; cut b1; c0 Rename d/a a; mend; c0 Stat a; cut b0; c0 Unlink a; mend; c1 Stat a",
     );
 }
+
+#[test]
+fn a_directory_has_its_handle_before_its_gfid() {
+    check(&volume(1, TwoFixed), "c0 Mkdir d; c0 RenameDirectory d e; power b0; c1 Stat e; c1 Stat d");
+}
+
+#[test]
+fn a_file_keeps_a_name_if_a_majority_undoes_its_rename() {
+    check(
+        &volume(1, Three),
+        "c0 Write a; cut b1; c0 Write c; mend; cut b0; c0 Write b
+         on c0>b2 Rename: kill b1; c0 Rename b a",
+    );
+}
+
+#[test]
+fn a_listing_avoids_the_brick_that_a_quorum_blames() {
+    check(
+        &volume(1, Three),
+        "cut b0; on c0>b1 XattrOp #0 dirty [0, 0, -1]: kill b2; c0 Write a; mend
+         cut b2; on c0>b1 XattrOp #0 dirty [0, 0, -1]: kill b0; c0 Write b; mend
+         cut b1; c0 Write c; mend; c0 List; c1 List",
+    );
+}
+
+#[test]
+fn a_file_is_kept_if_both_its_names_are_taken() {
+    check(
+        &volume(1, Three),
+        "c0 Write a; cut b1; c0 Write c; mend; cut b0; c0 Write b
+         on c0>b2 Rename: kill b1; c0 Rename b a; c0 Write b; mend
+         c2 heal b2; c2 heal b2; c2 heal b1; c2 heal b2; c2 heal b1; c2 heal b2",
+    );
+}
+
+#[test]
+fn a_layout_that_one_replica_lacks_fails_no_creation() {
+    check(&volume(1, TwoFixed), "on c0>b0 SetXattr: kill c0; c0 Mkdir d; c1 Write d/a !");
+}
