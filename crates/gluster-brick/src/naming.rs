@@ -258,6 +258,8 @@ impl Brick {
         } else {
             let grave = format!("{}/landfill/{}", brick::PRIVATE, Uuid::new_v4());
             directory.fd.rename(&request.name, &*self.tree.root.fd, grave.as_bytes())?;
+            // Directories below it would still be found by their gfids.
+            self.tree.forget_all();
         }
         if let Some(gfid) = gfid {
             self.tree.forget(&gfid);

@@ -143,6 +143,11 @@ impl Tree {
         self.open().pop(gfid);
     }
 
+    /// Any directory may be no more.
+    pub fn forget_all(&self) {
+        self.open().clear();
+    }
+
     /// An inode by its gfid.
     pub fn object(&self, gfid: &Gfid) -> Result<Object> {
         if *gfid == ROOT || self.open().contains(gfid) {
