@@ -152,7 +152,7 @@ impl Volume {
 
     /// Blames the bricks that are away for a name, by a change that changes nothing. One of them may have accepted a create by the earlier
     /// layout that the others have refused, and a heal would spread that file when the name is another subvolume's.
-    async fn overrule_absent(&self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+    pub(super) async fn overrule_absent(&self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
         for (at, subvolume) in self.subvolumes.iter().enumerate() {
             if subvolume.connected().to.contains(&None) {
                 let nothing = Request::Stat(Stat { gfid: parent, ..Stat::default() });

@@ -71,12 +71,16 @@ impl Volume {
         Box::pin(self.flush_directory(directory.gfid)).await?;
         let others = (0..self.subvolumes.len()).filter(|at| *at != last);
         let remove = async |at| {
-            let removed = optional(self.rmdir_at(caller, at, parent, name, directory.gfid).await)?;
-            // One replica's ENOENT hides the refusal of the others.
-            if removed.is_none() && self.instance(at, directory.gfid).has_name(parent, name).await? {
+            if optional(self.rmdir_at(caller, at, parent, name, directory.gfid).await)?.is_some() {
+                return Ok(());
+            }
+            // One replica's ENOENT hides that the others have refused, or are away with their copies.
+            let epoch = self.port.epoch();
+            Box::pin(self.overrule_absent(parent, name)).await?;
+            if self.instance(at, directory.gfid).has_name(parent, name).await? {
                 return Err(Errno::NOTEMPTY);
             }
-            Ok(())
+            if self.port.epoch() == epoch { Ok(()) } else { Err(Errno::NOTCONN) }
         };
         join_all(others.map(&remove)).await.into_iter().collect()
     }

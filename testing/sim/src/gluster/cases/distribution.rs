@@ -100,11 +100,11 @@ fn a_hard_link_is_not_placed_by_an_outdated_layout() {
 }
 
 #[test]
-fn a_create_that_only_a_stale_replica_has_accepted_is_not_repeated_elsewhere() {
+fn a_create_that_only_a_stale_replica_has_accepted_is_taken_back() {
     check(
         &growing(Three),
         "remount; c0 List; on c3>b3 SetAttr #0: cut b0; c3 rebalance; mend
-         on MkNod #0/a: cut b0; c0 Write a w0; mend",
+         c0 Write a w0 &; c1 Write a w1; c1 Unlink a",
     );
 }
 
