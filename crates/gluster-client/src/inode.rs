@@ -76,6 +76,10 @@ impl Inode {
         self.is_nameless.fetch_or(names <= 1, AcqRel);
     }
 
+    pub(crate) fn regain_name(&self) {
+        self.is_nameless.fetch_and(false, AcqRel);
+    }
+
     /// Where it is open here.
     pub(crate) fn handles(&self) -> Vec<Arc<Handle>> {
         let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);

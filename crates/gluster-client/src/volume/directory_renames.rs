@@ -105,7 +105,13 @@ impl Volume {
             }
             self.rename_at(caller, at, old, new, None).await
         };
-        let done = join_all(behind.iter().map(|at| rename(*at, old, new))).await.into_iter().collect();
+        let epoch = self.port.epoch();
+        let done: Result<(), Errno> =
+            join_all(behind.iter().map(|at| rename(*at, old, new))).await.into_iter().collect();
+        // The refusal may be a stale replica's, while the answer that counts was lost.
+        if done.is_err() && self.port.epoch() != epoch {
+            return Err(Errno::NOTCONN);
+        }
         if !matches!(done, Ok(()) | Err(Errno::NOTCONN | Errno::IO)) {
             for at in 0..self.subvolumes.len() {
                 rename(at, new, old).await?;

@@ -46,6 +46,15 @@ impl Volume {
         for _ in 0..ATTEMPTS_MAX {
             match self.look_up_once(caller, parent, name).await {
                 Err(Errno::AGAIN | Errno::NODATA) => Box::pin(self.settle_name(parent, name)).await?,
+                // A power cut has undone its removal, unless this lookup has only overtaken that.
+                Ok((inode, attributes)) if inode.is_nameless() => {
+                    if Box::pin(self.instance(inode.subvolume(), inode.gfid).has_name(parent.gfid, name))
+                        .await?
+                    {
+                        inode.regain_name();
+                    }
+                    return Ok((inode, attributes));
+                }
                 found => return found,
             }
         }
