@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Created, LockKind, Release, Reply, Request, RmDir, Unlink, XattrOp};
+use gluster_format::fop::{
+    ANONYMOUS_FD, Created, Fsync, LockKind, Release, Reply, Request, RmDir, Unlink, XattrOp,
+};
 use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
 use super::changelog::Verdict;
-use super::{Answers, Counter, Held, Lock, Replicate};
+use super::{Answers, Counter, Held, Lock, Place, Replicate};
 use crate::Errno;
 use crate::connected::Connected;
 use crate::inode::SYMBOLIC_LINK;
@@ -95,8 +97,32 @@ impl Replicate {
         let concluded = self.conclude(held, change, marked, &mut answers, names_inode).await;
         if concluded.is_err() {
             Box::pin(self.undo(held, change, &request(0), &answers)).await;
+        } else if answers.succeeded() != self.all()
+            && let Request::Rename(rename) = request(0)
+        {
+            Box::pin(self.drop_old_name(held, answers.succeeded(), rename.old_parent, &rename.old_name))
+                .await?;
         }
         concluded.map(|()| Answers { connected: Some(held.connected.clone()), ..answers })
+    }
+
+    /// rename(2) does nothing on a stale brick that has the file under both names. With the bricks that have missed the rename, that would
+    /// make a majority for the old name.
+    async fn drop_old_name(
+        &self,
+        held: &Held<'_>,
+        done: Members,
+        parent: Gfid,
+        name: &[u8],
+    ) -> Result<(), Errno> {
+        let there = self.ask_for(done, &held.owner, Place::Name(parent, name)).await;
+        if there.succeeded() == done {
+            return Ok(());
+        }
+        let stale = if there.absent().is_empty() { Members::NONE } else { there.succeeded() };
+        let removal = |_| Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() });
+        let removed = self.ask_on(&held.connected, stale, &held.owner, &[], removal).await.succeeded();
+        if self.has_quorum(removed.or(there.absent())) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
     /// Removes a new name that has failed because bricks have decided a race differently, which no lock orders: with a new layout, or
@@ -120,6 +146,8 @@ impl Replicate {
         // Where a quorum has it, another client may be using it.
         if !self.has_quorum(made.or(answers.unheard())) {
             self.ask_on(&held.connected, made, &held.owner, &[], removal).await;
+            let flush = |_| Request::FsyncDir(Fsync { gfid: parent, fd: ANONYMOUS_FD, ..Fsync::default() });
+            self.ask_on(&held.connected, made, &held.owner, &[], flush).await;
         }
     }
 

@@ -59,7 +59,7 @@ impl Replicate {
         }
     }
 
-    async fn ask_for(&self, whom: Members, caller: &Caller<'_>, place: Place<'_>) -> Answers {
+    pub(super) async fn ask_for(&self, whom: Members, caller: &Caller<'_>, place: Place<'_>) -> Answers {
         let request = |_| {
             let xdata = self.wishes.clone();
             Request::Lookup(match place {

@@ -115,7 +115,11 @@ impl Replicate {
         let good = if counter == Counter::Metadata { readable.metadata } else { readable.data };
         if !good.is_empty() {
             good
-        } else if inode.is_directory() && counter != Counter::Metadata && self.up() == self.all() {
+        } else if inode.is_directory()
+            && counter != Counter::Metadata
+            && self.up() == self.all()
+            && readable.epoch.0 == self.trust_epoch().0
+        {
             // Its entries are about to be merged. Until then upstream lists those of any brick, too.
             self.all()
         } else {

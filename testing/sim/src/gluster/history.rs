@@ -231,6 +231,11 @@ impl History {
             self.writes(key).filter(|(operation, _)| operation.is_certain() && view.includes(operation));
         let floor = seen.map(|(operation, _)| operation.span.start).max();
         let mut values = Vec::from_iter(floor.is_none().then_some(NOTHING));
+        // An fsync vouches for a name only while the file has it.
+        let is_unvouched = matches!(key, Key::Name(..))
+            && self
+                .writes(key)
+                .any(|(operation, _)| operation.is_exposed && Some(operation.span.start) > floor);
         for (operation, value) in self.writes(key) {
             if reader
                 .is_some_and(|reader| operation.span.start > reader.span.end || operation.id == reader.id)
@@ -238,7 +243,9 @@ impl History {
                 continue;
             }
             let is_overwritten = Some(operation.span.end) < floor;
-            if self.is_half_done(operation, key, value) {
+            if self.is_half_done(operation, key, value)
+                || is_unvouched && is_overwritten && operation.is_exposed
+            {
                 values.extend(self.found_by(operation, key, known).iter().filter(|id| **id != NOTHING));
                 values.extend((operation.is_exposed && !is_overwritten).then_some(NOTHING));
             } else if is_overwritten {
@@ -308,6 +315,14 @@ impl History {
     /// Whether a power cut may have undone an inode's creation on some bricks.
     pub fn is_creation_exposed(&self, inode: Id) -> bool {
         self.operations.iter().any(|operation| operation.id == inode && operation.is_exposed)
+    }
+
+    /// Whether all that has taken a name from an inode are renames over it that were not acknowledged.
+    pub fn is_half_replaced(&self, inode: Id) -> bool {
+        let mut removals =
+            self.operations.iter().filter(|operation| self.victims(operation).contains(&inode));
+        self.is_condemned(inode)
+            && removals.all(|removal| !removal.is_acknowledged && removal.writes.len() == 2)
     }
 
     /// Whether a program has asked for the removal of an inode. If only a part of that is done, it may have hit just the good copies.

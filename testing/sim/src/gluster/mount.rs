@@ -98,8 +98,14 @@ impl Mount {
     pub fn observe(&self, how: &str, key: Key, view: View, value: Id) {
         let possible = self.world().history.possible(key, view);
         let client = self.line.client;
+        let is_excused = |world: &World| {
+            world.is_remnant(key.inode())
+                || matches!(key, Key::Name(..))
+                    && world.is_remnant(value)
+                    && world.history.is_half_replaced(value)
+        };
         assert!(
-            possible.contains(&value) || self.world().is_remnant(key.inode()),
+            possible.contains(&value) || is_excused(&self.world()),
             "{how} by c{client}: {key:?} is {value}, and can be {possible:?}"
         );
         self.seen.borrow_mut().insert(key, value);

@@ -12,10 +12,10 @@ use crate::replicate::{Lock, Replicate};
 pub(super) type Entry = (Gfid, Vec<u8>);
 
 impl Replicate {
-    /// Where a brick has an inode; one of the places, if it has several names.
+    /// Where a brick has an inode; one of the places, if it has several names, and if possible one that programs see.
     pub async fn locate(&self, member: usize, gfid: Gfid) -> Option<Entry> {
         let path = self.path(member, gfid).await;
-        let (mut entry, mut reached) = (None, ROOT);
+        let (mut entry, mut rescued, mut reached) = (None, None, ROOT);
         for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {
             // Several paths are joined by colons.
             for name in [Some(name), name.strip_suffix(b":")].into_iter().flatten() {
@@ -27,10 +27,13 @@ impl Replicate {
                 }
             }
             if reached == gfid {
-                return entry;
+                if !self.is_rescue(entry.as_ref()?.0) {
+                    return entry;
+                }
+                (rescued, reached) = (entry.take(), ROOT);
             }
         }
-        None
+        rescued
     }
 
     pub fn is_rescue(&self, directory: Gfid) -> bool {

@@ -174,8 +174,7 @@ impl Replicate {
                 continue;
             }
             let Some(other) =
-                Box::pin(self.doomed_place(job.members.minus(holders(there, copy)), gfid, sources.has(sink)))
-                    .await
+                Box::pin(self.doomed_place(job.members.minus(holders(there, copy)), gfid, sources)).await
             else {
                 continue;
             };
@@ -191,8 +190,8 @@ impl Replicate {
     }
 
     /// Where the one of the `others` that has an inode has it, if a heal would remove it there. Among more than two bricks both may have
-    /// missed its removal, so one has to be a source; the first one is if it `is_current`.
-    async fn doomed_place(&self, others: Members, gfid: Gfid, is_current: bool) -> Option<Entry> {
+    /// missed its removal, so one has to be a source, and no source may have removed it. `sources` are those of the first directory.
+    async fn doomed_place(&self, others: Members, gfid: Gfid, sources: Members) -> Option<Entry> {
         let copies = self.look(Place::Inode(gfid)).await;
         let named: Members = others
             .iter()
@@ -204,7 +203,10 @@ impl Replicate {
         let job = self.job(directory).ok()?;
         let (parent, there) = join(self.inspect(&job), self.look(Place::Name(directory, &name))).await;
         let parent = parent.ok()?;
-        let is_alive = is_current || self.size() == 2 || self.entry_sources(&job, &parent).ok()?.has(holder);
+        let sources_there = self.entry_sources(&job, &parent).ok()?;
+        let has_missed_it = |brick| copies.iter().flatten().any(|copy| copy.pending(brick) != [0; 3]);
+        let is_alive = (self.size() == 2 || !sources.minus(others).is_empty() || sources_there.has(holder))
+            && others.minus(named).and(sources).and(sources_there).iter().all(has_missed_it);
         let claims = self.claims(&job, &parent, &there, false).ok()?;
         let is_doomed = claims.first().is_none_or(|(_, claim)| claim.attributes.gfid != gfid);
         let is_there = there[holder].as_ref().is_ok_and(|seen| seen.attributes.gfid == gfid);

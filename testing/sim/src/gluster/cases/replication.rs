@@ -151,3 +151,8 @@ fn a_file_is_kept_if_both_its_names_are_taken() {
 fn a_layout_that_one_replica_lacks_fails_no_creation() {
     check(&volume(1, TwoFixed), "on c0>b0 SetXattr: kill c0; c0 Mkdir d; c1 Write d/a !");
 }
+
+#[test]
+fn a_rename_onto_a_stale_name_of_the_same_file_removes_the_old_name() {
+    check(&volume(1, Three), "c0 Write b; cut b2; c0 Rename b a; mend; c0 Stat a; cut b0; c0 Rename a b");
+}
