@@ -80,8 +80,8 @@ def calls_beside_the_real_client():
     rows.append(('ls -l of 20 files', *(listing_cost(*client)[0] for client in clients)))
     for what, real, ours in rows: print(f'{what:28} the real client {real:2} calls, ours {ours:2}')
     # Ours confirms a missing name on all four bricks, where the real client trusts a layout that a rebalance may have changed.
-    # Unlink and rename also confirm their names under a lock: otherwise they can remove a file that another client has just made.
-    assert all(ours <= real + {'unlink': 18, 'rename': 12}.get(what, 4) for what, real, ours in rows)
+    # Unlink and rename also confirm their names and the layout under a lock: otherwise they can remove a file that another client has just made.
+    assert all(ours <= real + {'unlink': 20}.get(what, 4) for what, real, ours in rows)
 
 def leases_outlast_timeouts():
     """Longer than a lease's term nothing is asked again, and then another client's changes show at once."""
