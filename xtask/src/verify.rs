@@ -22,17 +22,18 @@ pub fn run(workspace: &Workspace, no_setup: bool) -> anyhow::Result<bool> {
     let mut tally = Tally::default();
     let mut budget = Budget::default();
     budget.time(Part::BuildAndClippy, || checks::build_and_clippy(workspace, &mut tally))?;
-    budget.time(Part::UnitAndSimulation, || {
-        tests::unit(workspace, &mut tally)?;
-        checks::simulation(workspace, &mut tally)
-    })?;
+    budget.time(Part::Unit, || tests::unit(workspace, &mut tally))?;
+    let simulations = checks::Simulations::start(workspace)?;
     budget.time(Part::Lab, || {
         labs::remove_older(workspace)?;
         tests::lab(workspace, &mut tally)?;
         labs::check(workspace, &mut tally)
     })?;
     budget.time(Part::Interop, || checks::interop(workspace, &mut tally))?;
-    budget.time(Part::Rest, || checks::rest(workspace, &mut tally))?;
+    budget.time(Part::Rest, || {
+        simulations.finish(&mut tally)?;
+        checks::rest(workspace, &mut tally)
+    })?;
     budget.print();
     tally.print();
     Ok(tally.failed() == 0)

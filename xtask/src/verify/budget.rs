@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 pub enum Part {
     /// Formatting, clippy and the one build.
     BuildAndClippy,
-    /// Unit tests and seeds.
-    UnitAndSimulation,
+    /// Unit tests.
+    Unit,
     /// Tests in servers.
     Lab,
     /// Quick selections against the originals.
     Interop,
-    /// The rules of the house and fuzzing.
+    /// The last seeds, the rules of the house and fuzzing.
     Rest,
 }
 
@@ -21,7 +21,7 @@ impl Part {
     fn name(self) -> &'static str {
         match self {
             Self::BuildAndClippy => "build and clippy",
-            Self::UnitAndSimulation => "unit and simulation",
+            Self::Unit => "unit",
             Self::Lab => "lab",
             Self::Interop => "interop",
             Self::Rest => "rest",
@@ -31,7 +31,7 @@ impl Part {
     fn budget_minutes(self) -> u64 {
         match self {
             Self::BuildAndClippy => 8,
-            Self::UnitAndSimulation | Self::Lab | Self::Interop => 6,
+            Self::Unit | Self::Lab | Self::Interop => 6,
             Self::Rest => 4,
         }
     }

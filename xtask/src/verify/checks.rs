@@ -1,8 +1,8 @@
 //! The parts of `cargo xtask test` that are programs of their own.
 
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 
 use super::tally::{Outcome, Tally};
 use crate::process;
@@ -40,15 +40,39 @@ pub fn build_and_clippy(workspace: &Workspace, tally: &mut Tally) -> anyhow::Res
     Ok(())
 }
 
-/// Several nodes of the real engine, seed by seed.
-pub fn simulation(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<()> {
-    let jobs = std::thread::available_parallelism().map_or(1, std::num::NonZero::get).to_string();
-    for engine in ["drbd", "cluster", "gfs2", "gluster"] {
-        let Some(mut sim) = program(workspace, "sim", tally) else { return Ok(()) };
-        sim.args([engine, "--seeds", SIM_SEEDS, "--jobs", &jobs]);
-        tally.check(&format!("sim {engine}"), process::succeeds(&mut sim)?);
+/// The seeds of all engines, running at the lowest priority: lab tests mostly wait, and leave the processors to them.
+pub struct Simulations(Vec<(&'static str, Child)>);
+
+impl Simulations {
+    pub fn start(workspace: &Workspace) -> anyhow::Result<Self> {
+        let mut running = Self(Vec::new());
+        for engine in ["drbd", "cluster", "gfs2", "gluster"] {
+            let mut sim = Command::new("chrt");
+            sim.args(["--idle", "0"]).arg(workspace.bin_dir(Profile::Ci).join("sim"));
+            sim.args([engine, "--seeds", SIM_SEEDS]).stdin(Stdio::null()).stdout(Stdio::piped());
+            running.0.push((engine, sim.spawn().context("cannot run `chrt`")?));
+        }
+        Ok(running)
     }
-    Ok(())
+
+    /// Waits for them, and prints what they say.
+    pub fn finish(mut self, tally: &mut Tally) -> anyhow::Result<()> {
+        while let Some((engine, sim)) = self.0.pop() {
+            let output = sim.wait_with_output().context("waiting for the simulation")?;
+            print!("-- sim {engine}\n{}", String::from_utf8_lossy(&output.stdout));
+            tally.check(&format!("sim {engine}"), output.status.success());
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Simulations {
+    fn drop(&mut self) {
+        for (_, sim) in &mut self.0 {
+            // It may have ended by itself.
+            let _ = sim.kill().and_then(|()| sim.wait());
+        }
+    }
 }
 
 /// The quick selection of every suite.
