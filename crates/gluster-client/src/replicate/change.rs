@@ -24,6 +24,10 @@ const NAME_MISSED: &str = "glusterfs.xattrop-entry-create";
 /// bricks could otherwise leave all bricks blamed. Upstream has no such lock.
 const BLAMING: &str = "lockstep.afr.blame";
 
+/// A creation was undone: bricks check the directory's layout, which was on its way or has reached only some of them. No brick says this
+/// (`ERESTART`).
+const LAYOUTS_DIFFER: Errno = Errno(85);
+
 /// Something that is changed on all bricks.
 #[derive(Clone, Debug)]
 pub(crate) struct Change<'a> {
@@ -41,16 +45,27 @@ impl Replicate {
     pub async fn change<'r>(
         &self,
         caller: &Caller<'_>,
-        mut change: Change<'_>,
+        change: Change<'_>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Answers, Errno> {
         if self.bricks.len() == 1 {
             return self.change_single(self.connected(), caller, request).await;
         }
-        let held = self.lock(std::mem::take(&mut change.locks)).await?;
-        let done = self.change_under(&held, caller, &change, request).await;
-        self.unlock(held);
-        done
+        let mut is_first = true;
+        loop {
+            let held = self.lock(change.locks.clone()).await?;
+            let done = self.change_under(&held, caller, &change, &request).await;
+            self.unlock(held);
+            match done {
+                // Not under the lock: who writes a layout locks the metadata first, and then the names. If it fails, they refuse again.
+                Err(LAYOUTS_DIFFER) if is_first => {
+                    drop(Box::pin(self.agree_on_metadata(change.places[0].0)).await)
+                }
+                Err(LAYOUTS_DIFFER) => return Err(Errno::IO),
+                done => return done,
+            }
+            is_first = false;
+        }
     }
 
     async fn change_single<'r>(
@@ -82,21 +97,13 @@ impl Replicate {
             if held.members == self.all() { None } else { Some(Box::pin(self.pre_op(held, change)).await?) };
         let whom = marked.map_or(held.members, |verdict| verdict.told);
         let mut answers = self.ask_on(&held.connected, whom, caller, &[], &request).await;
-        // Bricks check the directory's layout, which may be on its way, or have reached only some of them.
-        let (done, refusing) = (answers.succeeded(), answers.failed_with(Errno::IO));
-        if change.creates.is_some() && !done.is_empty() && !self.has_quorum(done) && !refusing.is_empty() {
-            // If that fails, they refuse again.
-            let _ = Box::pin(self.agree_on_metadata(change.places[0].0)).await;
-            answers.all.retain(|(place, _)| !refusing.has(*place));
-            answers
-                .all
-                .extend(Box::pin(self.ask_on(&held.connected, refusing, caller, &[], &request)).await.all);
-        }
         // A stale brick may have another inode under the name, and then moves that.
         let names_inode = change.creates.is_some() || matches!(request(0), Request::Rename(_));
         let concluded = self.conclude(held, change, marked, &mut answers, names_inode).await;
         if concluded.is_err() {
-            Box::pin(self.undo(held, change, &request(0), &answers)).await;
+            if Box::pin(self.undo(held, change, &request(0), &answers)).await && change.creates.is_some() {
+                return Err(LAYOUTS_DIFFER);
+            }
         } else if answers.succeeded() != self.all()
             && let Request::Rename(rename) = request(0)
         {
@@ -126,8 +133,14 @@ impl Replicate {
     }
 
     /// Removes a new name that has failed because bricks have decided a race differently, which no lock orders: with a new layout, or
-    /// with the removal of the linked file.
-    async fn undo(&self, held: &Held<'_>, change: &Change<'_>, request: &Request<'_>, answers: &Answers) {
+    /// with the removal of the linked file. Tells whether that has left it on no brick.
+    async fn undo(
+        &self,
+        held: &Held<'_>,
+        change: &Change<'_>,
+        request: &Request<'_>,
+        answers: &Answers,
+    ) -> bool {
         if matches!(request, Request::Create(_)) {
             self.close_created(held, answers);
         }
@@ -136,7 +149,7 @@ impl Replicate {
             (_, Some((new, _))) if !answers.failed_with(Errno::IO).is_empty() => {
                 answers.inodes().into_iter().filter(|(_, gfid)| *gfid == new).map(|(at, _)| at).collect()
             }
-            _ => return,
+            _ => return false,
         };
         let (parent, name) = change.places[0];
         let removal = |_| match request {
@@ -144,11 +157,13 @@ impl Replicate {
             _ => Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() }),
         };
         // Where a quorum has it, another client may be using it.
-        if !self.has_quorum(made.or(answers.unheard())) {
-            self.ask_on(&held.connected, made, &held.owner, &[], removal).await;
-            let flush = |_| Request::FsyncDir(Fsync { gfid: parent, fd: ANONYMOUS_FD, ..Fsync::default() });
-            self.ask_on(&held.connected, made, &held.owner, &[], flush).await;
+        if made.is_empty() || self.has_quorum(made.or(answers.unheard())) {
+            return false;
         }
+        let removed = self.ask_on(&held.connected, made, &held.owner, &[], removal).await.succeeded();
+        let flush = |_| Request::FsyncDir(Fsync { gfid: parent, fd: ANONYMOUS_FD, ..Fsync::default() });
+        self.ask_on(&held.connected, made, &held.owner, &[], flush).await;
+        removed == made && answers.unheard().is_empty()
     }
 
     fn close_created(&self, held: &Held<'_>, answers: &Answers) {

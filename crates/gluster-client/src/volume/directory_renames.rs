@@ -4,8 +4,9 @@
 //! finds the record ends the rename: it counts if any subvolume has made it.
 
 use futures_util::future::{join, join_all};
-use gluster_format::Gfid;
+use gluster_format::fop::LockKind;
 use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
 use super::Volume;
@@ -15,7 +16,11 @@ use super::renaming::Entry;
 use crate::Errno;
 use crate::inode::Inode;
 use crate::layout::RENAME;
-use crate::replicate::{Found, Place};
+use crate::replicate::{Found, Lock, Place};
+
+/// The domain in which one directory at a time gets another parent, as under Linux's `s_vfs_rename_mutex`. Of two that move into each
+/// other, each brick would otherwise refuse whichever reaches it second. Upstream has no such lock.
+const TOPOLOGY: &str = "lockstep.dht.topology";
 
 /// The two names of a rename, each with its directory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -50,8 +55,25 @@ fn intents(found: &[Result<Found, Errno>]) -> Vec<(Gfid, Intent<'_>)> {
 }
 
 impl Volume {
-    /// First where the new name hashes to, then on the other subvolumes. The caller protects both names.
+    /// The caller protects both names.
     pub(super) async fn rename_directory(
+        &self,
+        caller: &Caller<'_>,
+        source: &Inode,
+        old: &Entry<'_>,
+        new: &Entry<'_>,
+        target: Option<&Inode>,
+    ) -> Result<(), Errno> {
+        let lock = Lock::Inode { domain: TOPOLOGY, gfid: ROOT, range: (0, 0), kind: LockKind::Write };
+        let held =
+            self.subvolumes[0].lock(Vec::from_iter((old.parent != new.parent).then_some(lock))).await?;
+        let renamed = self.rename_copies(caller, source, old, new, target).await;
+        self.subvolumes[0].unlock(held);
+        renamed
+    }
+
+    /// First where the new name hashes to, then on the other subvolumes.
+    async fn rename_copies(
         &self,
         caller: &Caller<'_>,
         source: &Inode,

@@ -62,6 +62,12 @@ impl World {
             && self.has_lost_copy(inode)
     }
 
+    /// Whether a register may have an outdated value for that reason. The victim of an interrupted rename may get a former name.
+    pub fn may_come_back(&self, key: Key, value: Id) -> bool {
+        self.is_remnant(key.inode())
+            || matches!(key, Key::Name(..)) && self.is_remnant(value) && self.history.is_half_replaced(value)
+    }
+
     /// Whether the only copy that no changelog blames may be gone, so that nothing can be healed from it.
     pub fn may_lack_source(&self, inode: Id) -> bool {
         self.is_remnant(inode)

@@ -98,14 +98,8 @@ impl Mount {
     pub fn observe(&self, how: &str, key: Key, view: View, value: Id) {
         let possible = self.world().history.possible(key, view);
         let client = self.line.client;
-        let is_excused = |world: &World| {
-            world.is_remnant(key.inode())
-                || matches!(key, Key::Name(..))
-                    && world.is_remnant(value)
-                    && world.history.is_half_replaced(value)
-        };
         assert!(
-            possible.contains(&value) || is_excused(&self.world()),
+            possible.contains(&value) || self.world().may_come_back(key, value),
             "{how} by c{client}: {key:?} is {value}, and can be {possible:?}"
         );
         self.seen.borrow_mut().insert(key, value);
@@ -277,7 +271,12 @@ impl Mount {
                 Some(_) => {
                     let world = self.world();
                     assert!(
-                        world.history.possible(key, view) != [NOTHING] || world.is_remnant(key.inode()),
+                        world.history.possible(key, view) != [NOTHING]
+                            || world
+                                .history
+                                .possible(key, View::since(0))
+                                .iter()
+                                .any(|former| world.may_come_back(key, *former)),
                         "readdir has {key:?}"
                     );
                 }

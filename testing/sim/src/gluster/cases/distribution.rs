@@ -134,3 +134,14 @@ fn a_refused_create_does_not_come_back_with_the_replica_that_has_accepted_it() {
          on c0>b0 Create: cut b0; c0 Write a w0; mend",
     );
 }
+
+#[test]
+fn of_two_directories_that_move_into_each_other_one_does() {
+    for shape in [volume(2, Single), volume(1, super::Replication::TwoFixed)] {
+        check(
+            &shape,
+            "c0 Mkdir d; c0 Mkdir e; c0 Mkdir d/d; c0 Mkdir e/e; c1 Stat d/d; c1 Stat e/e
+             c0 RenameDirectory d e/e &; c1 RenameDirectory e d/d",
+        );
+    }
+}
