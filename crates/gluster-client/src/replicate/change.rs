@@ -59,7 +59,7 @@ impl Replicate {
             match done {
                 // Not under the lock: who writes a layout locks the metadata first, and then the names. If it fails, they refuse again.
                 Err(LAYOUTS_DIFFER) if is_first => {
-                    drop(Box::pin(self.agree_on_metadata(change.places[0].0)).await)
+                    let _ = Box::pin(self.agree_on_metadata(change.places[0].0)).await;
                 }
                 Err(LAYOUTS_DIFFER) => return Err(Errno::IO),
                 done => return done,

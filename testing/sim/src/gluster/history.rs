@@ -244,7 +244,7 @@ impl History {
             }
             let is_overwritten = Some(operation.span.end) < floor;
             if self.is_half_done(operation, key, value)
-                || is_unvouched && is_overwritten && operation.is_exposed
+                || is_unvouched && Some(operation.span.start) < floor && operation.is_exposed
             {
                 values.extend(self.found_by(operation, key, known).iter().filter(|id| **id != NOTHING));
                 values.extend((operation.is_exposed && !is_overwritten).then_some(NOTHING));

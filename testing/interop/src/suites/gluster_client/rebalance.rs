@@ -1,6 +1,6 @@
 //! Our mover: `gluster volume rebalance` and `remove-brick` on a pool of ours. The original's client judges what is left.
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 
 use super::super::gluster_servers::volume::Maker;
 use super::super::gluster_servers::{Ground, Pool, scenario};
@@ -160,7 +160,9 @@ impl Site {
                     .map(|load| load.join().expect("no panic"))
                     .collect::<anyhow::Result<Vec<_>>>(),
             )
-        })?;
+        });
+        let warnings = "grep -E ' (WARN|ERROR|W|E) ' /var/log/glusterfs/*.log | tail -n 30";
+        let expected = expected.with_context(|| self.0.run_at_client(warnings).unwrap_or_default())?;
         self.commit()?;
         for ((mount, _), expected) in loads.iter().zip(expected) {
             let script = "for f in $(ls); do echo $(md5sum < $f | cut -c-32) $(stat -c %a $f) $f; done";
