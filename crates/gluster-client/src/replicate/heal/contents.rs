@@ -7,7 +7,7 @@ use gluster_format::fop::{
     ANONYMOUS_FD, Checksum, FTruncate, Fsync, RChecksum, Read, ReadReply, Reply, Request, Write,
 };
 
-use super::{Healed, Job, Seen};
+use super::{Healed, Job, Seen, blamed};
 use crate::Errno;
 use crate::members::Members;
 use crate::replicate::{Counter, METADATA_START, Replicate};
@@ -26,6 +26,8 @@ struct Plan {
     seen: Vec<Seen>,
     source: usize,
     sinks: Members,
+    /// Sinks that nobody had blamed, and that this heal has.
+    short: Members,
 }
 
 impl Plan {
@@ -59,10 +61,11 @@ impl Replicate {
         let alone = self.lock_if_free(job.members, self.healers_lock(job.gfid)).await?;
         let (mut large, with_metadata) = (None, *needs_metadata);
         let begin = async {
-            let Some(plan) = self.plan_contents(job).await? else { return Ok(Healed::InUse) };
+            let Some(mut plan) = self.plan_contents(job).await? else { return Ok(Healed::InUse) };
             if plan.size(plan.source) <= SMALL_FILE_BYTES {
                 return self.copy_small(job, &plan, needs_metadata).await;
             }
+            Box::pin(self.fill_short(job, &mut plan)).await?;
             large = Some(plan);
             Ok(Healed::InUse)
         };
@@ -118,15 +121,17 @@ impl Replicate {
         let seen = self.inspect(job).await?;
         let sources = self.data_sources(job, &seen);
         let source = self.nearest(sources.and(self.with_contents())).iter().next().ok_or(job.no_source())?;
-        let mut plan = Plan { seen, source, sinks: job.members.minus(sources) };
+        let mut plan = Plan { seen, source, sinks: job.members.minus(sources), short: Members::NONE };
         if plan.sinks.is_empty() {
             return Ok(None);
         }
-        // Once it is resized, a sink that was chosen for its size would pass for a source if this heal were interrupted.
-        self.blame_sinks(job, &mut plan.seen, Counter::Data, plan.sinks).await?;
         let (gfid, offset) = (job.gfid, plan.size(source));
         let resized = plan.sinks.and(self.with_contents()).iter().filter(|sink| plan.size(*sink) != offset);
         let resized: Members = resized.collect();
+        // Once it is resized, a sink that was chosen for its size would pass for a source if this heal were interrupted. No other one is
+        // blamed: a client that reaches only that brick would blame the source in turn, and make a split brain.
+        plan.short = resized.minus(blamed(&plan.seen, Counter::Data));
+        self.blame_sinks(job, &mut plan.seen, Counter::Data, resized).await?;
         let request =
             |_| Request::FTruncate(FTruncate { gfid, fd: ANONYMOUS_FD, offset, ..FTruncate::default() });
         self.check(job)?;
@@ -147,6 +152,25 @@ impl Replicate {
         self.flush_sinks(job, plan, &mut copied).await;
         self.settle(job, &plan.seen, counters, copied.failed, &Dict::default()).await?;
         copied.outcome()
+    }
+
+    /// Copies the end that the `short` sinks lack and takes their blame back, before writers are let in again. The caller holds the lock
+    /// on the whole file.
+    async fn fill_short(&self, job: &Job, plan: &mut Plan) -> Result<(), Errno> {
+        let Some(start) = plan.short.iter().map(|sink| plan.size(sink)).min() else { return Ok(()) };
+        let (length, mut copied) = (self.self_heal.options.block_bytes, Copied::default());
+        for offset in (start..plan.size(plan.source)).step_by(length as usize) {
+            copied.failed = copied.failed.or(self.copy_range(job, plan, offset, length).await?.failed);
+        }
+        self.flush_sinks(job, plan, &mut copied).await;
+        copied.outcome()?;
+        for accuser in job.members.iter() {
+            let filled = plan.short.iter().filter(|sink| plan.seen[accuser].blames(*sink, Counter::Data));
+            self.check(job)?;
+            self.add_blame(accuser, job.gfid, &[Counter::Data], -1, filled.collect()).await?;
+        }
+        plan.seen = self.inspect(job).await?;
+        Ok(())
     }
 
     async fn copy_large(&self, job: &Job, plan: &Plan) -> Result<Healed, Errno> {

@@ -156,3 +156,13 @@ fn a_layout_that_one_replica_lacks_fails_no_creation() {
 fn a_rename_onto_a_stale_name_of_the_same_file_removes_the_old_name() {
     check(&volume(1, Three), "c0 Write b; cut b2; c0 Rename b a; mend; c0 Stat a; cut b0; c0 Rename a b");
 }
+
+#[test]
+fn a_healer_blames_no_copy_that_is_as_good_as_its_source() {
+    check(
+        &volume(1, TwoAuto),
+        "c0 Write a w0 s; on c0>b1 FXattrOp: kill c0; c0 Write a w0
+         on RChecksum: kill c2; c2 heal b1
+         cut b1; c0 Write a w0; mend; c1 Read a !",
+    );
+}
