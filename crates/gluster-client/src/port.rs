@@ -48,6 +48,12 @@ pub trait Port: Send + Sync {
         false
     }
 
+    /// The unit of `data-self-heal-window-size`, which a simulation scales down. A file up to this size is healed under a single lock,
+    /// together with its metadata.
+    fn heal_unit_bytes(&self) -> u64 {
+        128 << 10
+    }
+
     /// Changes whenever any brick is connected or lost.
     fn epoch(&self) -> u64;
 

@@ -186,7 +186,7 @@ impl Replicate {
             distrusted: AtomicU64::new(0),
             healing: format!("{}:self-heal", subvolume.name),
             rescue: volume_id.filter(|_| is_on("use-anonymous-inode")).map(Rescue::of),
-            self_heal: heal::SelfHeal::new(options, this),
+            self_heal: heal::SelfHeal::new(options, port.heal_unit_bytes(), this),
             read_policy: read_child::ReadPolicy::new(options, subvolume.bricks.len(), &*port),
             lock_pid: AtomicI32::new(0),
             port,

@@ -89,8 +89,8 @@ pub(super) struct SelfHeal {
 }
 
 impl SelfHeal {
-    pub fn new(replicate: &volfile::Volume, owner: Weak<Replicate>) -> Self {
-        let options = options::Options::read(replicate);
+    pub fn new(replicate: &volfile::Volume, unit_bytes: u64, owner: Weak<Replicate>) -> Self {
+        let options = options::Options::read(replicate, unit_bytes);
         Self {
             owner,
             children: replicate.subvolumes.clone(),

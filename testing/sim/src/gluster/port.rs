@@ -13,6 +13,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 
 use super::history::{ID_BYTES, Key, Value, id};
+use super::mount::{BLOCK_BYTES, BLOCKS};
 use super::world::{Connection, Effect, Event, Message, Shared, TO_BRICK, World};
 use super::{MS, S, story};
 
@@ -164,6 +165,11 @@ impl Port for Line {
 
     fn connection(&self, brick: usize) -> Option<u32> {
         self.world.lock().links[self.client].to[brick].map(|connection| connection as u32)
+    }
+
+    /// The longest files are healed in two steps, beside their writers.
+    fn heal_unit_bytes(&self) -> u64 {
+        ((BLOCKS - 1) * BLOCK_BYTES).into()
     }
 
     fn epoch(&self) -> u64 {

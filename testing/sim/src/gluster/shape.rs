@@ -159,7 +159,7 @@ impl Shape {
                 "volume v-replicate-{subvolume}\n type cluster/replicate\n option afr-pending-xattr {}\n \
                  option granular-entry-heal {}\n option use-anonymous-inode yes\n option volume-id {VOLUME_ID}\n \
                  option data-self-heal {heals}\n option metadata-self-heal {heals}\n option entry-self-heal {heals}\n \
-                 option quorum-type {quorum}\n subvolumes {}\nend-volume\n",
+                 option data-self-heal-window-size 1\n option quorum-type {quorum}\n subvolumes {}\nend-volume\n",
                 bricks.join(","),
                 self.is_granular,
                 bricks.join(" ")

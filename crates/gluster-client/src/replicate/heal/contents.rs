@@ -12,9 +12,6 @@ use crate::Errno;
 use crate::members::Members;
 use crate::replicate::{Counter, METADATA_START, Replicate};
 
-/// A file up to this size is healed under a single lock, together with its metadata.
-const SMALL_FILE_BYTES: u64 = 128 << 10;
-
 /// Places of the throttle's window that one block takes.
 const BLOCK_WEIGHT: usize = 8;
 
@@ -62,7 +59,7 @@ impl Replicate {
         let (mut large, with_metadata) = (None, *needs_metadata);
         let begin = async {
             let Some(mut plan) = self.plan_contents(job).await? else { return Ok(Healed::InUse) };
-            if plan.size(plan.source) <= SMALL_FILE_BYTES {
+            if plan.size(plan.source) <= self.port.heal_unit_bytes() {
                 return self.copy_small(job, &plan, needs_metadata).await;
             }
             Box::pin(self.fill_short(job, &mut plan)).await?;

@@ -6,9 +6,6 @@ use gluster_format::volfile::Volume;
 
 use super::split_brain::FavoriteChild;
 
-/// The unit of `data-self-heal-window-size`.
-const WINDOW_UNIT_BYTES: u64 = 128 << 10;
-
 /// A block is copied by one READ and one WRITE, so larger windows are capped.
 const WINDOW_UNITS_MAX: u64 = 8;
 
@@ -33,7 +30,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    pub fn read(options: &Volume) -> Self {
+    pub fn read(options: &Volume, unit_bytes: u64) -> Self {
         let number = |key, default: u64| options.get(key).and_then(|n| n.parse().ok()).unwrap_or(default);
         let is_on = |key| options.flag(key).unwrap_or(options.get(key) == Some("open"));
         Self {
@@ -41,8 +38,7 @@ impl Options {
             background_max: number("background-self-heal-count", 8).min(256) as usize,
             queued_max: number("heal-wait-queue-length", 128).min(10_000) as usize,
             concurrent_max: number("shd-max-threads", 16).clamp(1, 64) as usize,
-            block_bytes: number("data-self-heal-window-size", 8).clamp(1, WINDOW_UNITS_MAX)
-                * WINDOW_UNIT_BYTES,
+            block_bytes: number("data-self-heal-window-size", 8).clamp(1, WINDOW_UNITS_MAX) * unit_bytes,
             compares_blocks: options.get("data-self-heal-algorithm") != Some("full"),
             favorite_child: options.get("favorite-child-policy").and_then(FavoriteChild::named),
             timeout: Duration::from_secs(number("heal-timeout", 600).clamp(5, i32::MAX as u64)),
