@@ -86,6 +86,8 @@ struct Brick {
     number: usize,
     /// Its attribute in the others' changelogs.
     key: String,
+    /// When a lookup last had to do without it, in seconds since 1970.
+    unheard_at_s: AtomicU64,
 }
 
 /// Bricks that an inode can be read from.
@@ -153,7 +155,11 @@ impl Replicate {
             .bricks
             .iter()
             .enumerate()
-            .map(|(at, &brick)| Brick { number: numbers[brick], key: key(at) })
+            .map(|(at, &brick)| Brick {
+                number: numbers[brick],
+                key: key(at),
+                unheard_at_s: AtomicU64::new(0),
+            })
             .collect();
         let quorum = match options.get("quorum-type") {
             Some("fixed") => {

@@ -93,6 +93,12 @@ impl Replicate {
         if self.bricks.len() == 1 {
             return self.change_single(held.connected.clone(), caller, request).await;
         }
+        // A brick that has just returned may have another inode under a name, and the only good copy of it.
+        if held.members.iter().any(|brick| self.was_unheard(brick))
+            && matches!(request(0), Request::Rename(_) | Request::Unlink(_))
+        {
+            Box::pin(self.heal_held_names(held.members, &change.places)).await;
+        }
         let marked =
             if held.members == self.all() { None } else { Some(Box::pin(self.pre_op(held, change)).await?) };
         let whom = marked.map_or(held.members, |verdict| verdict.told);
@@ -252,8 +258,8 @@ impl Replicate {
             }
             // Whoever heals a symbolic link takes the name with all that there is to it, and would look for contents.
             if let Some((gfid, kind)) = change.creates.filter(|(_, kind)| *kind != SYMBOLIC_LINK) {
-                // A brick whose answer was lost may have the inode, and other clients may have written to it there.
-                let lacking = missed.minus(answers.unheard());
+                // A brick whose answer was lost, or that has the name, may have the inode, and other clients may have written to it there.
+                let lacking = missed.minus(answers.unheard()).minus(answers.failed_with(Errno::EXIST));
                 self.blame_for_all(&held.owner, done.and(held.connected.lasting()), lacking, gfid, kind)
                     .await;
             }

@@ -1,5 +1,7 @@
 //! LOOKUP on all bricks, and what follows when they disagree.
 
+use std::sync::atomic::Ordering;
+
 use gluster_format::Gfid;
 use gluster_format::dict::Value;
 use gluster_format::fop::{Lookup, PrePost, Reply, Request};
@@ -11,6 +13,9 @@ use crate::inode::{DIRECTORY, FILE, kind};
 use crate::layout::{LAYOUT, LINK, METADATA, Part, RENAME, VOLUME_COMMIT};
 use crate::members::Members;
 use crate::{Errno, Moment};
+
+/// An operation acts on what it has looked up within this time, as a rule.
+const LOOKUP_AGE_S: u64 = 10;
 
 /// The replies of the bricks that have what was looked up, by their places.
 type Replies<'a> = Vec<(usize, Reply<'a, PrePost>)>;
@@ -70,6 +75,11 @@ impl Replicate {
         self.ask(whom, caller, &[], request).await
     }
 
+    /// Whether a recent lookup has not seen a brick's names.
+    pub(super) fn was_unheard(&self, brick: usize) -> bool {
+        self.bricks[brick].unheard_at_s.load(Ordering::Relaxed) + LOOKUP_AGE_S > self.clock().as_secs()
+    }
+
     /// Fails with NOTCONN if too few have answered to know what the others have.
     fn replies<'a>(&self, answers: &'a Answers) -> Result<Replies<'a>, Errno> {
         if !self.has_quorum(answers.heard()) {
@@ -85,6 +95,9 @@ impl Replicate {
     ) -> (Result<Found, Errno>, Option<Doubt>) {
         let epoch = self.trust_epoch();
         let answers = self.ask_for(self.up(), caller, place).await;
+        for brick in self.all().minus(answers.heard()).iter() {
+            self.bricks[brick].unheard_at_s.store(self.clock().as_secs(), Ordering::Relaxed);
+        }
         let replies = match self.replies(&answers) {
             Ok(replies) => replies,
             Err(errno) => return (Err(errno), None),

@@ -308,7 +308,21 @@ impl Volume {
             let all = join_all((0..self.subvolumes.len()).map(&set)).await;
             return all.into_iter().try_for_each(|done| done.map(drop));
         }
-        self.at_its_place(inode, set).await
+        let mirrored = async |at: usize| {
+            let ((), seen) = set(at).await?;
+            // A mover that has died while it switched has copied the attributes already. An access list would set the copy's mode,
+            // and what fails the second time cannot be repeated if the file has moved meanwhile.
+            if let Some(seen) =
+                seen.as_ref().filter(|_| flags == 0 && value.is_some() && !name.starts_with(b"system."))
+                && let Some(copy) =
+                    super::instance::optional(Box::pin(self.copied_to(inode, at, seen)).await)?.flatten()
+                && let Err(Errno::NOTCONN) = Box::pin(set(copy)).await
+            {
+                return Err(Errno::NOTCONN);
+            }
+            Ok(((), seen))
+        };
+        self.at_its_place(inode, mirrored).await
     }
 
     /// The room of all subvolumes together.

@@ -206,6 +206,10 @@ impl History {
         self.writes(key).next().is_some()
     }
 
+    pub fn has_failed_write(&self, key: Key) -> bool {
+        self.writes(key).any(|(operation, _)| !operation.is_acknowledged)
+    }
+
     /// Whether a power cut has met an unsynced write to a register.
     pub fn is_exposed(&self, key: Key) -> bool {
         self.writes(key).any(|(operation, _)| operation.is_exposed)

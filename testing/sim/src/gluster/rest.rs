@@ -120,7 +120,7 @@ impl Stage {
                 let has_another_name = |file: &Id| world.file_names(*file).iter().any(|name| name != key);
                 let is_legal = self.shape.subvolumes > 1
                     || matches!(key, Key::Name(..))
-                        && world.had_power_cut
+                        && (world.had_power_cut || world.history.has_failed_write(*key))
                         && possible.iter().any(has_another_name)
                     || world.is_remnant(key.inode())
                     || values.iter().all(|value| possible.contains(value));

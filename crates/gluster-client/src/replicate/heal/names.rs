@@ -33,6 +33,16 @@ impl Replicate {
         self.heal_name_by(&self.job(directory)?, name, None).await.map_err(Unresolved::errno)
     }
 
+    /// Heals names that the caller has locked on these `members`, as far as it can.
+    pub(in crate::replicate) async fn heal_held_names(&self, members: Members, names: &[(Gfid, &[u8])]) {
+        for (directory, name) in names {
+            if let Some(job) = self.job(*directory).ok().filter(|job| job.members == members) {
+                // If that fails, the directory's changelog decides.
+                let _ = self.heal_name_locked(&job, name, None).await;
+            }
+        }
+    }
+
     pub(super) fn name_lock<'a>(&'a self, job: &Job, name: &'a [u8]) -> Lock<'a> {
         Lock::Name { domain: &self.name, directory: job.gfid, name }
     }
@@ -204,7 +214,13 @@ impl Replicate {
         let (parent, there) = join(self.inspect(&job), self.look(Place::Name(directory, &name))).await;
         let parent = parent.ok()?;
         let sources_there = self.entry_sources(&job, &parent).ok()?;
-        let has_missed_it = |brick| copies.iter().flatten().any(|copy| copy.pending(brick) != [0; 3]);
+        // By a writer. A healer blames for everything, and then gives the brick a copy.
+        let has_missed_it = |brick| {
+            copies
+                .iter()
+                .flatten()
+                .any(|copy| copy.blames(brick, Counter::Data) && !copy.blames(brick, Counter::Metadata))
+        };
         let is_alive = (self.size() == 2 || !sources.minus(others).is_empty() || sources_there.has(holder))
             && others.minus(named).and(sources).and(sources_there).iter().all(has_missed_it);
         let claims = self.claims(&job, &parent, &there, false).ok()?;

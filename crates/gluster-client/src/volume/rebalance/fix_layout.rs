@@ -42,17 +42,30 @@ impl Volume {
                 }
                 part.take_if(|part| Some(*part) == old.parts[at]);
             }
-            self.write_layout(gfid, &changed).await?;
-            if !old.has_ranges_of(&new) {
-                // Files are about to be placed by these ranges, and a power cut must not bring back the old ones.
-                let flush = (0..self.subvolumes.len()).map(|at| self.instance(at, gfid).sync_directory(gfid));
-                futures_util::future::join_all(flush).await.into_iter().collect::<Result<(), _>>()?;
+            if old.has_ranges_of(&new) {
+                self.write_layout(gfid, &changed).await?;
+            } else {
+                self.write_layout_durably(gfid, &changed).await?;
             }
             Ok(new)
         };
         let updated = updated.await;
         self.unlock_layout(held);
         updated
+    }
+
+    /// Files are about to be placed by these ranges, and a power cut must not bring back the old ones.
+    async fn write_layout_durably(&self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {
+        loop {
+            let epoch = self.port.epoch();
+            self.write_layout(gfid, layout).await?;
+            let flush = (0..self.subvolumes.len()).map(|at| self.instance(at, gfid).sync_directory(gfid));
+            let flushed = futures_util::future::join_all(flush).await.into_iter().collect();
+            // A brick that was lost before its flush gets them again, or is blamed.
+            if self.port.epoch() == epoch {
+                return flushed;
+            }
+        }
     }
 
     /// Saves what only a decommissioned subvolume may know of a directory: the time of its last change, and, if it is the metadata
