@@ -441,7 +441,8 @@ impl FileSystem {
                 }
             }
         }
-        if !dirty.is_empty() {
+        let has_replayed = !dirty.is_empty();
+        if has_replayed {
             self.empty_journal()?;
         }
         for (node, last) in self.in_their_order(dirty, files.statfs)? {
@@ -450,7 +451,10 @@ impl FileSystem {
             locks.set(LockName::journal(node.journal.jid), None, true).map_err(gone)?;
         }
         let mut core = self.core()?;
-        core.cache.remove(files.statfs);
+        // Otherwise the block may have changes of this node that are not on the disk yet.
+        if has_replayed {
+            core.cache.remove(files.statfs);
+        }
         core.groups.sweep_again();
         drop(core);
         drop(totals);

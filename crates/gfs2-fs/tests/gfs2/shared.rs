@@ -617,3 +617,13 @@ fn one_node_freezes_it_for_all() {
     });
     end(&disk, nodes);
 }
+
+#[test]
+fn totals_survive_a_recovery_that_finds_nothing_to_replay() {
+    let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
+    let node = Node::mount(&table, &disk, 1);
+    node.make(node.root, "file", FileType::Regular).unwrap();
+    node.fs.exchange_totals().unwrap();
+    table.lose(2, &node.fs);
+    end(&disk, [node]);
+}
