@@ -18,8 +18,8 @@ const VOLUME_ID: &str = "d17bae8d-561f-42aa-97f2-219796e5cbde";
 /// Which brick an arbiter is.
 const ARBITER: usize = 2;
 
-/// Ports of bricks begin here.
-static NEXT_PORT: AtomicU16 = AtomicU16::new(49_152);
+/// Ports of bricks begin here: below those that outgoing connections get, and keep for a minute after their end.
+static NEXT_PORT: AtomicU16 = AtomicU16::new(25_000);
 
 /// How long a process may take to come up or to end on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
