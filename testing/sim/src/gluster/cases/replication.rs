@@ -166,3 +166,13 @@ fn a_healer_blames_no_copy_that_is_as_good_as_its_source() {
          cut b1; c0 Write a w0; mend; c1 Read a !",
     );
 }
+
+#[test]
+fn a_brick_that_returns_during_a_rename_keeps_the_only_good_copy_of_another_file() {
+    check(
+        &volume(1, Three),
+        "c0 Write a; c0 Write b w0; cut b1; c0 Write b w1; mend; cut b2; c0 Write b w0; mend
+         on c1>b1 EntryLk #0 v-replicate-0 2: cut b0; c1 Rename b c
+         on InodeLk: mend; c1 Rename a b",
+    );
+}
