@@ -86,6 +86,10 @@ async fn recover_source(
         if !is_verified && !is_equal(&migration.source, &migration.destination).await? {
             return Err(Errno::EXIST);
         }
+        // A power cut may have left that on one replica only. If a heal then spread `partial`, the file in use would be rolled back.
+        if copies.iter().any(|copy| copy.record == Some(Record::Partial)) {
+            Record::Verified.write(destination).await?;
+        }
         match published {
             // A chmod has ended phase 1 before the source was frozen.
             None if !source.inspect().await?.iter().all(Replica::is_mirrored) => return Ok(false),
