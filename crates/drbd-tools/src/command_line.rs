@@ -7,9 +7,9 @@
 use clap::builder::{PossibleValuesParser, Styles};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use drbd_conf::option_help;
+use drbd_conf::options::{Kind, OptionDef};
 
-use crate::drbd_conf::option_help;
-use crate::drbd_conf::options::{Kind, OptionDef};
 use crate::drbdadm::setup_option::{self, SetupOption};
 use crate::drbdsetup::verbs::{Extra, Form, Verb};
 

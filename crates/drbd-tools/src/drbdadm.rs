@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use conf::Diagnostic;
+use drbd_conf::model::{Config, Resource, Setting, Volume};
+use drbd_conf::{consistency, dump, dump_xml, effective};
 
-use crate::drbd_conf::model::{Config, Resource, Setting, Volume};
-use crate::drbd_conf::{self, consistency, dump, dump_xml, effective};
 use cli::{Cli, Parsed};
 use execute::Executor;
 use select::{Selected, select};
@@ -285,7 +285,7 @@ mod tests {
     use super::execute::Executor;
     use super::plan::Plan;
     use super::{select, shell};
-    use crate::drbd_conf::{effective, load};
+    use drbd_conf::{effective, load};
 
     /// What drbdadm 9.22 for 8.4 printed with `-d` for each verb on `node` (tests/conf/README.md).
     fn check_dry_runs(name: &str, calls: &str, option: Option<&str>, node: &str) {

@@ -12,9 +12,9 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Arg;
+use drbd_conf::model::Setting;
 
 use crate::command_line::{self, is_given, is_yes, mistake};
-use crate::drbd_conf::model::Setting;
 use crate::drbdadm::cli::sector;
 use crate::status_text::Color;
 use verbs::{Form, VERBS, Verb};

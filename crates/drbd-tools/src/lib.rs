@@ -1,11 +1,9 @@
 //! What a person types about DRBD: drbdadm and its configuration.
 
 mod command_line;
-pub mod drbd_conf;
 mod drbdadm;
 mod drbdmeta;
 mod drbdsetup;
-mod indented;
 pub mod meta_disk;
 mod ocf;
 mod proc_drbd;

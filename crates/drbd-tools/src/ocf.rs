@@ -7,7 +7,6 @@ use drbd_engine::admin::Command;
 use drbd_engine::status::{DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState, DiskState, Role};
 
-use crate::drbd_conf;
 use crate::session::Session;
 
 const SUCCESS: u8 = 0;

@@ -6,11 +6,11 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use drbd_conf::model::Setting;
+use drbd_conf::options::Kind;
+use drbd_conf::value;
 use drbd_format::names::{ConnectionState, DiskState};
 
-use crate::drbd_conf::model::Setting;
-use crate::drbd_conf::options::Kind;
-use crate::drbd_conf::value;
 use crate::session::{Session, SessionError};
 
 /// Exit status if the time is up.

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use drbd_tools::drbd_conf::load;
+use drbd_conf::load;
 
 #[test]
 fn every_mistake_has_its_text() {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use drbd_tools::drbd_conf::{dump, dump_xml, effective, load};
+use drbd_conf::{dump, dump_xml, effective, load};
 
 fn dumped(name: &str, is_expanded: bool) -> String {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conf");

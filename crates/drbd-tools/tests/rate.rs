@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use drbd_tools::drbd_conf::{effective, load};
+use drbd_conf::{effective, load};
 
 /// KiB/s and tenths of a second of `resync-rate` and `c-plan-ahead`.
 fn rate_and_plan(sections: &str) -> (u32, u32) {

@@ -58,6 +58,7 @@ const CELLS: &[Cell] = &[
     cell("cluster-resources", Floor::Engine, Product::Cluster),
     cell("cluster-cib", Floor::Library, Product::Cluster),
     cell("cluster-conf", Floor::Library, Product::Cluster),
+    cell("drbd-conf", Floor::Library, Product::Drbd),
     cell("drbd-engine", Floor::Engine, Product::Drbd),
     cell("gluster-client", Floor::Engine, Product::Gluster),
     cell("gluster-engine", Floor::Engine, Product::Gluster),

@@ -4,12 +4,12 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueEnum, ValueHint, value_parser};
+use drbd_conf::value::{self, Scale};
 use drbd_engine::admin::Meeting;
 
 use super::setup_option::SetupOption;
 use super::verb::{Group, Verb};
 use crate::command_line::{self, is_given, is_yes, mistake};
-use crate::drbd_conf::value::{self, Scale};
 
 /// A command line that was understood.
 #[derive(Debug)]

@@ -7,6 +7,8 @@ mod startup;
 
 use std::path::Path;
 
+use drbd_conf::effective;
+use drbd_conf::model::Setting;
 use drbd_engine::admin::{Command, Refusal};
 use drbd_engine::status::{DeviceStatus, ResourceStatus};
 use drbd_format::meta::MetaFlags;
@@ -19,8 +21,6 @@ use super::setup_option::SetupOption;
 use super::step::{Bounds, Ends, Step, VolumeRef};
 use super::verb::Verb;
 use super::{EXIT_CONFIGURATION, Selected};
-use crate::drbd_conf::effective;
-use crate::drbd_conf::model::Setting;
 use crate::meta_disk::{self, EXIT_DEVICE, MetaDisk, NewMetaData, generations};
 use crate::refusal::{self, INVALID_REQUEST, MINOR_INVALID, RESOURCE_NOT_KNOWN};
 use crate::session::{Session, SessionError, sync_command};
@@ -360,7 +360,7 @@ fn not_there(step: &Step<'_>) -> u8 {
 
 /// A call as the daemon takes it.
 fn command(step: &Step<'_>, node: &str) -> Command {
-    let name = |resource: &crate::drbd_conf::model::Resource| resource.name.text.clone();
+    let name = |resource: &drbd_conf::model::Resource| resource.name.text.clone();
     match step {
         Step::NewResource(resource) => Command::NewResource {
             resource: name(resource),

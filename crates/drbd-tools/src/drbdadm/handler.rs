@@ -13,8 +13,8 @@ use super::cli::Cli;
 use super::plan::Plan;
 use super::step::VolumeRef;
 use super::{EXIT_USAGE, Selected};
-use crate::drbd_conf::model::{Config, Host};
 use control::run_directory;
+use drbd_conf::model::{Config, Host};
 
 /// How long a handler may run where the configuration has no `cmd-timeout-long`.
 const PATIENCE_DEFAULT_S: u32 = 600;

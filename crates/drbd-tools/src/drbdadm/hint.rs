@@ -46,8 +46,8 @@ fn of(step: &Step<'_>, status: u8) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::of;
-    use crate::drbd_conf::load;
     use crate::drbdadm::step::{Step, VolumeRef};
+    use drbd_conf::load;
 
     #[test]
     fn the_first_steps_of_a_new_user_have_their_hints() {

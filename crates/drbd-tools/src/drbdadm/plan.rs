@@ -1,5 +1,6 @@
 //! Which calls a verb means.
 
+use drbd_conf::model::{Config, Host, Place, Resource};
 use drbd_engine::admin::Meeting;
 
 use super::cli::Cli;
@@ -7,7 +8,6 @@ use super::setup_option::SetupOption;
 use super::step::{Bounds, Ends, Step, VolumeRef};
 use super::verb::Verb;
 use super::{EXIT_CONFIGURATION, Selected};
-use crate::drbd_conf::model::{Config, Host, Place, Resource};
 
 /// What is needed to say which calls a verb means.
 pub struct Plan<'c> {

@@ -1,9 +1,10 @@
 //! Which resources and volumes the words of a command line mean.
 
+use drbd_conf::model::{Config, Resource};
+
 use super::EXIT_USAGE;
 use super::cli::Cli;
 use super::verb::Verb;
-use crate::drbd_conf::model::{Config, Resource};
 
 /// A resource, or one volume of it, that a command is about.
 #[derive(Clone, Copy, Debug)]

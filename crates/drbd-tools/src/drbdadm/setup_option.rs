@@ -1,10 +1,9 @@
 //! Options on drbdadm's command line that are drbdsetup's: `disk-options --c-max-rate=10M r0`.
 
 use conf::Span;
-
-use crate::drbd_conf::model::Setting;
-use crate::drbd_conf::options::{Kind, OptionDef};
-use crate::drbd_conf::value;
+use drbd_conf::model::Setting;
+use drbd_conf::options::{Kind, OptionDef};
+use drbd_conf::value;
 
 /// One of them.
 #[derive(Clone, Debug)]

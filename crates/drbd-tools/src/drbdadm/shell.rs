@@ -3,14 +3,14 @@
 use std::fmt::Write;
 
 use clap::ValueEnum;
+use drbd_conf::dump::escaped;
+use drbd_conf::model::Config;
 
 use super::Selected;
 use super::cli::Cli;
 use super::plan::Plan;
 use super::step::VolumeRef;
 use super::verb::{Group, Verb};
-use crate::drbd_conf::dump::escaped;
-use crate::drbd_conf::model::Config;
 
 /// `DRBD_MINOR_COUNT_DEF` and `_MAX`.
 const MINOR_COUNT_DEFAULT: usize = 32;

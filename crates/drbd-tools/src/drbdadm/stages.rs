@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use drbd_conf::effective;
 use drbd_engine::admin::{Configuration, ConfiguredConnection, ConfiguredMinor};
 use drbd_engine::status::ResourceStatus;
 use drbd_format::names::{ConnectionState, DiskState};
@@ -11,7 +12,6 @@ use drbd_format::names::{ConnectionState, DiskState};
 use super::Selected;
 use super::plan::{Plan, attach_steps};
 use super::step::{Step, VolumeRef};
-use crate::drbd_conf::effective;
 
 /// The calls for all resources: the first stage of each, then the second of each, and so on.
 #[derive(Debug, Default)]

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use drbd_conf::effective;
+use drbd_conf::model::{Host, MetaDisk, Resource, Setting, Volume};
 use drbd_engine::admin::Meeting;
 
 use super::setup_option::{SetupOption, shown_value};
-use crate::drbd_conf::effective;
-use crate::drbd_conf::model::{Host, MetaDisk, Resource, Setting, Volume};
 use drbd_format::meta::Placement;
 
 /// `wait-connect` of a stacked resource without `connect-int`.

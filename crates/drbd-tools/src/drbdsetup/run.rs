@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
+use drbd_conf::effective;
 use drbd_engine::admin::{Command, ConfiguredConnection, ConfiguredDisk, Meeting, MetaIndex, Refusal};
 use drbd_engine::status::{DeviceStatus, ResourceStatus};
 use drbd_format::meta::MetaFlags;
 use drbd_format::names::DiskState;
 
 use super::{Call, EXIT_OTHER, events, events2, show};
-use crate::drbd_conf::effective;
 use crate::meta_disk::{LastKnown, generations};
 use crate::refusal::{self, INVALID_REQUEST, MINOR_INVALID, RESOURCE_NOT_KNOWN};
 use crate::session::{Session, SessionError, sync_command};

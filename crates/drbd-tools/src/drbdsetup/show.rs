@@ -3,13 +3,13 @@
 
 use std::net::SocketAddr;
 
+use drbd_conf::indented::Indented;
+use drbd_conf::options::{Kind, OPTIONS, OptionDef, Section};
+use drbd_conf::value::Scale;
 use drbd_engine::admin::{Configuration, ConfiguredMinor, MetaIndex};
 use serde::Serialize;
 
-use crate::drbd_conf::options::{Kind, OPTIONS, OptionDef, Section};
-use crate::drbd_conf::value::Scale;
 use crate::drbdadm::setup_option::HIDDEN;
-use crate::indented::Indented;
 use crate::refusal::MINOR_INVALID;
 use crate::session::{Session, SessionError};
 

@@ -1,7 +1,7 @@
 //! The one table of drbdsetup's commands. drbdadm's commands of the same names take the same options.
 
-use crate::drbd_conf::option_help;
-use crate::drbd_conf::options::{self, Kind, OptionDef, Section};
+use drbd_conf::option_help;
+use drbd_conf::options::{self, Kind, OptionDef, Section};
 
 /// One command.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use conf::Files;
-use drbd_tools::drbd_conf::{dump, load_from};
+use drbd_conf::{dump, load_from};
 
 /// Where the files would be.
 const MAIN: &str = "/etc/drbd.conf";

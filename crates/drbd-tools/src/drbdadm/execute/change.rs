@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use drbd_conf::effective;
+use drbd_conf::model::{Config, Resource, Setting};
 use drbd_engine::admin::{Command, Configuration};
 
 use super::{Executor, no_connection, not_there, report};
-use crate::drbd_conf::effective;
-use crate::drbd_conf::model::{Config, Resource, Setting};
 use crate::drbdadm::plan::Plan;
 use crate::drbdadm::setup_option::SetupOption;
 use crate::drbdadm::step::{Step, VolumeRef};

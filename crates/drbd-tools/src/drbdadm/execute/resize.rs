@@ -1,10 +1,10 @@
 //! `resize` and `check-resize`.
 
+use drbd_conf::effective;
+use drbd_conf::model::Setting;
 use drbd_engine::admin::Command;
 
 use super::Executor;
-use crate::drbd_conf::effective;
-use crate::drbd_conf::model::Setting;
 use crate::drbdadm::setup_option::SetupOption;
 use crate::drbdadm::step::{Step, VolumeRef};
 use crate::meta_disk::last_known::LastKnown;

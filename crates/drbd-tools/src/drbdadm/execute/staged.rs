@@ -2,8 +2,9 @@
 
 use std::io::{self, Write};
 
+use drbd_conf::model::Resource;
+
 use super::{EXIT_STAGE_FAILED, Executor, report};
-use crate::drbd_conf::model::Resource;
 use crate::drbdadm::Selected;
 use crate::drbdadm::plan::Plan;
 use crate::drbdadm::stages::Stages;

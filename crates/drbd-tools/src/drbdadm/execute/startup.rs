@@ -5,8 +5,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use drbd_conf::model::{Config, Resource};
+
 use super::{Executor, not_there, report};
-use crate::drbd_conf::model::{Config, Resource};
 use crate::drbdadm::plan::Plan;
 use crate::drbdadm::step::{Step, VolumeRef};
 use crate::session::SessionError;

@@ -58,7 +58,7 @@ fn unknown_hosts(resource: &Resource) -> Vec<Diagnostic> {
 #[cfg(test)]
 mod tests {
     use super::findings;
-    use crate::drbd_conf::{effective, load};
+    use crate::{effective, load};
 
     fn messages(sections: &str) -> Vec<String> {
         let hosts: String = ["a", "b"]

@@ -8,6 +8,7 @@ pub mod consistency;
 pub mod dump;
 pub mod dump_xml;
 pub mod effective;
+pub mod indented;
 pub mod model;
 pub mod option_help;
 pub mod options;

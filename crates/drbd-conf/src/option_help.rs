@@ -113,7 +113,7 @@ pub fn values(option: &OptionDef) -> String {
 #[cfg(test)]
 mod tests {
     use super::PURPOSES;
-    use crate::drbd_conf::options::{COMMAND_OPTIONS, Kind, OPTIONS, Section};
+    use crate::options::{COMMAND_OPTIONS, Kind, OPTIONS, Section};
 
     #[test]
     fn every_option_has_its_purpose_and_no_other_has() {
