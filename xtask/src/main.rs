@@ -8,6 +8,7 @@ mod process;
 mod setup;
 mod suite;
 mod tidy;
+mod tools;
 mod verify;
 mod workspace;
 

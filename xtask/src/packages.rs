@@ -1,7 +1,6 @@
 //! Which Debian packages which work needs: the one table.
 
-/// Runs the tests.
-pub const NEXTEST: &str = "cargo-nextest";
+use crate::tools::{CARGO_DEB, CARGO_DENY, FSX, MDBOOK, NEXTEST, PJDFSTEST, Tool};
 
 /// Packages for one kind of work.
 pub struct Need {
@@ -11,8 +10,8 @@ pub struct Need {
     pub packages: &'static [&'static str],
     /// Other rows that this one includes.
     pub includes: &'static [&'static str],
-    /// Programs that cargo installs, each of the crate with its name.
-    pub crates: &'static [&'static str],
+    /// Programs that Debian does not package.
+    pub crates: &'static [Tool],
 }
 
 /// Every kind of work.
@@ -148,7 +147,7 @@ pub const NEEDS: &[Need] = &[
             "udev",
         ],
         includes: &["gluster"],
-        crates: &["pjdfstest", "fsx"],
+        crates: &[PJDFSTEST, FSX],
     },
     Need {
         what: "interop-gluster-tests",
@@ -162,6 +161,8 @@ pub const NEEDS: &[Need] = &[
         includes: &["lab", "interop-drbd", "interop-cluster", "gluster"],
         crates: &[],
     },
+    Need { what: "book", packages: &[], includes: &["build"], crates: &[MDBOOK] },
+    Need { what: "package", packages: &["dpkg-dev", "binutils"], includes: &["build"], crates: &[CARGO_DEB] },
     Need {
         what: "test",
         packages: &["nginx", "curl", "haproxy", "siege", "python3", "udev", "xfsprogs", "glusterfs-client"],
@@ -174,8 +175,10 @@ pub const NEEDS: &[Need] = &[
             "interop-cluster",
             "interop-locks",
             "gluster",
+            "book",
+            "package",
         ],
-        crates: &[NEXTEST],
+        crates: &[NEXTEST, CARGO_DENY],
     },
 ];
 
@@ -185,7 +188,7 @@ pub fn need(what: &str) -> Option<&'static Need> {
 }
 
 /// What the named rows need together, in the table's order without repetition: packages, and crates.
-pub fn wanted(what: &[&'static Need]) -> (Vec<&'static str>, Vec<&'static str>) {
+pub fn wanted(what: &[&'static Need]) -> (Vec<&'static str>, Vec<Tool>) {
     let (mut packages, mut crates) = (Vec::new(), Vec::new());
     for row in what {
         let included: Vec<_> = row.includes.iter().filter_map(|name| need(name)).collect();
@@ -196,7 +199,7 @@ pub fn wanted(what: &[&'static Need]) -> (Vec<&'static str>, Vec<&'static str>) 
     (packages, crates)
 }
 
-fn add_new(known: &mut Vec<&'static str>, more: impl Iterator<Item = &'static str>) {
+fn add_new<T: PartialEq>(known: &mut Vec<T>, more: impl Iterator<Item = T>) {
     for name in more {
         if !known.contains(&name) {
             known.push(name);
@@ -220,7 +223,7 @@ mod tests {
     #[test]
     fn inclusions_add_up_without_repetition() {
         let (packages, crates) = wanted(&[need("test").expect("a row")]);
-        assert_eq!(crates, [super::NEXTEST]);
+        assert_eq!(crates, [super::NEXTEST, super::CARGO_DENY, super::MDBOOK, super::CARGO_DEB]);
         assert!(packages.contains(&"gcc") && packages.contains(&"drbd-utils") && packages.contains(&"fio"));
         let mut unique = packages.clone();
         unique.sort_unstable();

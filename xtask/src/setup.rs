@@ -9,8 +9,9 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
-use crate::packages::{NEEDS, NEXTEST, Need, need, wanted};
+use crate::packages::{NEEDS, Need, need, wanted};
 use crate::process;
+use crate::tools::{NEXTEST, Tool};
 
 /// Asked by invoke-rc.d before it starts a service; status 101 forbids it.
 const POLICY: &str = "/usr/sbin/policy-rc.d";
@@ -59,8 +60,7 @@ struct Missing {
     packages: Vec<&'static str>,
     /// Of the Rust toolchain: a minimal profile of rustup has none.
     components: Vec<&'static str>,
-    /// Programs that cargo builds.
-    crates: Vec<&'static str>,
+    crates: Vec<Tool>,
 }
 
 /// The toolchain's components that tests need, and the subcommand each brings.
@@ -78,7 +78,7 @@ impl Missing {
         let packages = packages.into_iter().filter(|package| !is_package_installed(package)).collect();
         let components = components.iter().filter(|(_, word)| !has_subcommand(word));
         let components = components.map(|(component, _)| *component).collect();
-        let crates = crates.into_iter().filter(|name| !process::is_installed(name)).collect();
+        let crates = crates.into_iter().filter(|tool| !process::is_installed(tool.name)).collect();
         Ok(Self { wanted, packages, components, crates })
     }
 
@@ -90,42 +90,44 @@ impl Missing {
         if self.is_empty() {
             println!("setup: all {} there", self.wanted);
         } else {
+            let crates: Vec<_> = self.crates.iter().map(|tool| tool.name).collect();
             println!(
                 "setup: missing: {}",
-                [&self.packages[..], &self.components, &self.crates].concat().join(" ")
+                [&self.packages[..], &self.components, &crates].concat().join(" ")
             );
         }
     }
 
     /// False if part of it could not be had.
     fn install(&self) -> anyhow::Result<bool> {
-        let mut complete = true;
-        if !self.packages.is_empty() {
-            if rustix::process::geteuid().is_root() {
-                complete &= install_packages(&self.packages)?;
-            } else {
-                println!(
-                    "setup: this needs root:\n  sudo apt-get update && sudo {}",
-                    apt_line(&self.packages)
-                );
-                complete = false;
-            }
+        // apt uses one processor at most, so tools are built meanwhile. The linker is there: it has made this program.
+        std::thread::scope(|scope| {
+            let tools = scope.spawn(|| self.install_tools());
+            Ok(self.install_packages()? & tools.join().expect("installing tools does not panic")?)
+        })
+    }
+
+    fn install_packages(&self) -> anyhow::Result<bool> {
+        if self.packages.is_empty() {
+            return Ok(true);
         }
+        if !rustix::process::geteuid().is_root() {
+            println!("setup: this needs root:\n  sudo apt-get update && sudo {}", apt_line(&self.packages));
+            return Ok(false);
+        }
+        install_available(&self.packages)
+    }
+
+    fn install_tools(&self) -> anyhow::Result<bool> {
+        let mut complete = true;
         if !self.components.is_empty() {
             let mut rustup = Command::new("rustup");
             rustup.args(["component", "add"]).args(&self.components).stdin(Stdio::null());
             println!("setup: {}", process::typed(&rustup));
             complete &= rustup.status().is_ok_and(|status| status.success());
         }
-        if self.crates.contains(&NEXTEST) {
-            println!("setup: `cargo test` stands in if {NEXTEST} cannot be built");
-        }
-        if !self.crates.is_empty() {
-            let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-            cargo.args(["install", "--locked", "--quiet"]).args(&self.crates).stdin(Stdio::null());
-            // Outside the workspace, whose target directory and lock file are not for this.
-            cargo.current_dir("/").env_remove("CARGO_TARGET_DIR");
-            complete &= process::succeeds(&mut cargo)?;
+        for tool in &self.crates {
+            complete &= tool.install()?;
         }
         Ok(complete)
     }
@@ -149,7 +151,7 @@ fn apt_line(packages: &[&str]) -> String {
 }
 
 /// False if a package could not be had; the rest is installed all the same.
-fn install_packages(packages: &[&'static str]) -> anyhow::Result<bool> {
+fn install_available(packages: &[&'static str]) -> anyhow::Result<bool> {
     let mut is_updated = false;
     let mut available = candidates(packages);
     if available.len() < packages.len() {

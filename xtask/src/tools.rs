@@ -1,0 +1,67 @@
+//! Programs written in Rust that Debian does not package, and how setup installs them into cargo's `bin` directory.
+
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::Context;
+
+use crate::process;
+
+/// A program from the crate of the same name.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Tool {
+    /// Of the program and of the crate.
+    pub name: &'static str,
+    /// A requirement that both cargo and conda understand.
+    version: &'static str,
+    /// Whether conda-forge has a build, which saves minutes of compiling where micromamba is installed.
+    is_prebuilt: bool,
+    /// 0 where compiling takes longer than all the program's work.
+    opt_level: &'static str,
+}
+
+pub const CARGO_DEB: Tool = Tool { name: "cargo-deb", version: "3.8.*", is_prebuilt: false, opt_level: "0" };
+pub const CARGO_DENY: Tool =
+    Tool { name: "cargo-deny", version: "0.19.*", is_prebuilt: true, opt_level: "1" };
+pub const FSX: Tool = Tool { name: "fsx", version: "*", is_prebuilt: false, opt_level: "3" };
+pub const MDBOOK: Tool = Tool { name: "mdbook", version: "0.5.*", is_prebuilt: true, opt_level: "1" };
+pub const NEXTEST: Tool = Tool { name: "cargo-nextest", version: "*", is_prebuilt: false, opt_level: "1" };
+pub const PJDFSTEST: Tool = Tool { name: "pjdfstest", version: "*", is_prebuilt: false, opt_level: "0" };
+
+impl Tool {
+    /// False if it could be neither downloaded nor built.
+    pub fn install(self) -> anyhow::Result<bool> {
+        Ok((self.is_prebuilt && process::is_installed("micromamba") && self.download()?) || self.build()?)
+    }
+
+    fn download(self) -> anyhow::Result<bool> {
+        let home = cargo_home()?;
+        let prefix = home.join("conda").join(self.name);
+        let mut micromamba = Command::new("micromamba");
+        micromamba.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]).arg(&prefix);
+        micromamba.arg(format!("{}={}", self.name, self.version)).stdin(Stdio::null());
+        println!("setup: {}", process::typed(&micromamba));
+        let program = Path::new("bin").join(self.name);
+        Ok(process::succeeds(&mut micromamba)? && symlink(prefix.join(&program), home.join(&program)).is_ok())
+    }
+
+    fn build(self) -> anyhow::Result<bool> {
+        // Outside the workspace, whose target directory and lock file are not for this.
+        let mut cargo = process::cargo(Path::new("/"));
+        cargo.env_remove("CARGO_TARGET_DIR");
+        cargo.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", self.opt_level).env("CARGO_PROFILE_RELEASE_LTO", "off");
+        cargo.args(["install", "--locked", "--quiet", self.name, "--version", self.version]);
+        println!("setup: {}", process::typed(&cargo));
+        process::succeeds(&mut cargo)
+    }
+}
+
+/// Where cargo keeps installed programs and cargo-deny its databases.
+pub fn cargo_home() -> anyhow::Result<PathBuf> {
+    let default = || Some(std::env::home_dir()?.join(".cargo"));
+    std::env::var_os("CARGO_HOME")
+        .map(PathBuf::from)
+        .or_else(default)
+        .context("neither CARGO_HOME nor HOME is set")
+}
