@@ -2,7 +2,6 @@
 
 mod dependencies;
 mod floors;
-mod licence;
 mod manifests;
 mod sources;
 mod text;

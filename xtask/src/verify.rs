@@ -1,7 +1,9 @@
 //! `cargo xtask test`: everything that must be true before a change is taken, with a time budget by part.
 
+mod background;
 mod budget;
 mod checks;
+mod deny;
 mod junit;
 mod labs;
 mod libtest;
@@ -21,9 +23,9 @@ pub fn run(workspace: &Workspace, no_setup: bool) -> anyhow::Result<bool> {
     }
     let mut tally = Tally::default();
     let mut budget = Budget::default();
-    budget.time(Part::BuildAndClippy, || checks::build_and_clippy(workspace, &mut tally))?;
+    budget.time(Part::Build, || checks::build(workspace, &mut tally))?;
     budget.time(Part::Unit, || tests::unit(workspace, &mut tally))?;
-    let simulations = checks::Simulations::start(workspace)?;
+    let background = background::Background::start(workspace)?;
     budget.time(Part::Lab, || {
         labs::remove_older(workspace)?;
         tests::lab(workspace, &mut tally)?;
@@ -31,7 +33,7 @@ pub fn run(workspace: &Workspace, no_setup: bool) -> anyhow::Result<bool> {
     })?;
     budget.time(Part::Interop, || checks::interop(workspace, &mut tally))?;
     budget.time(Part::Rest, || {
-        simulations.finish(&mut tally)?;
+        background.finish(&mut tally)?;
         checks::rest(workspace, &mut tally)
     })?;
     budget.print();

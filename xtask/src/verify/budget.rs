@@ -5,22 +5,22 @@ use std::time::{Duration, Instant};
 /// A part of the run that has its own budget.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Part {
-    /// Formatting, clippy and the one build.
-    BuildAndClippy,
+    /// Formatting and the one build.
+    Build,
     /// Unit tests.
     Unit,
     /// Tests in servers.
     Lab,
     /// Quick selections against the originals.
     Interop,
-    /// The last seeds, the rules of the house and fuzzing.
+    /// What is left of clippy and the seeds, the rules of the house and fuzzing.
     Rest,
 }
 
 impl Part {
     fn name(self) -> &'static str {
         match self {
-            Self::BuildAndClippy => "build and clippy",
+            Self::Build => "build",
             Self::Unit => "unit",
             Self::Lab => "lab",
             Self::Interop => "interop",
@@ -30,7 +30,7 @@ impl Part {
 
     fn budget_minutes(self) -> u64 {
         match self {
-            Self::BuildAndClippy => 8,
+            Self::Build => 8,
             Self::Unit | Self::Lab | Self::Interop => 6,
             Self::Rest => 4,
         }

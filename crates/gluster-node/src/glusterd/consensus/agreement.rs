@@ -224,3 +224,11 @@ fn no_two_servers_disagree() {
         world.settles();
     }
 }
+
+/// RUSTSEC-2024-0437: some versions of protobuf recurse into unknown groups until the stack overflows. `deny.toml`
+/// relies on ours not being one of them.
+#[test]
+fn nested_groups_are_refused() {
+    const START_OF_GROUP_100: [u8; 2] = [0xa3, 0x06];
+    assert!(Message::parse_from_bytes(&START_OF_GROUP_100.repeat(1 << 20)).is_err());
+}
