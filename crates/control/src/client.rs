@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::ControlError;
 use crate::frame;
 use crate::hello::{self, SERVER_HELLO_BYTES, Versions};
+use crate::role::Role;
 
 /// How the server wraps its answer.
 #[derive(Deserialize, Serialize)]
@@ -22,6 +23,13 @@ pub enum Answer<R> {
     Reply(R),
     /// The request did not decode; why.
     NotUnderstood(String),
+    /// The client's role is too low. Never sent to root, so tools from before roles do not meet it.
+    RoleRequired {
+        /// What the request needs.
+        needed: Role,
+        /// What the client has.
+        held: Role,
+    },
 }
 
 /// A connection to a daemon. Calls block.
@@ -85,13 +93,14 @@ impl Client {
     /// Sends a request and waits for its answer.
     ///
     /// # Errors
-    /// Whatever breaks the exchange. After one other than [`ControlError::NotUnderstood`] or
+    /// Whatever breaks the exchange. After one other than [`ControlError::NotUnderstood`], [`ControlError::RoleRequired`] or
     /// [`ControlError::Decode`] the connection is of no more use.
     pub fn call<Q: Serialize, R: DeserializeOwned>(&mut self, request: &Q) -> Result<R, ControlError> {
         frame::send(&mut self.stream, "request", None, request)?;
         let bytes = frame::receive(&mut self.stream, "answer", self.answer_timeout)?;
         match frame::decode("answer", &bytes)? {
             Answer::Reply(reply) => Ok(reply),
+            Answer::RoleRequired { needed, held } => Err(ControlError::RoleRequired { needed, held }),
             Answer::NotUnderstood(why) => Err(ControlError::NotUnderstood(why)),
         }
     }

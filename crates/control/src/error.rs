@@ -5,6 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::hello::Versions;
+use crate::role::Role;
+
+/// How the messages about roles begin.
+pub const PERMISSION_DENIED: &str = "permission denied";
 
 /// A failure of the control path itself. What the daemon refuses is part of its answers, not of this.
 #[derive(Debug, thiserror::Error)]
@@ -71,9 +75,17 @@ pub enum ControlError {
         /// Ours.
         ours: Versions,
     },
-    /// The daemon does not take commands from this user.
-    #[error("not permitted: only root and the daemon's own user may command it")]
+    /// This user has no role.
+    #[error("{PERMISSION_DENIED}: this needs at least the view role; {}", Role::View.advice())]
     NotPermitted,
+    /// This user's role is too low for the request.
+    #[error("{PERMISSION_DENIED}: this needs the {needed} role and you have {held}; {}", needed.advice())]
+    RoleRequired {
+        /// What the request needs.
+        needed: Role,
+        /// What the user has.
+        held: Role,
+    },
     /// The daemon serves as many clients as it can.
     #[error("daemon serves its maximum of clients; try again")]
     TooManyClients,
@@ -109,6 +121,15 @@ pub enum ControlError {
 }
 
 impl ControlError {
+    /// Whether the cause is the user's role or the socket's mode.
+    pub fn is_permission_denied(&self) -> bool {
+        match self {
+            Self::NotPermitted | Self::RoleRequired { .. } => true,
+            Self::System { source, .. } => source.kind() == io::ErrorKind::PermissionDenied,
+            _ => false,
+        }
+    }
+
     /// Sorts the outcome of a read or write into the peer's faults and the system's.
     pub(crate) fn transfer(what: &'static str, timeout: Option<Duration>, source: io::Error) -> Self {
         match (source.kind(), timeout) {

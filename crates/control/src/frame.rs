@@ -43,13 +43,22 @@ pub fn receive(
     what: &'static str,
     timeout: Option<Duration>,
 ) -> Result<Vec<u8>, ControlError> {
+    receive_at_most(from, what, timeout, FRAME_BYTES_MAX)
+}
+
+pub(crate) fn receive_at_most(
+    from: &mut impl Read,
+    what: &'static str,
+    timeout: Option<Duration>,
+    limit_bytes: u32,
+) -> Result<Vec<u8>, ControlError> {
     let fault = |source| ControlError::transfer(what, timeout, source);
     let mut length = [0; 4];
     from.read_exact(&mut length).map_err(fault)?;
     let length = u32::from_be_bytes(length);
-    if length > FRAME_BYTES_MAX {
+    if length > limit_bytes {
         let length_bytes = u64::from(length);
-        return Err(ControlError::TooLarge { what, length_bytes, limit_bytes: FRAME_BYTES_MAX });
+        return Err(ControlError::TooLarge { what, length_bytes, limit_bytes });
     }
     let mut bytes = Vec::with_capacity((length as usize).min(READ_AHEAD_BYTES));
     from.take(u64::from(length)).read_to_end(&mut bytes).map_err(fault)?;

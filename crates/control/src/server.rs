@@ -1,71 +1,31 @@
 //! The daemon's end.
 
-use std::fs::File;
+use std::fs::Permissions;
 use std::io::{self, Read, Write};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
-use rustix::fs::{FlockOperation, Mode, fchmod, flock};
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, sockopt};
+use rustix::net::{AddressFamily, SocketType, sockopt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::audit::{self, Refusals};
 use crate::client::Answer;
 use crate::error::ControlError;
 use crate::frame;
 use crate::hello::{self, CLIENT_HELLO_BYTES, Verdict, Versions};
-
-/// Clients served at a time; one more is told so and closed.
-pub const CLIENTS_MAX: usize = 64;
+use crate::listener::bind_exclusive;
+use crate::peer::{Credentials, Peer};
+use crate::role::{Access, Role};
 
 /// Time for a greeting, for a frame once begun, and for a client to take its answer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
-
-const BACKLOG: i32 = 64;
-
-/// Who is at the other end of a connection, by `SO_PEERCRED`.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Peer {
-    /// Process; 0 if it lives in a process namespace that we do not see.
-    pub pid: i32,
-    /// User.
-    pub uid: u32,
-    /// Group.
-    pub gid: u32,
-}
-
-impl Peer {
-    fn of(stream: &UnixStream) -> io::Result<Self> {
-        let mut credentials = MaybeUninit::<libc::ucred>::zeroed();
-        let mut length = size_of::<libc::ucred>() as libc::socklen_t;
-        // SAFETY: the pointers are to live locals, and `length` is the size of the one the kernel writes to.
-        let rc = unsafe {
-            libc::getsockopt(
-                stream.as_raw_fd(),
-                libc::SOL_SOCKET,
-                libc::SO_PEERCRED,
-                credentials.as_mut_ptr().cast(),
-                &raw mut length,
-            )
-        };
-        if rc != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: three integers, all zero before the kernel wrote them; any value is valid.
-        let credentials = unsafe { credentials.assume_init() };
-        Ok(Self { pid: credentials.pid, uid: credentials.uid, gid: credentials.gid })
-    }
-
-    fn may_command(self) -> bool {
-        self.uid == 0 || self.uid == rustix::process::geteuid().as_raw()
-    }
-}
 
 /// Ends a [`Server::serve`] from any thread, the handler's own included: its answer still goes out.
 #[derive(Clone, Debug)]
@@ -84,6 +44,7 @@ impl Stopper {
 pub struct Server {
     listener: UnixListener,
     stop: Arc<OwnedFd>,
+    refusals: Refusals,
 }
 
 impl Server {
@@ -92,31 +53,7 @@ impl Server {
     /// # Errors
     /// [`ControlError::AlreadyServed`] if somebody listens there, else the system's refusal.
     pub fn bind(path: &Path) -> Result<Self, ControlError> {
-        let system = |step| {
-            move |source: rustix::io::Errno| ControlError::System {
-                step,
-                path: path.into(),
-                source: source.into(),
-            }
-        };
-        // The directory's lock makes probing, removing and binding one step among daemons that start together.
-        let directory = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let directory = File::open(directory).map_err(|source| ControlError::System {
-            step: "open directory of",
-            path: path.into(),
-            source,
-        })?;
-        flock(&directory, FlockOperation::LockExclusive).map_err(system("lock directory of"))?;
-        remove_stale(path)?;
-        let socket =
-            rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)
-                .map_err(system("make socket for"))?;
-        // On Linux a unix socket's inode takes its mode from the descriptor, so there is no moment of a wider one.
-        fchmod(&socket, Mode::RUSR | Mode::WUSR).map_err(system("set mode of"))?;
-        let address = SocketAddrUnix::new(path).map_err(system("name socket"))?;
-        rustix::net::bind(&socket, &address).map_err(system("bind"))?;
-        rustix::net::listen(&socket, BACKLOG).map_err(system("listen on"))?;
-        Self::over(UnixListener::from(socket), path)
+        Self::over(bind_exclusive(path)?, path)
     }
 
     /// Serves a listening socket that was inherited, from a predecessor or from socket activation.
@@ -138,7 +75,7 @@ impl Server {
         listener.set_nonblocking(true).map_err(system("set mode of"))?;
         let stop = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
             .map_err(|errno| system("make event for")(errno.into()))?;
-        Ok(Self { listener, stop: Arc::new(stop) })
+        Ok(Self { listener, stop: Arc::new(stop), refusals: Refusals::new() })
     }
 
     /// What ends [`Server::serve`].
@@ -146,7 +83,7 @@ impl Server {
         Stopper(Arc::clone(&self.stop))
     }
 
-    /// Serves clients, a thread each, until stopped; returns when the last of them has its answer. A client's fault
+    /// Serves administrators, a thread each, until stopped; returns when the last of them has its answer. A client's fault
     /// ends that client's connection only.
     ///
     /// # Errors
@@ -157,28 +94,48 @@ impl Server {
         R: Serialize,
         H: Fn(Peer, Q) -> R + Send + Sync,
     {
+        let access = |_: &Q| Role::Admin.into();
         // What the client did wrong was told to it, or it is gone.
-        self.each_client(|stream, peer| drop(self.serve_client(stream, peer, &handler)))
+        self.each_client(Role::Admin, |stream, peer| drop(self.serve_client(stream, peer, &access, &handler)))
     }
 
-    /// Gives every client that has been greeted to `handler`, in a thread of its own, until stopped. From then on both ends send
+    /// Like [`Server::serve`], for every user who has a [`Role`]: the socket gets mode 0666, and a request reaches `handler`
+    /// only if the client has the role that `access` names for it.
+    ///
+    /// # Errors
+    /// Only what ends the socket as a whole.
+    pub fn serve_with_roles<Q: DeserializeOwned, R: Serialize, A: Into<Access>>(
+        &self,
+        access: impl Fn(&Q) -> A + Send + Sync,
+        handler: impl Fn(Peer, Q) -> R + Send + Sync,
+    ) -> io::Result<()> {
+        if let Some(path) = self.listener.local_addr()?.as_pathname()
+            && let Err(error) = std::fs::set_permissions(path, Permissions::from_mode(0o666))
+        {
+            tracing::warn!(path = %path.display(), %error, "only root can use this socket");
+        }
+        let access = |request: &Q| access(request).into();
+        self.each_client(Role::View, |stream, peer| drop(self.serve_client(stream, peer, &access, &handler)))
+    }
+
+    /// Gives every administrator that has been greeted to `handler`, in a thread of its own, until stopped. From then on both ends send
     /// [frames](frame) when they like. Returns when all handlers have.
     ///
     /// # Errors
     /// Only what ends the socket as a whole.
     pub fn talk(&self, handler: impl Fn(Peer, UnixStream) + Send + Sync) -> io::Result<()> {
-        self.each_client(|mut stream, peer| {
+        self.each_client(Role::Admin, |stream, peer| {
             let is_patient = |stream: &UnixStream| {
                 stream.set_read_timeout(None).and_then(|()| stream.set_write_timeout(None)).is_ok()
             };
-            if greet(&mut stream).is_ok_and(|is_welcome| is_welcome) && is_patient(&stream) {
+            if greet(&stream).is_ok_and(|is_welcome| is_welcome) && is_patient(&stream) {
                 handler(peer, stream);
             }
         })
     }
 
-    fn each_client(&self, handler: impl Fn(UnixStream, Peer) + Send + Sync) -> io::Result<()> {
-        let clients = AtomicUsize::new(0);
+    fn each_client(&self, lowest: Role, handler: impl Fn(UnixStream, Peer) + Send + Sync) -> io::Result<()> {
+        let clients = Role::ALL.map(|_| AtomicUsize::new(0));
         std::thread::scope(|scope| {
             while !self.stopped_before_readable(self.listener.as_fd())? {
                 let stream = match self.listener.accept() {
@@ -190,13 +147,17 @@ impl Server {
                     }
                     Err(e) => return Err(e),
                 };
-                let Ok(peer) = Peer::of(&stream) else { continue };
-                if !peer.may_command() {
+                let Ok(Credentials { pid, uid, role }) = Credentials::of(&stream) else { continue };
+                let Some(role) = role.filter(|&role| role >= lowest) else {
+                    self.refusals.log(uid, pid, "connect", lowest);
                     dismiss(stream, Verdict::NotPermitted);
-                } else if clients.load(Ordering::Acquire) >= CLIENTS_MAX {
+                    continue;
+                };
+                let (peer, clients) = (Peer { pid, uid, role }, &clients[role as usize]);
+                if clients.load(Ordering::Acquire) >= role.clients_max() {
                     dismiss(stream, Verdict::TooManyClients);
                 } else {
-                    let place = Place::take(&clients);
+                    let place = Place::take(clients);
                     let handler = &handler;
                     let spawned =
                         std::thread::Builder::new().name("control".into()).spawn_scoped(scope, move || {
@@ -214,8 +175,9 @@ impl Server {
 
     fn serve_client<Q, R, H>(
         &self,
-        mut stream: UnixStream,
+        stream: UnixStream,
         peer: Peer,
+        access: &impl Fn(&Q) -> Access,
         handler: &H,
     ) -> Result<(), ControlError>
     where
@@ -223,18 +185,34 @@ impl Server {
         R: Serialize,
         H: Fn(Peer, Q) -> R,
     {
-        if !greet(&mut stream)? {
+        if !greet(&stream)? {
             return Ok(());
         }
         let timeout = Some(TRANSFER_TIMEOUT);
         let fault = |source| ControlError::transfer("request", timeout, source);
         while !self.stopped_before_readable(stream.as_fd()).map_err(fault)? {
-            let request = frame::receive(&mut stream, "request", timeout)?;
-            let answer = match frame::decode("request", &request) {
-                Ok(request) => Answer::Reply(handler(peer, request)),
+            let limit_bytes = peer.role.request_bytes_max();
+            let json = frame::receive_at_most(&mut Transfer::on(&stream), "request", timeout, limit_bytes)?;
+            let answer = match frame::decode("request", &json) {
+                Ok(request) => match self.authorize(peer, access(&request), &json) {
+                    Ok(()) => Answer::Reply(handler(peer, request)),
+                    Err(needed) => Answer::RoleRequired { needed, held: peer.role },
+                },
                 Err(error) => Answer::NotUnderstood(error.to_string()),
             };
-            frame::send(&mut stream, "answer", timeout, &answer)?;
+            frame::send(&mut Transfer::on(&stream), "answer", timeout, &answer)?;
+        }
+        Ok(())
+    }
+
+    /// Decides on a request and logs the decision. The error is the role that the client lacks.
+    fn authorize(&self, peer: Peer, access: Access, json: &[u8]) -> Result<(), Role> {
+        if peer.role < access.role {
+            self.refusals.log(peer.uid, peer.pid, &audit::request_name(json), access.role);
+            return Err(access.role);
+        }
+        if access.role > Role::View && !access.is_periodic {
+            audit::granted(peer, &audit::request_name(json));
         }
         Ok(())
     }
@@ -271,7 +249,7 @@ impl AsFd for Server {
     }
 }
 
-/// One of the [`CLIENTS_MAX`] places; given back when dropped, also by a handler that panics.
+/// One of the [`Role::clients_max`] places; given back when dropped, also by a handler that panics.
 struct Place<'a>(&'a AtomicUsize);
 
 impl<'a> Place<'a> {
@@ -287,13 +265,50 @@ impl Drop for Place<'_> {
     }
 }
 
-/// Whether the client is welcome. From now on each transfer has [`TRANSFER_TIMEOUT`].
-fn greet(stream: &mut UnixStream) -> Result<bool, ControlError> {
+/// One greeting or frame, with [`TRANSFER_TIMEOUT`] for all of it: a client that trickles bytes cannot keep the daemon
+/// from stopping.
+struct Transfer<'a> {
+    stream: &'a UnixStream,
+    deadline: Instant,
+}
+
+impl<'a> Transfer<'a> {
+    /// The kernel restarts the send timeout for each buffer of about this size.
+    const WRITE_BYTES_MAX: usize = 32 << 10;
+
+    fn on(stream: &'a UnixStream) -> Self {
+        Self { stream, deadline: Instant::now() + TRANSFER_TIMEOUT }
+    }
+
+    fn time_left(&self) -> io::Result<Duration> {
+        self.deadline.checked_duration_since(Instant::now()).ok_or_else(|| io::ErrorKind::TimedOut.into())
+    }
+}
+
+impl Read for Transfer<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.stream.set_read_timeout(Some(self.time_left()?))?;
+        self.stream.read(buffer)
+    }
+}
+
+impl Write for Transfer<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.stream.set_write_timeout(Some(self.time_left()?))?;
+        self.stream.write(&bytes[..bytes.len().min(Self::WRITE_BYTES_MAX)])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Whether the client is welcome.
+fn greet(stream: &UnixStream) -> Result<bool, ControlError> {
     let timeout = Some(TRANSFER_TIMEOUT);
     let fault = |source| ControlError::transfer("greeting", timeout, source);
     stream.set_nonblocking(false).map_err(fault)?;
-    stream.set_read_timeout(timeout).map_err(fault)?;
-    stream.set_write_timeout(timeout).map_err(fault)?;
+    let mut stream = Transfer::on(stream);
     let mut greeting = [0; CLIENT_HELLO_BYTES];
     stream.read_exact(&mut greeting).map_err(fault)?;
     let verdict = hello::judge_client(Versions::OURS, &greeting)?;
@@ -317,22 +332,4 @@ fn is_passing(error: &io::Error) -> bool {
 /// Whether an error of `accept` may pass when others give descriptors or memory back.
 fn is_exhaustion(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM | libc::ENOBUFS))
-}
-
-/// Removes a socket on which nobody listens.
-fn remove_stale(path: &Path) -> Result<(), ControlError> {
-    let system = |step, source| ControlError::System { step, path: PathBuf::from(path), source };
-    match UnixStream::connect(path) {
-        Ok(_) => Err(ControlError::AlreadyServed { path: path.into() }),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => {
-            let metadata = std::fs::symlink_metadata(path).map_err(|e| system("look at", e))?;
-            // A file that is no socket refuses as well; it is not ours to remove.
-            if !std::os::unix::fs::FileTypeExt::is_socket(&metadata.file_type()) {
-                return Err(system("replace", io::Error::other("exists and is not a socket")));
-            }
-            std::fs::remove_file(path).map_err(|e| system("remove stale", e))
-        }
-        Err(e) => Err(system("probe", e)),
-    }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use control::{CLIENTS_MAX, Client, ControlError, Peer, Server};
+use control::{Client, ControlError, Peer, Role, Server};
 use serde::{Deserialize, Serialize};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -190,7 +190,8 @@ fn frames_are_bounded_both_ways() {
 #[test]
 fn one_client_too_many_is_told_so() {
     with_server(|path| {
-        let clients: Vec<_> = (0..CLIENTS_MAX).map(|_| Client::connect(path, TIMEOUT).unwrap()).collect();
+        let clients: Vec<_> =
+            (0..Role::Admin.clients_max()).map(|_| Client::connect(path, TIMEOUT).unwrap()).collect();
         let error = Client::connect(path, TIMEOUT).unwrap_err();
         assert!(matches!(error, ControlError::TooManyClients), "{error}");
         drop(clients);
@@ -227,4 +228,15 @@ fn another_user_is_refused() {
         });
         assert!(matches!(nobody, Err(ControlError::NotPermitted)), "{nobody:?}");
     });
+}
+
+#[test]
+fn a_lock_on_the_directory_does_not_block_a_daemon() {
+    let directory = tempfile::tempdir().unwrap();
+    let held = std::fs::File::open(directory.path()).unwrap();
+    rustix::fs::flock(&held, rustix::fs::FlockOperation::LockExclusive).unwrap();
+    let (path, (done, bound)) = (directory.path().join("control.sock"), std::sync::mpsc::channel());
+    thread::spawn(move || done.send(Server::bind(&path).is_ok()));
+    assert_eq!(bound.recv_timeout(TIMEOUT), Ok(true));
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "no lock file is left");
 }

@@ -1,0 +1,96 @@
+//! Roles, and how a local user gets one.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// What a client may ask for. Each role includes the ones before it.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    /// Read state and configuration, without secrets.
+    View,
+    /// Start, stop and move what is configured; nothing that names a path or a program, or discards data.
+    Operate,
+    /// Everything. Equivalent to root.
+    Admin,
+}
+
+impl Role {
+    pub(crate) const ALL: [Self; 3] = [Self::View, Self::Operate, Self::Admin];
+
+    /// The group whose members have this role.
+    pub fn group(self) -> String {
+        format!("lockstep-{self}")
+    }
+
+    /// Clients of this role that one socket serves at a time. Roles do not share their slots.
+    pub const fn clients_max(self) -> usize {
+        match self {
+            Self::View => 32,
+            Self::Operate => 16,
+            Self::Admin => 64,
+        }
+    }
+
+    /// The largest request that is read from a client of this role.
+    pub(crate) const fn request_bytes_max(self) -> u32 {
+        match self {
+            Self::View | Self::Operate => 64 << 10,
+            Self::Admin => crate::FRAME_BYTES_MAX,
+        }
+    }
+
+    /// The highest role that one of `gids` has according to `group_file`, a text in the format of group(5).
+    pub(crate) fn of_groups(gids: &[u32], group_file: &str) -> Option<Self> {
+        Self::ALL.into_iter().rfind(|role| {
+            let prefix = role.group() + ":";
+            let entry = group_file.lines().find_map(|line| line.strip_prefix(&prefix));
+            let gid = entry.and_then(|entry| entry.split(':').nth(1)?.parse().ok());
+            gid.is_some_and(|gid| gids.contains(&gid))
+        })
+    }
+
+    /// How to get this role, for error messages.
+    pub(crate) fn advice(self) -> String {
+        format!("run as root, or join the group (usermod -aG {} USER) and log in again", self.group())
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::View => "view",
+            Self::Operate => "operate",
+            Self::Admin => "admin",
+        })
+    }
+}
+
+/// How the server treats one request. A [`Role`] converts to this.
+#[derive(Clone, Copy, Debug)]
+pub struct Access {
+    /// The lowest role that may make the request.
+    pub role: Role,
+    /// Daemons repeat the request all the time, so it is logged only when refused.
+    pub is_periodic: bool,
+}
+
+impl From<Role> for Access {
+    fn from(role: Role) -> Self {
+        Self { role, is_periodic: false }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Role;
+
+    #[test]
+    fn the_highest_group_decides() {
+        let file = "lockstep-admins:x:5:\nlockstep-view:x:7:ann\nlockstep-operate:x:8:\nlockstep-admin:x::\n";
+        assert_eq!(Role::of_groups(&[0, 5], file), None);
+        assert_eq!(Role::of_groups(&[100, 7], file), Some(Role::View));
+        assert_eq!(Role::of_groups(&[7, 8], file), Some(Role::Operate));
+    }
+}
