@@ -1,0 +1,199 @@
+//! The catalogue of conditions. `lockstep status` and docs/conditions.md are both made from it.
+
+use crate::model::Severity;
+
+/// A kind of condition.
+#[derive(Debug)]
+pub struct Code {
+    /// Stable: scripts and alert rules match on it.
+    pub code: &'static str,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// What it means.
+    pub meaning: &'static str,
+    /// What to do. `{name}` is the subject's name, `{item}` the condition's item, and any other `{key}` a property.
+    pub action: &'static str,
+}
+
+impl Code {
+    /// The action with its placeholders in capitals, as in a manual.
+    pub fn general_action(&self) -> String {
+        let parts = self.action.split(['{', '}']).enumerate();
+        parts.map(|(at, part)| if at % 2 == 1 { part.to_uppercase() } else { part.to_owned() }).collect()
+    }
+}
+
+macro_rules! codes {
+    ($($id:ident: $severity:ident $code:literal $meaning:literal $action:literal;)*) => {
+        $(
+            #[doc = $meaning]
+            pub const $id: Code =
+                Code { code: $code, severity: Severity::$severity, meaning: $meaning, action: $action };
+        )*
+
+        /// Every code.
+        pub const ALL: &[Code] = &[$($id),*];
+    };
+}
+
+codes! {
+    DAEMON_DEAD: Critical "daemon-dead"
+        "A daemon crashed or was killed, and has not been started again."
+        "Read its log, then run `{start_command}`.";
+    DAEMON_UNRESPONSIVE: Critical "daemon-unresponsive"
+        "A daemon does not answer. It is stopped, overloaded, or waiting for a disk. The state of what it \
+         serves is unknown."
+        "Run `ps -Lo stat,wchan {pid}`. State T: `kill -CONT {pid}`. State D: check the disks with `dmesg`.";
+    DAEMON_NOT_RUNNING: Critical "daemon-not-running"
+        "This host is configured for a service whose daemon is not running."
+        "Run `{start_command}`.";
+    NOT_PERMITTED: Unknown "not-permitted"
+        "The caller lacks the role `view`, so the daemon's state is unknown."
+        "Run this as root or as a member of the group lockstep-view.";
+    UNREADABLE: Unknown "unreadable"
+        "A file that says what should be running cannot be read, so something may be missing unnoticed."
+        "Check the permissions of {item}, and run `lockstep lint`.";
+    UNCHECKED: Info "unchecked"
+        "The caller cannot read drbd.conf, which usually holds a secret. Mirrors that are up are reported; \
+         one that is configured and down is not."
+        "Run this as root for the complete check.";
+    MIRROR_DOWN: Critical "mirror-down"
+        "drbd.conf has a resource for this host that is not up."
+        "Run `drbdadm up {resource}`; if the cluster manages it, see `crm status`.";
+    MIRROR_DISCONNECTED: Warning "mirror-disconnected"
+        "The mirror is waiting for its peer. Writes reach only this node's disk, and are resynchronised \
+         when the peer returns."
+        "Check the network, and run `lockstep status` on the peer.";
+    MIRROR_STANDALONE: Warning "mirror-standalone"
+        "The mirror is not trying to connect: it was disconnected by command, or it refused the peer and \
+         logged why."
+        "Run `drbdadm connect {resource}`.";
+    MIRROR_SPLIT_BRAIN: Critical "mirror-split-brain"
+        "Both nodes were Primary while disconnected, and no after-sb policy resolved it. The changes of one \
+         node must be discarded; back up what you need of them first."
+        "On the node whose changes you give up: unmount, `drbdadm disconnect {resource}`, `drbdadm \
+         secondary {resource}`, `drbdadm connect --discard-my-data {resource}`. On the other: `drbdadm \
+         connect {resource}`.";
+    MIRROR_SYNCING: Warning "mirror-syncing"
+        "A resync is running. Until it ends only the source has a usable copy."
+        "Keep the source running; `drbdadm wait-sync {resource}` returns when it is done.";
+    MIRROR_SYNC_PAUSED: Warning "mirror-sync-paused"
+        "A resync is needed and is not advancing."
+        "If it was paused, run `drbdadm resume-sync {resource}` on that node. Otherwise check the network, \
+         the disks and `resync-after`.";
+    MIRROR_OUT_OF_SYNC: Warning "mirror-out-of-sync"
+        "Blocks differ although the nodes are connected, usually found by an online verify."
+        "Resynchronise them: `drbdadm disconnect {resource}`, then `drbdadm connect {resource}`.";
+    MIRROR_DISK_DEGRADED: Warning "mirror-disk-degraded"
+        "One of the two disks is detached, failed or out of date. The other one serves all requests."
+        "On that node check the disk with `dmesg`, then run `drbdadm adjust {resource}`.";
+    MIRROR_NO_DATA: Critical "mirror-no-data"
+        "No up-to-date copy is within reach, so the device cannot be used. A new mirror is in this state \
+         until its first sync."
+        "Connect the node that has the data. For a new mirror, run `drbdadm primary --force {resource}` on \
+         one node: it overwrites the other.";
+    MIRROR_SUSPENDED: Critical "mirror-suspended"
+        "I/O on the device is held back, so programs that use it hang."
+        "Restore quorum or the peer. After `suspend-io`, or if the peer is certainly off: `drbdadm \
+         resume-io {resource}`.";
+    CLUSTER_NO_QUORUM: Critical "cluster-no-quorum"
+        "This node may not write: its partition lacks votes, or a lost node is not yet known to be off. \
+         Mirrors and GFS2 wait, and resources are stopped."
+        "Bring back the missing nodes (`corosync-quorumtool`). If one is certainly off: `lockstep cluster \
+         confirm-off NODEID`.";
+    CLUSTER_NODE_DOWN: Warning "cluster-node-down"
+        "A configured node is not a member of the cluster."
+        "Check that {item} is on and reachable, and run `lockstep status` there.";
+    CLUSTER_LINK_DOWN: Warning "cluster-link-down"
+        "A member's heartbeats do not arrive on one of its redundant links."
+        "Check the network to {item}; `corosync-cfgtool -s` lists the links.";
+    CLUSTER_WITNESS_DOWN: Warning "cluster-witness-down"
+        "The witness does not vote for this node. Losing a node now may cost the quorum."
+        "Run `lockstep status` on the witness, or check the witness disk.";
+    CLUSTER_FENCING_FAILED: Critical "cluster-fencing-failed"
+        "A node could not be turned off. Recovery may be waiting for that."
+        "Repair the fence device, or turn {item} off yourself and run `lockstep cluster confirm-off \
+         NODEID`.";
+    WITNESS_NODE_SILENT: Warning "witness-node-silent"
+        "The witness receives no heartbeats from a configured node."
+        "Check the network to {item}, and run `lockstep status` there.";
+    RESOURCE_FAILED: Warning "resource-failed"
+        "An operation of a resource failed on a node. The failure counts against that node until it is \
+         cleaned up."
+        "Remove the cause, then run `crm resource cleanup {name}`.";
+    RESOURCE_BLOCKED: Critical "resource-blocked"
+        "A resource could not be stopped. It is started nowhere else until that node is fenced or the \
+         failure is cleaned up."
+        "Stop it by hand on {item}, then run `crm resource cleanup {name}`.";
+    RESOURCE_STOPPED: Critical "resource-stopped"
+        "A resource that should run, or be promoted, is not on any member."
+        "See `crm status` for failures and standby nodes, and `crm configure show` for constraints.";
+    RESOURCE_UNMANAGED: Info "resource-unmanaged"
+        "The cluster neither starts nor stops this resource, because of `maintenance-mode` or \
+         `is-managed=false`."
+        "When the maintenance is over, reset that setting; see `crm configure show`.";
+    LOCKSPACE_RECOVERING: Warning "lockspace-recovering"
+        "The lockspace grants no locks while its members change. This normally takes a moment."
+        "If it lasts, restore quorum or fence the lost node; see `dlm_tool ls`.";
+    FILESYSTEM_NOT_MOUNTED: Critical "filesystem-not-mounted"
+        "/etc/fstab lists a GFS2 or GlusterFS file system, without `noauto`, that is not mounted."
+        "Run `mount {name}`.";
+    FILESYSTEM_UNMONITORED: Unknown "filesystem-unmonitored"
+        "A GFS2 or GlusterFS file system is mounted and no daemon of Lockstep reports on it. The original \
+         software or an older release may be serving it."
+        "To have this release serve it, run `umount {name} && mount {name}`.";
+    FILESYSTEM_WITHDRAWN: Critical "filesystem-withdrawn"
+        "GFS2 met damage or a disk error, or the cluster went on without this node. Every operation fails."
+        "Run `umount {name}` and mount it again. After damage, first unmount it on all nodes and run \
+         `fsck.gfs2 {source}`.";
+    FILESYSTEM_FROZEN: Warning "filesystem-frozen"
+        "The file system is frozen, so writers wait."
+        "Run `lockstep gfs2 thaw {name}` on the node that froze it.";
+    FILESYSTEM_BRICK_DISCONNECTED: Warning "filesystem-brick-disconnected"
+        "A GlusterFS mount does not reach one of the volume's bricks."
+        "Run `lockstep status` on the brick's server, and check the network and `auth.allow`.";
+    FILESYSTEM_UNAVAILABLE: Critical "filesystem-unavailable"
+        "A GlusterFS mount reaches too few bricks of a subvolume. Operations on the files there fail."
+        "Bring back the disconnected bricks; see `gluster volume status` on a server.";
+    SPACE_LOW: Warning "space-low"
+        "Less than 5% of a GFS2 file system or of a brick is free."
+        "Delete files, or add space (`gfs2_grow`, `gluster volume add-brick`).";
+    POOL_NO_QUORUM: Warning "pool-no-quorum"
+        "No majority of the pool's servers is reachable. Volumes are served, but cannot be changed."
+        "Start glusterd on the missing servers; see `gluster peer status`.";
+    POOL_NOT_ADOPTED: Info "pool-not-adopted"
+        "This glusterd serves volumes that GlusterFS's own has left. Until the pool is adopted it cannot \
+         ask the other servers, so only this server's bricks are checked."
+        "When every server runs Lockstep's glusterd, run `gluster adopt`.";
+    POOL_PEER_DOWN: Warning "pool-peer-down"
+        "The glusterd of another server does not answer. Its bricks may still be running."
+        "Check that {item} is on and reachable, and run `lockstep status` there.";
+    VOLUME_STOPPED: Info "volume-stopped"
+        "The volume is not started, so it cannot be mounted."
+        "To serve it, run `gluster volume start {name}`.";
+    VOLUME_BRICK_DOWN: Warning "volume-brick-down"
+        "A brick's process is not running, or its server does not answer."
+        "Check its server, its disk and its log, then run `gluster volume start {name} force`.";
+    VOLUME_UNAVAILABLE: Critical "volume-unavailable"
+        "A subvolume has too few bricks up to serve its files."
+        "Bring back its servers, then run `gluster volume start {name} force`.";
+    VOLUME_SELF_HEAL_DOWN: Warning "volume-self-heal-down"
+        "This server's self-heal daemon for the volume is not running."
+        "Run `gluster volume start {name} force`.";
+    VOLUME_HEAL_PENDING: Warning "volume-heal-pending"
+        "A brick has changes that another replica has missed. They are healed automatically once both are \
+         up."
+        "Keep this brick up until they are healed; `gluster volume heal {name} info` lists them.";
+    VOLUME_SPLIT_BRAIN: Critical "volume-split-brain"
+        "Replicas of a file blame each other. Access to it fails until a source is chosen."
+        "List them with `gluster volume heal {name} info split-brain`, then choose, for example `gluster \
+         volume heal {name} split-brain latest-mtime FILE`. \
+         `gluster volume heal {name}` counts them again.";
+    VOLUME_REBALANCING: Info "volume-rebalancing"
+        "This server is moving files for a rebalance or a remove-brick."
+        "Keep all bricks up; `gluster volume status {name} tasks` shows the task.";
+    VOLUME_REBALANCE_FAILED: Warning "volume-rebalance-failed"
+        "A rebalance or remove-brick left files unmoved on this server."
+        "Read /var/log/glusterfs/{name}-rebalance.log and start the task again. Do not commit a \
+         remove-brick before.";
+}
