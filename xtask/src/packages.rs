@@ -164,11 +164,18 @@ pub const NEEDS: &[Need] = &[
     Need { what: "book", packages: &[], includes: &["build"], crates: &[MDBOOK] },
     Need { what: "package", packages: &["dpkg-dev", "binutils"], includes: &["build"], crates: &[CARGO_DEB] },
     Need {
+        what: "monitoring",
+        packages: &["curl", "logrotate", "prometheus", "tmux"],
+        includes: &["originals"],
+        crates: &[],
+    },
+    Need {
         what: "test",
         packages: &["nginx", "curl", "haproxy", "siege", "python3", "udev", "xfsprogs", "glusterfs-client"],
         includes: &[
             "lab",
             "originals",
+            "monitoring",
             "interop-drbd",
             "interop-gfs2",
             "interop-nbd",

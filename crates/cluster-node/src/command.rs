@@ -152,6 +152,7 @@ pub fn ask(request: &Request) -> Result<Reply, String> {
 }
 
 fn serve_witness(root: &Path) -> Result<(), String> {
+    start_log("lockstep-witness");
     let (settings, envelope) = prepare(root)?;
     if !matches!(settings.witness, Some(Witness { place: WitnessPlace::Machine(_), .. })) {
         return Err(
@@ -166,6 +167,7 @@ fn serve_witness(root: &Path) -> Result<(), String> {
 }
 
 fn daemon(has_corosync: bool) -> Result<(), String> {
+    start_log("lockstep-cluster");
     let (settings, envelope) = prepare(Path::new("/"))?;
     let envelope = Arc::new(envelope);
     let disk = match &settings.witness {
@@ -255,10 +257,14 @@ fn bind(socket: &Path) -> Result<Server, String> {
     Server::bind(socket).map_err(|why| why.to_string())
 }
 
+fn start_log(identifier: &'static str) {
+    if let Err(error) = logging::Log::new(identifier).start() {
+        eprintln!("{identifier}: {error}");
+    }
+}
+
 /// What both daemons need: the configuration and the way heartbeats are sealed.
 fn prepare(root: &Path) -> Result<(Settings, Envelope), String> {
-    let log = tracing_subscriber::fmt().with_target(false).with_ansi(false).with_writer(std::io::stderr);
-    let _ = log.try_init();
     let mut sources = Sources::new();
     let settings =
         Settings::read(&mut sources, &FileSystem, root).map_err(|why| why.render(&sources, false))?;

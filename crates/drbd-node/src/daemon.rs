@@ -13,7 +13,6 @@ use drbd_engine::admin::{Command, Response, SOCKET};
 use front::holder::{Holder, make_way, supervise};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
-use tracing_subscriber::EnvFilter;
 
 use crate::handlers;
 use crate::kept::Keeper;
@@ -100,7 +99,7 @@ fn hold() -> ExitCode {
         eprintln!("lockstep drbd: this program's own path is not known (is /proc mounted?)");
         return ExitCode::FAILURE;
     };
-    let _guard = start_log();
+    start_log();
     leave_limits(&run_directory());
     match supervise(&program, &["drbd".into(), "worker".into()], &|_| front::holder::Stuck::Wait) {
         Ok(front::holder::Ended::Exited(0) | front::holder::Ended::Stopped) => ExitCode::SUCCESS,
@@ -113,30 +112,9 @@ fn hold() -> ExitCode {
     }
 }
 
-/// To the journal if that is where stderr leads, otherwise to a file; never waiting for a disk.
-fn start_log() -> Option<tracing_appender::non_blocking::WorkerGuard> {
-    let filter = EnvFilter::try_from_env("LOCKSTEP_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    if std::env::var_os("JOURNAL_STREAM").is_some() {
-        tracing_subscriber::fmt().with_env_filter(filter).without_time().with_writer(io::stderr).init();
-        return None;
-    }
-    let directory = match std::env::var_os("LOCKSTEP_RUN") {
-        Some(run) => Path::new(&run).join("log"),
-        None => PathBuf::from("/var/log/lockstep"),
-    };
-    let opened = std::fs::create_dir_all(&directory).and_then(|()| {
-        std::fs::OpenOptions::new().create(true).append(true).open(directory.join("drbd.log"))
-    });
-    match opened {
-        Ok(file) => {
-            let (writer, guard) = tracing_appender::non_blocking(file);
-            tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(writer).init();
-            Some(guard)
-        }
-        Err(error) => {
-            eprintln!("lockstep drbd: no log in {}: {error}", directory.display());
-            None
-        }
+fn start_log() {
+    if let Err(error) = logging::Log::new("lockstep-drbd").or_default_file().start() {
+        eprintln!("lockstep drbd: {error}");
     }
 }
 
@@ -181,13 +159,12 @@ pub(crate) fn leave_reclaim_protection() {
 
 /// The worker: everything else.
 fn work() -> ExitCode {
-    let guard = start_log();
+    start_log();
     let outcome = serve();
     if let Err(error) = &outcome {
         tracing::error!(%error, "the daemon cannot serve");
         eprintln!("lockstep drbd: {error}");
     }
-    drop(guard);
     if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

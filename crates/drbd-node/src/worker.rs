@@ -474,6 +474,7 @@ impl Worker {
             if let Err(error) = self.shell.ports.ring.wait(timeout, &mut completions) {
                 // Without its ring the resource can do nothing: the holder starts a new worker process.
                 tracing::error!(%error, "io_uring failed");
+                logging::flush();
                 std::process::abort();
             }
             for completion in completions.drain(..) {

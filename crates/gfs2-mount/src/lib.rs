@@ -8,7 +8,6 @@ mod attributes;
 mod caller;
 mod handler;
 mod locks;
-mod log;
 mod memory;
 mod nameless;
 mod namespace;

@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use crate::options::{Request, USAGE};
 use crate::remount::remount;
 use crate::room::collected;
-use crate::{log, namespace, worker};
+use crate::{namespace, worker};
 
 /// What a worker that can have no successor keeps with its holder.
 pub const ALONE: &str = "alone";
@@ -50,6 +50,7 @@ pub fn mount(args: Vec<OsString>) -> ExitCode {
         }
     };
     if is_worker {
+        let _ = log(&request.device).start();
         return worker::run(&request, &words[1]);
     }
     match start(&request) {
@@ -110,17 +111,25 @@ fn widen_cache(device: &Path) {
     }
 }
 
+/// The log of holder and worker. A file system is mounted even if it cannot be opened.
+fn log(device: &Path) -> logging::Log {
+    logging::Log::new("mount.gfs2").instance(device.display()).or_kernel()
+}
+
 /// The daemon's first process: keeps the kernel's end, and a worker running.
 fn hold(args: &[OsString]) -> ExitCode {
     let Ok(program) = std::env::current_exe() else { return ExitCode::from(SYSTEM_ERROR) };
     // After the process that waits for us comes the device.
     let device = args.get(1).map(PathBuf::from).unwrap_or_default();
     let mirror = std::env::var_os(MIRROR).map(PathBuf::from).unwrap_or_default();
-    if let Err(why) = namespace::leave(&[&program, &device, &gfs2_fs::admin::directory(), &mirror]) {
+    let log = log(&device);
+    let log_file = log.path().unwrap_or(Path::new("/"));
+    if let Err(why) = namespace::leave(&[&program, &device, &gfs2_fs::admin::directory(), &mirror, log_file])
+    {
         println!("a mount namespace of its own: {why}");
         return ExitCode::from(SYSTEM_ERROR);
     }
-    log::start(&device);
+    let _ = log.start();
     let words: Vec<OsString> =
         ["mount.gfs2", WORKER].map(OsString::from).into_iter().chain(args.iter().cloned()).collect();
     // Its mount ends with it, and so may whatever it waits for.

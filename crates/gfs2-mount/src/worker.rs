@@ -25,7 +25,6 @@ use signal_hook::iterator::Signals;
 use crate::admin::Admin;
 use crate::handler::Handler;
 use crate::locks::{self, Cluster, Permitted};
-use crate::log;
 use crate::nameless::Nameless;
 use crate::namespace;
 use crate::options::Request;
@@ -75,7 +74,6 @@ fn system(step: &'static str) -> impl FnOnce(io::Error) -> Failure {
 /// Serves a file system until it is unmounted.
 /// `caller` is the process that wants it mounted.
 pub fn run(request: &Request, caller: &str) -> ExitCode {
-    log::start(&request.device);
     match serve(request, caller) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
@@ -188,6 +186,7 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
     if let (Some(holder), Some(admin)) = (holder.as_mut(), &admin) {
         holder.store(ADMIN, &[], &[admin.listener()]).map_err(system("holder"))?;
     }
+    tracing::info!(directory = %request.directory.display(), "mounted");
     say(READY);
 
     let (nameless, to_do_for_nameless) = Nameless::new();

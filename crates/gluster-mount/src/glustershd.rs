@@ -4,7 +4,6 @@
 mod healer;
 
 use std::ffi::OsString;
-use std::fs::OpenOptions;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -86,14 +85,11 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
         let path = path.display().to_string();
         move |why: std::io::Error| format!("{path}: {why}")
     };
-    let log = tracing_subscriber::fmt().with_ansi(false).with_target(false);
-    match &arguments.log_file {
-        Some(path) => {
-            log.with_writer(OpenOptions::new().create(true).append(true).open(path).map_err(at(path))?)
-                .init();
-        }
-        None => log.with_writer(std::io::stderr).init(),
+    let mut log = logging::Log::new("glustershd").file(arguments.log_file.as_deref());
+    if let Some(id) = &arguments.volfile_id {
+        log = log.instance(id.trim_start_matches("shd/"));
     }
+    log.start().map_err(|why| why.to_string())?;
     let mut signals = Signals::new([SIGUSR1]).map_err(|why| format!("signals: {why}"))?;
     // Not a client's: this one says who may do everything with the bricks.
     let name = arguments.volfile_id.as_deref().unwrap_or_default();

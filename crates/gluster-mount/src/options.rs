@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use fuse::{FLAGS, MountFlags};
 
+use tracing::level_filters::LevelFilter;
+
 use crate::handler::Options;
 use crate::management::PORT;
 
@@ -93,7 +95,7 @@ pub struct Request {
     /// `cache-size`.
     pub cache_bytes: usize,
     pub log_file: Option<PathBuf>,
-    pub log_level: String,
+    pub log_level: LevelFilter,
     /// `mount -f`: everything but mounting.
     pub is_dry: bool,
 }
@@ -167,7 +169,7 @@ impl Request {
             is_dry,
             cache_bytes: 128 << 20,
             log_file: None,
-            log_level: "info".to_owned(),
+            log_level: LevelFilter::INFO,
         };
         options
             .into_iter()
@@ -223,13 +225,8 @@ impl Request {
             "capability" => self.options.has_capabilities = true,
             "log-file" if !value.is_empty() => self.log_file = Some(PathBuf::from(value)),
             "log-level" => {
-                self.log_level = match value.to_ascii_lowercase().as_str() {
-                    "warning" => "warn".to_owned(),
-                    "none" => "off".to_owned(),
-                    "critical" => "error".to_owned(),
-                    level @ ("trace" | "debug" | "info" | "error") => level.to_owned(),
-                    _ => return Err(expected("TRACE, DEBUG, INFO, WARNING, ERROR or NONE")),
-                };
+                self.log_level = logging::parse_level(value)
+                    .map_err(|_| expected("TRACE, DEBUG, INFO, WARNING, ERROR or NONE"))?;
             }
             "server-port" => self.port = value.parse().map_err(|_| expected("a port"))?,
             name if ACCEPTED.contains(&name) => {}

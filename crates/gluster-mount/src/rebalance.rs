@@ -26,7 +26,7 @@ const ATTEMPTS_MAX: u32 = 5;
 
 /// Move the files of a GlusterFS volume to the bricks that their names hash to; glusterd starts it.
 ///
-/// It waits for offline bricks, and logs to standard error. SIGTERM ends it; started again, it continues.
+/// It waits for offline bricks. SIGTERM ends it; started again, it continues.
 #[derive(Parser)]
 #[command(name = "gluster-rebalance", version)]
 struct Arguments {
@@ -42,6 +42,9 @@ struct Arguments {
     /// Files to move at the same time
     #[arg(long, value_name = "COUNT")]
     parallelism: usize,
+    /// Log to this file, not to standard error
+    #[arg(short = 'l', long, value_name = "FILE")]
+    log_file: Option<PathBuf>,
     /// The subvolumes whose files it moves, counted from 0
     #[arg(required = true)]
     subvolumes: Vec<usize>,
@@ -55,7 +58,9 @@ pub fn command_line() -> clap::Command {
 /// The personality `gluster-rebalance`.
 pub fn rebalance(args: Vec<OsString>) -> ExitCode {
     let arguments = Arguments::parse_from(std::iter::once("gluster-rebalance".into()).chain(args));
-    tracing_subscriber::fmt().with_ansi(false).with_target(false).with_writer(std::io::stderr).init();
+    if let Err(why) = logging::Log::new("gluster-rebalance").file(arguments.log_file.as_deref()).start() {
+        eprintln!("gluster-rebalance: {why}");
+    }
     let mut state = match std::fs::read_to_string(&arguments.state_file) {
         Ok(text) => NodeState::read(&text),
         Err(why) => {

@@ -1,7 +1,7 @@
 //! The program `mount.glusterfs`: it ends when the volume is mounted, and its daemon goes on.
 
 use std::ffi::OsString;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
@@ -131,15 +131,9 @@ fn log_file(directory: &Path) -> PathBuf {
 
 fn start_log(request: &Request) {
     let path = request.log_file.clone().unwrap_or_else(|| log_file(&request.directory));
-    let _ = path.parent().map(std::fs::create_dir_all);
-    let Ok(file) = OpenOptions::new().create(true).append(true).open(path) else { return };
-    let level = request.log_level.parse().unwrap_or(tracing::level_filters::LevelFilter::INFO);
-    tracing_subscriber::fmt()
-        .with_ansi(false)
-        .with_target(false)
-        .with_max_level(level)
-        .with_writer(file)
-        .init();
+    let log = logging::Log::new(PROGRAM).instance(request.directory.display());
+    // A volume is mounted even if its log cannot be opened.
+    let _ = log.file(Some(&path)).level(request.log_level).start();
 }
 
 /// The volume of a volfile, and its bricks' numbers.

@@ -31,17 +31,17 @@ use std::fs::File;
 use std::net::TcpListener;
 use std::os::unix::net::UnixListener;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
+use std::sync::Arc;
 use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::{CommandFactory, Parser};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
-use tracing_subscriber::EnvFilter;
+use tracing::level_filters::LevelFilter;
 
 use consensus::{Consensus, Kept};
 use gluster_rpc::{Listener, Server};
@@ -73,9 +73,9 @@ struct Arguments {
     /// Write what happens there; `-` for standard error
     #[arg(short = 'l', long, value_name = "FILE")]
     log_file: Option<PathBuf>,
-    /// TRACE, DEBUG, INFO, WARNING, ERROR or CRITICAL
-    #[arg(short = 'L', long, value_name = "LEVEL", default_value = "INFO")]
-    log_level: String,
+    /// TRACE, DEBUG, INFO, WARNING, ERROR, CRITICAL or NONE
+    #[arg(short = 'L', long, value_name = "LEVEL", default_value = "INFO", value_parser = logging::parse_level)]
+    log_level: LevelFilter,
     /// A setting: management.KEY=VALUE
     #[arg(long = "xlator-option", value_name = "KEY=VALUE")]
     options: Vec<String>,
@@ -141,28 +141,6 @@ fn background(args: &[OsString], settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn write_log(arguments: &Arguments, settings: &Settings) -> anyhow::Result<()> {
-    let level = match arguments.log_level.to_lowercase().as_str() {
-        "critical" | "none" => "error".to_owned(),
-        "warning" => "warn".to_owned(),
-        other => other.to_owned(),
-    };
-    let filter = EnvFilter::try_from_env("LOCKSTEP_LOG").unwrap_or_else(|_| EnvFilter::new(level));
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_target(false);
-    let path = arguments.log_file.clone().unwrap_or_else(|| settings.logs.join("glusterd.log"));
-    if path == Path::new("-") {
-        log.with_writer(std::io::stderr).init();
-        return Ok(());
-    }
-    if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
-    }
-    let file = File::options().create(true).append(true).open(&path);
-    let file = file.with_context(|| path.display().to_string())?;
-    log.with_ansi(false).with_writer(Mutex::new(file)).init();
-    Ok(())
-}
-
 /// Where the pool's log is kept.
 fn state_path(settings: &Settings) -> PathBuf {
     settings.directory.join("lockstep/pool")
@@ -174,7 +152,8 @@ fn secret_path(settings: &Settings) -> PathBuf {
 }
 
 fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
-    write_log(arguments, &settings)?;
+    let log_file = arguments.log_file.clone().unwrap_or_else(|| settings.logs.join("glusterd.log"));
+    logging::Log::new("glusterd").file(Some(&log_file)).level(arguments.log_level).start()?;
     crate::end_if_a_thread_does();
     for directory in [settings.directory.join("lockstep"), settings.run.clone()] {
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;

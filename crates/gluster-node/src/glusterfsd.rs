@@ -1,8 +1,6 @@
 //! `glusterfsd`: the process that serves bricks.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::IsTerminal;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
@@ -15,7 +13,6 @@ use gluster_brick::{Brick, Options};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
-use tracing_subscriber::EnvFilter;
 use uuid::Uuid;
 
 use crate::bricks::{Bricks, Served};
@@ -68,13 +65,6 @@ pub fn glusterfsd(args: Vec<OsString>) -> ExitCode {
             return ExitCode::from(error.exit_code() as u8);
         }
     };
-    if let Err(error) = arguments.log_file.as_deref().map_or(Ok(()), log_to) {
-        eprintln!("glusterfsd: {error:#}");
-        return ExitCode::FAILURE;
-    }
-    let filter = EnvFilter::try_from_env("LOCKSTEP_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_target(false);
-    log.with_ansi(std::io::stderr().is_terminal()).with_writer(std::io::stderr).init();
     match serve(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -97,6 +87,7 @@ fn raise_files_max() {
 }
 
 fn serve(arguments: &Arguments) -> anyhow::Result<()> {
+    logging::Log::new("glusterfsd").file(arguments.log_file.as_deref()).start()?;
     crate::end_if_a_thread_does();
     raise_files_max();
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -128,17 +119,13 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
     server.service.answers_through(&server);
     Bricks::look_after(&server);
     let stopped = Arc::clone(&server);
-    let (log_file, volfiles) = (arguments.log_file.clone(), arguments.volfiles.clone());
+    let volfiles = arguments.volfiles.clone();
     // Where glusterd has everything that belongs to processes.
     let run = arguments.socket_file.as_deref().and_then(Path::parent).unwrap_or(Path::new(RUN)).to_owned();
     std::thread::spawn(move || {
         for signal in signals.forever() {
             let outcome = match signal {
-                SIGHUP => log_file
-                    .as_deref()
-                    .map_or(Ok(()), log_to)
-                    .context("the log stays where it is")
-                    .and_then(|()| reload(&stopped.service, &volfiles, &hostname)),
+                SIGHUP => reload(&stopped.service, &volfiles, &hostname),
                 SIGUSR1 => stopped.service.write_statedumps(&run).context("statedump"),
                 _ => return stopped.end(),
             };
@@ -158,13 +145,6 @@ fn reload(bricks: &Bricks, volfiles: &[PathBuf], hostname: &str) -> anyhow::Resu
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
         bricks.reload(number, &text, hostname).with_context(|| path.display().to_string())
     })
-}
-
-/// Standard error is this file from here on.
-fn log_to(path: &Path) -> anyhow::Result<()> {
-    let file = File::options().create(true).append(true).open(path);
-    let file = file.with_context(|| path.display().to_string())?;
-    rustix::stdio::dup2_stderr(file).context("standard error")
 }
 
 /// A socket that nobody else may write to.

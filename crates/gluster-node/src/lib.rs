@@ -12,6 +12,7 @@ pub use glusterfsd::{command_line as glusterfsd_command_line, glusterfsd};
 fn end_if_a_thread_does() {
     std::panic::set_hook(Box::new(|panic| {
         tracing::error!("{panic}");
+        logging::flush();
         std::process::abort();
     }));
 }

@@ -19,15 +19,24 @@ pub struct Witness<'a> {
 /// If a server refuses.
 #[track_caller]
 pub fn start(lab: &TestLab, nodes: &[(&str, &str)], witness: Option<&Witness<'_>>) {
-    let device = witness.map(|witness| format!("    net {{\n      host: {}\n    }}\n", witness.address));
-    let third = witness.map(|witness| witness.server);
-    configure(lab, nodes, third, device.as_deref(), "  secauth: on\n");
+    configure_with_witness(lab, nodes, witness);
     if let Some(witness) = witness {
         daemon(lab, witness.server, "witness");
     }
     for (name, _) in nodes {
         daemon(lab, name, "cluster daemon");
     }
+}
+
+/// The same configuration; nothing is started.
+///
+/// # Panics
+/// If a server refuses.
+#[track_caller]
+pub fn configure_with_witness(lab: &TestLab, nodes: &[(&str, &str)], witness: Option<&Witness<'_>>) {
+    let device = witness.map(|witness| format!("    net {{\n      host: {}\n    }}\n", witness.address));
+    let third = witness.map(|witness| witness.server);
+    configure(lab, nodes, third, device.as_deref(), "  secauth: on\n");
 }
 
 /// The same configuration with a shared disk as the witness; nothing is started.

@@ -67,6 +67,7 @@ const CELLS: &[Cell] = &[
     cell("control", Floor::Port, Product::Ground),
     Cell { name: "observe", floor: Floor::Port, product: Product::Ground, beside: &["control"] },
     Cell { name: "fuse", floor: Floor::Port, product: Product::Ground, beside: &["block"] },
+    cell("logging", Floor::Port, Product::Ground),
     cell("front", Floor::Library, Product::Ground),
     cell("gfs2-fs", Floor::Library, Product::Gfs2),
     cell("gluster-rpc", Floor::Port, Product::Gluster),

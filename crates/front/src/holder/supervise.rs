@@ -92,7 +92,7 @@ type Store = BTreeMap<String, (Vec<u8>, Vec<OwnedFd>)>;
 ///
 /// `stuck` is asked, with the names under which something is kept, if a dead worker does not come to its end.
 ///
-/// To be called from a process with one thread that does nothing else.
+/// To be called from a process that starts no other children.
 ///
 /// # Errors
 /// See `Lost`.
@@ -143,7 +143,7 @@ fn spawn(program: &Path, arguments: &[OsString]) -> io::Result<(Child, OwnedFd)>
     let (ours, theirs) =
         rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
     rustix::io::ioctl_fionbio(&ours, true)?;
-    // Inherited by the child only: this process has one thread, so no other child starts in between.
+    // Inherited by the child only: no other thread of this process starts children.
     rustix::io::fcntl_setfd(&theirs, FdFlags::empty())?;
     let child =
         Command::new(program).args(arguments).env(ENVIRONMENT, theirs.as_raw_fd().to_string()).spawn()?;

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -92,13 +93,12 @@ impl Glusterd {
         let volfile = directory.join(format!("{name}-rebalance.vol"));
         write(&volfile, &graph::rebalance(volume))?;
         fs::create_dir_all(directory.join("rebalance"))?;
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.settings.logs.join(format!("{name}-rebalance.log")))?;
+        let log_path = self.settings.logs.join(format!("{name}-rebalance.log"));
+        fs::create_dir_all(&self.settings.logs)?;
+        let log = File::options().create(true).append(true).mode(0o600).open(&log_path)?;
         let mut command = Command::new(&self.processes.program);
         command.arg0("lockstep").arg("gluster-rebalance").arg("--volfile").arg(volfile);
-        command.arg("--state-file").arg(self.node_state_path(volume));
+        command.arg("--state-file").arg(self.node_state_path(volume)).arg("--log-file").arg(log_path);
         command.arg(format!("--commit-hash={}", task.commit_hash()));
         command.arg(format!("--parallelism={}", parallelism(volume)));
         command.args(task.subvolumes_of(self.id).iter().map(usize::to_string));

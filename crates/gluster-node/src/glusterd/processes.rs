@@ -4,6 +4,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -133,7 +134,7 @@ impl Processes {
         }
         let port = port.map_or_else(|| self.free_port(), Ok)?;
         let address = self.settings.listen_at(port);
-        let log = File::options().create(true).append(true).open(&log_path)?;
+        let log = File::options().create(true).append(true).mode(0o600).open(&log_path)?;
         let mut command = match maker {
             Maker::Lockstep => self.own_brick(volume, brick, address),
             Maker::GlusterFs => self.upstreams_brick(volume, brick, port)?,

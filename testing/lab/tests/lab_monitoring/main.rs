@@ -1,0 +1,78 @@
+//! Logs, metrics, the watch screen and the support bundle, on a systemd server that runs every daemon.
+
+mod logs;
+
+use std::time::Duration;
+
+use testing_lab::cluster::{self, Witness};
+use testing_lab::{TestLab, can_run};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Its first sync outlasts the test.
+const RESOURCE: &str = r#"resource r0 {
+    device /dev/drbd0; disk /dev/xvdb; meta-disk internal;
+    net { cram-hmac-alg sha1; shared-secret "planted-in-drbd"; }
+    disk { c-plan-ahead 0; resync-rate 1M; }
+    on a { address 10.1.0.2:7788; }
+    on b { address 10.1.0.3:7788; }
+}"#;
+
+#[test]
+fn a_server_with_every_daemon_can_be_monitored() {
+    if !can_run("a_server_with_every_daemon_can_be_monitored") {
+        return;
+    }
+    let lab = TestLab::new("monitoring");
+    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    lab.boot_with("This system", "systemd", "a", &["net"]);
+    lab.boot("b", &["net"]);
+    lab.boot("w", &["net"]);
+    logs::configure(&lab);
+    start_gfs2_on_a_mirror(&lab);
+    start_gluster(&lab);
+
+    logs::check(&lab);
+}
+
+fn start_gfs2_on_a_mirror(lab: &TestLab) {
+    let witness = Witness { server: "w", address: "10.1.0.4" };
+    cluster::configure_with_witness(lab, &[("a", "10.1.0.2"), ("b", "10.1.0.3")], Some(&witness));
+    for server in ["a", "b", "w"] {
+        // No node is lost here, however loaded the machine is.
+        lab.inside(server, "sed -i 's/token: .*/token: 3000/' /etc/corosync/corosync.conf");
+    }
+    cluster::daemon(lab, "w", "witness");
+    cluster::daemon(lab, "b", "cluster daemon");
+    lab.inside("a", "systemctl start corosync lockstep-drbd");
+    for server in ["a", "b"] {
+        lab.nova(&["volume-create", "--display-name", server, "1"]);
+        lab.nova(&["volume-attach", server, server, "/dev/xvdb"]);
+        lab.inside(server, &format!("rm -f /etc/drbd.d/*.res; echo '{RESOURCE}' > /etc/drbd.d/r0.res"));
+        lab.inside(server, "drbdadm create-md r0 && drbdadm up r0");
+    }
+    lab.within(PATIENCE, "a", "corosync-quorumtool | grep 'Quorate: *Yes'");
+    lab.within(PATIENCE, "a", "crm configure property stonith-enabled=false");
+    lab.inside("a", "crm configure primitive dlm ocf:pacemaker:controld && crm configure clone dlms dlm");
+    lab.within(PATIENCE, "a", "crm status | grep 'Started: . a b'");
+    lab.inside(
+        "a",
+        "set -e; drbdadm wait-connect r0; drbdadm primary --force r0
+         mkfs.gfs2 -O -K -J 8 -j 1 -t lab:shared -p lock_dlm /dev/drbd0 32768
+         mkdir -p /mnt/shared; mount -t gfs2 /dev/drbd0 /mnt/shared",
+    );
+}
+
+/// A replicated volume that is mounted on `a`, and a distributed one whose rebalance waits for a stopped brick.
+fn start_gluster(lab: &TestLab) {
+    lab.inside("b", "mkdir -p /bricks && glusterd");
+    lab.inside(
+        "a",
+        "set -e; mkdir -p /bricks /mnt/www; systemctl start glusterd; gluster peer probe 10.1.0.3
+         gluster --mode=script volume create www replica 2 10.1.0.2:/bricks/www 10.1.0.3:/bricks/www force
+         gluster volume create archive 10.1.0.2:/bricks/archive 10.1.0.3:/bricks/archive force
+         gluster volume start www; gluster volume start archive; mount -t glusterfs 10.1.0.2:/www /mnt/www",
+    );
+    lab.inside("b", "kill -STOP $(cat /run/gluster/vols/archive/*.pid)");
+    lab.inside("a", "gluster volume rebalance archive start");
+}
