@@ -223,6 +223,12 @@ pub const PERSONALITIES: &[Personality] = &[
         link: None,
     },
     Personality {
+        name: "bundle",
+        entry: bundle::bundle,
+        description: "Write a support archive with secrets removed",
+        link: None,
+    },
+    Personality {
         name: "nova",
         entry: lab::nova,
         description: "Servers, networks and volumes on this machine",

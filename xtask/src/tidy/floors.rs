@@ -81,6 +81,7 @@ const CELLS: &[Cell] = &[
     cell("gluster-mount", Floor::Top, Product::Gluster),
     cell("gluster-node", Floor::Top, Product::Gluster),
     cell("gluster-tools", Floor::Top, Product::Gluster),
+    cell("bundle", Floor::Top, Product::Ground),
     cell("lab", Floor::Top, Product::Ground),
     cell("siege", Floor::Top, Product::Ground),
     cell("status", Floor::Top, Product::Ground),

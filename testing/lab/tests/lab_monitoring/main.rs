@@ -1,5 +1,6 @@
 //! Logs, metrics, the watch screen and the support bundle, on a systemd server that runs every daemon.
 
+mod bundle;
 mod logs;
 
 use std::time::Duration;
@@ -33,6 +34,8 @@ fn a_server_with_every_daemon_can_be_monitored() {
     start_gluster(&lab);
 
     logs::check(&lab);
+    lab.inside("b", "kill -CONT $(cat /run/gluster/vols/archive/*.pid)");
+    bundle::check(&lab);
 }
 
 fn start_gfs2_on_a_mirror(lab: &TestLab) {
