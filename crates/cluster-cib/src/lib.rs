@@ -3,12 +3,16 @@
 //! The XML ([`Element`]) is what is kept, with everything in it that nobody here understands. [`crm`] writes it in the words of crm
 //! shell and reads them, [`meaning`] tells what is wanted.
 
+mod adjust;
 pub mod crm;
 mod element;
 mod meaning;
+mod redact;
 
+pub use adjust::{adjust, find_resource};
 pub use element::{Element, NotXml};
 pub use meaning::{ACCEPTS_DATA_LOSS, Told, meaning, score};
+pub use redact::{HIDDEN, redact};
 
 /// Pacemaker refuses a configuration with a greater one than its own: this one is of 1.1.16 and all that came after it.
 const FEATURE_SET: &str = "3.0.11";

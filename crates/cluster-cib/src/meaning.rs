@@ -113,7 +113,7 @@ pub fn score(text: &str) -> Option<i32> {
     }
 }
 
-fn role(text: &str) -> Option<Role> {
+pub(crate) fn role(text: &str) -> Option<Role> {
     match text.to_ascii_lowercase().as_str() {
         "stopped" => Some(Role::Stopped),
         "started" | "slave" | "unpromoted" => Some(Role::Started),

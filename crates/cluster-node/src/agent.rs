@@ -22,7 +22,7 @@ pub fn run(device: &FenceDevice, node: &str) -> Result<(), String> {
     let ended = finish(&mut Command::new(agent), &told, PATIENCE).map_err(|why| format!("{agent}: {why}"))?;
     match ended.status {
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(format!("{agent}: {status}: {}", ended.said)),
+        Some(status) => Err(format!("{agent}: {status}: {}", ended.said_without_secrets(&device.options))),
         None => Err(format!("{agent}: not done within {} s", PATIENCE.as_secs())),
     }
 }
@@ -39,7 +39,7 @@ mod tests {
     fn an_agent_is_told_everything_and_its_status_counts() {
         let folder = tempfile::tempdir().unwrap();
         let agent = folder.path().join("fence_test");
-        let script = "#!/bin/sh\nsort > $(dirname $0)/told\ngrep -q port=1 $(dirname $0)/told && exit 0\necho no such port >&2\nexit 1\n";
+        let script = "#!/bin/sh\nsort > $(dirname $0)/told\ngrep -q port=1 $(dirname $0)/told && exit 0\ngrep passwd $(dirname $0)/told\necho no such port >&2\nexit 1\n";
         std::fs::write(&agent, script).unwrap();
         std::fs::set_permissions(&agent, std::fs::Permissions::from_mode(0o755)).unwrap();
         let device = |port: &str| FenceDevice {
@@ -54,6 +54,9 @@ mod tests {
             "action=off\nnodename=b\nport=1\n"
         );
         assert!(run(&device("2"), "b").unwrap_err().ends_with("no such port"));
+        let mut talkative = device("2");
+        talkative.options.insert("passwd".into(), "hunter2".into());
+        assert!(run(&talkative, "b").unwrap_err().contains("passwd=_hidden_\n"));
         let absent = FenceDevice { agent: "fence_absent".into(), options: Default::default() };
         assert!(run(&absent, "b").unwrap_err().starts_with("fence_absent: "));
     }

@@ -25,7 +25,7 @@ use crate::node::Node;
 use crate::resources::{Leader, Member};
 use crate::wire::Envelope;
 use crate::witness_disk::{self, Disk};
-use crate::{fence, mirrors, watchdog};
+use crate::{fence, mirrors, roles, watchdog};
 
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -203,9 +203,15 @@ fn daemon(has_corosync: bool) -> Result<(), String> {
     let (signalled, ends) = (signals.handle(), AtomicBool::new(false));
     let ran = std::thread::scope(|scope| {
         let (node, member, locks, ends) = (&node, &member, &locks, &ends);
-        let serving = scope.spawn(|| questions.serve(|_, request| node.answer(request)));
-        let managing = scope.spawn(|| orders.serve(|_, request| member.answer(request)));
-        let locked = scope.spawn(|| locking.serve(|_, request| locks.answer(request)));
+        let serving =
+            scope.spawn(|| questions.serve_with_roles(roles::membership, |_, request| node.answer(request)));
+        let managing = scope.spawn(|| {
+            orders.serve_with_roles(roles::resources, |peer, request| {
+                roles::redacted(member.answer(request), peer.role)
+            })
+        });
+        let locked =
+            scope.spawn(|| locking.serve_with_roles(roles::locks, |_, request| locks.answer(request)));
         scope.spawn(move || node.fence_lost(losses, ends));
         scope.spawn(|| node.remember(&memory, ends));
         for calls in &calls {
@@ -252,7 +258,7 @@ fn daemon(has_corosync: bool) -> Result<(), String> {
 
 fn bind(socket: &Path) -> Result<Server, String> {
     if let Some(folder) = socket.parent() {
-        std::fs::create_dir_all(folder).map_err(|why| format!("{}: {why}", folder.display()))?;
+        control::create_socket_directory(folder).map_err(|why| format!("{}: {why}", folder.display()))?;
     }
     Server::bind(socket).map_err(|why| why.to_string())
 }

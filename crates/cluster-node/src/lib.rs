@@ -18,6 +18,7 @@ mod node;
 mod party;
 mod program;
 mod resources;
+mod roles;
 mod watchdog;
 mod wire;
 mod witness;

@@ -1,5 +1,6 @@
 //! Agents of all kinds are programs that may hang, and leave others behind that hold what they had open.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Seek, Write};
 use std::os::unix::process::CommandExt;
@@ -13,12 +14,24 @@ use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 /// Of what it said the end is kept.
 const SAID_BYTES_MAX: usize = 4096;
 
+/// Parts of the names that agents give to secret parameters.
+const SECRET_NAMES: [&str; 6] = ["pass", "secret", "token", "key", "credential", "community"];
+
 /// How a program ended.
 pub struct Ended {
     /// None: it was not done in time, and has been killed with all that it had started.
     pub status: Option<ExitStatus>,
     /// On both of its outputs.
-    pub said: String,
+    said: String,
+}
+
+impl Ended {
+    /// The end of its output, for logs: the values of `parameters` whose names suggest a secret are hidden.
+    pub fn said_without_secrets(&self, parameters: &BTreeMap<String, String>) -> String {
+        let is_secret = |name: &str| SECRET_NAMES.iter().any(|part| name.to_lowercase().contains(part));
+        let secrets = parameters.iter().filter(|(name, value)| is_secret(name) && !value.is_empty());
+        secrets.fold(self.said.clone(), |said, (_, value)| said.replace(value, cluster_cib::HIDDEN))
+    }
 }
 
 /// Runs a program to its end, or for so long.

@@ -18,6 +18,8 @@ pub enum Request {
         /// The whole `<cib>`.
         cib: String,
     },
+    /// A routine change of the CIB.
+    Adjust(Adjustment),
     /// Failures are forgotten, and everything is looked for anew: of one resource, or of all; on one node, or on all.
     CleanUp {
         /// A primitive's name.
@@ -37,6 +39,28 @@ pub enum Request {
         /// More is better.
         score: Option<i32>,
     },
+}
+
+/// A change of where and whether resources run. It cannot change what they are, so operators may make it.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub enum Adjustment {
+    /// Sets a resource's `target-role`, or removes it.
+    TargetRole(String, Option<String>),
+    /// Sets a resource's `is-managed`.
+    Managed(String, bool),
+    /// Replaces the constraints of a resource's earlier moves by this one, or by none.
+    Move(String, Option<Move>),
+    /// Sets a node's `standby`.
+    Standby(String, bool),
+}
+
+/// Where a resource is moved.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub enum Move {
+    /// To this node.
+    To(String),
+    /// Away from this node.
+    From(String),
 }
 
 /// The answer.

@@ -38,7 +38,10 @@ pub fn cibadmin(args: Vec<OsString>) -> ExitCode {
         Ok(line) => line,
         Err(error) => return crate::misread(&error),
     };
-    crate::ended("cibadmin", if line.replace { replace(&line) } else { query(line.scope.as_deref()) })
+    crate::ended_as_pacemaker(
+        "cibadmin",
+        if line.replace { replace(&line) } else { query(line.scope.as_deref()) },
+    )
 }
 
 fn query(scope: Option<&str>) -> Result<(), String> {

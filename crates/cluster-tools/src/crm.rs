@@ -7,11 +7,11 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use cluster_cib::{Element, crm as words};
+use cluster_cib::find_resource;
 use cluster_resources::Role;
-use cluster_resources::admin::{Request, Status};
+use cluster_resources::admin::{Adjustment, Move, Request, Status};
 
-use crate::manager::{self, change};
+use crate::manager;
 
 /// What `--help` prints.
 pub const USAGE: &str = "\
@@ -89,7 +89,7 @@ pub fn crm_mon(args: Vec<OsString>) -> ExitCode {
         }
         ref words if words.iter().all(|word| ONCE.contains(word) || WITH_INACTIVE.contains(word)) => {
             let is_full = words.iter().any(|word| WITH_INACTIVE.contains(word));
-            crate::ended("crm_mon", print_status(is_full))
+            crate::ended_as_pacemaker("crm_mon", print_status(is_full))
         }
         _ => {
             eprint!("{CRM_MON_USAGE}");
@@ -121,81 +121,34 @@ fn settle() -> Result<(), String> {
     Ok(())
 }
 
-/// The resource, group or clone of this name.
-fn find<'a>(cib: &'a mut Element, id: &str) -> Result<&'a mut Element, String> {
-    let resources = cib.child_mut("configuration").child_mut("resources");
-    words::find_mut(resources, id).ok_or_else(|| format!("there is no resource `{id}`"))
-}
-
-fn set_meta(id: &str, name: &str, value: &str) -> Result<(), String> {
-    change(|cib| {
-        find(cib, id)?.set_pair("meta_attributes", name, Some(value));
-        Ok(())
-    })
-}
-
-/// Constraints that `move` makes, and `clear` removes.
-fn forget_moves(cib: &mut Element, id: &str) {
-    let own = [format!("cli-prefer-{id}"), format!("cli-ban-{id}-on-")];
-    let constraints = cib.child_mut("configuration").child_mut("constraints");
-    constraints
-        .children
-        .retain(|constraint| constraint.id() != own[0] && !constraint.id().starts_with(&own[1]));
+fn adjust(adjustment: Adjustment) -> Result<(), String> {
+    manager::ask(&Request::Adjust(adjustment)).map(drop)
 }
 
 fn resource(args: &[&str]) -> Result<(), String> {
+    let target =
+        |id: &str, role: Option<&str>| adjust(Adjustment::TargetRole(id.into(), role.map(Into::into)));
+    let manage = |id: &str, is_managed| adjust(Adjustment::Managed(id.into(), is_managed));
+    let relocate = |id: &str, place| adjust(Adjustment::Move(id.into(), place));
     match args {
-        ["start", id] => set_meta(id, "target-role", "Started"),
-        ["stop", id] => set_meta(id, "target-role", "Stopped"),
-        ["promote", id] => set_meta(id, "target-role", "Master"),
-        ["demote", id] => set_meta(id, "target-role", "Slave"),
-        ["manage", id] => set_meta(id, "is-managed", "true"),
-        ["unmanage", id] => set_meta(id, "is-managed", "false"),
+        ["start", id] => target(id, Some("Started")),
+        ["stop", id] => target(id, Some("Stopped")),
+        ["promote", id] => target(id, Some("Master")),
+        ["demote", id] => target(id, Some("Slave")),
+        ["manage", id] => manage(id, true),
+        ["unmanage", id] => manage(id, false),
         ["restart", id] => {
-            let before = manager::status().and_then(|status| manager::cib(&status))?;
-            set_meta(id, "target-role", "Stopped")?;
+            let mut before = manager::cib(&manager::status()?)?;
+            target(id, Some("Stopped"))?;
             settle()?;
-            change(|cib| {
-                let old =
-                    find(&mut before.clone(), id)?.pair("meta_attributes", "target-role").map(str::to_owned);
-                find(cib, id)?.set_pair("meta_attributes", "target-role", old.as_deref());
-                Ok(())
-            })
+            target(id, find_resource(&mut before, id)?.pair("meta_attributes", "target-role"))
         }
-        ["move" | "migrate", id, node @ ..] if node.len() <= 1 => {
-            let status = manager::status()?;
-            let current = nodes_of(&status, id)?;
-            change(|cib| {
-                find(cib, id)?;
-                forget_moves(cib, id);
-                let constraint = match node.first() {
-                    Some(node) if status.nodes.iter().any(|known| known == node) => {
-                        Element::new("rsc_location")
-                            .with("id", format!("cli-prefer-{id}"))
-                            .with("rsc", *id)
-                            .with("score", "INFINITY")
-                            .with("node", *node)
-                    }
-                    Some(node) => return Err(format!("there is no node `{node}`")),
-                    None => {
-                        let node =
-                            current.first().ok_or_else(|| format!("`{id}` does not run: say where to"))?;
-                        Element::new("rsc_location")
-                            .with("id", format!("cli-ban-{id}-on-{node}"))
-                            .with("rsc", *id)
-                            .with("score", "-INFINITY")
-                            .with("node", node.as_str())
-                    }
-                };
-                cib.child_mut("configuration").child_mut("constraints").children.push(constraint);
-                Ok(())
-            })
+        ["move" | "migrate", id, node] => relocate(id, Some(Move::To((*node).to_owned()))),
+        ["move" | "migrate", id] => {
+            let node = nodes_of(&manager::status()?, id)?.into_iter().next();
+            relocate(id, Some(Move::From(node.ok_or_else(|| format!("`{id}` does not run: say where to"))?)))
         }
-        ["clear" | "unmove" | "unmigrate", id] => change(|cib| {
-            find(cib, id)?;
-            forget_moves(cib, id);
-            Ok(())
-        }),
+        ["clear" | "unmove" | "unmigrate", id] => relocate(id, None),
         ["cleanup", rest @ ..] if rest.len() <= 2 => {
             let [resource, node] = [0, 1].map(|at| rest.get(at).map(|word| (*word).to_owned()));
             manager::ask(&Request::CleanUp { resource, node }).map(drop)
@@ -215,7 +168,7 @@ fn resource(args: &[&str]) -> Result<(), String> {
 /// Where a resource, or the last of a group, runs.
 fn nodes_of(status: &Status, id: &str) -> Result<Vec<String>, String> {
     let mut cib = manager::cib(status)?;
-    let found = find(&mut cib, id)?;
+    let found = find_resource(&mut cib, id)?;
     let inner = found.descendants().into_iter().rfind(|element| element.name == "primitive");
     let inner = inner.ok_or_else(|| format!("there is nothing in `{id}`"))?.id();
     let runs =
@@ -224,20 +177,14 @@ fn nodes_of(status: &Status, id: &str) -> Result<Vec<String>, String> {
 }
 
 fn node(args: &[&str]) -> Result<(), String> {
-    let set = |standby: &str, node: &[&str]| {
+    let set = |standby: bool, node: &[&str]| {
         let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let node = node.first().map_or(own, |node| (*node).to_owned());
-        change(|cib| {
-            let nodes = cib.child_mut("configuration").child_mut("nodes");
-            let found = nodes.children.iter_mut().find(|known| known.get("uname") == Some(&node));
-            let found = found.ok_or_else(|| format!("there is no node `{node}`"))?;
-            found.set_pair("instance_attributes", "standby", Some(standby));
-            Ok(())
-        })
+        adjust(Adjustment::Standby(node, standby))
     };
     match args {
-        ["standby", node @ ..] if node.len() <= 1 => set("on", node),
-        ["online", node @ ..] if node.len() <= 1 => set("off", node),
+        ["standby", node @ ..] if node.len() <= 1 => set(true, node),
+        ["online", node @ ..] if node.len() <= 1 => set(false, node),
         ["fence", node] => manager::ask(&Request::Fence { node: (*node).to_owned() }).map(drop),
         ["show" | "status"] => {
             let status = manager::status()?;

@@ -37,7 +37,7 @@ pub fn command_line() -> clap::Command {
 /// Both personalities.
 pub fn crm_attribute(args: Vec<OsString>) -> ExitCode {
     match CommandLine::try_parse_from(args) {
-        Ok(line) => crate::ended("crm_attribute", tell(&line)),
+        Ok(line) => crate::ended_as_pacemaker("crm_attribute", tell(&line)),
         Err(error) => crate::misread(&error),
     }
 }

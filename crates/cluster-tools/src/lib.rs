@@ -14,11 +14,12 @@ pub mod ocf;
 mod quorumtool;
 
 use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use cluster_engine::admin::{Reply, Request, Status};
-use control::Client;
+use control::{Client, ControlError, PERMISSION_DENIED};
 
 pub use cfgtool::{USAGE as CFGTOOL_USAGE, corosync_cfgtool};
 pub use cibadmin::{cibadmin, command_line as cibadmin_command_line};
@@ -31,10 +32,25 @@ pub use quorumtool::{USAGE as QUORUMTOOL_USAGE, corosync_quorumtool};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How things are; nothing where there is no daemon.
+/// `CRM_EX_INSUFFICIENT_PRIV`.
+const EXIT_INSUFFICIENT_PRIVILEGES: u8 = 4;
+
+fn connect(socket: &Path) -> Result<Client, String> {
+    Client::connect(socket, CONNECT_TIMEOUT).map_err(|why| match why {
+        ControlError::NotRunning { .. } => format!("the cluster's daemon does not run on this node: {why}"),
+        why => why.to_string(),
+    })
+}
+
+/// How things are; nothing where there is no daemon. A refusal is printed, for the originals' messages do not explain it.
 fn status() -> Option<Status> {
-    let mut daemon = Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT).ok()?;
-    match daemon.call(&Request::Status) {
+    let daemon = Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT);
+    if let Err(why) = &daemon
+        && why.is_permission_denied()
+    {
+        eprintln!("{why}");
+    }
+    match daemon.ok()?.call(&Request::Status) {
         Ok(Reply::Status(status)) => Some(status),
         _ => None,
     }
@@ -67,6 +83,13 @@ fn misread(error: &clap::Error) -> ExitCode {
     // Help on a closed pipe is nobody's loss.
     let _ = error.print();
     ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
+}
+
+/// [`ended`] for Pacemaker's tools, which have an exit status for a lack of privileges.
+fn ended_as_pacemaker(program: &str, result: Result<(), String>) -> ExitCode {
+    let is_denied = result.as_ref().is_err_and(|why| why.starts_with(PERMISSION_DENIED));
+    let status = ended(program, result);
+    if is_denied { EXIT_INSUFFICIENT_PRIVILEGES.into() } else { status }
 }
 
 fn ended(program: &str, result: Result<(), String>) -> ExitCode {

@@ -1,21 +1,15 @@
 //! The resource manager of this node, as the tools ask it.
 
-use std::time::Duration;
-
 use cluster_cib::{Element, meaning};
 use cluster_resources::admin::{Reply, Request, Status};
 use cluster_resources::decide;
-use control::Client;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks it.
 ///
 /// # Errors
 /// What it refuses, and why.
 pub fn ask(request: &Request) -> Result<Reply, String> {
-    let mut daemon = Client::connect(&cluster_conf::resources_socket(), CONNECT_TIMEOUT)
-        .map_err(|why| format!("the cluster's daemon does not run on this node: {why}"))?;
+    let mut daemon = crate::connect(&cluster_conf::resources_socket())?;
     match daemon.call(request) {
         Ok(Reply::Refused(why)) => Err(why),
         Ok(reply) => Ok(reply),

@@ -17,6 +17,7 @@ use signal_hook::iterator::Signals;
 use crate::handlers;
 use crate::kept::Keeper;
 use crate::registry::Registry;
+use crate::roles;
 
 /// What `lockstep drbd --help` prints.
 pub const USAGE: &str = "\
@@ -171,7 +172,7 @@ fn work() -> ExitCode {
 fn serve() -> io::Result<()> {
     let run = run_directory();
     let own = run.join("drbd");
-    std::fs::create_dir_all(&own)?;
+    control::create_socket_directory(&own)?;
     std::fs::create_dir_all(run.join("proc"))?;
     let holder = Holder::from_env()?;
     protect_from_reclaim();
@@ -197,7 +198,7 @@ fn serve() -> io::Result<()> {
     })?;
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "serving");
     readiness::tell("READY=1");
-    server.serve(|_peer, command: Command| {
+    server.serve_with_roles(roles::access, |peer, command: Command| {
         let upgrade = matches!(command, Command::Upgrade);
         let stop = matches!(command, Command::Shutdown);
         let response = registry.command(command);
@@ -209,7 +210,7 @@ fn serve() -> io::Result<()> {
             // Nothing is under way.
             make_way();
         }
-        response
+        roles::redacted(response, peer.role)
     })?;
     let _ = std::fs::remove_file(socket_path());
     let _ = std::fs::remove_file(run.join("proc/drbd"));

@@ -18,6 +18,7 @@ mod peer_socket;
 mod registry;
 pub mod resync_groups;
 mod ring;
+mod roles;
 pub mod shell;
 pub mod worker;
 

@@ -10,6 +10,7 @@ pub mod setup_option;
 mod shell;
 mod stages;
 mod step;
+mod unprivileged;
 mod verb;
 
 use std::ffi::OsString;
@@ -71,6 +72,9 @@ fn run(cli: &Cli) -> Result<u8, u8> {
         true => drbd_conf::load_also(&path, cli.config_to_test.as_deref()),
         false => drbd_conf::load_default(cli.config_to_test.as_deref()),
     };
+    if loaded.as_ref().is_err_and(|invalid| unprivileged::applies(cli, &invalid.render(false))) {
+        return unprivileged::run(cli).map_err(|error| execute::report(&error));
+    }
     let mut config = loaded.map_err(|invalid| {
         eprint!("{}", invalid.render(has_colour()));
         // As the original: what cannot be read is no configuration with mistakes.

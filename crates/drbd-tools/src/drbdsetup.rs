@@ -104,6 +104,17 @@ pub fn drbdsetup(args: Vec<OsString>) -> ExitCode {
     }
 }
 
+/// Runs one command in this process, for drbdadm; its exit status.
+pub(crate) fn call(verb: &str, words: &[String]) -> Result<u8, crate::session::SessionError> {
+    match parse(verbs::find(verb).expect("drbdadm names a command of drbdsetup"), words) {
+        Ok(call) => run::run(&call),
+        Err(Mistake::Missing(what) | Mistake::Wrong(what)) => {
+            eprintln!("{what}");
+            Ok(EXIT_OTHER)
+        }
+    }
+}
+
 /// Says that there is no such command.
 fn unknown(word: &str) -> ExitCode {
     if word.is_empty() {

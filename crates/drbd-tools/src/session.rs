@@ -1,8 +1,7 @@
 //! The way to the daemon.
 
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -194,7 +193,7 @@ pub fn sync_command(verb: &str, minor: u32) -> Command {
 /// manager.
 fn spawn(error_path: &std::path::Path) -> io::Result<Child> {
     if let Some(directory) = error_path.parent() {
-        DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
+        control::create_socket_directory(directory)?;
     }
     let mut command = std::process::Command::new(std::env::current_exe()?);
     command

@@ -100,9 +100,7 @@ pub fn listen(path: &Path) -> io::Result<OwnedFd> {
         }
         std::fs::remove_file(path)?;
     }
-    let listener = UnixListener::bind(path)?;
-    std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
-    Ok(listener.into())
+    control::bind_private(path).map(OwnedFd::from)
 }
 
 /// Where a device is served as NBD that is also the `file` of a `FuseFile`: beside the directory on which that is mounted.

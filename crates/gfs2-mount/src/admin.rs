@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use control::{ControlError, Server, Stopper};
+use control::{ControlError, Role, Server, Stopper};
 use front::holder::make_way;
 use gfs2_fs::admin::{Reply, Request, socket};
 use rustix::fs::{major, minor};
@@ -21,6 +21,19 @@ fn system(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ControlE
 pub fn path(device: &Path) -> Result<PathBuf, ControlError> {
     let number = std::fs::metadata(device).map_err(system("look at", device))?.rdev();
     Ok(socket(&format!("{}:{}", major(number), minor(number))))
+}
+
+fn required_role(order: &Order) -> Role {
+    match order {
+        Order::Remount { .. } => Role::Admin,
+        Order::FileSystem(request) => match request {
+            Request::Quotas => Role::View,
+            Request::Limit(..) | Request::Warn(..) | Request::Freeze | Request::Thaw => Role::Operate,
+            Request::Used(..) | Request::Grow { .. } | Request::AddJournal { .. } | Request::Upgrade => {
+                Role::Admin
+            }
+        },
+    }
 }
 
 /// Takes requests about one mount.
@@ -40,7 +53,7 @@ impl Admin {
     fn try_open(device: &Path, left: Option<OwnedFd>) -> Result<Self, ControlError> {
         let path = path(device)?;
         let folder = path.parent().expect("it is in a folder of its own");
-        std::fs::create_dir_all(folder).map_err(system("make", folder))?;
+        control::create_socket_directory(folder).map_err(system("make", folder))?;
         Ok(Self { server: left.map_or_else(|| Server::bind(&path), Server::inherit)?, path })
     }
 
@@ -56,7 +69,7 @@ impl Admin {
 
     /// Answers until it is stopped.
     pub fn serve(&self, answer: impl Fn(Order) -> Reply + Sync) {
-        let served = self.server.serve(|_, order: Order| {
+        let served = self.server.serve_with_roles(required_role, |_, order: Order| {
             let is_upgrade = matches!(order, Order::FileSystem(Request::Upgrade));
             let reply = answer(order);
             if is_upgrade && matches!(reply, Reply::Done) {

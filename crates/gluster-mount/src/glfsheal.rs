@@ -172,7 +172,10 @@ fn volfile(source: Source<'_>, name: &str) -> Result<String, Failure> {
         }
     };
     let unreachable = |_| Failure(Errno::NOTCONN, format!("{name}: Not able to fetch volfile from glusterd"));
-    let mut stream = UnixStream::connect(socket).map_err(unreachable)?;
+    let mut stream = UnixStream::connect(socket).map_err(|why| match why.kind() {
+        io::ErrorKind::PermissionDenied => Failure(Errno::PERM, format!("{name}: permission denied: only root may read the bricks; `gluster volume heal {name} statistics heal-count` needs the view role only")),
+        _ => unreachable(why),
+    })?;
     stream.set_read_timeout(Some(PATIENCE)).map_err(unreachable)?;
     let mut fetch = |key: &str| fetch_volfile(&mut stream, "glusterd", key);
     // The daemon's volfile has nothing above the replica sets, so it serves for sharded volumes too.

@@ -4,7 +4,6 @@
 mod healer;
 
 use std::ffi::OsString;
-use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -107,7 +106,7 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
     if let Some(path) = &arguments.socket_file {
         // Whoever was here before has left it.
         let _ = std::fs::remove_file(path);
-        listeners.push(Listener::Unix(UnixListener::bind(path).map_err(at(path))?));
+        listeners.push(Listener::Unix(control::bind_private(path).map_err(at(path))?));
     }
     let orders = Server::new(healer::Healer::new(volume, arguments.server_id), listeners)
         .map_err(|why| format!("threads: {why}"))?;

@@ -9,7 +9,8 @@ mod orders;
 mod speed;
 mod volfile;
 
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
@@ -172,7 +173,10 @@ impl Bricks {
             text += &format!("\n{}DUMP-END-TIME: {time}\n", brick.dump());
             let name = served.name.trim_start_matches('/').replace('/', "-");
             let name = format!("{name}.{}.dump.{}", std::process::id(), now.as_second());
-            std::fs::write(directory.join(name), text)?;
+            // The umask is 0 here.
+            let mut options = std::fs::File::options();
+            options.write(true).create(true).truncate(true).mode(0o600);
+            options.open(directory.join(name))?.write_all(text.as_bytes())?;
         }
         Ok(())
     }

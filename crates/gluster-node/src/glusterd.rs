@@ -7,6 +7,7 @@ mod disks;
 mod folders;
 mod healing;
 mod keeper;
+mod local_user;
 mod membership;
 mod movers;
 mod names;
@@ -16,6 +17,7 @@ mod peers;
 mod processes;
 mod rebalancing;
 mod replacing;
+mod roles;
 mod server;
 mod service;
 mod settings;
@@ -29,7 +31,6 @@ mod watchers;
 use std::ffi::OsString;
 use std::fs::File;
 use std::net::TcpListener;
-use std::os::unix::net::UnixListener;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
@@ -164,7 +165,7 @@ fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
     let port = TcpListener::bind(address).with_context(|| format!("cannot listen at {address}"))?;
     let _ = std::fs::remove_file(&settings.socket);
     let local =
-        UnixListener::bind(&settings.socket).with_context(|| settings.socket.display().to_string())?;
+        control::bind_private(&settings.socket).with_context(|| settings.socket.display().to_string())?;
 
     let id = takeover::identity(&settings)?;
     let state = state_path(&settings);
@@ -217,7 +218,7 @@ fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
     });
     std::thread::scope(|scope| {
         scope.spawn(|| server.run(THREADS));
-        control.serve(|_peer, request| glusterd.order(request))
+        control.serve_with_roles(roles::required, |_peer, request| glusterd.order(request))
     })?;
     glusterd.consensus().end();
     tracing::info!("ends; bricks go on");

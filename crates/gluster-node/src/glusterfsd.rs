@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -92,7 +91,6 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
     raise_files_max();
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let hostname = arguments.hostname.clone().unwrap_or(hostname);
-    // Before everybody may do everything with new files.
     let orders = arguments.socket_file.as_deref().map(own_socket).transpose()?;
     // Which permissions new files get is the clients' business.
     rustix::process::umask(rustix::fs::Mode::empty());
@@ -155,6 +153,5 @@ fn own_socket(path: &Path) -> anyhow::Result<Listener> {
         }
         _ => {}
     }
-    rustix::process::umask(rustix::fs::Mode::from_bits_truncate(0o077));
-    UnixListener::bind(path).map(Listener::Unix).with_context(|| path.display().to_string())
+    control::bind_private(path).map(Listener::Unix).with_context(|| path.display().to_string())
 }

@@ -32,7 +32,7 @@ const STATE: &str = "/run/resource-agents";
 /// From the file system.
 pub fn offer_tools() -> std::io::Result<()> {
     let program = std::fs::read_link("/proc/self/exe")?;
-    std::fs::create_dir_all(tools())?;
+    control::create_socket_directory(&tools())?;
     std::fs::create_dir_all(STATE)?;
     TOOLS.iter().try_for_each(|name| {
         let link = tools().join(name);
@@ -124,7 +124,7 @@ pub fn notify(primitive: &Primitive, notice: Notice<'_>) {
     command.env("OCF_RESKEY_CRM_meta_notify_type", when);
     command.env("OCF_RESKEY_CRM_meta_notify_operation", operation);
     command.env(format!("OCF_RESKEY_CRM_meta_notify_{operation}_uname"), node);
-    ended(&mut command, timeout);
+    ended(&mut command, primitive, timeout);
 }
 
 fn ocf(primitive: &Primitive, operation: Operation, timeout: Duration, members: &[String]) -> Outcome {
@@ -133,7 +133,7 @@ fn ocf(primitive: &Primitive, operation: Operation, timeout: Duration, members: 
         let name = parts.into_iter().flatten().collect::<Vec<_>>().join(":");
         return Outcome { status: Some(status::INSTALLED), said: format!("there is no agent {name}") };
     };
-    ended(command.arg(operation.name()), timeout)
+    ended(command.arg(operation.name()), primitive, timeout)
 }
 
 /// What runs an agent, without the action; none if there is no such agent.
@@ -174,12 +174,12 @@ fn ocf_command(primitive: &Primitive, timeout: Duration, members: &[String]) -> 
     Some(command)
 }
 
-fn ended(command: &mut Command, timeout: Duration) -> Outcome {
+fn ended(command: &mut Command, primitive: &Primitive, timeout: Duration) -> Outcome {
     match finish(command, "", timeout) {
         // One that was killed by a signal has failed like any other.
         Ok(ended) => Outcome {
             status: ended.status.map(|status| status.code().unwrap_or(status::GENERIC)),
-            said: last_words(&ended.said),
+            said: last_words(&ended.said_without_secrets(&primitive.parameters)),
         },
         Err(why) => Outcome { status: Some(status::GENERIC), said: why.to_string() },
     }
@@ -207,7 +207,7 @@ fn service(primitive: &Primitive, operation: Operation, timeout: Duration) -> Ou
     };
     let until = Instant::now() + timeout;
     loop {
-        let outcome = ended(Command::new("systemctl").args([word, &primitive.agent]), timeout);
+        let outcome = ended(Command::new("systemctl").args([word, &primitive.agent]), primitive, timeout);
         if operation != Operation::Monitor || outcome.status.is_none_or(|status| status == status::SUCCESS) {
             return outcome;
         }

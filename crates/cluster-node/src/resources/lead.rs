@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cluster_cib::{Element, meaning};
 use cluster_engine::dlm::Sharing;
-use cluster_resources::admin::{Reply, Request, Status};
+use cluster_resources::admin::{Adjustment, Reply, Request, Status};
 use cluster_resources::{Command, Condition, Instance, Report, Role, decide};
 use jiff::Zoned;
 
@@ -317,6 +317,10 @@ impl Lead<'_> {
                 self.fence(&node);
                 Some(Reply::Done)
             }
+            Request::Adjust(adjustment) => match self.adjusted(&adjustment) {
+                Ok(configure) => self.answer(member, question, configure),
+                Err(why) => Some(Reply::Refused(why)),
+            },
             Request::Configure { epoch, cib } => match self.configure(member, epoch, &cib) {
                 Ok(cib) => {
                     self.waiting.push(Waiting { member: member.to_owned(), question, cib });
@@ -325,6 +329,14 @@ impl Lead<'_> {
                 Err(why) => Some(Reply::Refused(why)),
             },
         }
+    }
+
+    /// The request that replaces the CIB by an adjusted copy.
+    fn adjusted(&self, adjustment: &Adjustment) -> Result<Request, String> {
+        let mut cib = self.cib.clone().ok_or("the cluster is just forming: try again")?;
+        cluster_cib::adjust(&mut cib, adjustment, &self.status().nodes)?;
+        let [_, epoch, _] = version(&cib);
+        Ok(Request::Configure { epoch, cib: cib.to_string() })
     }
 
     /// That it is gone is for the others to notice.

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use cluster_cib::Element;
@@ -38,7 +39,10 @@ impl Store {
         let folder = self.0.parent().expect("it is in a folder");
         fs::create_dir_all(folder)?;
         let new = self.0.with_extension("xml.new");
-        let mut file = File::create(&new)?;
+        // It has the fence devices' passwords. The directory's owner is Pacemaker's user, where that may take over again.
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+        let owner = folder.metadata()?;
+        fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
         file.write_all(cib.as_bytes())?;
         file.sync_all()?;
         // Pacemaker's checksum of the one before: it would refuse this one.

@@ -1,6 +1,8 @@
 //! `crm configure`.
 
 use std::io::Read;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -40,7 +42,12 @@ pub fn configure(args: &[&str], accepts_data_loss: bool) -> Result<(), String> {
         }
         ["save", file] => {
             let text = crm::show(&current()?, &[]);
-            std::fs::write(file, text).map_err(|why| format!("{file}: {why}"))
+            // It has the fence devices' passwords.
+            let saved =
+                std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
+            saved
+                .and_then(|mut saved| saved.write_all(text.as_bytes()))
+                .map_err(|why| format!("{file}: {why}"))
         }
         ["load", how @ ("update" | "replace"), file] => {
             let text = std::fs::read_to_string(file).map_err(|why| format!("{file}: {why}"))?;

@@ -332,11 +332,9 @@ impl<'a> Executor<'a> {
     }
 }
 
-fn report(error: &SessionError) -> u8 {
+/// Prints `error`; the exit status for it.
+pub fn report(error: &SessionError) -> u8 {
     eprintln!("drbdadm: {error}");
-    if !rustix::process::geteuid().is_root() {
-        eprintln!("  = help: only root may command the daemon");
-    }
     EXIT_EXECUTION
 }
 

@@ -39,7 +39,9 @@ pub enum Step {
 impl Glusterd {
     /// Does what `gluster` asks.
     pub fn order(&self, request: Request) -> Answer {
-        tracing::info!("{request:?}");
+        if super::roles::required(&request) > control::Role::View {
+            tracing::info!("{request:?}");
+        }
         let outcome = self.carry_out(request);
         outcome.unwrap_or_else(|refusal| {
             tracing::info!("refused: {refusal}");
@@ -59,6 +61,11 @@ impl Glusterd {
             Request::Peers => return Ok(Answer::Peers(self.peers())),
             Request::Volumes => {
                 let mut volumes = pool.volumes.clone();
+                // Viewers get this answer, and no tool needs the bricks' login.
+                for volume in &mut volumes {
+                    volume.user.clear();
+                    volume.password.clear();
+                }
                 volumes.sort_by(|a, b| a.name.cmp(&b.name));
                 return Ok(Answer::Volumes(volumes));
             }

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::consensus::number;
 use super::peers::{self, Seal, random, read_parts, write_parts};
 use super::server::Glusterd;
-use super::{names, volfiles};
+use super::{local_user, names, volfiles};
 use gluster_rpc::{Connection, Offer, Outcome, Service};
 
 /// What is served, as upstream calls it. Bricks and mounts ask for the first three; nobody else asks for the fourth.
@@ -48,6 +48,12 @@ fn is_local(connection: &Connection<Session>) -> bool {
     connection.peer.is_none_or(|peer| names::is_own(peer.ip()))
 }
 
+/// Root on this server calls. Only root can open the unix socket, but every user can connect to the port.
+fn is_local_root(connection: &Connection<Session>) -> bool {
+    let is_root = |peer| local_user::of(connection, peer).is_some_and(control::is_own_user);
+    is_local(connection) && connection.peer.is_none_or(is_root)
+}
+
 impl Programs {
     fn get_spec(
         &self,
@@ -56,7 +62,7 @@ impl Programs {
     ) -> Result<Outcome, Malformed> {
         let request = GetSpec::read(&mut from)?;
         let key = String::from_utf8_lossy(&request.key).into_owned();
-        let (pool, is_local) = (self.0.pool(), is_local(connection));
+        let (pool, is_local) = (self.0.pool(), is_local_root(connection));
         let brick = self.0.brick_of_volfile(&pool, &key).filter(|_| is_local);
         let text = match brick {
             Some((volume, brick)) => Some(self.0.brick_volfile(volume, brick)),
@@ -67,7 +73,7 @@ impl Programs {
             }
         };
         let Some(text) = text else {
-            tracing::info!("{:?} wants the volfile {key}, which is not there", connection.peer);
+            tracing::info!("{:?} wants the volfile {key:?}, which is not there", connection.peer);
             return Ok(written(&GetSpecReply { result: -1, errno: NOT_THERE, ..GetSpecReply::default() }));
         };
         let others = pool.peers.iter().filter(|peer| peer.id != self.0.id && !peer.names.is_empty());
@@ -128,6 +134,9 @@ impl Programs {
                     self.0.has_seen(number(id), peer.ip().to_canonical());
                 }
                 reply(&[&own, &proof])
+            }
+            (peers::JOIN, _) if is_local(connection) && !is_local_root(connection) => {
+                Err("is an unprivileged local user, and wants this server in a pool".into())
             }
             (peers::JOIN, [invitation]) => {
                 let invitation = serde_json::from_slice(invitation).map_err(|error| error.to_string())?;

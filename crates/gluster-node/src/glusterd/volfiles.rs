@@ -3,7 +3,7 @@
 use gluster_engine::graph::{self, Reader};
 use gluster_engine::pool::Pool;
 
-/// The volfile of a client or of a self-heal daemon. User and password are told to processes of this server only.
+/// The volfile of a client or of a self-heal daemon. User and password are told to root on this server only.
 pub fn of(pool: &Pool, key: &str, is_local: bool) -> Option<String> {
     let key = key.trim_start_matches('/');
     if let Some(name) = key.strip_prefix("shd/") {

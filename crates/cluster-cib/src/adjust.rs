@@ -1,0 +1,62 @@
+//! The changes that `crm resource` and `crm node` make.
+
+use cluster_resources::admin::{Adjustment, Move};
+
+use crate::{Element, crm};
+
+/// The resource, group or clone of this name.
+///
+/// # Errors
+/// There is none.
+pub fn find_resource<'a>(cib: &'a mut Element, id: &str) -> Result<&'a mut Element, String> {
+    crm::find_mut(section(cib, "resources"), id).ok_or_else(|| format!("there is no resource `{id}`"))
+}
+
+/// Applies `adjustment` to the CIB of a cluster of `nodes`.
+///
+/// # Errors
+/// It names a resource, node or role that does not exist. `cib` is unchanged then.
+pub fn adjust(cib: &mut Element, adjustment: &Adjustment, nodes: &[String]) -> Result<(), String> {
+    let no_node = |node: &str| format!("there is no node `{node}`");
+    match adjustment {
+        Adjustment::TargetRole(_, Some(role)) if crate::meaning::role(role).is_none() => {
+            return Err(format!("`{role}` is no role"));
+        }
+        Adjustment::TargetRole(id, role) => {
+            find_resource(cib, id)?.set_pair("meta_attributes", "target-role", role.as_deref());
+        }
+        Adjustment::Managed(id, is_managed) => {
+            find_resource(cib, id)?.set_pair("meta_attributes", "is-managed", Some(&is_managed.to_string()));
+        }
+        Adjustment::Move(_, Some(Move::To(node) | Move::From(node))) if !nodes.contains(node) => {
+            return Err(no_node(node));
+        }
+        Adjustment::Move(id, place) => {
+            find_resource(cib, id)?;
+            replace_move(&mut section(cib, "constraints").children, id, place.as_ref());
+        }
+        Adjustment::Standby(name, is_on) => {
+            let node = section(cib, "nodes").children.iter_mut().find(|node| node.get("uname") == Some(name));
+            let value = if *is_on { "on" } else { "off" };
+            node.ok_or_else(|| no_node(name))?.set_pair("instance_attributes", "standby", Some(value));
+        }
+    }
+    Ok(())
+}
+
+fn section<'a>(cib: &'a mut Element, name: &str) -> &'a mut Element {
+    cib.child_mut("configuration").child_mut(name)
+}
+
+fn replace_move(constraints: &mut Vec<Element>, id: &str, place: Option<&Move>) {
+    let (prefer, ban) = (format!("cli-prefer-{id}"), format!("cli-ban-{id}-on-"));
+    constraints.retain(|constraint| constraint.id() != prefer && !constraint.id().starts_with(&ban));
+    let (name, score, node) = match place {
+        Some(Move::To(node)) => (prefer, "INFINITY", node),
+        Some(Move::From(node)) => (ban + node, "-INFINITY", node),
+        None => return,
+    };
+    constraints.push(
+        Element::new("rsc_location").with("id", name).with("rsc", id).with("score", score).with("node", node),
+    );
+}

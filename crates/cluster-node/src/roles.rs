@@ -1,0 +1,57 @@
+//! The role that each request needs, and what lower roles do not see.
+
+use cluster_cib::{Element, meaning, redact};
+use cluster_resources::admin::Reply;
+use control::{Access, Role};
+
+/// For `cluster.sock`.
+pub fn membership(request: &cluster_engine::admin::Request) -> Role {
+    use cluster_engine::admin::Request::*;
+    match request {
+        Status => Role::View,
+        // If it is untrue, two nodes write.
+        Fenced(_) => Role::Admin,
+    }
+}
+
+/// For `locks.sock`.
+pub fn locks(request: &cluster_engine::dlm::status::Request) -> Role {
+    use cluster_engine::dlm::status::Request::*;
+    match request {
+        Status | Resources(_) | Ranges(_) | Events => Role::View,
+        Start | Stop | Join(_) | Leave(_) => Role::Admin,
+    }
+}
+
+/// For `resources.sock`.
+pub fn resources(request: &cluster_resources::admin::Request) -> Access {
+    use cluster_resources::admin::Request::*;
+    let role = match request {
+        Status => Role::View,
+        Adjust(_) | CleanUp { .. } => Role::Operate,
+        // The CIB names programs that run as root on every node.
+        Configure { .. } | Fence { .. } | Score { .. } => Role::Admin,
+    };
+    Access { role, is_periodic: matches!(request, Score { .. }) }
+}
+
+/// The resource manager's `reply` as a client of `role` may see it.
+pub fn redacted(mut reply: Reply, role: Role) -> Reply {
+    let (Reply::Status(status), true) = (&mut reply, role < Role::Admin) else { return reply };
+    let mut cib = Element::parse(&status.cib).unwrap_or_else(|_| cluster_cib::empty());
+    let real = meaning(&cib).configuration;
+    redact(&mut cib);
+    let shown = meaning(&cib).configuration;
+    status.cib = cib.to_string();
+    for (id, instance) in status.reports.values_mut().flatten() {
+        // A fingerprint would confirm a guessed password. Clients only need to know whether it is the current one.
+        let is_current = real.primitive(id).is_some_and(|real| real.fingerprint() == instance.fingerprint);
+        instance.fingerprint =
+            shown.primitive(id).filter(|_| is_current).map_or(0, |shown| shown.fingerprint());
+        if let Some(failure) = &mut instance.failure {
+            // An agent may print any of its parameters.
+            failure.said.clear();
+        }
+    }
+    reply
+}

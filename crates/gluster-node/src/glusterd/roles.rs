@@ -1,0 +1,51 @@
+//! The role that each request needs.
+
+use control::Role;
+use gluster_engine::admin::{Request, Wanted};
+use gluster_engine::rebalance::RemovalStep;
+
+/// Who may make `request`.
+pub fn required(request: &Request) -> Role {
+    use Request::*;
+    match request {
+        Peers
+        | Volumes
+        | Options
+        | WorkingDirectory
+        | Status { .. }
+        | Task { .. }
+        | Crawls { .. }
+        | RebalanceStatus { stops: false, .. }
+        | RemoveBricks { step: RemovalStep::Status, .. } => Role::View,
+        Start { force: false, .. }
+        | Stop { force: false, .. }
+        | Heal { .. }
+        | StartRebalance { .. }
+        | RebalanceStatus { stops: true, .. }
+        | Profile { .. }
+        | Statistics { wanted: Wanted::Periods { .. }, .. }
+        | RotateLogs { .. } => Role::Operate,
+        // These reveal the volume's password or users' file names, or write files as root.
+        Volfile { .. }
+        | Statistics { wanted: Wanted::Busiest { .. }, .. }
+        | Statedump { .. }
+        | GetState { .. } => Role::Admin,
+        Start { force: true, .. }
+        | Stop { force: true, .. }
+        | Probe { .. }
+        | Detach { .. }
+        | Adopt { .. }
+        | HandBack
+        | Exchange { .. }
+        | Create { .. }
+        | Delete { .. }
+        | Set { .. }
+        | Reset { .. }
+        | SetHealing { .. }
+        | AddBricks { .. }
+        | RemoveBricks { .. }
+        | ReplaceBrick { .. }
+        | ResetBrick { .. }
+        | CommitBrick { .. } => Role::Admin,
+    }
+}
