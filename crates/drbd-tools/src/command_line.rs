@@ -4,9 +4,11 @@
 //! As with getopt_long(3), options may stand anywhere, take their value after `=` or as the next word, and may be cut
 //! short as long as it is clear which is meant.
 
+use std::io::{self, BufRead, Read};
+
 use clap::builder::{PossibleValuesParser, Styles};
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 use drbd_conf::option_help;
 use drbd_conf::options::{Kind, OptionDef};
 
@@ -15,6 +17,9 @@ use crate::drbdsetup::verbs::{Extra, Form, Verb};
 
 /// What an option with `yes` or `no` has without either.
 const BARE: &str = "";
+
+/// Our addition to `--shared-secret`.
+const SECRET_FILE: &str = "shared-secret-file";
 
 /// A command of which the arguments are yet to be said.
 pub fn command(name: &'static str) -> Command {
@@ -64,7 +69,22 @@ pub fn extra_argument(extra: &Extra) -> Arg {
 
 /// The options of drbd.conf that a command of drbdsetup's takes.
 pub fn option_arguments(verb: &'static Verb) -> impl Iterator<Item = Arg> {
-    verb.options().map(argument)
+    let from_file = |secret: &OptionDef| {
+        Arg::new(SECRET_FILE).long(SECRET_FILE).value_name("FILE").value_hint(ValueHint::FilePath).conflicts_with(secret.name)
+            .help("Read the secret from the first line of FILE (-: standard input), so that ps does not show it")
+    };
+    verb.options().map(argument).chain(verb.options().filter(|option| option.is_secret()).map(from_file))
+}
+
+/// The first line of a file, or of standard input for `-`.
+fn read_secret(path: &str) -> io::Result<String> {
+    /// Far above the longest secret, which is checked later.
+    const LINE_BYTES_MAX: u64 = 4096;
+    let source: Box<dyn Read> =
+        if path == "-" { Box::new(io::stdin()) } else { Box::new(std::fs::File::open(path)?) };
+    let line = io::BufReader::new(source.take(LINE_BYTES_MAX)).lines().next().transpose()?;
+    line.filter(|line| !line.is_empty())
+        .ok_or_else(|| io::Error::other("the first line is empty; it must be the secret"))
 }
 
 /// All that it takes beside its words.
@@ -94,6 +114,12 @@ pub fn options_text(options: &[Arg]) -> String {
 pub fn settings(verb: &'static Verb, matches: &ArgMatches) -> Result<Vec<SetupOption>, String> {
     let mut found = Vec::new();
     for option in verb.options() {
+        if option.is_secret()
+            && let Some(path) = matches.get_one::<String>(SECRET_FILE)
+        {
+            let secret = read_secret(path).map_err(|error| format!("--{SECRET_FILE}: {path}: {error}"))?;
+            found.push((matches.index_of(SECRET_FILE), setup_option::checked(option, Some(&secret))?));
+        }
         let Some(value) = matches.get_one::<String>(option.name) else { continue };
         let value = (value != BARE).then_some(value.as_str());
         found.push((matches.index_of(option.name), setup_option::checked(option, value)?));
