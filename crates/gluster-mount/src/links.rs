@@ -19,11 +19,11 @@ use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
 use gluster_format::lease::{AGREEMENT, Survey};
 use gluster_format::program::{FOP, HANDSHAKE, Handshake};
 use gluster_format::rpc::Caller;
-use gluster_format::volfile::Volume;
+use gluster_format::volfile::{Volume, boolean};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::caller::{broken, call};
 
-use crate::management::{brick_port, connect};
+use crate::management::{brick_port, connect, connect_privileged};
 use crate::nodes::held;
 use crate::reactor::Reactor;
 use connection::Connection;
@@ -279,7 +279,10 @@ impl Links {
             Ok(port) => port,
             Err(_) => brick_port(host, path)?,
         };
-        let mut stream = connect(host, port)?;
+        let mut stream = match boolean(get("client-bind-insecure")) {
+            Some(false) => connect_privileged(host, port)?,
+            _ => connect(host, port)?,
+        };
         let peer = stream.peer_addr()?.ip();
         link.is_local.store(peer.is_loopback() || peer == stream.local_addr()?.ip(), Relaxed);
         let identity = format!("{}{}-RECON_NO:-{count}", self.identity, link.volume.name);

@@ -1,7 +1,7 @@
 //! What `glusterd` tells clients: what a volume is made of, and where its bricks listen.
 
 use std::io;
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use gluster_format::handshake::{GetSpec, GetSpecReply, PortByBrick, PortByBrickR
 use gluster_format::program::{HANDSHAKE, Handshake, PORTMAP, Portmap};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::caller::{broken, call, receive};
+use socket2::{Domain, Socket, Type};
 use xxhash_rust::xxh64::xxh64;
 
 /// Where `glusterd` listens.
@@ -33,9 +34,36 @@ const RETRY: Duration = Duration::from_secs(1);
 /// # Errors
 /// From the resolver and the sockets.
 pub fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
+    connect_with(host, port, |address| TcpStream::connect_timeout(&address, PATIENCE))
+}
+
+/// [`connect`] from a port below 1024, which shows a brick that root is calling (`client.bind-insecure off`).
+///
+/// # Errors
+/// Also if no such port is free, or without `CAP_NET_BIND_SERVICE`.
+pub fn connect_privileged(host: &str, port: u16) -> io::Result<TcpStream> {
+    connect_with(host, port, |address| {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+        let any: IpAddr =
+            if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        // The range of bindresvport(3).
+        (512..1024)
+            .rev()
+            .find(|&port| socket.bind(&SocketAddr::new(any, port).into()).is_ok())
+            .ok_or_else(|| io::Error::other("cannot bind a port below 1024 (client.bind-insecure is off)"))?;
+        socket.connect_timeout(&address.into(), PATIENCE)?;
+        Ok(socket.into())
+    })
+}
+
+fn connect_with(
+    host: &str,
+    port: u16,
+    open: impl Fn(SocketAddr) -> io::Result<TcpStream>,
+) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
     for address in (host, port).to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, PATIENCE) {
+        match open(address) {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
                 stream.set_read_timeout(Some(PATIENCE))?;

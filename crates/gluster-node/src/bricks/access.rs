@@ -15,6 +15,8 @@ pub struct Access {
     pub reject: Vec<String>,
     /// `auth.login.BRICK.allow` and their passwords.
     pub logins: Vec<(String, String)>,
+    /// `rpc-auth-allow-insecure off`: an address counts only with a source port that takes root to bind.
+    pub needs_privileged_port: bool,
 }
 
 impl Access {
@@ -31,6 +33,9 @@ impl Access {
 
     /// Whether somebody who knows no password may mount this directory of the brick.
     pub fn admits_from(&self, peer: Option<SocketAddr>, directory: &[u8]) -> bool {
+        if self.needs_privileged_port && peer.is_some_and(|peer| peer.port() >= 1024) {
+            return false;
+        }
         let address = peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
         let is_in = |entries: &[String]| {
             entries

@@ -194,5 +194,6 @@ fn access(server: &Volume, brick: &str) -> Access {
         allow: list(format!("auth.addr.{brick}.allow")),
         reject: list(format!("auth.addr.{brick}.reject")),
         logins: list(format!("auth.login.{brick}.allow")).into_iter().filter_map(login).collect(),
+        needs_privileged_port: server.get("rpc-auth-allow-insecure").and_then(boolean) == Some(false),
     }
 }
