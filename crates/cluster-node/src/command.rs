@@ -152,6 +152,7 @@ pub fn ask(request: &Request) -> Result<Reply, String> {
 }
 
 fn serve_witness(root: &Path) -> Result<(), String> {
+    capabilities::restrict(capabilities::Daemon::Witness);
     start_log("lockstep-witness");
     let (settings, envelope) = prepare(root)?;
     if !matches!(settings.witness, Some(Witness { place: WitnessPlace::Machine(_), .. })) {
@@ -167,6 +168,7 @@ fn serve_witness(root: &Path) -> Result<(), String> {
 }
 
 fn daemon(has_corosync: bool) -> Result<(), String> {
+    capabilities::restrict(capabilities::Daemon::Cluster);
     start_log("lockstep-cluster");
     let (settings, envelope) = prepare(Path::new("/"))?;
     let envelope = Arc::new(envelope);

@@ -92,6 +92,7 @@ fn ask(command: &Command) -> ExitCode {
 
 /// The holder: keeps descriptors, and a worker running.
 fn hold() -> ExitCode {
+    capabilities::restrict(capabilities::Daemon::Drbd);
     if control::Client::connect(&socket_path(), Duration::from_secs(5)).is_ok() {
         eprintln!("lockstep drbd: the daemon runs already ({})", socket_path().display());
         return ExitCode::FAILURE;
@@ -160,6 +161,7 @@ pub(crate) fn leave_reclaim_protection() {
 
 /// The worker: everything else.
 fn work() -> ExitCode {
+    capabilities::restrict(capabilities::Daemon::Drbd);
     start_log();
     let outcome = serve();
     if let Err(error) = &outcome {

@@ -50,6 +50,7 @@ pub fn mount(args: Vec<OsString>) -> ExitCode {
         }
     };
     if is_worker {
+        capabilities::restrict(capabilities::Daemon::Gfs2Mount);
         let _ = log(&request.device).start();
         return worker::run(&request, &words[1]);
     }
@@ -118,6 +119,7 @@ fn log(device: &Path) -> logging::Log {
 
 /// The daemon's first process: keeps the kernel's end, and a worker running.
 fn hold(args: &[OsString]) -> ExitCode {
+    capabilities::restrict(capabilities::Daemon::Gfs2Mount);
     let Ok(program) = std::env::current_exe() else { return ExitCode::from(SYSTEM_ERROR) };
     // After the process that waits for us comes the device.
     let device = args.get(1).map(PathBuf::from).unwrap_or_default();

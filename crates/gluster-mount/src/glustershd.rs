@@ -62,6 +62,7 @@ pub fn command_line() -> clap::Command {
 
 /// The personality `glustershd`.
 pub fn glustershd(args: Vec<OsString>) -> ExitCode {
+    capabilities::restrict(capabilities::Daemon::GlusterClient);
     let arguments = match Arguments::try_parse_from(std::iter::once("glustershd".into()).chain(args)) {
         Ok(arguments) => arguments,
         Err(error) => {

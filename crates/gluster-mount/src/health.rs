@@ -51,6 +51,7 @@ pub fn command_line() -> clap::Command {
 
 /// The personality `mount-health`.
 pub fn mount_health(args: Vec<OsString>) -> ExitCode {
+    capabilities::restrict(capabilities::Daemon::MountHealth);
     let arguments = Arguments::parse_from([OsString::from("lockstep mount-health")].into_iter().chain(args));
     let mut probe = Probe::start(arguments.directory);
     let Some(address) = arguments.listen else {

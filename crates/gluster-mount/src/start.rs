@@ -51,6 +51,7 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
         }
         Some((DAEMON, rest)) => return hold(&read(rest, &here)?, &here, rest),
         Some((WORKER, [base, rest @ ..])) => {
+            capabilities::restrict(capabilities::Daemon::GlusterMount);
             let request = read(rest, Path::new(base))?;
             start_log(&request);
             if let Err(why) = worker::serve(&request) {
@@ -69,6 +70,7 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
 
 /// The daemon's first process: it keeps the FUSE connection open and a worker running.
 fn hold(request: &Request, base: &Path, words: &[String]) -> Result<ExitCode, Failure> {
+    capabilities::restrict(capabilities::Daemon::GlusterMount);
     start_log(request);
     let program = std::env::current_exe().map_err(not_started)?;
     // The working directory would keep its file system busy.

@@ -93,6 +93,7 @@ pub fn command_line() -> clap::Command {
 /// The personality `glusterd`.
 pub fn glusterd(args: Vec<OsString>) -> ExitCode {
     crate::be_known_as(c"glusterd");
+    capabilities::restrict(capabilities::Daemon::Glusterd);
     let arguments = match Arguments::try_parse_from(std::iter::once("glusterd".into()).chain(args.clone())) {
         Ok(arguments) => arguments,
         Err(error) => {

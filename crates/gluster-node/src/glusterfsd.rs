@@ -56,6 +56,7 @@ pub fn command_line() -> clap::Command {
 
 /// The personality `glusterfsd`.
 pub fn glusterfsd(args: Vec<OsString>) -> ExitCode {
+    capabilities::restrict(capabilities::Daemon::Brick);
     crate::be_known_as(c"glusterfsd");
     let arguments = match Arguments::try_parse_from(std::iter::once("glusterfsd".into()).chain(args)) {
         Ok(arguments) => arguments,
