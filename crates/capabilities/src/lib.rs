@@ -1,5 +1,6 @@
 //! The Linux capabilities that each daemon keeps. A daemon drops the others itself, however it was started.
 
+mod port;
 mod table;
 
 use std::io;
@@ -9,6 +10,7 @@ use rustix::io::Errno;
 use rustix::process::{geteuid, umask};
 use rustix::thread::{self, CapabilitiesSecureBits, CapabilitySet};
 
+pub use port::{connect_from_privileged_port, is_privileged_port};
 pub use table::Daemon;
 
 /// Drops the capabilities that `daemon` does not need, and adds 022 to the umask. Capabilities belong to threads, so this

@@ -43,14 +43,26 @@ pub type Link = (Half, Half);
 /// # Errors
 /// It does not answer.
 pub fn connect(address: SocketAddr, envelope: &Arc<Envelope>) -> io::Result<Link> {
-    greet(TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?, envelope, true)
+    let stream = if envelope.has_key() {
+        TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)
+    } else {
+        capabilities::connect_from_privileged_port(address, CONNECT_TIMEOUT)
+    };
+    greet(stream?, envelope, true)
 }
 
 /// Takes a call.
 ///
 /// # Errors
-/// Whoever calls says nothing.
+/// Whoever calls says nothing, or may be an unprivileged user.
 pub fn accept(stream: TcpStream, envelope: &Arc<Envelope>) -> io::Result<Link> {
+    // The caller can have any program run as root.
+    if !envelope.has_key() && !capabilities::is_privileged_port(stream.peer_addr()?.port()) {
+        return Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            "without a key, calls must come from a port below 1024",
+        ));
+    }
     greet(stream, envelope, false)
 }
 
@@ -141,6 +153,14 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
+
+    #[test]
+    fn without_a_key_an_unprivileged_caller_is_refused() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut caller = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        caller.write_all(&[0; GREETING_BYTES]).unwrap();
+        assert!(accept(listener.accept().unwrap().0, &Arc::new(Envelope::new([1; 8], None))).is_err());
+    }
 
     #[test]
     fn a_message_reaches_who_has_the_key() {

@@ -77,6 +77,11 @@ impl Ear {
 }
 
 impl Envelope {
+    /// Whether messages are authenticated.
+    pub fn has_key(&self) -> bool {
+        self.cipher.is_some()
+    }
+
     /// With a key, if beats are to be sealed.
     pub fn new(digest: [u8; DIGEST_BYTES], key: Option<[u8; 32]>) -> Self {
         Self { digest, cipher: key.map(|key| XChaCha20Poly1305::new(&key.into())) }

@@ -1,7 +1,7 @@
 //! What `glusterd` tells clients: what a volume is made of, and where its bricks listen.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -11,7 +11,6 @@ use gluster_format::handshake::{GetSpec, GetSpecReply, PortByBrick, PortByBrickR
 use gluster_format::program::{HANDSHAKE, Handshake, PORTMAP, Portmap};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::caller::{broken, call, receive};
-use socket2::{Domain, Socket, Type};
 use xxhash_rust::xxh64::xxh64;
 
 /// Where `glusterd` listens.
@@ -42,18 +41,7 @@ pub fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
 /// # Errors
 /// Also if no such port is free, or without `CAP_NET_BIND_SERVICE`.
 pub fn connect_privileged(host: &str, port: u16) -> io::Result<TcpStream> {
-    connect_with(host, port, |address| {
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-        let any: IpAddr =
-            if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        // The range of bindresvport(3).
-        (512..1024)
-            .rev()
-            .find(|&port| socket.bind(&SocketAddr::new(any, port).into()).is_ok())
-            .ok_or_else(|| io::Error::other("cannot bind a port below 1024 (client.bind-insecure is off)"))?;
-        socket.connect_timeout(&address.into(), PATIENCE)?;
-        Ok(socket.into())
-    })
+    connect_with(host, port, |address| capabilities::connect_from_privileged_port(address, PATIENCE))
 }
 
 fn connect_with(

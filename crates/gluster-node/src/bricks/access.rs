@@ -33,7 +33,9 @@ impl Access {
 
     /// Whether somebody who knows no password may mount this directory of the brick.
     pub fn admits_from(&self, peer: Option<SocketAddr>, directory: &[u8]) -> bool {
-        if self.needs_privileged_port && peer.is_some_and(|peer| peer.port() >= 1024) {
+        if self.needs_privileged_port
+            && peer.is_some_and(|peer| !capabilities::is_privileged_port(peer.port()))
+        {
             return false;
         }
         let address = peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
