@@ -171,7 +171,18 @@ pub const NEEDS: &[Need] = &[
     },
     Need {
         what: "test",
-        packages: &["nginx", "curl", "haproxy", "siege", "python3", "udev", "xfsprogs", "glusterfs-client"],
+        packages: &[
+            "nginx",
+            "curl",
+            "haproxy",
+            "siege",
+            "python3",
+            "udev",
+            "xfsprogs",
+            "glusterfs-client",
+            "strace",
+            "libcap2-bin",
+        ],
         includes: &[
             "lab",
             "originals",
