@@ -182,6 +182,9 @@ pub const NEEDS: &[Need] = &[
             "glusterfs-client",
             "strace",
             "libcap2-bin",
+            "groff-base",
+            "zsh",
+            "fish",
         ],
         includes: &[
             "lab",

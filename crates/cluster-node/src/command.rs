@@ -29,7 +29,7 @@ use crate::{fence, mirrors, roles, watchdog};
 
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The cluster's daemon, and its key
+/// Run the cluster daemon; manage its key and fencing
 #[derive(Debug, Parser)]
 #[command(name = "lockstep cluster", bin_name = "lockstep cluster", no_binary_name = true)]
 struct CommandLine {
@@ -41,11 +41,11 @@ struct CommandLine {
 enum Command {
     /// Take part in the cluster of /etc/corosync/corosync.conf until SIGTERM
     Daemon {
-        /// Corosync 3 runs here and says who is in the cluster: its heartbeats instead of our own
+        /// Take membership and quorum from a running Corosync 3
         #[arg(long)]
         corosync: bool,
     },
-    /// Tell this node that another one is off: look first, for if it is not, both may write
+    /// Confirm that a lost node is powered off. Check first: if it is not, both nodes may write
     ConfirmOff {
         /// Its `nodeid`
         node: u32,
@@ -57,19 +57,19 @@ enum Command {
     MakeWitness {
         /// Its first 4096 bytes are used
         device: PathBuf,
-        /// Also if there is something on it
+        /// Overwrite existing data
         #[arg(long)]
         force: bool,
     },
     /// Make the key that all nodes and the witness need a copy of
     Keygen {
-        /// Where
+        /// The file to write
         #[arg(default_value = AUTHKEY)]
         file: PathBuf,
     },
 }
 
-/// Break ties in a cluster of which this machine is no node, until SIGTERM
+/// Run a quorum witness on a machine outside the cluster
 #[derive(Debug, Parser)]
 #[command(name = "lockstep witness", bin_name = "lockstep witness", no_binary_name = true)]
 struct WitnessLine {

@@ -3,30 +3,28 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use crate::{letters, misused, status};
+use clap::{CommandFactory, Parser};
 
-const NAME: &str = "corosync-cfgtool";
+use crate::status;
 
-/// What `-h` prints.
-pub const USAGE: &str = "\
-corosync-cfgtool [-s] [-h]
+/// Show the state of this node's cluster links
+#[derive(Parser)]
+#[command(name = "corosync-cfgtool", args_override_self = true)]
+struct CommandLine {
+    /// Show which nodes are connected on each link
+    #[arg(short)]
+    status: bool,
+}
 
-A tool for displaying the links of this node.
-
-options:
-
-	-s	Displays the status of the current links on this node.
-	-h	Print basic usage.
-";
+/// The definition of the command line.
+pub fn command_line() -> clap::Command {
+    CommandLine::command()
+}
 
 /// The personality.
 pub fn corosync_cfgtool(args: Vec<OsString>) -> ExitCode {
-    let options = match letters(&args, "sh") {
-        Ok(options) => options,
-        Err(what) => return misused(NAME, &what, USAGE),
-    };
-    if !options.contains(&'s') {
-        print!("{USAGE}");
+    if !cli::parse::<CommandLine>(args, 1).status {
+        print!("{}", command_line().render_help());
         return ExitCode::SUCCESS;
     }
     let Some(status) = status() else {

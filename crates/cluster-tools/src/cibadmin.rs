@@ -9,14 +9,14 @@ use cluster_cib::Element;
 
 use crate::manager;
 
-/// Read and replace the cluster's configuration, as XML
+/// Query or replace the cluster configuration as XML
 #[derive(Debug, Parser)]
 #[command(name = "cibadmin", no_binary_name = true)]
 struct CommandLine {
-    /// Print it
+    /// Print the configuration
     #[arg(short = 'Q', long, required_unless_present = "replace")]
     query: bool,
-    /// Put what is in a file into its place
+    /// Replace the configuration with a file
     #[arg(short = 'R', long, requires = "xml_file", conflicts_with = "query")]
     replace: bool,
     /// Only a part of it: nodes, resources, constraints, crm_config, rsc_defaults, op_defaults
@@ -34,10 +34,7 @@ pub fn command_line() -> clap::Command {
 
 /// The personality.
 pub fn cibadmin(args: Vec<OsString>) -> ExitCode {
-    let line = match CommandLine::try_parse_from(args) {
-        Ok(line) => line,
-        Err(error) => return crate::misread(&error),
-    };
+    let line: CommandLine = cli::parse(args, 2);
     crate::ended_as_pacemaker(
         "cibadmin",
         if line.replace { replace(&line) } else { query(line.scope.as_deref()) },

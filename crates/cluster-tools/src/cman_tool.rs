@@ -3,31 +3,31 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use clap::{CommandFactory, Parser};
 use cluster_engine::admin::{NodeStatus, Status};
 
 use crate::status;
 
-/// What `-h` prints.
-pub const USAGE: &str = "\
-Usage: cman_tool <status|nodes>
+/// Show cluster membership in cman's format
+#[derive(Parser)]
+#[command(name = "cman_tool")]
+enum CommandLine {
+    /// Show the cluster as this node sees it
+    Status,
+    /// List all nodes: M is a member, X is not
+    Nodes,
+}
 
-status   show the cluster as this node sees it
-nodes    show all nodes: M is a member, X is not
-";
+/// The definition of the command line.
+pub fn command_line() -> clap::Command {
+    CommandLine::command()
+}
 
 /// The personality.
 pub fn cman_tool(args: Vec<OsString>) -> ExitCode {
-    let show = match args.first().and_then(|word| word.to_str()) {
-        Some("status") => show_status,
-        Some("nodes") => show_nodes,
-        Some("-h" | "--help" | "help") => {
-            print!("{USAGE}");
-            return ExitCode::SUCCESS;
-        }
-        _ => {
-            eprint!("{USAGE}");
-            return ExitCode::FAILURE;
-        }
+    let show = match cli::parse(args, 1) {
+        CommandLine::Status => show_status,
+        CommandLine::Nodes => show_nodes,
     };
     let Some(status) = status() else {
         eprintln!("cman_tool: Cannot open connection to cman, is it running ?");

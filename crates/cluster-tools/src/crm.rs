@@ -1,5 +1,6 @@
 //! `crm`, the cluster manager's shell, and `crm_mon`.
 
+mod arguments;
 mod configure;
 mod show;
 
@@ -7,95 +8,43 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use clap::CommandFactory;
 use cluster_cib::find_resource;
 use cluster_resources::Role;
 use cluster_resources::admin::{Adjustment, Move, Request, Status};
 
 use crate::manager;
-
-/// What `--help` prints.
-pub const USAGE: &str = "\
-Usage: crm [-w] status
-       crm [-w] configure [show [xml] [NAME…] | edit | load update|replace FILE | save FILE | verify | delete NAME… | STATEMENT]
-       crm [-w] resource start|stop|restart|promote|demote|manage|unmanage|status RESOURCE
-       crm [-w] resource move RESOURCE [NODE] | clear RESOURCE | cleanup [RESOURCE [NODE]]
-       crm [-w] node standby|online [NODE] | fence NODE | show
-
-What runs where in the cluster. Without a word after it `configure` reads statements from standard input:
-
-  primitive ip IPaddr2 params ip=10.0.0.9 op monitor interval=10s
-  group site fs ip web
-  ms disks disk meta notify=true
-  colocation site-with-data inf: site disks:Master
-  order data-before-site inf: disks:promote site:start
-  location home site 100: drbd0
-  property maintenance-mode=true
-
-  -w  return when everything that follows from it is done
-  --i-accept-data-loss  let several nodes write to the same data where none can be turned off
-";
-
-const OPTIONS: [&str; 3] = ["--i-accept-data-loss", "-w", "--wait"];
-
-/// What `crm_mon --help` prints.
-pub const CRM_MON_USAGE: &str = "\
-Usage: crm_mon [-1] [-r]
-
-  -r, --inactive  also what does not run
-
-What runs where in the cluster, once. `watch crm_mon -1` shows it again and again.
-";
-
-const ONCE: [&str; 2] = ["-1", "--one-shot"];
-const WITH_INACTIVE: [&str; 4] = ["-r", "--inactive", "-1r", "-r1"];
+use arguments::{Crm, CrmMon, Level, Node, Resource, Target};
 
 /// What follows from a change is waited for so long.
 const SETTLED_WITHIN: Duration = Duration::from_secs(300);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The command line of `crm`.
+pub fn command_line() -> clap::Command {
+    Crm::command()
+}
+
+/// The command line of `crm_mon`.
+pub fn crm_mon_command_line() -> clap::Command {
+    CrmMon::command()
+}
+
 /// The personality `crm`.
 pub fn crm(args: Vec<OsString>) -> ExitCode {
-    let args: Vec<String> = args.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let (options, args) = args.split_at(args.iter().take_while(|word| OPTIONS.contains(word)).count());
-    let accepts_data_loss = options.contains(&OPTIONS[0]);
-    let waits = options.iter().any(|option| OPTIONS[1..].contains(option));
-    let done = match args {
-        ["-h" | "--help" | "help", ..] => {
-            print!("{USAGE}");
-            return ExitCode::SUCCESS;
-        }
-        ["status"] => print_status(true),
-        ["configure", rest @ ..] => configure::configure(rest, accepts_data_loss),
-        ["resource", rest @ ..] => resource(rest),
-        ["node", rest @ ..] => node(rest),
-        _ => {
-            if let Some(word) = args.first() {
-                eprintln!("crm: `{word}` is no command, or not with these words\n");
-            }
-            eprint!("{USAGE}");
-            return ExitCode::from(2);
-        }
+    let line: Crm = cli::parse(args, 2);
+    let done = match &line.level {
+        Level::Status => print_status(true),
+        Level::Configure { command } => configure::configure(command.as_ref(), line.i_accept_data_loss),
+        Level::Resource(command) => resource(command),
+        Level::Node(command) => node(command),
     };
-    crate::ended("crm", if waits { done.and_then(|()| settle()) } else { done })
+    crate::ended("crm", if line.wait { done.and_then(|()| settle()) } else { done })
 }
 
 /// The personality `crm_mon`.
 pub fn crm_mon(args: Vec<OsString>) -> ExitCode {
-    match args.iter().map(|word| word.to_str().unwrap_or_default()).collect::<Vec<_>>()[..] {
-        ["-h" | "--help"] => {
-            print!("{CRM_MON_USAGE}");
-            ExitCode::SUCCESS
-        }
-        ref words if words.iter().all(|word| ONCE.contains(word) || WITH_INACTIVE.contains(word)) => {
-            let is_full = words.iter().any(|word| WITH_INACTIVE.contains(word));
-            crate::ended_as_pacemaker("crm_mon", print_status(is_full))
-        }
-        _ => {
-            eprint!("{CRM_MON_USAGE}");
-            ExitCode::from(2)
-        }
-    }
+    crate::ended_as_pacemaker("crm_mon", print_status(cli::parse::<CrmMon>(args, 2).inactive))
 }
 
 fn print_status(is_full: bool) -> Result<(), String> {
@@ -125,35 +74,36 @@ fn adjust(adjustment: Adjustment) -> Result<(), String> {
     manager::ask(&Request::Adjust(adjustment)).map(drop)
 }
 
-fn resource(args: &[&str]) -> Result<(), String> {
+fn resource(command: &Resource) -> Result<(), String> {
     let target =
         |id: &str, role: Option<&str>| adjust(Adjustment::TargetRole(id.into(), role.map(Into::into)));
     let manage = |id: &str, is_managed| adjust(Adjustment::Managed(id.into(), is_managed));
     let relocate = |id: &str, place| adjust(Adjustment::Move(id.into(), place));
-    match args {
-        ["start", id] => target(id, Some("Started")),
-        ["stop", id] => target(id, Some("Stopped")),
-        ["promote", id] => target(id, Some("Master")),
-        ["demote", id] => target(id, Some("Slave")),
-        ["manage", id] => manage(id, true),
-        ["unmanage", id] => manage(id, false),
-        ["restart", id] => {
+    match command {
+        Resource::Start(Target { id }) => target(id, Some("Started")),
+        Resource::Stop(Target { id }) => target(id, Some("Stopped")),
+        Resource::Promote(Target { id }) => target(id, Some("Master")),
+        Resource::Demote(Target { id }) => target(id, Some("Slave")),
+        Resource::Manage(Target { id }) => manage(id, true),
+        Resource::Unmanage(Target { id }) => manage(id, false),
+        Resource::Restart(Target { id }) => {
             let mut before = manager::cib(&manager::status()?)?;
             target(id, Some("Stopped"))?;
             settle()?;
             target(id, find_resource(&mut before, id)?.pair("meta_attributes", "target-role"))
         }
-        ["move" | "migrate", id, node] => relocate(id, Some(Move::To((*node).to_owned()))),
-        ["move" | "migrate", id] => {
+        Resource::Move { target: Target { id }, node: Some(node) } => {
+            relocate(id, Some(Move::To(node.clone())))
+        }
+        Resource::Move { target: Target { id }, node: None } => {
             let node = nodes_of(&manager::status()?, id)?.into_iter().next();
             relocate(id, Some(Move::From(node.ok_or_else(|| format!("`{id}` does not run: say where to"))?)))
         }
-        ["clear" | "unmove" | "unmigrate", id] => relocate(id, None),
-        ["cleanup", rest @ ..] if rest.len() <= 2 => {
-            let [resource, node] = [0, 1].map(|at| rest.get(at).map(|word| (*word).to_owned()));
-            manager::ask(&Request::CleanUp { resource, node }).map(drop)
+        Resource::Clear(Target { id }) => relocate(id, None),
+        Resource::Cleanup { resource, node } => {
+            manager::ask(&Request::CleanUp { resource: resource.clone(), node: node.clone() }).map(drop)
         }
-        ["status" | "locate", id] => {
+        Resource::Status(Target { id }) => {
             let nodes = nodes_of(&manager::status()?, id)?;
             match &nodes[..] {
                 [] => println!("resource {id} is NOT running"),
@@ -161,7 +111,6 @@ fn resource(args: &[&str]) -> Result<(), String> {
             }
             Ok(())
         }
-        _ => Err(format!("this is not understood\n{USAGE}")),
     }
 }
 
@@ -176,23 +125,22 @@ fn nodes_of(status: &Status, id: &str) -> Result<Vec<String>, String> {
     Ok(runs.map(|(node, _)| node.clone()).collect())
 }
 
-fn node(args: &[&str]) -> Result<(), String> {
-    let set = |standby: bool, node: &[&str]| {
+fn node(command: &Node) -> Result<(), String> {
+    let set = |standby: bool, node: &Option<String>| {
         let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let node = node.first().map_or(own, |node| (*node).to_owned());
+        let node = node.clone().unwrap_or(own);
         adjust(Adjustment::Standby(node, standby))
     };
-    match args {
-        ["standby", node @ ..] if node.len() <= 1 => set(true, node),
-        ["online", node @ ..] if node.len() <= 1 => set(false, node),
-        ["fence", node] => manager::ask(&Request::Fence { node: (*node).to_owned() }).map(drop),
-        ["show" | "status"] => {
+    match command {
+        Node::Standby { node } => set(true, node),
+        Node::Online { node } => set(false, node),
+        Node::Fence { node } => manager::ask(&Request::Fence { node: node.clone() }).map(drop),
+        Node::Show => {
             let status = manager::status()?;
             for node in &status.nodes {
                 println!("{node}: {}", if status.reports.contains_key(node) { "online" } else { "OFFLINE" });
             }
             Ok(())
         }
-        _ => Err(format!("this is not understood\n{USAGE}")),
     }
 }

@@ -8,20 +8,20 @@ use cluster_resources::admin::Request;
 
 use crate::manager;
 
-/// Tell the cluster how much a resource is to be promoted here; agents do it
+/// Set a resource's promotion score on this node
 #[derive(Debug, Parser)]
 #[command(name = "crm_master", no_binary_name = true)]
 struct CommandLine {
-    /// More is better
+    /// Set the score; the node with the highest is promoted
     #[arg(short = 'v', long, allow_hyphen_values = true, required_unless_present = "delete")]
     update: Option<String>,
-    /// Not at all
+    /// Delete the score, which prevents promotion
     #[arg(short = 'D', long)]
     delete: bool,
     /// Say nothing
     #[arg(short = 'Q', long)]
     quiet: bool,
-    /// `reboot`: it is forgotten with the node's life in any case
+    /// Ignored: a score always lasts until reboot
     #[arg(short = 'l', long)]
     lifetime: Option<String>,
     /// The resource; else OCF_RESOURCE_INSTANCE in the environment
@@ -36,10 +36,7 @@ pub fn command_line() -> clap::Command {
 
 /// Both personalities.
 pub fn crm_attribute(args: Vec<OsString>) -> ExitCode {
-    match CommandLine::try_parse_from(args) {
-        Ok(line) => crate::ended_as_pacemaker("crm_attribute", tell(&line)),
-        Err(error) => crate::misread(&error),
-    }
+    crate::ended_as_pacemaker("crm_attribute", tell(&cli::parse(args, 2)))
 }
 
 fn tell(line: &CommandLine) -> Result<(), String> {

@@ -21,7 +21,7 @@ const VALUE_BYTES_A_LINE: usize = 32;
 const PATIENCE: Duration = Duration::from_secs(3);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What the cluster's lock manager does on this node
+/// Inspect the distributed lock manager
 #[derive(Debug, Parser)]
 #[command(name = "dlm_tool", no_binary_name = true)]
 struct CommandLine {
@@ -31,7 +31,7 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show lockspaces, and who has them
+    /// List lockspaces and their members
     Ls {
         /// Only this one
         name: Option<String>,
@@ -65,12 +65,12 @@ enum Command {
     },
     /// Show what has happened to lockspaces here
     Dump,
-    /// Have a lockspace on this node, also without a program that locks in it
+    /// Join a lockspace
     Join {
         /// Its name: the same on all nodes
         name: String,
     },
-    /// Have it no more
+    /// Leave a lockspace
     Leave {
         /// Its name
         name: String,
@@ -84,10 +84,7 @@ pub fn command_line() -> clap::Command {
 
 /// The personality.
 pub fn dlm_tool(args: Vec<OsString>) -> ExitCode {
-    let line = match CommandLine::try_parse_from(args) {
-        Ok(line) => line,
-        Err(error) => return crate::misread(&error),
-    };
+    let line: CommandLine = cli::parse(args, 2);
     crate::ended("dlm_tool", run(line.command))
 }
 

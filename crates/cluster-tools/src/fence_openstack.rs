@@ -35,6 +35,7 @@ struct Options {
     /// Where the identity service is, as https://cloud.example:5000/v3
     #[arg(long)]
     auth_url: Option<String>,
+    /// The OpenStack user
     #[arg(short = 'l', long, alias = "login")]
     username: Option<String>,
     /// Better on standard input: command lines are for all to see
@@ -43,10 +44,13 @@ struct Options {
     /// A program that prints it
     #[arg(short = 'S', long, alias = "passwd-script")]
     password_script: Option<String>,
+    /// The project that owns the servers
     #[arg(long, default_value = "admin")]
     project_name: String,
+    /// The user's domain
     #[arg(long, default_value = "Default")]
     user_domain_name: String,
+    /// The project's domain
     #[arg(long, default_value = "Default")]
     project_domain_name: String,
     /// If the cloud has several
@@ -94,10 +98,7 @@ pub fn fence_openstack(args: Vec<OsString>) -> ExitCode {
         Ok(args) => args,
         Err(why) => return crate::ended("fence_openstack", Err(format!("standard input: {why}"))),
     };
-    let options = match Options::try_parse_from(args) {
-        Ok(options) => options,
-        Err(error) => return crate::misread(&error),
-    };
+    let options: Options = cli::parse(args, 2);
     if options.action == Action::Metadata {
         print!("{}", metadata());
         return ExitCode::SUCCESS;

@@ -13,7 +13,6 @@ mod manager;
 pub mod ocf;
 mod quorumtool;
 
-use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -21,14 +20,14 @@ use std::time::Duration;
 use cluster_engine::admin::{Reply, Request, Status};
 use control::{Client, ControlError, PERMISSION_DENIED};
 
-pub use cfgtool::{USAGE as CFGTOOL_USAGE, corosync_cfgtool};
+pub use cfgtool::{command_line as cfgtool_command_line, corosync_cfgtool};
 pub use cibadmin::{cibadmin, command_line as cibadmin_command_line};
-pub use cman_tool::{USAGE as CMAN_TOOL_USAGE, cman_tool};
-pub use crm::{CRM_MON_USAGE, USAGE as CRM_USAGE, crm, crm_mon};
+pub use cman_tool::{cman_tool, command_line as cman_tool_command_line};
+pub use crm::{command_line as crm_command_line, crm, crm_mon, crm_mon_command_line};
 pub use crm_attribute::{command_line as crm_attribute_command_line, crm_attribute};
 pub use dlm_tool::{command_line as dlm_tool_command_line, dlm_tool};
 pub use fence_openstack::{command_line as fence_openstack_command_line, fence_openstack};
-pub use quorumtool::{USAGE as QUORUMTOOL_USAGE, corosync_quorumtool};
+pub use quorumtool::{command_line as quorumtool_command_line, corosync_quorumtool};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -54,35 +53,6 @@ fn status() -> Option<Status> {
         Ok(Reply::Status(status)) => Some(status),
         _ => None,
     }
-}
-
-/// Options that are one letter each, as getopt(3) takes them, or what is not one.
-fn letters(args: &[OsString], known: &str) -> Result<Vec<char>, String> {
-    let mut found = Vec::new();
-    for word in args {
-        let word = word.to_string_lossy();
-        let options =
-            word.strip_prefix('-').filter(|options| !options.is_empty()).ok_or_else(|| word.to_string())?;
-        for letter in options.chars() {
-            if !known.contains(letter) {
-                return Err(format!("-{letter}"));
-            }
-            found.push(letter);
-        }
-    }
-    Ok(found)
-}
-
-fn misused(program: &str, what: &str, usage: &str) -> ExitCode {
-    eprintln!("{program}: `{what}` is not known here");
-    eprint!("{usage}");
-    ExitCode::from(1)
-}
-
-fn misread(error: &clap::Error) -> ExitCode {
-    // Help on a closed pipe is nobody's loss.
-    let _ = error.print();
-    ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
 }
 
 /// [`ended`] for Pacemaker's tools, which have an exit status for a lack of privileges.

@@ -46,6 +46,11 @@ pub fn program(action: &str) -> ExitCode {
     run(&program::AGENT, action)
 }
 
+/// The answers of all these agents to `meta-data`.
+pub fn all_metadata() -> [String; 4] {
+    [&filesystem::AGENT, &address::AGENT, &program::AGENT, &controld::AGENT].map(metadata)
+}
+
 fn run(agent: &Agent, action: &str) -> ExitCode {
     if action == "meta-data" {
         print!("{}", metadata(agent));

@@ -4,54 +4,48 @@ use std::ffi::OsString;
 use std::fmt::Write;
 use std::process::ExitCode;
 
+use clap::{CommandFactory, Parser};
 use cluster_engine::admin::Status;
 
-use crate::{letters, misused, status};
+use crate::status;
 
-const NAME: &str = "corosync-quorumtool";
+/// Show cluster membership and quorum
+#[derive(Parser)]
+#[command(name = "corosync-quorumtool", version = concat!("version: ", env!("CARGO_PKG_VERSION")))]
+#[command(args_override_self = true, after_help = "Exit status: 0 with quorum, 2 without, 1 on error.")]
+struct CommandLine {
+    /// Show quorum status (the default)
+    #[arg(short)]
+    status: bool,
+    /// List nodes
+    #[arg(short)]
+    list: bool,
+    /// Show addresses instead of node names
+    #[arg(short = 'i')]
+    with_addresses: bool,
+}
 
-/// What `-h` prints.
-pub const USAGE: &str = "\
-usage: 
-corosync-quorumtool <options>
-
-  options:
-
-  -s             show quorum status
-  -l             list nodes
-  -i             show node IP addresses instead of the resolved name
-  -h             show this help text
-  -V             show version and exit
-";
+/// The definition of the command line.
+pub fn command_line() -> clap::Command {
+    CommandLine::command()
+}
 
 /// That the cluster is not quorate.
 const NOT_QUORATE: u8 = 2;
 
 /// The personality.
 pub fn corosync_quorumtool(args: Vec<OsString>) -> ExitCode {
-    let options = match letters(&args, "slihV") {
-        Ok(options) => options,
-        Err(what) => return misused(NAME, &what, USAGE),
-    };
-    if options.contains(&'h') {
-        print!("{USAGE}");
-        return ExitCode::SUCCESS;
-    }
-    if options.contains(&'V') {
-        println!("{NAME} version: {}", env!("CARGO_PKG_VERSION"));
-        return ExitCode::SUCCESS;
-    }
+    let options: CommandLine = cli::parse(args, 1);
     let Some(status) = status() else {
         eprintln!("Cannot initialize CMAP service");
         return ExitCode::FAILURE;
     };
-    let with_addresses = options.contains(&'i');
-    if options.contains(&'l') && !options.contains(&'s') {
-        print!("\n{}", members(&status, with_addresses));
+    if options.list && !options.status {
+        print!("\n{}", members(&status, options.with_addresses));
         return ExitCode::SUCCESS;
     }
     let date = jiff::Zoned::now().strftime("%a %b %e %H:%M:%S %Y").to_string();
-    print!("{}\n{}", quorum(&status, &date), members(&status, with_addresses));
+    print!("{}\n{}", quorum(&status, &date), members(&status, options.with_addresses));
     if status.permit_ms.is_some() { ExitCode::SUCCESS } else { ExitCode::from(NOT_QUORATE) }
 }
 

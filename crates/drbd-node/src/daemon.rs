@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use clap::{CommandFactory, Parser};
 use control::{Server, readiness, run_directory};
 use drbd_engine::admin::{Command, Response, SOCKET};
 use front::holder::{Holder, make_way, supervise};
@@ -19,23 +20,29 @@ use crate::kept::Keeper;
 use crate::registry::Registry;
 use crate::roles;
 
-/// What `lockstep drbd --help` prints.
-pub const USAGE: &str = "\
-The DRBD daemon of this server
+/// Run, upgrade or stop the DRBD daemon
+#[derive(Parser)]
+#[command(name = "lockstep drbd")]
+enum CommandLine {
+    /// Serve the resources that drbdadm configures; `drbdadm up` starts this if needed
+    Daemon,
+    /// Finish pending requests and restart from the installed program; devices stay mounted
+    Upgrade,
+    /// Stop the daemon; refused while a resource is configured
+    Stop,
+    #[command(hide = true)]
+    Worker,
+    #[command(hide = true)]
+    Helper {
+        #[arg(allow_hyphen_values = true)]
+        words: Vec<String>,
+    },
+}
 
-Usage: lockstep drbd daemon
-       lockstep drbd upgrade
-       lockstep drbd stop
-
-  daemon   serves the resources that drbdadm configures; `drbdadm up` starts it when it does not run
-  upgrade  lets what is under way end, and starts the program anew from its file, under mounted devices
-  stop     ends the daemon; refused while a resource is configured
-
-Environment:
-  LOCKSTEP_LOG           what goes into the log: error, warn, info (the default), debug
-  LOCKSTEP_PROTOCOL_MAX  highest version of DRBD's protocol to offer, 86 to 101 (the default); for a peer that does
-                         not get along with a newer one
-";
+/// The definition of the command line.
+pub fn command_line() -> clap::Command {
+    CommandLine::command()
+}
 
 /// linux/prctl.h.
 const PR_SET_IO_FLUSHER: libc::c_int = 57;
@@ -52,21 +59,12 @@ const RELEASE_POLL: Duration = Duration::from_millis(250);
 
 /// The personality `lockstep drbd`.
 pub fn daemon(args: Vec<OsString>) -> ExitCode {
-    let words: Vec<&str> = args.iter().filter_map(|a| a.to_str()).collect();
-    match words.as_slice() {
-        ["daemon"] => hold(),
-        ["worker"] => work(),
-        ["upgrade"] => ask(&Command::Upgrade),
-        ["stop"] => ask(&Command::Shutdown),
-        ["helper", words @ ..] => handlers::helper(words),
-        ["--help" | "-h" | "help"] => {
-            print!("{USAGE}");
-            ExitCode::SUCCESS
-        }
-        _ => {
-            eprint!("{USAGE}");
-            ExitCode::from(2)
-        }
+    match cli::parse(args, 2) {
+        CommandLine::Daemon => hold(),
+        CommandLine::Worker => work(),
+        CommandLine::Upgrade => ask(&Command::Upgrade),
+        CommandLine::Stop => ask(&Command::Shutdown),
+        CommandLine::Helper { words } => handlers::helper(&words),
     }
 }
 

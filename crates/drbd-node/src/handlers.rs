@@ -104,7 +104,7 @@ fn peer_words(peer: IpAddr) -> (&'static str, String) {
 
 /// `lockstep drbd helper …`: what becomes drbdadm. It ends with the daemon, and has none of the daemon's privileges over
 /// memory.
-pub fn helper(words: &[&str]) -> ExitCode {
+pub fn helper(words: &[String]) -> ExitCode {
     let died = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
     if died.is_err() {
         tracing::debug!("PR_SET_PDEATHSIG is not granted");

@@ -22,5 +22,5 @@ mod roles;
 pub mod shell;
 pub mod worker;
 
-pub use daemon::{USAGE, daemon};
+pub use daemon::{command_line, daemon};
 pub use incoming::{Incoming, Received};

@@ -6,103 +6,88 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::{Args, CommandFactory, Parser};
+use cli::{Keyword, Keywords};
 use drbd_format::meta::{AlSize, Placement};
 use drbd_format::names::DiskState;
 
 use crate::meta_disk::{self, EXIT_DEVICE, Failed, MetaDisk, NewMetaData, generations};
 use crate::session::Session;
 
-/// What `drbdmeta --help` prints.
-pub const USAGE: &str = "
-USAGE: drbdmeta [--force] MINOR v08 DEVICE INDEX COMMAND [CMD ARGS...]
+/// Inspect and change the metadata of a detached DRBD device
+// The operands are optional here because `run` reports missing ones in the original's words.
+#[derive(Parser)]
+#[command(name = "drbdmeta", no_binary_name = true, args_override_self = true, allow_negative_numbers = true)]
+#[command(override_usage = "drbdmeta [OPTIONS] <MINOR> <FORMAT> <DEVICE> <INDEX> <COMMAND> [ARGUMENTS]...")]
+struct CommandLine {
+    /// The DRBD device or its minor number; `-` for none
+    minor: Option<String>,
+    /// The metadata format: v08
+    format: Option<String>,
+    /// The device that holds the metadata
+    device: Option<String>,
+    /// internal, flex-external, or the number of a 128 MiB slot
+    index: Option<String>,
+    /// What to do
+    #[arg(value_parser = Keywords::of(COMMANDS))]
+    command: Option<String>,
+    /// The command's arguments
+    arguments: Vec<String>,
+    #[command(flatten)]
+    options: Options,
+}
 
-INDEX: internal, flex-external, or the number of a slot of 128 MiB
-
-COMMANDS:
-  get-gi
-  show-gi
-  dump-md
-  apply-al
-  wipe-md
-  outdate
-  invalidate
-  dstate
-  set-gi CURRENT:BITMAP:HISTORY:HISTORY:FLAG:...
-  create-md [--al-stripes N] [--al-stripe-size-kB N] [--peer-max-bio-size BYTES]
-  restore-md FILE
-  verify-dump FILE
-  check-resize
-  read-dev-uuid
-  write-dev-uuid UUID
-";
+/// The definition of the command line.
+pub fn command_line() -> clap::Command {
+    CommandLine::command()
+}
 
 /// Exit status of a command line that cannot be understood.
 const EXIT_USAGE: u8 = 20;
 
 /// Runs drbdmeta with the arguments after its name.
 pub fn drbdmeta(args: Vec<OsString>) -> ExitCode {
-    let words: Vec<String> = args.into_iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
-    if words.iter().any(|word| word == "--help" || word == "-h") {
-        print!("{USAGE}");
-        return ExitCode::SUCCESS;
-    }
-    let (options, words) = match Options::take_out(&words) {
-        Ok(split) => split,
-        Err(wrong) => {
-            eprintln!("drbdmeta: {wrong}\ntry 'drbdmeta --help'");
-            return ExitCode::from(EXIT_USAGE);
-        }
+    let misused = |wrong: &str| {
+        eprintln!("drbdmeta: {wrong}\ntry 'drbdmeta --help'");
+        ExitCode::from(EXIT_USAGE)
     };
+    let CommandLine { minor, format, device, index, command, arguments, options } =
+        match CommandLine::try_parse_from(args) {
+            Ok(line) => line,
+            Err(error) if error.use_stderr() => return misused(&crate::command_line::mistake(&error)),
+            Err(help) => help.exit(),
+        };
+    if options.peer_max_bio_bytes > 1 << 20 {
+        return misused("peer-max-bio-size out of range (0...1M)");
+    }
+    let operands = [minor, format, device, index, command];
+    let words: Vec<&str> = operands.iter().flatten().chain(&arguments).map(String::as_str).collect();
     match run(&words, &options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failed) => ExitCode::from(failed.status),
     }
 }
 
-/// Options, which may stand anywhere.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Args, Clone, Copy, Debug)]
 struct Options {
+    /// Do not ask for confirmation, and accept a regular file as the device
+    #[arg(short, long)]
     force: bool,
+    /// Number of activity log stripes (create-md, restore-md)
+    #[arg(long, value_name = "NUMBER")]
     al_stripes: Option<u32>,
+    /// Size of an activity log stripe (create-md, restore-md)
+    #[arg(long = "al-stripe-size-kB", value_name = "KIB")]
     al_stripe_size_kib: Option<u32>,
+    /// Largest request the peer is assumed to accept; 0 is unknown (create-md)
+    #[arg(long = "peer-max-bio-size", value_name = "BYTES", default_value_t = 0)]
     peer_max_bio_bytes: u32,
+    /// Ignored: format v08 has one peer
+    #[arg(long = "node-id", value_name = "NUMBER")]
+    _node_id: Option<u32>,
 }
 
 impl Options {
-    fn take_out(words: &[String]) -> Result<(Self, Vec<&str>), String> {
-        let mut options = Self::default();
-        let mut rest = Vec::new();
-        let mut words = words.iter().map(String::as_str);
-        while let Some(word) = words.next() {
-            if word == "--force" {
-                options.force = true;
-                continue;
-            }
-            if !word.starts_with("--") {
-                rest.push(word);
-                continue;
-            }
-            let (name, value) =
-                word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
-            let mut number = || {
-                let text = value.or_else(|| words.next()).unwrap_or_default();
-                text.parse::<u32>().map_err(|_| format!("{name}: '{text}' is not a number"))
-            };
-            match name {
-                "--al-stripes" => options.al_stripes = Some(number()?),
-                "--al-stripe-size-kB" => options.al_stripe_size_kib = Some(number()?),
-                "--peer-max-bio-size" => options.peer_max_bio_bytes = number()?,
-                // Of version 09: here there is one peer.
-                "--node-id" => drop(number()?),
-                _ => return Err(format!("unrecognized option '{word}'")),
-            }
-        }
-        if options.peer_max_bio_bytes > 1 << 20 {
-            return Err("peer-max-bio-size out of range (0...1M)".to_owned());
-        }
-        Ok((options, rest))
-    }
-
     /// The activity log's size that is asked for; none: not said.
     fn al(self) -> Option<AlSize> {
         let stripe_size_4k = self.al_stripe_size_kib.map_or(AlSize::DEFAULT.stripe_size_4k, |kib| kib / 4);
@@ -137,7 +122,7 @@ fn refuse(text: &str) -> Failed {
 
 fn run(words: &[&str], options: &Options) -> Result<(), Failed> {
     let &[minor, format, ref rest @ ..] = words else {
-        eprint!("{USAGE}");
+        eprint!("{}", command_line().render_long_help());
         return Err(Failed { status: EXIT_USAGE });
     };
     match format {
@@ -157,11 +142,12 @@ fn run(words: &[&str], options: &Options) -> Result<(), Failed> {
         },
     };
     let &[command, ref arguments @ ..] = rest else { return Err(refuse("command missing")) };
-    let Some(act) = act(command) else { return Err(refuse(&format!("Unknown command '{command}'."))) };
+    let Some(row) = cli::find(COMMANDS, command) else {
+        return Err(refuse(&format!("Unknown command '{command}'.")));
+    };
     check_al(options, command)?;
-    let takes_one = matches!(command, "set-gi" | "restore-md" | "verify-dump" | "write-dev-uuid");
     // `create-md` of version 9 has a number of peers, which version 8 ignores, as the original does.
-    if arguments.len() > usize::from(takes_one) {
+    if arguments.len() > usize::from(row.takes_value()) {
         eprintln!("Ignoring additional arguments");
     }
     let path = Path::new(device);
@@ -171,7 +157,7 @@ fn run(words: &[&str], options: &Options) -> Result<(), Failed> {
     }
     refuse_if_attached(minor)?;
     let disk = MetaDisk::open(path, placement, None)?.of_minor(crate::minor_of(minor));
-    act(&disk, &Call { line: format!("drbdmeta {}", words.join(" ")), arguments, options })
+    (row.action)(&disk, &Call { line: format!("drbdmeta {}", words.join(" ")), arguments, options })
 }
 
 /// What a command is given.
@@ -200,38 +186,49 @@ impl Call<'_> {
     }
 }
 
-type Act = fn(&MetaDisk, &Call<'_>) -> Result<(), Failed>;
+type Row = Keyword<fn(&MetaDisk, &Call<'_>) -> Result<(), Failed>>;
 
-fn act(command: &str) -> Option<Act> {
-    Some(match command {
-        "get-gi" => |disk, _| generations::get_gi(disk),
-        "show-gi" => |disk, _| generations::show_gi(disk),
-        "dstate" => |disk, _| meta_disk::dstate(disk),
-        "apply-al" => |disk, _| meta_disk::apply_al(disk),
-        "outdate" => |disk, _| generations::outdate(disk),
-        "invalidate" => |disk, _| generations::invalidate(disk),
-        "wipe-md" => |disk, call| generations::wipe_md(disk, call.options.force),
-        "create-md" => |disk, call| {
-            let Options { force, peer_max_bio_bytes, .. } = *call.options;
-            let al = call.options.al().unwrap_or(AlSize::DEFAULT);
-            NewMetaData { force, era2013: crate::is_era_2013(), al, peer_max_bio_bytes }.create(disk)
-        },
-        "restore-md" => |disk, call| {
-            meta_disk::restore_md(disk, &mut call.source()?, call.options.al(), call.options.force)
-        },
-        "verify-dump" => |disk, call| meta_disk::verify_dump(disk, &mut call.source()?),
-        "check-resize" => |disk, call| meta_disk::check_resize(disk, call.options.force),
-        "read-dev-uuid" => |disk, _| generations::read_dev_uuid(disk),
-        "write-dev-uuid" => |disk, call| generations::write_dev_uuid(disk, call.argument()?),
-        "set-gi" => |disk, call| generations::set_gi(disk, call.argument()?, call.options.force),
-        "dump-md" => |disk, call| {
-            let node = rustix::system::uname().nodename().to_string_lossy().into_owned();
-            let mut out = BufWriter::new(io::stdout().lock());
-            meta_disk::dump_md(&mut out, disk, &node, &call.line, call.options.force)
-        },
-        _ => return None,
-    })
-}
+const COMMANDS: &[Row] = &[
+    Row::new("get-gi", "Print the generation identifiers", |disk, _| generations::get_gi(disk)),
+    Row::new("show-gi", "Print the generation identifiers with explanations", |disk, _| {
+        generations::show_gi(disk)
+    }),
+    Row::new("dstate", "Print the disk state", |disk, _| meta_disk::dstate(disk)),
+    Row::new("apply-al", "Apply the activity log to the bitmap", |disk, _| meta_disk::apply_al(disk)),
+    Row::new("outdate", "Mark the data Outdated", |disk, _| generations::outdate(disk)),
+    Row::new("invalidate", "Mark the data Inconsistent, forcing a full resync", |disk, _| {
+        generations::invalidate(disk)
+    }),
+    Row::new("wipe-md", "Erase the metadata", |disk, call| generations::wipe_md(disk, call.options.force)),
+    Row::new("create-md", "Create metadata", |disk, call| {
+        let Options { force, peer_max_bio_bytes, .. } = *call.options;
+        let al = call.options.al().unwrap_or(AlSize::DEFAULT);
+        NewMetaData { force, era2013: crate::is_era_2013(), al, peer_max_bio_bytes }.create(disk)
+    }),
+    Row::new("restore-md [FILE]", "Restore metadata from a dump", |disk, call| {
+        meta_disk::restore_md(disk, &mut call.source()?, call.options.al(), call.options.force)
+    }),
+    Row::new("verify-dump [FILE]", "Check that a dump can be parsed", |disk, call| {
+        meta_disk::verify_dump(disk, &mut call.source()?)
+    }),
+    Row::new("check-resize", "Move internal metadata to the end of a grown device", |disk, call| {
+        meta_disk::check_resize(disk, call.options.force)
+    }),
+    Row::new("read-dev-uuid", "Print the device UUID", |disk, _| generations::read_dev_uuid(disk)),
+    Row::new("write-dev-uuid UUID", "Set the device UUID", |disk, call| {
+        generations::write_dev_uuid(disk, call.argument()?)
+    }),
+    Row::new(
+        "set-gi CURRENT:BITMAP:HISTORY:HISTORY:FLAG:...",
+        "Set the generation identifiers",
+        |disk, call| generations::set_gi(disk, call.argument()?, call.options.force),
+    ),
+    Row::new("dump-md", "Print the metadata as text", |disk, call| {
+        let node = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let mut out = BufWriter::new(io::stdout().lock());
+        meta_disk::dump_md(&mut out, disk, &node, &call.line, call.options.force)
+    }),
+];
 
 /// Meta-data of a device in use are the daemon's.
 fn refuse_if_attached(word: &str) -> Result<(), Failed> {

@@ -204,16 +204,34 @@ fn usage() -> String {
     text + "\nTo get more details about a command issue 'drbdsetup help cmd'.\n\n"
 }
 
+/// Describes an operand, which is spelt as in the original's usage.
+fn operand_help(word: &str) -> Option<&'static str> {
+    Some(match word {
+        "{minor}" => "The device, or its minor number",
+        "{resource}" => "The resource's name",
+        "{volume}" => "The volume's number within the resource",
+        "{resource|all}" | "{resource|minor|all}" => "What to report on",
+        "{lower_dev}" => "The backing device",
+        "{meta_data_dev}" => "The device that holds the metadata",
+        "{meta_data_index}" => "internal, flexible, or the number of a 128 MiB slot",
+        "[{af}:]{local_addr}[:{port}]" => "This node's address, as in ipv4:10.0.0.1:7788",
+        "[{af}:]{remote_addr}[:{port}]" => "The peer's address",
+        _ => return None,
+    })
+}
+
 /// The whole command line, for the manual page and completions.
 pub fn command_line() -> clap::Command {
     let subcommands = VERBS.iter().map(|verb| {
         let name = |word: &'static str| word.trim_matches(['{', '}']);
         let words = verb.arguments.iter();
-        let words = words.map(|word| Arg::new(*word).value_name(name(word)).required(!verb.may_be_all));
+        let words = words.map(|word| {
+            Arg::new(*word).value_name(name(word)).required(!verb.may_be_all).help(operand_help(word))
+        });
         command_line::command(verb.name).about(verb.help).args(command_line::arguments(verb)).args(words)
     });
     command_line::command("drbdsetup")
-        .about("Give the DRBD daemon one order, without a configuration")
+        .about("Control DRBD devices directly, without drbd.conf")
         .subcommand_required(true)
         .subcommands(subcommands)
 }

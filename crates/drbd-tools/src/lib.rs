@@ -18,10 +18,10 @@ mod wrapped;
 
 pub use drbdadm::cli::command_line as drbdadm_command_line;
 pub use drbdadm::drbdadm;
-pub use drbdmeta::{USAGE as DRBDMETA_USAGE, drbdmeta};
+pub use drbdmeta::{command_line as drbdmeta_command_line, drbdmeta};
 pub use drbdsetup::{command_line as drbdsetup_command_line, drbdsetup};
-pub use ocf::ocf;
-pub use proc_drbd::proc_drbd;
+pub use ocf::{META_DATA as OCF_METADATA, ocf};
+pub use proc_drbd::{command_line as proc_command_line, proc_drbd};
 
 /// What `--version` prints.
 fn drbdadm_version() -> String {

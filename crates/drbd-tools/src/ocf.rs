@@ -26,7 +26,8 @@ const INTERVAL: Duration = Duration::from_millis(50);
 const SCORE_ALONE: i32 = 1000;
 const SCORE_FOR_SURE: i32 = 10_000;
 
-const META_DATA: &str = include_str!("ocf.xml");
+/// The agent's answer to `meta-data`.
+pub const META_DATA: &str = include_str!("ocf.xml");
 
 /// What a cluster manager wants: `start`, `stop`, `promote`, `demote`, `monitor`, `notify`, `validate-all` or `meta-data`.
 pub fn ocf(action: &str) -> ExitCode {

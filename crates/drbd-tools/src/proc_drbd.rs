@@ -7,14 +7,15 @@ use drbd_engine::proc_drbd::render;
 
 use crate::session::Session;
 
+/// The definition of the command line.
+pub fn command_line() -> clap::Command {
+    let file = clap::Arg::new("FILE").value_parser(["drbd"]).help("The file below /proc");
+    clap::Command::new("lockstep proc").about("Print the equivalent of /proc/drbd").arg(file)
+}
+
 /// Prints the text of /proc/drbd; the version lines alone if no daemon runs.
 pub fn proc_drbd(args: Vec<OsString>) -> ExitCode {
-    // The only text there is; the name may be left out.
-    let word = args.first().filter(|word| args.len() > 1 || *word != "drbd");
-    if let Some(word) = word {
-        eprintln!("proc drbd: unexpected argument `{}`; only `drbd` is there", word.to_string_lossy());
-        return ExitCode::from(2);
-    }
+    cli::matches(command_line(), args, 2);
     let resources = Session::open()
         .and_then(|session| session.map_or(Ok(Vec::new()), |mut session| session.status(None)));
     match resources {

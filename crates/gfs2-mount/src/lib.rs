@@ -18,5 +18,5 @@ mod room;
 mod start;
 mod worker;
 
-pub use options::USAGE;
+pub use options::command_line;
 pub use start::mount;

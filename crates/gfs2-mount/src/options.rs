@@ -6,41 +6,110 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cli::mount::{Invocation, MountOption, set};
+use front::holder::mount::USAGE_ERROR;
 use fuse::{FLAGS, MountFlags};
 use gfs2_fs::{Options, QuotaMode};
 
-/// How `mount.gfs2` is called.
-pub const USAGE: &str = "\
-Mount a GFS2 file system
+/// The command line of `mount.gfs2`.
+pub fn command_line() -> clap::Command {
+    cli::mount::command("mount.gfs2", "The block device", OPTIONS, &[ACCEPTED, ACCEPTED_VALUES].concat())
+        .about("Mount a GFS2 file system")
+        .long_about(
+            "Mount a GFS2 file system. mount(8) calls this helper for `mount -t gfs2`, and under other names for \
+             the types fuse.gfs2 and fuseblk.gfs2.\n\n\
+             A daemon serves the mount and exits with it. On SIGTERM it unmounts the file system unless it is in \
+             use. `lockstep gfs2 upgrade` replaces it with the installed program. Access control lists are always on.",
+        )
+}
 
-Usage: mount.gfs2 DEVICE DIRECTORY [-fnrsvw] [-o OPTION[,OPTION…]]
+type Row = MountOption<Request>;
 
-mount(8) calls it for `mount -t gfs2`. Options beside those that mount(8) knows:
-
-  acl, noacl              access lists (they are always there)
-  commit=SECONDS          write to the journal at least every so often (60)
-  data=ordered|writeback  accepted; data are always on the disk before what points to them
-  discard, nodiscard      tell the disk which blocks are freed, or do not (nodiscard); fstrim(8) does it at once
-  errors=withdraw|panic   what to do about damage: fail what is asked from then on, or end the mount at once
-  hostdata=jid=N          use journal N (0); with lock_dlm the first that no other node uses
-  io_uring                answer requests where they are asked, which is quicker; the mount does not outlive its daemon then,
-                          and the kernel must allow it: /sys/module/fuse/parameters/enable_uring
-  lockproto=lock_dlm      other nodes of the cluster may have it mounted, too: what a file system made for a cluster says by itself.
-                          The cluster's lock manager must run (`ocf:pacemaker:controld`). The mount does not outlive its daemon then
-  lockproto=lock_nolock   nobody else has it mounted, although it was made for a cluster
-  localflocks             locks of flock(2) and fcntl(2) hold on this node only
-  locktable=CLUSTER:NAME  in the place of the file system's own; all nodes have to use the same
-  memory=MIB              metadata kept in memory at most (256)
-  nowait                  fail where the cluster has no majority on this node or has not started its lock manager yet, instead of
-                          waiting for that
-  quota=off|account|on    count nobody's blocks, count them, or also refuse more than is allowed (off);
-  quota=quiet             the same as on, without a word in the log
-  remount                 give other options to what is mounted: ro, rw, noatime, …, commit, discard, errors, quota
-  spectator               read only, and replay no journal
-
-A daemon serves the mount and ends with it. Told to end by SIGTERM, it unmounts the file system if nobody uses it. `lockstep gfs2
-upgrade` replaces it by the program that is installed then.
-";
+const OPTIONS: &[Row] = &[
+    Row::new("commit=SECONDS", "Longest time between journal commits (default 60)", |request, value| {
+        let seconds = value.parse().ok().filter(|seconds| (1..=86_400).contains(seconds));
+        set(&mut request.commit, Duration::from_secs(seconds.ok_or("1 to 86400 seconds")?))
+    }),
+    Row::new(
+        "data=ordered|writeback",
+        "Both write data before the metadata that refers to it",
+        |_, value| matches!(value, "ordered" | "writeback").then_some(()).ok_or("ordered or writeback"),
+    ),
+    Row::new("discard", "Discard blocks as they are freed", |request, _| {
+        set(&mut request.options.discard, true)
+    }),
+    Row::new("nodiscard", "Leave discards to fstrim(8) (the default)", |request, _| {
+        set(&mut request.options.discard, false)
+    }),
+    Row::new(
+        "errors=withdraw|panic",
+        "On corruption, fail further requests (the default) or end the mount at once",
+        |request, value| match value {
+            "withdraw" | "panic" => set(&mut request.ends_on_damage, value == "panic"),
+            _ => Err("withdraw or panic"),
+        },
+    ),
+    Row::new(
+        "hostdata=jid=N",
+        "Use journal N (default 0); lock_dlm takes the first free one",
+        |request, value| {
+            let jid = value.split(':').find_map(|part| part.strip_prefix("jid="));
+            set(&mut request.options.jid, jid.and_then(|jid| jid.parse().ok()).ok_or("jid=N")?)
+        },
+    ),
+    Row::new(
+        "io_uring",
+        "Use FUSE over io_uring, which is faster; the mount then does not survive its daemon. Needs \
+         /sys/module/fuse/parameters/enable_uring",
+        |request, _| set(&mut request.over_io_uring, true),
+    ),
+    Row::new("localflocks", "Keep flock(2) and fcntl(2) locks local to this node", |request, _| {
+        set(&mut request.has_local_locks, true)
+    }),
+    Row::new(
+        "lockproto=lock_dlm|lock_nolock",
+        "Override the superblock. lock_dlm shares the file system, needs the lock manager \
+         (ocf:pacemaker:controld), and does not survive its daemon. With lock_nolock no other node may mount it",
+        |request, value| {
+            (request.options.is_alone, request.is_shared) = (value == "lock_nolock", value == "lock_dlm");
+            (request.options.is_alone || request.is_shared).then_some(()).ok_or("lock_nolock or lock_dlm")
+        },
+    ),
+    Row::new("locktable=CLUSTER:NAME", "Override the superblock; all nodes must agree", |request, value| {
+        set(&mut request.lock_table, Some(value.to_owned()))
+    }),
+    Row::new("memory=MIB", "Size of the metadata cache (default 256)", |request, value| {
+        let mib = value.parse::<u64>().ok().filter(|mib| (4..=1 << 20).contains(mib));
+        set(&mut request.options.memory_bytes, mib.ok_or("4 to 1048576 MiB")? << 20)
+    }),
+    Row::new("nowait", "Fail instead of waiting for quorum and the lock manager", |request, _| {
+        set(&mut request.waits_for_majority, false)
+    }),
+    Row::new(
+        "quota=off|account|on|quiet",
+        "Ignore quotas (the default), count blocks, enforce limits, or enforce them without logging",
+        |request, value| {
+            request.options.quota = match value {
+                "off" => QuotaMode::Off,
+                "account" => QuotaMode::Account,
+                "on" | "" => QuotaMode::On,
+                "quiet" => QuotaMode::Quiet,
+                _ => return Err("off, account, on or quiet"),
+            };
+            Ok(())
+        },
+    ),
+    Row::new("noquota", "Same as quota=off", |request, _| set(&mut request.options.quota, QuotaMode::Off)),
+    Row::new(
+        "remount",
+        "Change a mount's generic options, commit, discard, errors or quota",
+        |request, _| set(&mut request.remounts, true),
+    ),
+    Row::new("spectator", "Mount read-only and replay no journal", |request, _| {
+        set(&mut request.options.spectator, true)
+    }),
+    Row::new("norecovery", "Same as spectator", |request, _| set(&mut request.options.spectator, true)),
+];
 
 /// What mount tables show of a file system like this: mount(8) passes it on when it remounts one.
 const SHOWN: &[&str] = &["user_id", "group_id", "default_permissions", "allow_other", "blksize", "max_read"];
@@ -81,12 +150,6 @@ pub struct Request {
 /// A mistake in the command line.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Mistake {
-    /// The device or the directory is missing, or there is a word too much.
-    #[error("mount.gfs2: a device and a directory are needed")]
-    Operands,
-    /// No such switch.
-    #[error("mount.gfs2: unknown option `{0}`")]
-    Switch(String),
     /// An option that nobody knows.
     #[error("mount.gfs2: unknown mount option `{0}`")]
     Unknown(String),
@@ -145,15 +208,16 @@ const ACCEPTED: &[&str] = &[
 const ACCEPTED_VALUES: &[&str] = &["statfs_quantum", "statfs_percent", "quota_quantum", "comment"];
 
 impl Request {
-    /// From the words after the program's name.
+    /// From the words after the program's name. Exits as [`cli::matches`] does.
     ///
     /// # Errors
     /// `Mistake`.
     pub fn read(words: &[String]) -> Result<Self, Mistake> {
-        let mut operands = Vec::new();
+        let matches = cli::matches(command_line(), words, USAGE_ERROR);
+        let call = Invocation::new(&matches);
         let mut request = Self {
-            device: PathBuf::new(),
-            directory: PathBuf::new(),
+            device: call.source.into(),
+            directory: call.directory.into(),
             flags: MountFlags::empty(),
             options: Options::default(),
             commit: Duration::from_secs(60),
@@ -164,22 +228,10 @@ impl Request {
             lock_table: None,
             waits_for_majority: true,
             remounts: false,
-            is_dry: false,
+            is_dry: call.is_fake,
             words: String::new(),
         };
-        let mut words = words.iter();
-        while let Some(word) = words.next() {
-            match word.strip_prefix('-') {
-                None | Some("") => operands.push(word),
-                Some("o") => request.read_options(words.next().ok_or(Mistake::Operands)?)?,
-                // `-t` and `-N` have a value that says nothing new.
-                Some("t" | "N") => drop(words.next()),
-                Some(switches) if switches.starts_with('o') => request.read_options(&switches[1..])?,
-                Some(switches) => request.read_switches(switches)?,
-            }
-        }
-        let [device, directory] = operands[..] else { return Err(Mistake::Operands) };
-        (request.device, request.directory) = (device.into(), directory.into());
+        request.read_options(&call.options)?;
         request.set_flags(request.flags);
         Ok(request)
     }
@@ -242,20 +294,6 @@ impl Request {
         Ok([device.into(), directory.into(), "-o".into(), options.into()])
     }
 
-    fn read_switches(&mut self, switches: &str) -> Result<(), Mistake> {
-        for switch in switches.chars() {
-            match switch {
-                'f' => self.is_dry = true,
-                'r' => self.flags |= MountFlags::RDONLY,
-                'w' => self.flags -= MountFlags::RDONLY,
-                // No mtab is written, sloppy options are a warning, and there is nothing more to say.
-                'n' | 's' | 'v' => {}
-                _ => return Err(Mistake::Switch(format!("-{switch}"))),
-            }
-        }
-        Ok(())
-    }
-
     fn read_options(&mut self, options: &str) -> Result<(), Mistake> {
         // Writing to a String does not fail.
         let _ = write!(self.words, "{}{options}", if self.words.is_empty() { "" } else { "," });
@@ -269,44 +307,10 @@ impl Request {
         }
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         let expected = |expected| Mistake::Value { option: option.to_owned(), expected };
-        match (name, value) {
-            ("spectator" | "norecovery", "") => self.options.spectator = true,
-            ("discard" | "nodiscard", "") => self.options.discard = name == "discard",
-            ("quota", "off") | ("noquota", "") => self.options.quota = QuotaMode::Off,
-            ("quota", "account") => self.options.quota = QuotaMode::Account,
-            ("quota", "on" | "") => self.options.quota = QuotaMode::On,
-            ("quota", "quiet") => self.options.quota = QuotaMode::Quiet,
-            ("quota", _) => return Err(expected("off, account, on or quiet")),
-            ("errors", "withdraw") => self.ends_on_damage = false,
-            ("errors", "panic") => self.ends_on_damage = true,
-            ("errors", _) => return Err(expected("withdraw or panic")),
-            ("io_uring", "") => self.over_io_uring = true,
-            ("localflocks", "") => self.has_local_locks = true,
-            ("nowait", "") => self.waits_for_majority = false,
-            ("data", "ordered" | "writeback") => {}
-            ("data", _) => return Err(expected("ordered or writeback")),
-            ("commit", _) => {
-                let seconds = value.parse().ok().filter(|seconds| (1..=86_400).contains(seconds));
-                self.commit = Duration::from_secs(seconds.ok_or_else(|| expected("1 to 86400 seconds"))?);
+        match cli::find(OPTIONS, name) {
+            Some(row) if row.takes_value() || value.is_empty() => {
+                (row.action)(self, value).map_err(expected)?
             }
-            ("memory", _) => {
-                let mib: u64 = value
-                    .parse()
-                    .ok()
-                    .filter(|mib| (4..=1 << 20).contains(mib))
-                    .ok_or_else(|| expected("4 to 1048576 MiB"))?;
-                self.options.memory_bytes = mib << 20;
-            }
-            ("hostdata", _) => {
-                let jid = value.split(':').find_map(|part| part.strip_prefix("jid="));
-                self.options.jid = jid.and_then(|jid| jid.parse().ok()).ok_or_else(|| expected("jid=N"))?;
-            }
-            ("lockproto", "lock_nolock" | "lock_dlm") => {
-                (self.options.is_alone, self.is_shared) = (value == "lock_nolock", value == "lock_dlm");
-            }
-            ("locktable", _) => self.lock_table = Some(value.to_owned()),
-            ("lockproto", _) => return Err(expected("lock_nolock or lock_dlm")),
-            ("remount", "") => self.remounts = true,
             _ if ACCEPTED.contains(&option) || ACCEPTED_VALUES.contains(&name) || name.starts_with("x-") => {}
             _ if self.remounts && SHOWN.contains(&name) => {}
             _ => return Err(Mistake::Unknown(option.to_owned())),
@@ -353,9 +357,8 @@ mod tests {
 
     #[test]
     fn mistakes_are_named() {
-        assert_eq!(read("/dev/sdb1").unwrap_err(), Mistake::Operands);
         assert_eq!(read("/dev/sdb1 /mnt -o quoat=on").unwrap_err(), Mistake::Unknown("quoat=on".into()));
-        assert_eq!(read("/dev/sdb1 /mnt -x").unwrap_err(), Mistake::Switch("-x".into()));
+        assert_eq!(read("/dev/sdb1 /mnt -o discard=no").unwrap_err(), Mistake::Unknown("discard=no".into()));
         assert!(matches!(read("/dev/sdb1 /mnt -o commit=0"), Err(Mistake::Value { .. })));
     }
 }

@@ -10,7 +10,7 @@ use front::holder::supervise;
 use rustix::fs::{major, minor};
 use rustix::io::Errno;
 
-use crate::options::{Request, USAGE};
+use crate::options::Request;
 use crate::remount::remount;
 use crate::room::collected;
 use crate::{namespace, worker};
@@ -29,17 +29,8 @@ const WORKER: &str = "--worker";
 /// The personality `mount.gfs2`.
 pub fn mount(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    match words.first().map(String::as_str) {
-        Some(HOLDER) => return hold(&args[1..]),
-        Some("-h" | "--help") => {
-            print!("{USAGE}");
-            return ExitCode::SUCCESS;
-        }
-        Some("-V" | "--version") => {
-            println!("mount.gfs2 {}", env!("CARGO_PKG_VERSION"));
-            return ExitCode::SUCCESS;
-        }
-        _ => {}
+    if words.first().is_some_and(|word| word == HOLDER) {
+        return hold(&args[1..]);
     }
     let is_worker = words.first().is_some_and(|word| word == WORKER);
     let request = match Request::read(&words[if is_worker { 2 } else { 0 }..]) {

@@ -14,7 +14,7 @@ use crate::{
     quota,
 };
 
-/// Look into GFS2 file systems, and give orders to those that are mounted
+/// Inspect blocks; manage quotas; freeze, thaw or upgrade a mount
 #[derive(Debug, Parser)]
 #[command(name = "lockstep gfs2", bin_name = "lockstep gfs2", no_binary_name = true)]
 struct CommandLine {
@@ -31,16 +31,16 @@ enum Command {
         /// The block's number; or the path of a file, from the file system's root on; or one of its own: master, root,
         /// rindex, journal0, statfs, quota, … [default: superblock]
         what: Option<String>,
-        /// For programs
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Who has how much of a mounted file system, and may have how much
+    /// Manage the quotas of a mounted file system
     #[command(subcommand)]
     Quota(quota::Command),
     /// Write everything to the disk of a mounted file system, and let nothing change there until `thaw`
     Freeze(Place),
-    /// Let a frozen file system go on
+    /// Resume a frozen file system
     Thaw(Place),
     /// Replace the daemon of a mounted file system by the program that is installed now; nobody who uses it notices
     Upgrade(Place),

@@ -5,13 +5,14 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-/// A program with options of one letter and without clap's own.
+/// A program with options of one letter and `--help`, which the originals lack.
 pub fn program(name: &'static str) -> Command {
     Command::new(name)
         .no_binary_name(true)
         .disable_help_flag(true)
         .disable_version_flag(true)
         .args_override_self(true)
+        .arg(Arg::new("help").long("help").action(ArgAction::Help).help("Print full help"))
 }
 
 /// An option that takes nothing.
@@ -36,7 +37,7 @@ pub fn lines(command: &Command, width: usize) -> String {
         let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
         format!("{letter:>3} {value:<width$} {help}\n")
     };
-    command.get_opts().filter(|arg| !arg.is_hide_set()).map(line).collect()
+    command.get_opts().filter(|arg| !arg.is_hide_set() && arg.get_short().is_some()).map(line).collect()
 }
 
 /// An option's value.
@@ -49,7 +50,7 @@ pub fn number(matches: &ArgMatches, letter: &str, default: u32) -> u32 {
     value(matches, letter).map_or(default, |text| text.parse().unwrap_or(0))
 }
 
-/// Reads a command line.
+/// Reads a command line; exits after `--help`.
 ///
 /// # Errors
 /// What getopt(3) would print; nothing where there are more words than the program takes.
@@ -59,6 +60,7 @@ pub fn read(command: Command, args: Vec<OsString>) -> Result<ArgMatches, Option<
         let wrong = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
         let letter = wrong.strip_prefix('-').and_then(|option| option.chars().next());
         match (error.kind(), letter) {
+            (ErrorKind::DisplayHelp, _) => error.exit(),
             (ErrorKind::UnknownArgument, Some(letter)) => {
                 Some(format!("{name}: invalid option -- '{letter}'"))
             }

@@ -25,7 +25,10 @@ const INFO: i32 = 6;
 /// What parses the command line.
 pub fn command_line() -> Command {
     getopt::program("gfs2_grow")
-        .about("Expands a GFS2 file system after the device containing the file system has been expanded")
+        .about("Grow a GFS2 file system to fill its device")
+        .long_about(
+            "Expands a GFS2 file system after the device containing the file system has been expanded",
+        )
         .arg(option("D", "megabytes", "Accepted as gfs2-utils accepts it, and without effect").hide(true))
         .arg(flag("h", "Display this usage information"))
         .arg(flag("q", "Quiet, reduce verbosity").action(ArgAction::Count))
@@ -37,7 +40,7 @@ pub fn command_line() -> Command {
 
 fn usage() -> String {
     let command = command_line();
-    let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+    let about = command.get_long_about().map(ToString::to_string).unwrap_or_default();
     format!(
         "Usage:\n    gfs2_grow [options] <device>\n\n{about}\n\nOptions:\n{}",
         getopt::lines(&command, 15)

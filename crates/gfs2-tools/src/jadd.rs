@@ -33,7 +33,8 @@ struct Wish {
 /// What parses the command line.
 pub fn command_line() -> Command {
     getopt::program("gfs2_jadd")
-        .about("Adds journals to a GFS2 file system.")
+        .about("Add journals so that more nodes can mount")
+        .long_about("Adds journals to a GFS2 file system.")
         .arg(option("c", "size", "Size of quota change file, in megabytes"))
         .arg(flag("D", "Enable debugging code"))
         .arg(flag("h", "Display this help, then exit"))
@@ -65,7 +66,7 @@ fn run(args: Vec<OsString>) -> Result<String, (String, u8)> {
         .map_err(|text| wrong(&format!("{}\nPlease use '-h' for help.", text.unwrap_or_default())))?;
     if matches.get_flag("h") {
         let (about, lines) =
-            (command_line().get_about().map(ToString::to_string), getopt::lines(&command_line(), 15));
+            (command_line().get_long_about().map(ToString::to_string), getopt::lines(&command_line(), 15));
         let about = about.unwrap_or_default();
         return Ok(format!("Usage:\ngfs2_jadd [options] <device>\n\n{about}\n\nOptions:\n{lines}"));
     }

@@ -32,7 +32,7 @@ impl Whose {
 /// What can be done.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Who has how much, and may have how much
+    /// List usage and limits
     List {
         #[command(flatten)]
         place: Place,
@@ -42,11 +42,11 @@ pub enum Command {
         /// This group alone, by name or number
         #[arg(long, value_parser = accounts::group, conflicts_with = "user")]
         group: Option<Account>,
-        /// For programs
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Refuse a user or group more than this
+    /// Set a hard limit
     Limit {
         #[command(flatten)]
         place: Place,
@@ -56,7 +56,7 @@ pub enum Command {
         #[arg(value_parser = size)]
         size: u64,
     },
-    /// Say in the log when a user or group has more than this
+    /// Set a warning threshold
     Warn {
         #[command(flatten)]
         place: Place,
@@ -66,11 +66,11 @@ pub enum Command {
         #[arg(value_parser = size)]
         size: u64,
     },
-    /// Count the files' blocks and compare: nobody counted while it was mounted with quota=off
+    /// Recount usage, as is needed after mounting with quota=off
     Check {
         #[command(flatten)]
         place: Place,
-        /// Put right what is wrong
+        /// Correct the recorded usage
         #[arg(long)]
         repair: bool,
     },

@@ -37,8 +37,8 @@ type Refusal = (String, u8);
 /// What parses the command line.
 pub fn command_line() -> Command {
     getopt::program("tunegfs2")
-        .about("Look at the superblock of a GFS2 file system that is not mounted, and change it")
-        .arg(flag("h", "Say how it is called"))
+        .about("Show or change the superblock of an unmounted file system")
+        .arg(flag("h", "Print a usage line"))
         .arg(flag("l", "List what is in the superblock"))
         .arg(option("L", "label", "Change the label, which is the name of the lock table"))
         .arg(
@@ -51,7 +51,7 @@ pub fn command_line() -> Command {
         )
         .arg(option("U", "UUID", "Change the UUID"))
         .arg(option("r", "version", "Raise the version of the format"))
-        .arg(flag("V", "Say which program this is"))
+        .arg(flag("V", "Print the version"))
         .arg(
             Arg::new("device")
                 .value_parser(value_parser!(PathBuf))

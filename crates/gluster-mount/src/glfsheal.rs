@@ -10,6 +10,8 @@ use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use clap::{CommandFactory, Parser};
+use cli::{Keyword, Keywords};
 use futures_executor::block_on;
 use gluster_client::{BrickPlace, Errno, Graph, Resolution, Volume};
 use gluster_format::management::GLUSTERD_SOCKET;
@@ -19,24 +21,58 @@ use crate::management::{PATIENCE, fetch_volfile};
 use crate::start::build;
 use info::Listing;
 
-/// Its command line.
-pub const USAGE: &str = "\
-Usage: glfsheal VOLNAME [OPERATION] [--xml] [volfile-path FILE | glusterd-sock PATH]
+/// List pending heals and resolve split brain
+#[derive(Parser)]
+#[command(name = "lockstep glfsheal", args_override_self = true)]
+struct CommandLine {
+    /// A replicated volume
+    #[arg(value_name = "VOLNAME")]
+    volume: String,
+    /// Without one, list the entries that need healing, brick by brick
+    #[arg(value_parser = Keywords::of(OPERATIONS))]
+    operation: Option<String>,
+    /// The operands, then optionally `volfile-path FILE` or `glusterd-sock PATH`. A FILE to heal is a path from the
+    /// volume's root, or gfid:UUID
+    arguments: Vec<OsString>,
+    /// Print a listing as XML
+    #[arg(long)]
+    xml: bool,
+    /// Ignored
+    #[arg(long)]
+    nolog: bool,
+}
 
-Lists what needs healing in a replicated volume, or resolves split brains. `gluster volume heal` runs it.
+/// The definition of the command line.
+pub fn command_line() -> clap::Command {
+    CommandLine::command()
+}
 
-Operations:
-  (none)                          list the entries that need healing, brick by brick
-  info-summary                    count them
-  split-brain-info                list those in split brain
-  bigger-file FILE                keep the largest copy
-  latest-mtime FILE               keep the copy that was modified last
-  source-brick HOST:PATH [FILE]   keep this brick's copy, of one file or of all in split brain
-  granular-entry-heal-op          fail unless all bricks are up and nothing needs healing
-  empty-brick HOST:PATH           record that this new brick has to be given everything
+/// An operation's action gives none if the number of operands is wrong.
+type Row = Keyword<for<'a> fn(&[&'a [u8]]) -> Option<Operation<'a>>>;
 
-FILE is a path from the root of the volume, or gfid:UUID.
-";
+const OPERATIONS: &[Row] = &[
+    Row::new("info-summary", "Count the entries that need healing", |words| {
+        words.is_empty().then_some(Operation::List(Listing::Summary))
+    }),
+    Row::new("split-brain-info", "List the entries in split brain", |words| {
+        words.is_empty().then_some(Operation::List(Listing::SplitBrain))
+    }),
+    Row::new("bigger-file FILE", "Keep the largest copy", |words| {
+        (words.len() == 1).then(|| Operation::Resolve(Resolution::BiggerFile, words[0]))
+    }),
+    Row::new("latest-mtime FILE", "Keep the copy that was modified last", |words| {
+        (words.len() == 1).then(|| Operation::Resolve(Resolution::LatestMtime, words[0]))
+    }),
+    Row::new("source-brick HOST:PATH [FILE]", "Keep this brick's copy, of one file or of all", |words| {
+        matches!(words.len(), 1 | 2).then(|| Operation::SourceBrick(words[0], words.get(1).copied()))
+    }),
+    Row::new("granular-entry-heal-op", "Fail unless all bricks are up and healed", |words| {
+        words.is_empty().then_some(Operation::CheckHealed)
+    }),
+    Row::new("empty-brick HOST:PATH", "Mark a new brick as needing a full heal", |words| {
+        (words.len() == 1).then(|| Operation::MarkEmpty(words[0]))
+    }),
+];
 
 enum Operation<'a> {
     List(Listing),
@@ -61,30 +97,20 @@ struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
-    fn parse(args: &'a [OsString]) -> Option<Self> {
-        let is_xml = args.iter().any(|word| word == "--xml");
-        let words = args.iter().map(|word| word.as_bytes());
-        let words: Vec<&[u8]> = words.filter(|word| !matches!(*word, b"--xml" | b"--nolog")).collect();
-        let (volume, words) = words.split_first().filter(|(volume, _)| !volume.starts_with(b"-"))?;
-        let (words, source) = match words {
+    fn parse(line: &'a CommandLine) -> Option<Self> {
+        let first = line.operation.iter().map(String::as_bytes);
+        let words: Vec<&[u8]> = first.chain(line.arguments.iter().map(|word| word.as_bytes())).collect();
+        let (words, source) = match &words[..] {
             [words @ .., b"volfile-path", path] => (words, Source::File(path)),
             [words @ .., b"glusterd-sock", path] => (words, Source::Glusterd(path)),
             words => (words, Source::Glusterd(GLUSTERD_SOCKET.as_bytes())),
         };
-        let operation = match *words {
+        let operation = match words {
             [] => Operation::List(Listing::All),
-            [b"info-summary"] => Operation::List(Listing::Summary),
-            [b"split-brain-info"] => Operation::List(Listing::SplitBrain),
-            _ if is_xml => return None,
-            [b"bigger-file", file] => Operation::Resolve(Resolution::BiggerFile, file),
-            [b"latest-mtime", file] => Operation::Resolve(Resolution::LatestMtime, file),
-            [b"source-brick", brick] => Operation::SourceBrick(brick, None),
-            [b"source-brick", brick, file] => Operation::SourceBrick(brick, Some(file)),
-            [b"granular-entry-heal-op"] => Operation::CheckHealed,
-            [b"empty-brick", brick] => Operation::MarkEmpty(brick),
-            _ => return None,
+            [name, operands @ ..] => (cli::find(OPERATIONS, str::from_utf8(name).ok()?)?.action)(operands)?,
         };
-        Some(Self { volume: std::str::from_utf8(volume).ok()?, operation, source, is_xml })
+        let is_valid = !line.xml || matches!(operation, Operation::List(_));
+        is_valid.then_some(Self { volume: &line.volume, operation, source, is_xml: line.xml })
     }
 }
 
@@ -119,9 +145,10 @@ fn strerror(errno: Errno) -> String {
 
 /// The personality `glfsheal`.
 pub fn glfsheal(args: Vec<OsString>) -> ExitCode {
-    let Some(arguments) = Arguments::parse(&args) else {
-        say(USAGE.trim_end());
-        return if args == ["--help"] { ExitCode::SUCCESS } else { ExitCode::from(u8::MAX) };
+    let line = cli::parse(args, u8::MAX);
+    let Some(arguments) = Arguments::parse(&line) else {
+        say(command_line().render_long_help().to_string());
+        return ExitCode::from(u8::MAX);
     };
     let (volume, bricks) = match connect(&arguments) {
         Ok(connected) => connected,

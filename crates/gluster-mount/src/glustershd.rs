@@ -23,22 +23,22 @@ use crate::start::build;
 /// Where upstream's programs write down their state.
 const STATEDUMPS: &str = "/var/run/gluster";
 
-/// Bring bricks of a GlusterFS volume what they have missed; glusterd starts it.
+/// Run the self-heal daemon of a volume
 ///
 /// SIGUSR1 writes down in /var/run/gluster which bricks are connected.
 #[derive(Parser)]
 #[command(name = "glustershd", version)]
 struct Arguments {
-    /// What it heals
+    /// The volume to heal
     #[arg(long, value_name = "shd/VOLUME", required_unless_present = "volfile")]
     volfile_id: Option<String>,
-    /// The same as a file, if there is no glusterd
+    /// The volume's volfile, if there is no glusterd
     #[arg(short = 'f', long, value_name = "FILE", conflicts_with = "volfile_id")]
     volfile: Option<PathBuf>,
     /// Whose glusterd describes the volume
     #[arg(short = 's', long, value_name = "HOST", default_value = "localhost")]
     volfile_server: String,
-    /// Where that listens
+    /// The port of that glusterd
     #[arg(long, value_name = "PORT", default_value_t = 24007)]
     volfile_server_port: u16,
     /// Which server of the pool this is: it heals what the bricks there know, and without it what any brick knows

@@ -25,9 +25,9 @@ mod requests;
 mod start;
 mod worker;
 
-pub use glfsheal::{USAGE as GLFSHEAL_USAGE, glfsheal};
+pub use glfsheal::{command_line as glfsheal_command_line, glfsheal};
 pub use glustershd::{command_line as glustershd_command_line, glustershd};
 pub use health::{command_line as mount_health_command_line, mount_health};
-pub use options::USAGE;
+pub use options::command_line;
 pub use rebalance::{command_line as rebalance_command_line, rebalance};
 pub use start::mount;

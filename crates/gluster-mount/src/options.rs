@@ -3,42 +3,111 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::{Arg, ArgMatches};
+use cli::mount::{Invocation, MountOption, set};
 use fuse::{FLAGS, MountFlags};
-
 use tracing::level_filters::LevelFilter;
 
 use crate::handler::Options;
 use crate::management::PORT;
 
-/// How `mount.glusterfs` is called.
-pub const USAGE: &str = "\
-Mount a GlusterFS volume
+/// The command line of `mount.glusterfs`.
+pub fn command_line() -> clap::Command {
+    let source = "SERVER[,SERVER...]:/VOLUME[/SUBDIRECTORY], or the absolute path of a volfile";
+    let upgrade = Arg::new("upgrade").long("upgrade").value_name("DIRECTORY").exclusive(true);
+    cli::mount::command("mount.glusterfs", source, OPTIONS, ACCEPTED)
+        .arg(upgrade.help("Replace the daemon of this mount with the installed program; takes no other arguments"))
+        .about("Mount a GlusterFS volume")
+        .long_about(
+            "Mount a GlusterFS volume. mount(8) calls this helper for `mount -t glusterfs`.\n\n\
+             If the daemon dies it is restarted under the mount, and open files and locks survive. On SIGTERM it \
+             unmounts the volume unless it is in use.",
+        )
+}
 
-Usage: mount.glusterfs SERVER[,SERVER…]:/VOLUME[/DIRECTORY] DIRECTORY [-o OPTION[,OPTION…]]
-       mount.glusterfs VOLFILE DIRECTORY [-o OPTION[,OPTION…]]
-       mount.glusterfs --upgrade DIRECTORY
+type Row = MountOption<Request>;
 
-A daemon that dies is restarted under the mount; open files and locks go on. --upgrade replaces it
-by the program that is installed now. SIGTERM unmounts the volume unless it is in use.
+const OPTIONS: &[Row] = &[
+    Row::new(
+        "backup-volfile-servers=SERVER:SERVER...",
+        "Servers to ask if the first does not answer",
+        add_servers,
+    ),
+    Row::new("backupvolfile-server=SERVER", "Older spelling of backup-volfile-servers", add_servers),
+    Row::new(
+        "cache-size=MIB",
+        "Memory for names and attributes cached under the leases of Lockstep's bricks (default 128); 0 turns \
+         leases off",
+        |request, value| {
+            let mib = value.parse::<u16>().map_err(|_| "a number of MiB, up to 65535")?;
+            set(&mut request.cache_bytes, usize::from(mib) << 20)
+        },
+    ),
+    Row::new(
+        "attribute-timeout=SECONDS",
+        "Without leases, cache attributes this long (default 1)",
+        |request, value| set(&mut request.options.attributes, seconds(value)?),
+    ),
+    Row::new(
+        "entry-timeout=SECONDS",
+        "Without leases, cache names this long (default 1)",
+        |request, value| set(&mut request.options.names, seconds(value)?),
+    ),
+    Row::new(
+        "negative-timeout=SECONDS",
+        "Without leases, cache failed lookups this long (default 0)",
+        |request, value| set(&mut request.options.missing, seconds(value)?),
+    ),
+    Row::new("direct-io-mode=yes|no", "Bypass the page cache (default no)", |request, value| match value {
+        "yes" | "enable" | "on" | "true" => set(&mut request.options.past_cache, true),
+        "no" | "disable" | "off" | "false" | "auto" => set(&mut request.options.past_cache, false),
+        _ => Err("yes or no"),
+    }),
+    Row::new(
+        "lru-limit=NUMBER",
+        "Unused inodes the kernel may keep, on Linux 6.18 or later (default 65536); 0 is unlimited",
+        |request, value| {
+            set(&mut request.options.inodes_max, value.parse().map_err(|_| "a number of inodes")?)
+        },
+    ),
+    Row::new("log-file=FILE", "Log here (default /var/log/glusterfs/DIRECTORY.log)", |request, value| {
+        match value {
+            "" => Err("a file name"),
+            _ => set(&mut request.log_file, Some(value.into())),
+        }
+    }),
+    Row::new(
+        "log-level=LEVEL",
+        "TRACE, DEBUG, INFO (the default), WARNING, ERROR or NONE",
+        |request, value| {
+            let level = logging::parse_level(value);
+            request.log_level = level.map_err(|_| "TRACE, DEBUG, INFO, WARNING, ERROR or NONE")?;
+            Ok(())
+        },
+    ),
+    Row::new("server-port=PORT", "Port of the servers' glusterd (default 24007)", |request, value| {
+        set(&mut request.port, value.parse().map_err(|_| "a port")?)
+    }),
+    Row::new("acl", "Enable POSIX access control lists", |request, _| {
+        set(&mut request.options.has_acl, true)
+    }),
+    Row::new("capability", "Enable file capabilities; slows every write", |request, _| {
+        set(&mut request.options.has_capabilities, true)
+    }),
+    Row::new("selinux", "Enable SELinux labels and file capabilities", |request, _| {
+        (request.options.has_labels, request.options.has_capabilities) = (true, true);
+        Ok(())
+    }),
+];
 
-mount(8) calls it for `mount -t glusterfs`. Options beside those that mount(8) knows:
+fn add_servers(request: &mut Request, list: &str) -> Result<(), &'static str> {
+    request.servers.extend(list.split(':').filter(|server| !server.is_empty()).map(str::to_owned));
+    Ok(())
+}
 
-  backup-volfile-servers=SERVER:SERVER…
-                            ask these what the volume is made of if the first server does not answer
-  cache-size=MIB            memory for names and attributes under leases, which Lockstep's bricks
-                            grant (128); with 0, or other bricks, the next three options apply
-  attribute-timeout=SECONDS believe attributes for so long (1)
-  entry-timeout=SECONDS     believe names for so long (1)
-  negative-timeout=SECONDS  believe for so long that there is no such name (0)
-  direct-io-mode=yes        read and write past the kernel's cache
-  lru-limit=NUMBER          unused inodes that the kernel may keep, from Linux 6.18 on; 0: any (65536)
-  log-file=FILE             write messages there (/var/log/glusterfs/DIRECTORY.log)
-  log-level=LEVEL           TRACE, DEBUG, INFO, WARNING, ERROR or NONE (INFO)
-  server-port=PORT          where the servers' glusterd listens (24007)
-  acl                       keep to access lists, and let them be seen and changed
-  capability                programs may have capabilities from their files; each write takes longer
-  selinux                   the same, and files have SELinux's labels
-";
+fn seconds(value: &str) -> Result<Duration, &'static str> {
+    value.parse().ok().and_then(|value| Duration::try_from_secs_f64(value).ok()).ok_or("a number of seconds")
+}
 
 /// Options of the original that change nothing here.
 const ACCEPTED: &[&str] = &[
@@ -103,8 +172,6 @@ pub struct Request {
 /// A mistake in the command line.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Mistake {
-    #[error("a volume and a directory are needed")]
-    Operands,
     #[error("`{0}`: a volume is written SERVER:/VOLUME, and a volfile's path begins with `/`")]
     Source(String),
     #[error("unknown option `{0}`")]
@@ -114,28 +181,14 @@ pub enum Mistake {
 }
 
 impl Request {
-    /// From the words after the program's name.
+    /// From the matches of [`command_line`].
     ///
     /// # Errors
     /// `Mistake`.
-    pub fn read(words: &[String]) -> Result<Self, Mistake> {
-        let (mut operands, mut options) = (Vec::new(), Vec::new());
-        let (mut words, mut is_dry) = (words.iter(), false);
-        while let Some(word) = words.next() {
-            match word.as_str() {
-                "-o" => options.extend(words.next().ok_or(Mistake::Operands)?.split(',')),
-                // mount(8) passes these on, and they say nothing new.
-                "-t" | "-N" => drop(words.next()),
-                "-n" | "-s" | "-v" | "-w" => {}
-                "-f" => is_dry = true,
-                "-r" => options.push("ro"),
-                switch if switch.starts_with('-') => return Err(Mistake::Unknown(switch.to_owned())),
-                _ => operands.push(word),
-            }
-        }
-        let [source, directory] = operands[..] else { return Err(Mistake::Operands) };
+    pub fn read(matches: &ArgMatches) -> Result<Self, Mistake> {
+        let Invocation { source, directory, options, is_fake: is_dry } = Invocation::new(matches);
         let (servers, volume, below) = if source.starts_with('/') {
-            (Vec::new(), source.as_str(), "")
+            (Vec::new(), source, "")
         } else {
             let parts = source.rsplit_once(':').map(|(servers, path)| {
                 let path = path.trim_start_matches('/');
@@ -145,11 +198,11 @@ impl Request {
                 Some((servers, (volume, below))) if !servers.is_empty() && !volume.is_empty() => {
                     (servers.split(',').map(str::to_owned).collect(), volume, below)
                 }
-                _ => return Err(Mistake::Source(source.clone())),
+                _ => return Err(Mistake::Source(source.to_owned())),
             }
         };
         let mut request = Self {
-            source: source.clone(),
+            source: source.to_owned(),
             servers,
             port: PORT,
             volume: volume.to_owned(),
@@ -171,10 +224,7 @@ impl Request {
             log_file: None,
             log_level: LevelFilter::INFO,
         };
-        options
-            .into_iter()
-            .filter(|option| !option.is_empty())
-            .try_for_each(|option| request.take(option))?;
+        options.split(',').filter(|option| !option.is_empty()).try_for_each(|option| request.take(option))?;
         Ok(request)
     }
 
@@ -194,42 +244,9 @@ impl Request {
         }
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         let expected = |expected| Mistake::Value { option: option.to_owned(), expected };
-        let seconds = || {
-            let seconds = value.parse::<f64>().ok().and_then(|value| Duration::try_from_secs_f64(value).ok());
-            seconds.ok_or_else(|| expected("a number of seconds"))
-        };
-        match name {
-            "backup-volfile-servers" | "backupvolfile-server" => {
-                self.servers.extend(value.split(':').filter(|server| !server.is_empty()).map(str::to_owned));
-            }
-            "cache-size" => {
-                self.cache_bytes =
-                    usize::from(value.parse::<u16>().map_err(|_| expected("a number of MiB, up to 65535"))?)
-                        << 20
-            }
-            "attribute-timeout" => self.options.attributes = seconds()?,
-            "entry-timeout" => self.options.names = seconds()?,
-            "negative-timeout" => self.options.missing = seconds()?,
-            "direct-io-mode" => {
-                self.options.past_cache = match value {
-                    "yes" | "enable" | "on" | "true" => true,
-                    "no" | "disable" | "off" | "false" | "auto" => false,
-                    _ => return Err(expected("yes or no")),
-                };
-            }
-            "lru-limit" => {
-                self.options.inodes_max = value.parse().map_err(|_| expected("a number of inodes"))?
-            }
-            "acl" => self.options.has_acl = true,
-            "selinux" => (self.options.has_labels, self.options.has_capabilities) = (true, true),
-            "capability" => self.options.has_capabilities = true,
-            "log-file" if !value.is_empty() => self.log_file = Some(PathBuf::from(value)),
-            "log-level" => {
-                self.log_level = logging::parse_level(value)
-                    .map_err(|_| expected("TRACE, DEBUG, INFO, WARNING, ERROR or NONE"))?;
-            }
-            "server-port" => self.port = value.parse().map_err(|_| expected("a port"))?,
-            name if ACCEPTED.contains(&name) => {}
+        match cli::find(OPTIONS, name) {
+            Some(row) => (row.action)(self, value).map_err(expected)?,
+            None if ACCEPTED.contains(&name) => {}
             _ => return Err(Mistake::Unknown(option.to_owned())),
         }
         Ok(())
@@ -241,7 +258,7 @@ mod tests {
     use super::*;
 
     fn read(words: &[&str]) -> Result<Request, Mistake> {
-        Request::read(&words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>())
+        Request::read(&cli::matches(command_line(), words, 1))
     }
 
     #[test]
@@ -261,7 +278,6 @@ mod tests {
     #[test]
     fn mistakes_are_told() {
         assert_eq!(read(&["webData", "/srv"]).unwrap_err(), Mistake::Source("webData".into()));
-        assert_eq!(read(&["a:/"]).unwrap_err(), Mistake::Operands);
         assert_eq!(read(&["a:/v", "/srv", "-o", "worm=1"]).unwrap_err(), Mistake::Unknown("worm=1".into()));
         assert!(matches!(read(&["a:/v", "/srv", "-o", "server-port=x"]), Err(Mistake::Value { .. })));
     }

@@ -24,7 +24,7 @@ const REPORT_PERIOD: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPTS_MAX: u32 = 5;
 
-/// Move the files of a GlusterFS volume to the bricks that their names hash to; glusterd starts it.
+/// Migrate files for a rebalance or remove-brick
 ///
 /// It waits for offline bricks. SIGTERM ends it; started again, it continues.
 #[derive(Parser)]

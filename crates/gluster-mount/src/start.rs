@@ -14,7 +14,7 @@ use rustix::ioctl::{NoArg, ioctl};
 
 use crate::handler::UPGRADE;
 use crate::links::Links;
-use crate::options::{Request, USAGE};
+use crate::options::{Request, command_line};
 use crate::worker;
 
 const PROGRAM: &str = "mount.glusterfs";
@@ -39,16 +39,12 @@ pub fn mount(args: Vec<OsString>) -> ExitCode {
 
 fn run(words: &[String]) -> Result<ExitCode, Failure> {
     let here = std::env::current_dir().unwrap_or_default();
-    let read = |words, base: &Path| match Request::read(words) {
+    let parse = |words| cli::matches(command_line(), words, USAGE_ERROR);
+    let read = |words, base: &Path| match Request::read(&parse(words)) {
         Ok(request) => Ok(request.relative_to(base)),
         Err(mistake) => Err((USAGE_ERROR, format!("{mistake}\nTry `{PROGRAM} --help`."))),
     };
     match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
-        Some(("-h" | "--help", _)) => print!("{USAGE}"),
-        Some(("-V" | "--version", _)) => println!("{PROGRAM} {}", env!("CARGO_PKG_VERSION")),
-        Some(("--upgrade", [directory])) => {
-            upgrade(Path::new(directory)).map_err(|why| (FAILED, format!("{directory}: {why}")))?
-        }
         Some((DAEMON, rest)) => return hold(&read(rest, &here)?, &here, rest),
         Some((WORKER, [base, rest @ ..])) => {
             capabilities::restrict(capabilities::Daemon::GlusterMount);
@@ -59,6 +55,9 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
                 say(&why);
                 return Ok(ExitCode::from(FAILED));
             }
+        }
+        _ if let Some(directory) = parse(words).get_one::<String>("upgrade") => {
+            upgrade(Path::new(directory)).map_err(|why| (FAILED, format!("{directory}: {why}")))?
         }
         _ => {
             let request = read(words, &here)?;

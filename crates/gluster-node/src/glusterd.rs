@@ -58,17 +58,17 @@ const THREADS: usize = 8;
 /// How long the one that goes into the background may take until it answers.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Manage the GlusterFS volumes of a pool of servers.
+/// Run the GlusterFS management daemon
 #[derive(Parser)]
 #[command(name = "glusterd", version)]
 struct Arguments {
     /// Stay in the foreground
     #[arg(short = 'N', long)]
     no_daemon: bool,
-    /// Where settings are
+    /// The configuration file
     #[arg(short = 'f', long, value_name = "FILE", default_value = "/etc/glusterfs/glusterd.vol")]
     volfile: PathBuf,
-    /// Write the number of the process there
+    /// Write the process id to this file
     #[arg(short = 'p', long, value_name = "FILE")]
     pid_file: Option<PathBuf>,
     /// Write what happens there; `-` for standard error

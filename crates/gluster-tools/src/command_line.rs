@@ -3,27 +3,67 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::{Arg, ArgAction, Command};
+use cli::Keyword;
+
 use crate::conversation::Failure;
-use crate::patterns::unrecognized;
+use crate::patterns::{self, unrecognized};
 
 /// `gluster --version`.
 const VERSION: &str =
     concat!("glusterfs 10.3\nLockstep ", env!("CARGO_PKG_VERSION"), ", with the commands of GlusterFS 10.3");
 
-/// The options below, for the manual page.
-pub const OPTIONS: &str = "gluster [OPTIONS] [COMMAND]
+#[derive(Clone, Copy)]
+enum Action {
+    Mode,
+    Xml,
+    Force,
+    Timeout,
+    Socket,
+    Help,
+    Print(&'static str),
+    Ignore,
+    RemoteHost,
+}
 
-Without a command, commands are read from standard input, one a line.
+/// Long options. As in the original they may stand anywhere, and take a value only after `=`.
+const OPTIONS: &[Keyword<Action>] = &[
+    Keyword::new("mode=script|interactive", "With `script`, do not ask for confirmation", Action::Mode),
+    Keyword::new("xml", "Print XML", Action::Xml),
+    Keyword::new("wignore", "Accept new bricks as if `force` were given", Action::Force),
+    Keyword::new("timeout=SECONDS", "How long to wait for glusterd (default 120)", Action::Timeout),
+    Keyword::new("glusterd-sock=PATH", "The socket of glusterd", Action::Socket),
+    Keyword::new("print-logdir", "Print the log directory", Action::Print("/var/log/glusterfs")),
+    Keyword::new("print-statedumpdir", "Print the state dump directory", Action::Print("/var/run/gluster")),
+    Keyword::new("version", "Print the version", Action::Print(VERSION)),
+    Keyword::new("help", "Print help", Action::Help),
+    Keyword::new("log-file=FILE", "Ignored", Action::Ignore),
+    Keyword::new("log-level=LEVEL", "Ignored", Action::Ignore),
+    Keyword::new("nolog", "Ignored", Action::Ignore),
+    Keyword::new("wignore-partition", "Ignored", Action::Ignore),
+    Keyword::new("inet6", "Ignored", Action::Ignore),
+    Keyword::new("remote-host=HOST", "Refused: glusterd accepts local commands only", Action::RemoteHost),
+];
 
- --mode=script          ask nothing
- --xml                  answer in XML
- --wignore              as if new bricks came with `force`
- --timeout=SECONDS      how long an answer may take
- --glusterd-sock=PATH   where glusterd listens
- --version, --help, --print-logdir, --print-statedumpdir
-";
+/// The parser's tables of options and commands, in the form that help, manual page and completions need.
+pub fn command_line() -> Command {
+    let options = OPTIONS.iter().map(|row| {
+        let arg = Arg::new(row.name()).long(row.name()).help(row.help);
+        match row.syntax.split_once('=') {
+            Some((_, value)) => arg.value_name(value).require_equals(true),
+            None => arg.action(ArgAction::SetTrue),
+        }
+    });
+    Command::new("gluster")
+        .about("Manage the servers and volumes of a GlusterFS pool")
+        .after_help("Without a command, commands are read from standard input. Words may be abbreviated.")
+        .disable_help_flag(true)
+        .disable_help_subcommand(true)
+        .args(options)
+        .subcommands(patterns::commands())
+}
 
-/// The exit status then.
+/// Exit status after an unknown option.
 const OPTION_UNKNOWN: u8 = 255;
 
 /// How long an answer may take.
@@ -63,28 +103,33 @@ impl Options {
                 rest.push(word.clone());
                 continue;
             };
-            match option.split_once('=').unwrap_or((option, "")) {
-                ("version", _) => return Self::say(VERSION),
-                ("help", _) => return Self::say(crate::patterns::OVERVIEW.trim_end_matches('\n')),
-                ("print-logdir", _) => return Self::say("/var/log/glusterfs"),
-                ("print-statedumpdir", _) => return Self::say("/var/run/gluster"),
-                ("xml", _) => options.is_xml = true,
-                ("wignore", _) => options.is_forced = true,
-                ("mode", "script") => options.is_script = true,
-                ("mode", "interactive") => options.is_script = false,
-                ("glusterd-sock", path) => options.socket = path.into(),
-                ("timeout", seconds) => {
-                    let seconds = seconds.parse().ok().filter(|seconds| *seconds > 0);
+            let (name, value) = option.split_once('=').unwrap_or((option, ""));
+            match cli::find(OPTIONS, name).map(|row| row.action) {
+                Some(Action::Print(text)) => return Self::say(text),
+                Some(Action::Help) => {
+                    return Self::say(
+                        format!("{}{}", patterns::OVERVIEW, command_line().render_help()).trim_end(),
+                    );
+                }
+                Some(Action::Xml) => options.is_xml = true,
+                Some(Action::Force) => options.is_forced = true,
+                Some(Action::Mode) if matches!(value, "script" | "interactive") => {
+                    options.is_script = value == "script"
+                }
+                Some(Action::Socket) => options.socket = value.into(),
+                Some(Action::Timeout) => {
+                    let seconds = value.parse().ok().filter(|seconds| *seconds > 0);
                     let refused = || Failure::Refused("timeout value should be a positive integer".into());
                     options.timeout = Duration::from_secs(seconds.ok_or_else(refused)?);
                 }
-                // They are about upstream's own log and its checks of partitions.
-                ("log-file" | "log-level" | "nolog" | "wignore-partition" | "inet6", _) => {}
-                ("remote-host", _) => {
+                Some(Action::Ignore) => {}
+                Some(Action::RemoteHost) => {
                     let text = "--remote-host: glusterd takes commands on its own server only";
                     return Err(Failure::Refused(text.into()));
                 }
-                _ => return Err(unrecognized(&format!("unrecognized option --{option}"), OPTION_UNKNOWN)),
+                Some(Action::Mode) | None => {
+                    return Err(unrecognized(&format!("unrecognized option --{option}"), OPTION_UNKNOWN));
+                }
             }
         }
         Ok(Some((options, rest)))

@@ -17,6 +17,7 @@ use std::io::{BufRead, IsTerminal, Write};
 use std::process::ExitCode;
 
 use command_line::Options;
+pub use command_line::command_line;
 use conversation::{Failure, Gluster, misused};
 use gluster_engine::admin::Request;
 use patterns::{GLOBAL, PEER, VOLUME};
@@ -31,15 +32,6 @@ pub fn gluster(args: Vec<OsString>) -> ExitCode {
     };
     let gluster = Gluster::new(options);
     if words.is_empty() { converse(gluster) } else { carry_out(&gluster, &words) }.into()
-}
-
-/// All options and commands, as the manual page has them.
-pub fn usage() -> String {
-    [("volume", VOLUME), ("peer", PEER), ("global", GLOBAL)]
-        .into_iter()
-        .fold(command_line::OPTIONS.to_owned(), |text, (about, patterns)| {
-            text + &patterns::help(about, patterns)
-        })
 }
 
 /// The exit status.

@@ -1,5 +1,7 @@
 //! How commands are written, for `help`, for those that are written otherwise, and for words that are cut short.
 
+use clap::{Arg, Command};
+
 use crate::conversation::Failure;
 
 /// `gluster help`.
@@ -14,28 +16,28 @@ pub const OVERVIEW: &str = " peer help                - display help for peer co
 pub const VOLUME: &[(&str, &str)] = &[
     (
         "volume add-brick <VOLNAME> [<replica> <COUNT> [arbiter <COUNT>]] <NEW-BRICK> ... [force]",
-        "bricks more, or copies more",
+        "add bricks, or raise the replica count",
     ),
     (
         "volume create <NEW-VOLNAME> [[replica <COUNT> [arbiter <COUNT>]]|[replica 2 thin-arbiter 1]] [disperse [<COUNT>]] \
          [disperse-data <COUNT>] [redundancy <COUNT>] [transport <tcp|rdma|tcp,rdma>] <NEW-BRICK> <TA-BRICK>... [force]",
-        "make a volume of these bricks",
+        "create a volume",
     ),
-    ("volume delete <VOLNAME>", "forget a volume; what is on its bricks stays"),
-    ("volume get <VOLNAME|all> <key|all>", "what an option is, or all of them"),
+    ("volume delete <VOLNAME>", "delete a volume; the data on its bricks stays"),
+    ("volume get <VOLNAME|all> <key|all>", "show one option or all"),
     (
         "volume heal <VOLNAME> [enable | disable | full |statistics [heal-count [replica <HOSTNAME:BRICKNAME>]] |info [summary | \
          split-brain] |split-brain {bigger-file <FILE> | latest-mtime <FILE> |source-brick <HOSTNAME:BRICKNAME> [<FILE>]} \
          |granular-entry-heal {enable | disable}]",
-        "bring bricks what they have missed, or say what that is",
+        "start or inspect self-heal, or resolve split brain",
     ),
-    ("volume help", "this list"),
-    ("volume info [all|<VOLNAME>]", "how volumes are made up"),
-    ("volume list", "names of all volumes"),
-    ("volume log <VOLNAME> rotate [BRICK]", "bricks begin new logs"),
+    ("volume help", "list these commands"),
+    ("volume info [all|<VOLNAME>]", "show the configuration of volumes"),
+    ("volume list", "list all volumes"),
+    ("volume log <VOLNAME> rotate [BRICK]", "rotate the bricks' logs"),
     (
         "volume profile <VOLNAME> {start|info [peek|incremental [peek]|cumulative|clear]|stop} [nfs]",
-        "how often clients call bricks, and how long that takes",
+        "measure the count and latency of brick operations",
     ),
     (
         "volume rebalance <VOLNAME> {{fix-layout start} | {start [force]|stop|status}}",
@@ -47,58 +49,52 @@ pub const VOLUME: &[(&str, &str)] = &[
     ),
     (
         "volume replace-brick <VOLNAME> <SOURCE-BRICK> <NEW-BRICK> {commit force}",
-        "another folder for a brick",
+        "replace a brick with a new one",
     ),
-    ("volume reset <VOLNAME> [option] [force]", "options as they were at the beginning"),
+    ("volume reset <VOLNAME> [option] [force]", "reset options to their defaults"),
     (
         "volume reset-brick <VOLNAME> <SOURCE-BRICK> {{start} | {<NEW-BRICK> commit}}",
         "take a brick down to change its disk, and use the same folder again",
     ),
-    ("volume set <VOLNAME> <KEY> <VALUE>", "tell a volume something; `volume set help` lists what"),
-    ("volume set <VOLNAME> group <GROUP>", "all options of a file in /var/lib/glusterd/groups at once"),
-    ("volume start <VOLNAME> [force]", "serve a volume"),
+    ("volume set <VOLNAME> <KEY> <VALUE>", "set an option (`volume set help` lists them)"),
+    ("volume set <VOLNAME> group <GROUP>", "set all options of a file in /var/lib/glusterd/groups"),
+    ("volume start <VOLNAME> [force]", "start a volume"),
     (
         "volume statedump <VOLNAME> [[nfs|quotad] [all|mem|iobuf|callpool|priv|fd|inode|history]... | [client \
          <hostname:process-id>]]",
-        "bricks write down what they are doing, in /var/run/gluster",
+        "dump the bricks' state to /var/run/gluster",
     ),
     (
         "volume status [all | <VOLNAME> [nfs|shd|<BRICK>|quotad]] \
          [detail|clients|mem|inode|fd|callpool|tasks|client-list]",
-        "the processes of volumes",
+        "show the processes of volumes",
     ),
-    ("volume stop <VOLNAME> [force]", "serve a volume no more"),
+    ("volume stop <VOLNAME> [force]", "stop a volume"),
     (
         "volume top <VOLNAME> {open|read|write|opendir|readdir|clear} [nfs|brick <brick>] [list-cnt <value>] | \
          {read-perf|write-perf} [bs <size> count <count>] [brick <brick>] [list-cnt <value>]",
-        "the files that keep bricks busy",
+        "list the busiest files",
     ),
 ];
 
 /// Commands about this server.
 pub const GLOBAL: &[(&str, &str)] = &[
-    (
-        "adopt [<BRICK>] [force]",
-        "take over the volumes of GlusterFS's glusterd, which this one serves in its place; or one brick from its glusterfsd",
-    ),
+    ("adopt [<BRICK>] [force]", "take over the pool, or one brick, from GlusterFS"),
     (
         "get-state [<daemon>] [[odir </path/to/output/dir/>] [file <filename>]] [detail|volumeoptions]",
-        "what glusterd knows, in a file",
+        "write glusterd's state to a file",
     ),
-    ("global help", "this list"),
-    (
-        "hand-back [<BRICK> [force]]",
-        "the other way round: after it GlusterFS's glusterd may take this one's place; or its glusterfsd serves a brick",
-    ),
+    ("global help", "list these commands"),
+    ("hand-back [<BRICK> [force]]", "return the pool, or one brick, to GlusterFS"),
 ];
 
 /// Commands about servers.
 pub const PEER: &[(&str, &str)] = &[
-    ("peer detach { <HOSTNAME> | <IP-address> } [force]", "a server leaves the pool"),
-    ("peer help", "this list"),
-    ("peer probe { <HOSTNAME> | <IP-address> }", "a server joins the pool"),
-    ("peer status", "the other servers"),
-    ("pool list", "all servers, this one too"),
+    ("peer detach { <HOSTNAME> | <IP-address> } [force]", "remove a server from the pool"),
+    ("peer help", "list these commands"),
+    ("peer probe { <HOSTNAME> | <IP-address> }", "add a server to the pool"),
+    ("peer status", "show the other servers"),
+    ("pool list", "list all servers, including this one"),
 ];
 
 /// Commands that are on no list.
@@ -129,6 +125,43 @@ pub fn help(about: &str, patterns: &[(&str, &str)]) -> String {
     let lines: String = patterns.iter().map(|(pattern, what)| format!("{pattern} - {what}\n")).collect();
     let title = format!("gluster {about} commands");
     format!("\n{title}\n{}\n\n{lines}\n\n", "=".repeat(title.len() + 1))
+}
+
+/// The listed commands as a tree.
+pub fn commands() -> Vec<Command> {
+    let rows = [VOLUME, PEER, GLOBAL].concat();
+    subcommands(&rows, 0)
+}
+
+/// One command for each word at `depth`; rows that share it are adjacent.
+fn subcommands(rows: &[(&'static str, &'static str)], depth: usize) -> Vec<Command> {
+    let groups = rows.chunk_by(|a, b| verbs(a.0).nth(depth) == verbs(b.0).nth(depth));
+    let command = |rows: &[(&'static str, &'static str)]| {
+        let name = verbs(rows[0].0).nth(depth)?;
+        let children = subcommands(rows, depth + 1);
+        if !children.is_empty() {
+            return Some(Command::new(name).about(format!("{name} commands")).subcommands(children));
+        }
+        let (usages, purposes): (Vec<_>, Vec<_>) =
+            rows.iter().map(|(pattern, purpose)| (format!("gluster {pattern}"), *purpose)).unzip();
+        let command = Command::new(name).about(purposes.join("; ")).override_usage(usages.join("\n"));
+        Some(command.args(operands(rows[0].0, depth + 1)))
+    };
+    groups.filter_map(command).collect()
+}
+
+/// What shells can complete after a pattern's first `skip` words. Hidden, because the pattern documents it.
+fn operands(pattern: &'static str, skip: usize) -> impl Iterator<Item = Arg> {
+    let words = pattern.split([' ', '[', ']', '{', '}', '|']).skip(skip);
+    let keywords = words.filter(|word| word.starts_with(char::is_lowercase) && !word.ends_with('>'));
+    let keys = gluster_engine::options::TABLE.iter().map(|option| option.key);
+    let takes_key = ["<KEY>", "<key", "[option]"].iter().any(|word| pattern.contains(word));
+    let operands = [
+        pattern.contains("<VOLNAME").then(|| Arg::new("VOLNAME")),
+        takes_key.then(|| Arg::new("KEY").value_parser(keys.collect::<Vec<_>>())),
+        Some(Arg::new("WORDS").num_args(0..).value_parser(keywords.collect::<Vec<_>>())),
+    ];
+    operands.into_iter().flatten().map(|arg| arg.hide(true))
 }
 
 fn all() -> impl Iterator<Item = &'static str> {

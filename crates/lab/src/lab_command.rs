@@ -17,7 +17,7 @@ use crate::scenario::play::PlayCommand;
 use crate::supervisor::{self, INIT_SOCKET};
 use crate::{api, down, entry, fault, forward, fstab, inventory, record, scenario, store, topology, wire};
 
-/// What a cloud does not offer: an overview, faults, removal
+/// Inspect a lab, inject faults, record traffic, remove it
 #[derive(Debug, Parser)]
 #[command(name = "lockstep lab", disable_help_subcommand = true)]
 pub struct LabCommand {

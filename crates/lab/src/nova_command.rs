@@ -18,7 +18,7 @@ use crate::state::{Init, Network, Records, Server, Snapshot, Volume, VolumeKind}
 use crate::table::{properties, render};
 use crate::{bandwidth, enter, interfaces, networks, snapshots, systemd, volumes};
 
-/// Servers, networks and volumes of a lab on this machine
+/// Create lab servers, networks and volumes
 #[derive(Debug, Parser)]
 #[command(name = "nova", disable_help_subcommand = true)]
 pub struct Nova {
@@ -40,7 +40,9 @@ struct Listing {
 enum Verb {
     /// Make a private network
     NetworkCreate {
+        /// Its name
         name: String,
+        /// Its IPv4 range, such as 172.16.16.0/24
         cidr: String,
         /// Addresses beside those, such as fd00:16::/64
         #[arg(long, value_name = "PREFIX")]
@@ -49,16 +51,22 @@ enum Verb {
     /// List networks
     NetworkList(Listing),
     /// Remove a network that no server is on
-    NetworkDelete { network: String },
-    /// Make a volume of so many GB
+    NetworkDelete {
+        /// Name or id of the network
+        network: String,
+    },
+    /// Create a volume
     VolumeCreate {
+        /// Its name
         #[arg(long, default_value = "")]
         display_name: String,
+        /// How the volume is stored
         #[arg(long, default_value = "SATA", ignore_case = true)]
         volume_type: VolumeKind,
         /// Begin with the bytes of this snapshot
         #[arg(long)]
         snapshot_id: Option<String>,
+        /// Size in GB
         #[arg(allow_negative_numbers = true)]
         size: String,
     },
@@ -66,7 +74,9 @@ enum Verb {
     VolumeList(Listing),
     /// Give a volume to a server as a block device
     VolumeAttach {
+        /// Name or id of the server
         server: String,
+        /// Name or id of the volume
         volume: String,
         /// /dev/xvdb to /dev/xvdz, or auto
         device: String,
@@ -76,30 +86,47 @@ enum Verb {
         /// As if its cable were pulled: whoever uses it gets errors
         #[arg(long)]
         force: bool,
+        /// Name or id of the server
         server: String,
+        /// Name or id of the volume
         volume: String,
     },
-    /// Give a volume so many GB, more than it has; a server that has it sees them at once
-    VolumeExtend { volume: String, size: String },
+    /// Grow a volume, even while it is attached
+    VolumeExtend {
+        /// Name or id of the volume
+        volume: String,
+        /// Size in GB
+        size: String,
+    },
     /// Copy a volume as it is now
     VolumeSnapshotCreate {
         /// Even of an attached volume: its writes wait meanwhile
         #[arg(long, value_name = "True|False", default_value = "False", ignore_case = true)]
         force: PythonBool,
+        /// Its name
         #[arg(long, default_value = "")]
         display_name: String,
+        /// Name or id of the volume
         volume: String,
     },
     /// List snapshots
     VolumeSnapshotList(Listing),
     /// Remove a snapshot
-    VolumeSnapshotDelete { snapshot: String },
+    VolumeSnapshotDelete {
+        /// Name or id of the snapshot
+        snapshot: String,
+    },
     /// Remove a volume that no server has
-    VolumeDelete { volume: String },
+    VolumeDelete {
+        /// Name or id of the volume
+        volume: String,
+    },
     /// Make a server and boot it
     Boot {
+        /// Name or id of the image
         #[arg(long)]
         image: String,
+        /// Name or id of the flavor
         #[arg(long)]
         flavor: String,
         /// Process 1: the system's systemd, or one that starts nothing and is faster
@@ -120,33 +147,42 @@ enum Verb {
         /// PATH-IN-THE-SERVER=PATH-HERE; once for each file
         #[arg(long = "file")]
         files: Vec<String>,
+        /// Its name
         name: String,
     },
     /// List servers
     List(Listing),
     /// Show one server
     Show {
+        /// Name or id of the server
         server: String,
         #[command(flatten)]
         listing: Listing,
     },
     /// Remove servers
     Delete {
+        /// Names or ids of the servers
         #[arg(required = true)]
         servers: Vec<String>,
     },
     /// Boot a server that is off
-    Start { server: String },
+    Start {
+        /// Name or id of the server
+        server: String,
+    },
     /// Reboot a server
     Reboot {
         /// Cut its power instead of asking it
         #[arg(long)]
         hard: bool,
+        /// Name or id of the server
         server: String,
     },
     /// Run words in a server by /bin/sh, or a login shell
     Ssh {
+        /// Name or id of the server
         server: String,
+        /// The command
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<String>,
     },

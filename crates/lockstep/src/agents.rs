@@ -4,6 +4,9 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::builder::PossibleValuesParser;
+use clap::{Arg, Command};
+
 /// `OCF_ERR_ARGS`.
 const MISUSED: u8 = 2;
 
@@ -29,17 +32,21 @@ pub fn called_as(program: &Path, args: &[OsString]) -> Option<Vec<OsString>> {
     Some([&[name.to_owned()], args].concat())
 }
 
+/// The command line of `lockstep ocf`.
+pub fn command_line() -> Command {
+    let names = PossibleValuesParser::new(AGENTS.iter().map(|(name, _)| *name));
+    let actions = "start, stop, monitor, validate-all or meta-data; for drbd also promote, demote and notify";
+    Command::new("lockstep ocf")
+        .about("Run an OCF resource agent")
+        .arg(Arg::new("AGENT").required(true).value_parser(names).help("The agent ocf:lockstep:AGENT"))
+        .arg(Arg::new("ACTION").required(true).help(actions))
+        .after_help("Parameters are read from `OCF_RESKEY_NAME` variables; lockstep-agents(7) lists them.")
+}
+
 /// The personality `ocf AGENT ACTION`.
 pub fn ocf(args: Vec<OsString>) -> ExitCode {
-    let words: Vec<_> = args.iter().map(|word| word.to_string_lossy()).collect();
-    let agent = words.first().and_then(|name| AGENTS.iter().find(|(known, _)| known == name));
-    let (Some((_, agent)), [_, action]) = (agent, &words[..]) else {
-        let names: Vec<&str> = AGENTS.iter().map(|(name, _)| *name).collect();
-        eprintln!("Usage: lockstep ocf {} start|stop|monitor|validate-all|meta-data", names.join("|"));
-        eprintln!(
-            "\nA cluster manager runs this; OCF_RESKEY_… in the environment are the parameters, and `meta-data` lists them."
-        );
-        return ExitCode::from(MISUSED);
-    };
-    agent(action)
+    let matches = cli::matches(command_line(), args, MISUSED);
+    let word = |id| matches.get_one::<String>(id).map_or("", String::as_str);
+    let agent = AGENTS.iter().find(|(name, _)| *name == word("AGENT"));
+    agent.map_or(ExitCode::from(MISUSED), |(_, agent)| agent(word("ACTION")))
 }

@@ -1,112 +1,169 @@
-//! What shells complete of the command lines, from the definitions that parse them.
+//! Shell completion from the definitions that parse the command lines.
+//!
+//! The installed scripts only call `lockstep --complete LINE`. Generated static scripts could not complete
+//! `-o a,b` lists or the names of resources and volumes.
 
+use std::collections::BTreeMap;
+use std::process::Stdio;
+
+use clap::builder::StyledStr;
 use clap::{Arg, Command};
-use clap_complete::Shell;
 
-/// What parses a program's command line.
-type CommandLine = fn() -> Command;
+use crate::personality::{self, PERSONALITIES};
 
-/// Programs with completions.
-const PROGRAMS: &[(&str, CommandLine)] = &[
-    ("drbdadm", drbd_tools::drbdadm_command_line),
-    ("drbdsetup", drbd_tools::drbdsetup_command_line),
-    ("nova", lab::nova_command_line),
+/// Where below share/ each shell looks for a program's script, and the script.
+const SCRIPTS: &[(&str, &str)] = &[
+    ("bash-completion/completions/@NAME@", include_str!("completion/lockstep.bash")),
+    ("zsh/site-functions/_@NAME@", include_str!("completion/lockstep.zsh")),
+    ("fish/vendor_completions.d/@NAME@.fish", include_str!("completion/lockstep.fish")),
 ];
 
-/// Shells, and where below share/ they look for a program's file.
-const SHELLS: &[(Shell, &str)] = &[
-    (Shell::Bash, "bash-completion/completions/NAME"),
-    (Shell::Zsh, "zsh/site-functions/_NAME"),
-    (Shell::Fish, "fish/vendor_completions.d/NAME.fish"),
-];
+/// Words, each with its help.
+type Candidates = BTreeMap<String, String>;
 
-/// Stands in the generated text where resources are to be asked for.
-const RESOURCES: &str = "@RESOURCES@";
-
-/// Every program with every shell: the path below share/, and what makes its text.
-fn all() -> impl Iterator<Item = (String, &'static str, CommandLine, Shell)> {
-    PROGRAMS.iter().flat_map(|&(name, command_line)| {
-        SHELLS.iter().map(move |&(shell, path)| (path.replace("NAME", name), name, command_line, shell))
+fn scripts() -> impl Iterator<Item = (String, String)> {
+    let linked = PERSONALITIES.iter().filter(|p| p.link.is_some()).map(|p| p.name);
+    std::iter::once("lockstep").chain(linked).flat_map(|name| {
+        SCRIPTS.iter().map(move |(path, text)| (path.replace("@NAME@", name), text.replace("@NAME@", name)))
     })
 }
 
-/// All files below share/.
+/// The paths of all scripts below share/.
 pub fn files() -> impl Iterator<Item = String> {
-    all().map(|(path, ..)| path)
+    scripts().map(|(path, _)| path)
 }
 
-/// The text of one of them; none if there is no such file.
-pub fn text(file: &str) -> Option<String> {
-    let (_, name, command_line, shell) = all().find(|(path, ..)| path == file)?;
-    let mut text = Vec::new();
-    clap_complete::generate(shell, &mut completed(&command_line()), name, &mut text);
-    let text = String::from_utf8(text).expect("clap writes UTF-8");
-    let ask = format!("{name} sh-resources 2>/dev/null");
-    Some(match shell {
-        Shell::Zsh => text.replace(&format!("({RESOURCES})"), &format!("{{compadd all $({ask})}}")),
-        Shell::Fish if name == "drbdadm" => {
-            // Its generator leaves out what is no option.
-            let asked = format!("({ask} | string split ' ') all");
-            format!("{text}complete -c {name} -n \"not __fish_{name}_needs_command\" -f -a \"{asked}\"\n")
+/// The script with that path.
+pub fn script(file: &str) -> Option<String> {
+    scripts().find(|(path, _)| path == file).map(|(_, text)| text)
+}
+
+/// A line `WORD<tab>HELP` for each completion of the last word of `line`. Without any, shells complete file names.
+pub fn complete(line: &str) -> String {
+    let (before, last) = line.rsplit_once(' ').unwrap_or_default();
+    let mut words: Vec<&str> = before.split_whitespace().collect();
+    if let Some(program) = words.first_mut() {
+        *program = program.rsplit('/').next().unwrap_or_default();
+    }
+    let candidates = match words.strip_prefix(&["lockstep"]).unwrap_or(&words) {
+        [] if last.starts_with('-') => options(&crate::command_line()),
+        [] => PERSONALITIES.iter().map(|p| (p.name.to_owned(), p.about())).collect(),
+        [name, rest @ ..] => {
+            personality::find(name).map(|p| candidates(&p.command(), rest, last)).unwrap_or_default()
         }
-        _ => text.replace(RESOURCES, &format!("all $({ask})")),
-    })
+    };
+    let matching = candidates.iter().filter(|(word, _)| word.starts_with(last));
+    matching.map(|(word, help)| format!("{word}\t{help}\n")).collect()
 }
 
-/// What is completed of a command line: no hidden commands, and marks where resources are to be named. Those are in the
-/// configuration: the program is asked for them.
-fn completed(command: &Command) -> Command {
-    let mark = |arg: Arg| if arg.get_id() == "RESOURCE" { arg.value_parser([RESOURCES]) } else { arg };
-    let shown = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
-    Command::new("")
-        .disable_help_flag(command.is_disable_help_flag_set())
-        .disable_help_subcommand(command.is_disable_help_subcommand_set())
-        .disable_version_flag(command.is_disable_version_flag_set())
-        .args(command.get_arguments())
-        .subcommands(shown.map(|subcommand| subcommand.clone().mut_args(mark)))
+/// What may follow `words` in `command`; `last` is the unfinished word.
+fn candidates(mut command: &Command, words: &[&str], last: &str) -> Candidates {
+    let (mut operands, mut awaiting_value) = (0, None);
+    for word in words {
+        if awaiting_value.take().is_some() {
+            continue;
+        }
+        if word.starts_with('-') && *word != "-" {
+            awaiting_value = option(command, word)
+                .filter(|arg| arg.get_action().takes_values() && !arg.is_require_equals_set());
+        } else if let Some(subcommand) = command.find_subcommand(word) {
+            (command, operands) = (subcommand, 0);
+        } else {
+            operands += 1;
+        }
+    }
+    if let Some(arg) = awaiting_value {
+        return values(arg, last.trim_end_matches(|c| c != ','));
+    }
+    if last.starts_with('-') {
+        let Some((name, _)) = last.split_once('=') else { return options(command) };
+        return option(command, name).map(|arg| values(arg, &format!("{name}="))).unwrap_or_default();
+    }
+    let repeated =
+        command.get_positionals().find(|arg| arg.get_num_args().is_some_and(|n| n.max_values() > 1));
+    let operand = command.get_positionals().nth(operands).or(repeated);
+    let mut found = operand.map(|arg| values(arg, "")).unwrap_or_default();
+    let subcommands = command.get_subcommands().filter(|sub| operands == 0 && !sub.is_hide_set());
+    found.extend(subcommands.map(|sub| (sub.get_name().to_owned(), one_line(sub.get_about()))));
+    found
+}
+
+/// `-s` and `--long`, as far as the option has them.
+pub fn spellings(arg: &Arg) -> impl Iterator<Item = String> {
+    let short = arg.get_short_and_visible_aliases().into_iter().flatten().map(|letter| format!("-{letter}"));
+    short.chain(arg.get_long_and_visible_aliases().into_iter().flatten().map(|name| format!("--{name}")))
+}
+
+fn option<'c>(command: &'c Command, word: &str) -> Option<&'c Arg> {
+    command.get_arguments().find(|arg| spellings(arg).any(|spelling| spelling == word))
+}
+
+fn options(command: &Command) -> Candidates {
+    let mut found = Candidates::new();
+    for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
+        let needs_equals =
+            arg.is_require_equals_set() && arg.get_num_args().is_some_and(|n| n.min_values() > 0);
+        let suffix = if needs_equals { "=" } else { "" };
+        found.extend(spellings(arg).map(|spelling| (spelling + suffix, one_line(arg.get_help()))));
+    }
+    found
+}
+
+/// The values of `arg`, each after `prefix`.
+fn values(arg: &Arg, prefix: &str) -> Candidates {
+    let configured = match arg.get_id().as_str() {
+        "RESOURCE" => ask(&["drbdadm", "sh-resources"]) + " all",
+        "VOLNAME" => ask(&["gluster", "--timeout=1", "volume", "list"])
+            .lines()
+            .filter(|line| !line.contains(' '))
+            .collect::<Vec<_>>()
+            .join(" "),
+        _ => String::new(),
+    };
+    let mut found: Candidates =
+        configured.split_whitespace().map(|name| (name.to_owned(), String::new())).collect();
+    for value in arg.get_possible_values().iter().filter(|value| !value.is_hide_set()) {
+        let name = cli::name_of(value.get_name());
+        let suffix = if value.get_name().contains('=') { "=" } else { "" };
+        found.insert(format!("{prefix}{name}{suffix}"), one_line(value.get_help()));
+    }
+    found
+}
+
+/// The output of another personality; empty if it fails.
+fn ask(words: &[&str]) -> String {
+    let output = std::process::Command::new("/proc/self/exe").args(words).stdin(Stdio::null()).output();
+    let output = output.ok().filter(|output| output.status.success());
+    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+}
+
+fn one_line(help: Option<&StyledStr>) -> String {
+    help.map(|help| help.to_string().replace('\n', " ")).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-    use std::process::Command;
-
-    use super::{RESOURCES, files, text};
-
     #[test]
-    fn every_file_has_a_text_that_asks_for_resources() {
-        for file in files() {
-            let text = text(&file).unwrap();
-            assert!(!text.contains(RESOURCES), "{file}");
-            assert_eq!(text.contains("drbdadm sh-resources"), file.contains("drbdadm"), "{file}");
-        }
-        assert!(text("bash-completion/completions/frobnicate").is_none());
-    }
-
-    #[test]
-    fn bash_completes_commands_options_values_and_resources() {
-        let directory = std::env::temp_dir().join(format!("lockstep-completion-{}", std::process::id()));
-        std::fs::create_dir_all(&directory).unwrap();
-        let program = directory.join("drbdadm");
-        std::fs::write(&program, "#!/bin/sh\necho r0 r1\n").unwrap();
-        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let script = directory.join("completions");
-        std::fs::write(&script, text("bash-completion/completions/drbdadm").unwrap()).unwrap();
-        let path = format!("{}:{}", directory.display(), std::env::var("PATH").unwrap());
-        for (words, expected) in [
-            ("drbdadm pri", "primary"),
-            ("drbdadm up r", "r0 r1"),
-            ("drbdadm disk-options --c-max", "--c-max-rate"),
-            ("drbdadm net-options --after-sb-1pri c", "consensus call-pri-lost-after-sb"),
+    fn commands_options_and_values_are_completed() {
+        for (line, expected) in [
+            ("lockstep drbda", "drbdadm"),
+            ("lockstep --na", "--names"),
+            ("/sbin/drbdadm pri", "primary"),
+            ("lockstep drbdadm -c up disk-options --c-max", "--c-max-rate"),
+            ("drbdadm net-options --after-sb-1pri c", "call-pri-lost-after-sb consensus"),
+            ("drbdadm net-options --after-sb-1pri=co", "--after-sb-1pri=consensus"),
+            ("drbdmeta - v08 /dev/sdb internal re", "read-dev-uuid restore-md"),
+            ("mount.gfs2 /dev/sdb /mnt -o ro,com", "ro,commit="),
+            ("gluster --mo", "--mode="),
+            ("gluster volume set web auth.al", "auth.allow"),
+            ("gluster volume heal web info su", "summary"),
+            ("crm -w configure load ", "replace update"),
+            ("lockstep drbd ", "daemon stop upgrade"),
+            ("lockstep nonsense ", ""),
         ] {
-            let ask = format!(
-                "source {}; COMP_WORDS=({words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); \
-                 _drbdadm drbdadm \"${{COMP_WORDS[-1]}}\" \"${{COMP_WORDS[-2]}}\"; echo \"${{COMPREPLY[*]}}\"",
-                script.display()
-            );
-            let output = Command::new("bash").args(["-c", &ask]).env("PATH", &path).output().unwrap();
-            assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), expected, "{words}");
+            let found = super::complete(line);
+            let words: Vec<_> = found.lines().filter_map(|line| line.split('\t').next()).collect();
+            assert_eq!(words.join(" "), expected, "{line}");
         }
-        std::fs::remove_dir_all(&directory).unwrap();
     }
 }

@@ -11,7 +11,40 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-use personality::{PERSONALITIES, Personality};
+use clap::{CommandFactory, Parser};
+
+use personality::{GROUPS, PERSONALITIES, Personality};
+
+/// Clustered storage in user space, compatible with DRBD, GFS2, Pacemaker and GlusterFS
+#[derive(Parser)]
+#[command(name = "lockstep", version, arg_required_else_help = true)]
+#[command(override_usage = "lockstep <COMMAND> [ARGUMENTS]...\n       lockstep <OPTION>")]
+#[command(help_template = help_template(), after_help = AFTER_HELP)]
+#[group(multiple = false)]
+struct Options {
+    /// List the links to install, each with its directory
+    #[arg(long)]
+    names: bool,
+    /// List the manual pages, or print one for man(1)
+    #[arg(long, value_name = "PAGE")]
+    manual: Option<Option<String>>,
+    /// List the manual pages, or print one as Markdown
+    #[arg(long, value_name = "PAGE")]
+    markdown: Option<Option<String>>,
+    /// List the systemd units, or print one
+    #[arg(long, value_name = "UNIT")]
+    units: Option<Option<String>>,
+    /// List the shell completion files, or print one
+    #[arg(long, value_name = "FILE")]
+    completions: Option<Option<String>>,
+    /// Complete the last word of a command line, for shells
+    #[arg(long, value_name = "LINE")]
+    complete: Option<String>,
+}
+
+const AFTER_HELP: &str = "\
+`lockstep COMMAND --help` describes a command. Commands named after an original tool also run through a link of \
+that name: `drbdadm up r0` is `lockstep drbdadm up r0`.";
 
 /// Exit status of a command line that cannot be understood.
 const USAGE: u8 = 2;
@@ -43,52 +76,67 @@ fn main() -> ExitCode {
     if let Some(personality) = by_file_name(called_as) {
         return (personality.entry)(args);
     }
-    if args.is_empty() {
-        eprint!("{}", overview());
-        return ExitCode::from(USAGE);
+    if args.first().is_some_and(|word| word == "help") {
+        args.remove(0);
+        args.push("--help".into());
     }
-    let word = args.remove(0);
-    match word.to_str() {
-        Some("--help" | "-h" | "help") => print(&overview()),
-        Some("--version" | "-V") => print(&format!("lockstep {}\n", env!("CARGO_PKG_VERSION"))),
-        Some("--names") => print(&names()),
-        Some("--manual") => manual_page(args.first()),
-        Some("--units") => unit(args.first()),
-        Some("--completions") => completions(args.first()),
-        Some(word) => match PERSONALITIES.iter().find(|p| p.name == word) {
-            Some(personality) => (personality.entry)(args),
-            None => unknown(word),
+    match args.first().map(|word| word.to_string_lossy().into_owned()) {
+        Some(word) if !word.starts_with('-') => match personality::find(&word) {
+            Some(personality) => (personality.entry)(args.split_off(1)),
+            None => unknown(&word),
         },
-        None => unknown(&word.to_string_lossy()),
+        _ => run(cli::parse(args, USAGE)),
+    }
+}
+
+/// The options of `lockstep` itself, built so that they can be inspected.
+fn command_line() -> clap::Command {
+    let mut command = Options::command();
+    command.build();
+    command
+}
+
+fn run(options: Options) -> ExitCode {
+    match options {
+        Options { manual: Some(page), .. } => {
+            list_or_print("--manual", page, manual::files(), |file| Some(manual::page(file)?.roff()))
+        }
+        Options { markdown: Some(page), .. } => {
+            list_or_print("--markdown", page, manual::files(), |file| Some(manual::page(file)?.markdown()))
+        }
+        Options { completions: Some(file), .. } => {
+            list_or_print("--completions", file, completion::files(), completion::script)
+        }
+        Options { units: Some(name), .. } => unit(name),
+        Options { complete: Some(line), .. } => print(&completion::complete(&line)),
+        Options { .. } => print(&names()),
     }
 }
 
 /// The personality whose link this program was started through.
 fn by_file_name(called_as: &Path) -> Option<&'static Personality> {
     let name = called_as.file_name()?.to_str()?;
-    PERSONALITIES.iter().find(|p| p.link.is_some() && p.name == name)
+    personality::find(name).filter(|p| p.link.is_some())
 }
 
 fn unknown(word: &str) -> ExitCode {
-    eprintln!("lockstep: unknown name `{word}`");
+    eprintln!("lockstep: unknown command `{word}`");
     if let Some(nearest) = conf::nearest(word, PERSONALITIES.iter().map(|p| p.name)) {
         eprintln!("hint: `lockstep {nearest}` exists");
     }
-    eprintln!("hint: `lockstep --help` lists the names");
+    eprintln!("hint: `lockstep --help` lists the commands");
     ExitCode::from(USAGE)
 }
 
-fn overview() -> String {
+/// The layout of `--help`: clap cannot group subcommands under headings.
+fn help_template() -> String {
     let width = PERSONALITIES.iter().map(|p| p.name.len()).max().unwrap_or_default();
-    let mut text = String::from(
-        "Clustered storage in user space\n\n\
-         Usage: lockstep NAME [ARGUMENTS…]\n       lockstep --help | --version | --names | --manual [PAGE] | --units [UNIT]\n                     | --completions [FILE]\n\nNames:\n",
-    );
-    for personality in PERSONALITIES {
-        text += &format!("  {:width$}  {}\n", personality.name, personality.description);
+    let mut text = String::from("{about}\n\nUsage: {usage}\n");
+    for (group, heading) in GROUPS {
+        text += &format!("\n{heading}:\n");
+        text.extend(group.members().map(|p| format!("  {:width$}  {}\n", p.name, p.about())));
     }
-    text += "\nA link to this program that bears one of the linked names (`--names`) is that program.\n";
-    text
+    text + "\nOptions:\n{options}{after-help}"
 }
 
 /// One line a link: the name, and the directory below the prefix that it belongs in.
@@ -98,45 +146,23 @@ fn names() -> String {
     linked.map(|(name, folder)| format!("{name} {folder}\n")).collect()
 }
 
-/// Lists the manual pages' files, or prints one.
-fn manual_page(file_name: Option<&OsString>) -> ExitCode {
-    let Some(file_name) = file_name.map(|name| name.to_string_lossy()) else {
-        let files: String = manual::PAGES.iter().map(|page| page.file_name() + "\n").collect();
-        return print(&files);
+/// Prints the text of `file`, or without one the names of all `files`.
+fn list_or_print(
+    option: &str,
+    file: Option<String>,
+    files: impl Iterator<Item = String>,
+    text: impl Fn(&str) -> Option<String>,
+) -> ExitCode {
+    let Some(file) = file else { return print(&files.map(|file| file + "\n").collect::<String>()) };
+    let Some(text) = text(&file) else {
+        eprintln!("lockstep: there is no `{file}`\nhint: `lockstep {option}` lists the choices");
+        return ExitCode::from(USAGE);
     };
-    match manual::page(&file_name).map(manual::Page::render) {
-        Some(Ok(text)) => print(&String::from_utf8_lossy(&text)),
-        Some(Err(error)) => {
-            eprintln!("lockstep: {file_name}: {error}");
-            ExitCode::FAILURE
-        }
-        None => {
-            eprintln!("lockstep: no manual page `{file_name}`\nhint: `lockstep --manual` lists them");
-            ExitCode::from(USAGE)
-        }
-    }
-}
-
-/// Lists the files of completions below share/, or prints one.
-fn completions(file: Option<&OsString>) -> ExitCode {
-    let Some(file) = file.map(|name| name.to_string_lossy()) else {
-        return print(&completion::files().map(|file| file + "\n").collect::<String>());
-    };
-    match completion::text(&file) {
-        Some(text) => print(&text),
-        None => {
-            eprintln!("lockstep: no completions `{file}`\nhint: `lockstep --completions` lists them");
-            ExitCode::from(USAGE)
-        }
-    }
+    print(&text)
 }
 
 /// Lists the systemd units' file names, or prints one, with the path of this program in it.
-fn unit(file_name: Option<&OsString>) -> ExitCode {
-    let Some(file_name) = file_name.map(|name| name.to_string_lossy()) else {
-        let names: String = units::UNITS.iter().map(|(name, _)| format!("{name}\n")).collect();
-        return print(&names);
-    };
+fn unit(file_name: Option<String>) -> ExitCode {
     let program = match std::env::current_exe() {
         Ok(program) => program,
         Err(error) => {
@@ -144,13 +170,8 @@ fn unit(file_name: Option<&OsString>) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    match units::text(&file_name, &program) {
-        Some(text) => print(&text),
-        None => {
-            eprintln!("lockstep: no unit `{file_name}`\nhint: `lockstep --units` lists them");
-            ExitCode::from(USAGE)
-        }
-    }
+    let names = units::UNITS.iter().map(|(name, _)| (*name).to_owned());
+    list_or_print("--units", file_name, names, |name| units::text(name, &program))
 }
 
 /// Writes to stdout; a reader that has gone away is no fault of ours.

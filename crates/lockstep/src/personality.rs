@@ -1,265 +1,164 @@
-//! The one table of names.
+//! The table of commands. A row provides dispatch, help, a manual page, completions and a page of the book.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use clap::Command;
+
 /// One of the programs that this binary is.
 pub struct Personality {
+    /// The heading it is listed under.
+    pub group: Group,
     /// As typed: the first word, or the link's name.
     pub name: &'static str,
     /// Runs it with the arguments after the name.
     pub entry: fn(Vec<OsString>) -> ExitCode,
-    /// One line for `--help`.
-    pub description: &'static str,
+    /// The definition that `entry` parses by.
+    definition: fn() -> Command,
     /// Directory below the prefix in which installations and lab servers have a link of this name; none if it is
     /// only ever the first word.
     pub link: Option<&'static str>,
 }
 
-/// Every personality, in the order of `--help`.
-pub const PERSONALITIES: &[Personality] = &[
-    Personality {
-        name: "drbdadm",
-        entry: drbd_tools::drbdadm,
-        description: "Administer replicated block devices by drbd.conf",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "drbdsetup",
-        entry: drbd_tools::drbdsetup,
-        description: "Give the DRBD daemon one order, without a configuration",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "drbdmeta",
-        entry: drbd_tools::drbdmeta,
-        description: "Meta-data of a device that is not in use",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "drbd",
-        entry: drbd_node::daemon,
-        description: "The DRBD daemon of this server: `drbd daemon|upgrade|stop`",
-        link: None,
-    },
-    Personality {
-        name: "proc",
-        entry: drbd_tools::proc_drbd,
-        description: "Print what the kernel's module would have in /proc: `proc drbd`",
-        link: None,
-    },
-    Personality {
-        name: "mount.gfs2",
-        entry: gfs2_mount::mount,
-        description: "Mount a GFS2 file system, for mount(8)",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "mount.fuse.gfs2",
-        entry: gfs2_mount::mount,
-        description: "The same as `mount -t fuse.gfs2`, for who asks first whether the kernel knows a type",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "mount.fuseblk.gfs2",
-        entry: gfs2_mount::mount,
-        description: "The same, for mount(8) that remounts what mount tables show as this",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "mount.glusterfs",
-        entry: gluster_mount::mount,
-        description: "Mount a GlusterFS volume, for mount(8)",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "mkfs.gfs2",
-        entry: gfs2_tools::mkfs_gfs2,
-        description: "Make a GFS2 file system",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "tunegfs2",
-        entry: gfs2_tools::tunegfs2,
-        description: "Look at the superblock of a GFS2 file system and change it",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "gfs2_grow",
-        entry: gfs2_tools::gfs2_grow,
-        description: "Use what a GFS2 file system's device has grown by",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "gfs2_jadd",
-        entry: gfs2_tools::gfs2_jadd,
-        description: "Let more nodes mount a GFS2 file system",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "gfs2",
-        entry: gfs2_tools::gfs2,
-        description: "GFS2 file systems: `gfs2 show|quota|freeze|thaw`",
-        link: None,
-    },
-    Personality {
-        name: "cluster",
-        entry: cluster_node::cluster,
-        description: "Who is in the cluster, and who may write: `cluster daemon|keygen`",
-        link: None,
-    },
-    Personality {
-        name: "witness",
-        entry: cluster_node::witness,
-        description: "Break ties in a cluster of which this machine is no node",
-        link: None,
-    },
-    Personality {
-        name: "corosync-quorumtool",
-        entry: cluster_tools::corosync_quorumtool,
-        description: "Show who is in the cluster, and whether it has a majority",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "corosync-cfgtool",
-        entry: cluster_tools::corosync_cfgtool,
-        description: "Show which nodes are heard",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "cman_tool",
-        entry: cluster_tools::cman_tool,
-        description: "The same in the words of older clusters: `cman_tool status|nodes`",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "dlm_tool",
-        entry: cluster_tools::dlm_tool,
-        description: "Show what is locked in the cluster, and by whom",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "crm",
-        entry: cluster_tools::crm,
-        description: "Say what is to run where in the cluster",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "crm_mon",
-        entry: cluster_tools::crm_mon,
-        description: "Show what runs where",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "cibadmin",
-        entry: cluster_tools::cibadmin,
-        description: "The same configuration as XML",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "crm_attribute",
-        entry: cluster_tools::crm_attribute,
-        description: "For agents: tell how much a resource is to be promoted here",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "crm_master",
-        entry: cluster_tools::crm_attribute,
-        description: "The same",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "fence_openstack",
-        entry: cluster_tools::fence_openstack,
-        description: "Turn off a server of an OpenStack cloud, or of a lab",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "ocf",
-        entry: crate::agents::ocf,
-        description: "Resource agents for a cluster manager: `ocf AGENT ACTION`",
-        link: None,
-    },
-    Personality {
-        name: "gluster",
-        entry: gluster_tools::gluster,
-        description: "Servers and volumes of a GlusterFS pool",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "glusterd",
-        entry: gluster_node::glusterd,
-        description: "Manage the GlusterFS volumes of a pool of servers",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "glusterfsd",
-        entry: gluster_node::glusterfsd,
-        description: "Serve bricks of GlusterFS volumes",
-        link: Some("sbin"),
-    },
-    Personality {
-        name: "glfsheal",
-        entry: gluster_mount::glfsheal,
-        description: "List pending heals of a GlusterFS volume and resolve split brains, for gluster",
-        link: None,
-    },
-    Personality {
-        name: "gluster-rebalance",
-        entry: gluster_mount::rebalance,
-        description: "Move files between the bricks of a GlusterFS volume, for glusterd",
-        link: None,
-    },
-    Personality {
-        name: "glustershd",
-        entry: gluster_mount::glustershd,
-        description: "Bring bricks of a GlusterFS volume what they have missed, for glusterd",
-        link: None,
-    },
-    Personality {
-        name: "mount-health",
-        entry: gluster_mount::mount_health,
-        description: "Tell whether a GlusterFS mount can serve its volume",
-        link: None,
-    },
-    Personality {
-        name: "bundle",
-        entry: bundle::bundle,
-        description: "Write a support archive with secrets removed",
-        link: None,
-    },
-    Personality {
-        name: "nova",
-        entry: lab::nova,
-        description: "Servers, networks and volumes on this machine",
-        link: Some("bin"),
-    },
-    Personality {
-        name: "lab",
-        entry: lab::lab,
-        description: "Labs of such servers: `lab ps|show|fault|play|record|forward|entry|down`",
-        link: None,
-    },
-    Personality {
-        name: "bench",
-        entry: siege::bench,
-        description: "Put load on a web server: `bench siege`",
-        link: None,
-    },
+/// A heading of `lockstep --help`.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub enum Group {
+    Monitor,
+    Drbd,
+    Cluster,
+    Gfs2,
+    Gluster,
+    Lab,
+    Helper,
+}
+
+/// The headings in their order.
+pub const GROUPS: &[(Group, &str)] = &[
+    (Group::Monitor, "Check and monitor"),
+    (Group::Drbd, "Replicated block devices (DRBD)"),
+    (Group::Cluster, "Cluster (Corosync, Pacemaker, DLM)"),
+    (Group::Gfs2, "Shared-disk file system (GFS2)"),
+    (Group::Gluster, "Distributed file system (GlusterFS)"),
+    (Group::Lab, "Try it on one machine"),
+    (Group::Helper, "Run by other programs"),
 ];
+
+/// Every personality, in the order of `--help`.
+#[rustfmt::skip]
+pub const PERSONALITIES: &[Personality] = &[
+    row(Group::Monitor, "bundle", bundle::bundle, bundle::command_line),
+    row(Group::Drbd, "drbdadm", drbd_tools::drbdadm, drbd_tools::drbdadm_command_line).linked("sbin"),
+    row(Group::Drbd, "drbdsetup", drbd_tools::drbdsetup, drbd_tools::drbdsetup_command_line).linked("sbin"),
+    row(Group::Drbd, "drbdmeta", drbd_tools::drbdmeta, drbd_tools::drbdmeta_command_line).linked("sbin"),
+    row(Group::Drbd, "drbd", drbd_node::daemon, drbd_node::command_line),
+    row(Group::Drbd, "proc", drbd_tools::proc_drbd, drbd_tools::proc_command_line),
+    row(Group::Cluster, "crm", cluster_tools::crm, cluster_tools::crm_command_line).linked("sbin"),
+    row(Group::Cluster, "crm_mon", cluster_tools::crm_mon, cluster_tools::crm_mon_command_line).linked("sbin"),
+    row(Group::Cluster, "cibadmin", cluster_tools::cibadmin, cluster_tools::cibadmin_command_line).linked("sbin"),
+    row(Group::Cluster, "cluster", cluster_node::cluster, cluster_node::command_line),
+    row(Group::Cluster, "witness", cluster_node::witness, cluster_node::witness_command_line),
+    row(Group::Cluster, "corosync-quorumtool", cluster_tools::corosync_quorumtool, cluster_tools::quorumtool_command_line).linked("sbin"),
+    row(Group::Cluster, "corosync-cfgtool", cluster_tools::corosync_cfgtool, cluster_tools::cfgtool_command_line).linked("sbin"),
+    row(Group::Cluster, "cman_tool", cluster_tools::cman_tool, cluster_tools::cman_tool_command_line).linked("sbin"),
+    row(Group::Cluster, "dlm_tool", cluster_tools::dlm_tool, cluster_tools::dlm_tool_command_line).linked("sbin"),
+    row(Group::Gfs2, "mkfs.gfs2", gfs2_tools::mkfs_gfs2, gfs2_tools::mkfs_gfs2_command_line).linked("sbin"),
+    row(Group::Gfs2, "mount.gfs2", gfs2_mount::mount, gfs2_mount::command_line).linked("sbin"),
+    row(Group::Gfs2, "tunegfs2", gfs2_tools::tunegfs2, gfs2_tools::tunegfs2_command_line).linked("sbin"),
+    row(Group::Gfs2, "gfs2_grow", gfs2_tools::gfs2_grow, gfs2_tools::gfs2_grow_command_line).linked("sbin"),
+    row(Group::Gfs2, "gfs2_jadd", gfs2_tools::gfs2_jadd, gfs2_tools::gfs2_jadd_command_line).linked("sbin"),
+    row(Group::Gfs2, "gfs2", gfs2_tools::gfs2, gfs2_tools::gfs2_command_line),
+    row(Group::Gluster, "gluster", gluster_tools::gluster, gluster_tools::command_line).linked("sbin"),
+    row(Group::Gluster, "glusterd", gluster_node::glusterd, gluster_node::glusterd_command_line).linked("sbin"),
+    row(Group::Gluster, "mount.glusterfs", gluster_mount::mount, gluster_mount::command_line).linked("sbin"),
+    row(Group::Gluster, "mount-health", gluster_mount::mount_health, gluster_mount::mount_health_command_line),
+    row(Group::Lab, "nova", lab::nova, lab::nova_command_line).linked("bin"),
+    row(Group::Lab, "lab", lab::lab, lab::lab_command_line),
+    row(Group::Lab, "bench", siege::bench, siege::command_line),
+    row(Group::Helper, "ocf", crate::agents::ocf, crate::agents::command_line),
+    row(Group::Helper, "fence_openstack", cluster_tools::fence_openstack, cluster_tools::fence_openstack_command_line).linked("sbin"),
+    row(Group::Helper, "crm_attribute", cluster_tools::crm_attribute, cluster_tools::crm_attribute_command_line).linked("sbin"),
+    row(Group::Helper, "crm_master", cluster_tools::crm_attribute, cluster_tools::crm_attribute_command_line).linked("sbin"),
+    row(Group::Helper, "mount.fuse.gfs2", gfs2_mount::mount, gfs2_mount::command_line).linked("sbin"),
+    row(Group::Helper, "mount.fuseblk.gfs2", gfs2_mount::mount, gfs2_mount::command_line).linked("sbin"),
+    row(Group::Helper, "glusterfsd", gluster_node::glusterfsd, gluster_node::glusterfsd_command_line).linked("sbin"),
+    row(Group::Helper, "glustershd", gluster_mount::glustershd, gluster_mount::glustershd_command_line),
+    row(Group::Helper, "glfsheal", gluster_mount::glfsheal, gluster_mount::glfsheal_command_line),
+    row(Group::Helper, "gluster-rebalance", gluster_mount::rebalance, gluster_mount::rebalance_command_line),
+];
+
+const fn row(
+    group: Group,
+    name: &'static str,
+    entry: fn(Vec<OsString>) -> ExitCode,
+    definition: fn() -> Command,
+) -> Personality {
+    Personality { group, name, entry, definition, link: None }
+}
+
+/// The personality of this name.
+pub fn find(name: &str) -> Option<&'static Personality> {
+    PERSONALITIES.iter().find(|personality| personality.name == name)
+}
+
+impl Group {
+    /// The personalities under this heading.
+    pub fn members(self) -> impl Iterator<Item = &'static Personality> {
+        PERSONALITIES.iter().filter(move |personality| personality.group == self)
+    }
+}
+
+impl Personality {
+    const fn linked(self, directory: &'static str) -> Self {
+        Self { link: Some(directory), ..self }
+    }
+
+    /// How it is usually typed: `drbdadm`, or `lockstep lab`.
+    pub fn invocation(&self) -> String {
+        if self.link.is_some() { self.name.to_owned() } else { format!("lockstep {}", self.name) }
+    }
+
+    /// Its one-line description.
+    pub fn about(&self) -> String {
+        (self.definition)().get_about().map(ToString::to_string).unwrap_or_default()
+    }
+
+    /// Its command line, built so that it can be inspected.
+    pub fn command(&self) -> Command {
+        let mut command = (self.definition)().bin_name(self.invocation()).disable_help_subcommand(true);
+        command.build();
+        command
+    }
+}
 
 #[cfg(test)]
 mod tests {
+    use clap::Command;
+
     use super::PERSONALITIES;
 
+    fn undocumented(command: &Command) -> Vec<String> {
+        let name = command.get_bin_name().unwrap();
+        let arguments = command.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_help().is_none());
+        let mut found: Vec<_> = arguments.map(|arg| format!("{name}: {}", arg.get_id())).collect();
+        found.extend(command.get_about().is_none().then(|| name.to_owned()));
+        found.extend(command.get_subcommands().filter(|sub| !sub.is_hide_set()).flat_map(undocumented));
+        found
+    }
+
     #[test]
-    fn names_are_unique_and_described() {
-        for (index, personality) in PERSONALITIES.iter().enumerate() {
-            assert!(!personality.description.is_empty(), "{} has no description", personality.name);
-            assert!(
-                PERSONALITIES[index + 1..].iter().all(|other| other.name != personality.name),
-                "{} twice",
-                personality.name
+    fn every_command_and_argument_has_help() {
+        let missing: Vec<_> = PERSONALITIES.iter().flat_map(|row| undocumented(&row.command())).collect();
+        assert_eq!(missing, [""; 0]);
+    }
+
+    #[test]
+    fn names_are_unique() {
+        for row in PERSONALITIES {
+            assert_eq!(
+                PERSONALITIES.iter().filter(|other| other.name == row.name).count(),
+                1,
+                "{}",
+                row.name
             );
         }
     }

@@ -21,7 +21,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use options::Options;
 use run::End;
 
-/// Put load on a service and report how it held up
+/// Generate HTTP load and report the results
 #[derive(Debug, Parser)]
 #[command(name = "lockstep bench", disable_help_subcommand = true)]
 enum Bench {

@@ -64,6 +64,7 @@ const CELLS: &[Cell] = &[
     cell("gluster-engine", Floor::Engine, Product::Gluster),
     cell("block", Floor::Port, Product::Ground),
     cell("capabilities", Floor::Port, Product::Ground),
+    cell("cli", Floor::Port, Product::Ground),
     cell("conf", Floor::Port, Product::Ground),
     cell("control", Floor::Port, Product::Ground),
     Cell { name: "observe", floor: Floor::Port, product: Product::Ground, beside: &["control"] },

@@ -9,16 +9,17 @@ use std::process::Command;
 use cluster_cib::{ACCEPTS_DATA_LOSS, Element, crm, empty, meaning};
 use conf::Sources;
 
+use super::arguments::{Configure, Method};
 use crate::manager::{self, change};
 
 /// Everything behind the word `configure`.
-pub fn configure(args: &[&str], accepts_data_loss: bool) -> Result<(), String> {
+pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result<(), String> {
     // It is remembered, and every status shows it.
     let accepted =
         if accepts_data_loss { format!("\nproperty {ACCEPTS_DATA_LOSS}=true\n") } else { String::new() };
     let current = || manager::cib(&manager::status()?);
-    match args {
-        [] => {
+    match command {
+        None => {
             let mut text = String::new();
             std::io::stdin().read_to_string(&mut text).map_err(|why| why.to_string())?;
             // People end it as they would at a prompt.
@@ -26,13 +27,13 @@ pub fn configure(args: &[&str], accepts_data_loss: bool) -> Result<(), String> {
             let text: String = text.lines().filter(ends).map(|line| format!("{line}\n")).collect();
             update("standard input", text + &accepted)
         }
-        ["show", "xml"] => {
+        Some(Configure::Show { ids }) if *ids == ["xml"] => {
             print!("{}", current()?);
             Ok(())
         }
-        ["show", only @ ..] => {
-            let text = crm::show(&current()?, only);
-            match only {
+        Some(Configure::Show { ids }) => {
+            let text = crm::show(&current()?, &borrowed(ids));
+            match &ids[..] {
                 [missing, ..] if text.is_empty() => Err(format!("there is no `{missing}`")),
                 _ => {
                     print!("{text}");
@@ -40,7 +41,7 @@ pub fn configure(args: &[&str], accepts_data_loss: bool) -> Result<(), String> {
                 }
             }
         }
-        ["save", file] => {
+        Some(Configure::Save { file }) => {
             let text = crm::show(&current()?, &[]);
             // It has the fence devices' passwords.
             let saved =
@@ -49,23 +50,27 @@ pub fn configure(args: &[&str], accepts_data_loss: bool) -> Result<(), String> {
                 .and_then(|mut saved| saved.write_all(text.as_bytes()))
                 .map_err(|why| format!("{file}: {why}"))
         }
-        ["load", how @ ("update" | "replace"), file] => {
+        Some(Configure::Load { method, file }) => {
             let text = std::fs::read_to_string(file).map_err(|why| format!("{file}: {why}"))?;
             let text = text + &accepted;
-            if *how == "update" { update(file, text) } else { replace(file, text) }
+            if *method == Method::Update { update(file, text) } else { replace(file, text) }
         }
-        ["edit"] => edit(&crm::show(&current()?, &[]), &accepted),
-        ["verify"] => {
+        Some(Configure::Edit) => edit(&crm::show(&current()?, &[]), &accepted),
+        Some(Configure::Verify) => {
             let told = meaning(&current()?);
             told.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
             if told.errors.is_empty() { Ok(()) } else { Err(told.errors.join("\n")) }
         }
-        ["delete", ids @ ..] if !ids.is_empty() => change(|cib| crm::delete(cib, ids)),
-        statement => {
+        Some(Configure::Delete { ids }) => change(|cib| crm::delete(cib, &borrowed(ids))),
+        Some(Configure::Statement(statement)) => {
             let text: String = statement.iter().map(|word| crm::quoted(word) + " ").collect();
             update("this command", text + &accepted)
         }
     }
+}
+
+fn borrowed(ids: &[String]) -> Vec<&str> {
+    ids.iter().map(String::as_str).collect()
 }
 
 fn read(name: &str, text: String) -> Result<Vec<Element>, String> {

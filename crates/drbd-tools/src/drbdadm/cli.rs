@@ -75,24 +75,24 @@ const SETUP_OPTION: &str = "setup-option";
 
 /// In the original's order.
 const GENERAL: &[General] = &[
-    general("stacked", 'S', None, "Mean the resources that are stacked on top of others"),
+    general("stacked", 'S', None, "Operate on stacked resources"),
     general("dry-run", 'd', None, "Print what would be done and do nothing"),
     general("verbose", 'v', None, "Print what is done; for dump, show inherited options where they count"),
     general("config-file", 'c', Some("FILE"), "Read this configuration instead of /etc/drbd.conf"),
     general("config-to-test", 't', Some("FILE"), "For dump and sh-nop: check this file, too, as part of it"),
-    general("drbdsetup", 's', Some("PATH"), "Taken and not used: no such program is called"),
-    general("drbdmeta", 'm', Some("PATH"), "Taken and not used"),
-    general("drbd-proxy-ctl", 'p', Some("PATH"), "Taken and not used"),
-    general("sh-varname", 'n', Some("NAME"), "Taken and not used"),
+    general("drbdsetup", 's', Some("PATH"), "Accepted and ignored"),
+    general("drbdmeta", 'm', Some("PATH"), "Accepted and ignored"),
+    general("drbd-proxy-ctl", 'p', Some("PATH"), "Accepted and ignored"),
+    general("sh-varname", 'n', Some("NAME"), "Accepted and ignored"),
     general("peer", 'P', Some("HOST"), "Which of several other host sections is the peer's"),
     general("version", 'V', None, "Print versions"),
     general(
         SETUP_OPTION,
         'W',
         Some("OPTION"),
-        "Hand an option on: -W--c-max-rate=10M, or just --c-max-rate=10M",
+        "Pass an option to drbdsetup: -W--c-max-rate=10M, or just --c-max-rate=10M",
     ),
-    general("help", 'h', None, "Print this"),
+    general("help", 'h', None, "Print help"),
     General {
         long: "require-private-config",
         short: None,
@@ -360,7 +360,7 @@ pub fn command_line() -> Command {
             )
     });
     command_line::command("drbdadm")
-        .about("Administer DRBD resources by their configuration in /etc/drbd.conf")
+        .about("Manage the DRBD resources defined in /etc/drbd.conf")
         .args(general_arguments().map(|arg| arg.global(true)))
         .after_help(
             "Options may stand before, between and after the words; `drbdadm -- --overwrite-data-of-peer primary all` is \

@@ -7,29 +7,29 @@ use crate::drbdsetup::verbs::{self, Extra, Form};
 /// What drbdadm can do. Those of a group stand in the order in which the original lists them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum Verb {
-    /// Bring resources into use: make them, attach their disks, connect. What is there already stays.
+    /// Create resources, attach their disks and connect; skips what is already done
     Up,
-    /// Take resources out of use.
+    /// Disconnect, detach and remove resources
     Down,
     /// Attach the lower-level devices.
     Attach,
     /// Detach the lower-level devices.
     Detach,
-    /// Begin to look for the peer.
+    /// Connect to the peer
     Connect,
-    /// Leave the peer.
+    /// Disconnect from the peer
     Disconnect,
     /// Become primary.
     Primary,
     /// Become secondary.
     Secondary,
-    /// Bring what is in use into line with the configuration.
+    /// Apply configuration changes to running resources
     Adjust,
-    /// The same, and show which stage is at which resource.
+    /// Like adjust, with progress output
     AdjustWithProgress,
     /// Wait until the peers have appeared, as long as the startup section says.
     WaitConnect,
-    /// The same for everything in the configuration; at a terminal, `yes` ends it.
+    /// Like wait-connect for all resources; at a terminal, `yes` aborts the wait
     WaitConInt,
     /// Print our role and the peer's.
     Role,
@@ -41,7 +41,7 @@ pub enum Verb {
     Status,
     /// Print the configuration as it is understood.
     Dump,
-    /// Print the same as XML.
+    /// Print the configuration as XML
     DumpXml,
     /// Change options of attached disks: `disk-options --c-max-rate=10M r0`.
     DiskOptions,
@@ -51,17 +51,17 @@ pub enum Verb {
     ResourceOptions,
     /// Pause a resync.
     PauseSync,
-    /// Let a resync go on.
+    /// Resume a paused resync
     ResumeSync,
     /// Declare the data of this node no longer current.
     Outdate,
-    /// Give up the data of this node: all of them come from the peer.
+    /// Discard the local data and resync everything from the peer
     Invalidate,
-    /// Give up the data of the peer: all of them go there.
+    /// Discard the peer's data and resync everything to it
     InvalidateRemote,
     /// Compare both disks block by block, and mark what differs.
     Verify,
-    /// Use what disks have that have grown, or another size: `resize --size=10G r0`.
+    /// Grow to the size of the disks, or set a size: `resize --size=10G r0`
     Resize,
     /// Write fresh meta-data.
     CreateMd,
@@ -138,13 +138,13 @@ pub enum Verb {
     /// Make volumes.
     #[value(alias = "sh-new-minor")]
     NewMinor,
-    /// Let the front wait.
+    /// Suspend I/O
     SuspendIo,
-    /// Let the front go on, whatever it waits for.
+    /// Resume I/O, whatever suspended it
     ResumeIo,
     /// Set generation identifiers of a device that is not in use: `set-gi r0/0 CURRENT:BITMAP:…`.
     SetGi,
-    /// Begin a generation of the data.
+    /// Start a new data generation
     NewCurrentUuid,
     /// After disks have grown: resize what is in use, else move internal meta-data to the new end.
     CheckResize,

@@ -54,7 +54,7 @@ const STATISTICS: Extra = extra("statistics", Form::Bare, "Show counters, too");
 
 /// `primary`.
 const TO_PRIMARY: &[Extra] =
-    &[extra("force", Form::YesNo, "Even without current data: they are the data from now on")];
+    &[extra("force", Form::YesNo, "Promote even without UpToDate data, and declare the local data current")];
 const TO_DETACH: &[Extra] = &[extra("force", Form::YesNo, "Do not wait for the disk or the peer")];
 const TO_DISCONNECT: &[Extra] = &[extra("force", Form::YesNo, "Do not ask the peer")];
 const TO_CONNECT: &[Extra] = &[
@@ -63,7 +63,7 @@ const TO_CONNECT: &[Extra] = &[
 ];
 const TO_CHANGE: &[Extra] = &[SET_DEFAULTS];
 const TO_BEGIN_ANEW: &[Extra] =
-    &[extra("clear-bitmap", Form::YesNo, "Both disks are equal: before the first resync this spares it")];
+    &[extra("clear-bitmap", Form::YesNo, "Declare both disks identical, to skip the initial resync")];
 const TO_VERIFY: &[Extra] = &[
     extra(
         "start",
@@ -82,7 +82,7 @@ const TO_TELL_STATUS: &[Extra] = &[
 const TO_TELL_EVENTS: &[Extra] = &[
     extra("timestamps", Form::Bare, "Begin each line with the time"),
     STATISTICS,
-    extra("now", Form::Bare, "End after what there is now"),
+    extra("now", Form::Bare, "Exit after the current state"),
 ];
 
 const fn verb(name: &'static str, arguments: &'static [&'static str], help: &'static str) -> Verb {
@@ -107,24 +107,24 @@ pub static VERBS: &[Verb] = &[
     verb("attach", DISKS, "Attach a disk").with(Section::Disk),
     verb("disk-options", MINOR, "Change options of an attached disk").with(Section::Disk).extras(TO_CHANGE),
     verb("detach", MINOR, "Detach the disk").extras(TO_DETACH),
-    verb("connect", ADDRESSES_OF, "Begin to look for the peer").with(Section::Net).extras(TO_CONNECT),
+    verb("connect", ADDRESSES_OF, "Connect to the peer").with(Section::Net).extras(TO_CONNECT),
     verb("net-options", ADDRESSES, "Change options of a connection").with(Section::Net).extras(TO_CHANGE),
-    verb("disconnect", ADDRESSES, "Leave the peer").extras(TO_DISCONNECT),
-    verb("resize", MINOR, "Use what the disks have, or another size").with(Section::Resize),
+    verb("disconnect", ADDRESSES, "Disconnect from the peer").extras(TO_DISCONNECT),
+    verb("resize", MINOR, "Grow to the size of the disks, or set a size").with(Section::Resize),
     verb("resource-options", RESOURCE, "Change options of a resource")
         .with(Section::Options)
         .extras(TO_CHANGE),
-    verb("new-current-uuid", MINOR, "Begin a generation of the data").extras(TO_BEGIN_ANEW),
-    verb("invalidate", MINOR, "Give up the data of this node: all of them come from the peer"),
-    verb("invalidate-remote", MINOR, "Give up the data of the peer: all of them go there"),
+    verb("new-current-uuid", MINOR, "Start a new data generation").extras(TO_BEGIN_ANEW),
+    verb("invalidate", MINOR, "Discard the local data and resync everything from the peer"),
+    verb("invalidate-remote", MINOR, "Discard the peer's data and resync everything to it"),
     verb("pause-sync", MINOR, "Pause a resync"),
-    verb("resume-sync", MINOR, "Let a resync go on"),
-    verb("suspend-io", MINOR, "Let applications wait"),
-    verb("resume-io", MINOR, "Let applications go on, whatever they wait for"),
+    verb("resume-sync", MINOR, "Resume a paused resync"),
+    verb("suspend-io", MINOR, "Suspend I/O"),
+    verb("resume-io", MINOR, "Resume I/O, whatever suspended it"),
     verb("outdate", MINOR, "Declare the data of this node no longer current"),
     verb("verify", MINOR, "Compare both disks block by block, and mark what differs").extras(TO_VERIFY),
-    verb("down", RESOURCE, "Take a resource out of use"),
-    verb("state", MINOR, "The same as role, by its name of long ago"),
+    verb("down", RESOURCE, "Disconnect, detach and remove a resource"),
+    verb("state", MINOR, "Old name of role"),
     verb("role", MINOR, "Print our role and the peer's"),
     listing("sh-status", &["{resource|minor|all}"], "Print the state as variables of a shell"),
     verb("cstate", MINOR, "Print the state of the connection"),
@@ -133,13 +133,12 @@ pub static VERBS: &[Verb] = &[
     verb("get-gi", MINOR, "Print generation identifiers"),
     listing("show", &["{resource|minor|all}"], "Print the configuration in use").extras(TO_SHOW),
     listing("status", &["{resource|all}"], "Print the state of resources").extras(TO_TELL_STATUS),
-    verb("check-resize", MINOR, "Write down the size of the disk, for the day when it has grown"),
+    verb("check-resize", MINOR, "Record the disk's size, to find the metadata after it grows"),
     listing("events", &["{resource|minor|all}"], "Print what changes, in the form of 8.3"),
-    listing("events2", &["{resource|all}"], "Print what there is, and then what changes")
-        .extras(TO_TELL_EVENTS),
+    listing("events2", &["{resource|all}"], "Print the current state, then changes").extras(TO_TELL_EVENTS),
     verb("wait-connect", MINOR, "Wait until the peer has appeared").with(Section::Startup),
     verb("wait-sync", MINOR, "Wait until a resync is done").with(Section::Startup),
-    verb("new-resource", RESOURCE, "Make a resource, and nothing of it").with(Section::Options),
+    verb("new-resource", RESOURCE, "Create an empty resource").with(Section::Options),
     verb("new-minor", &["{resource}", "{minor}", "{volume}"], "Make a volume"),
     verb("del-minor", MINOR, "Remove a volume that has no disk"),
     verb("del-resource", RESOURCE, "Remove a resource that has no volumes"),

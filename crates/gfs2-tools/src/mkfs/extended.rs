@@ -1,17 +1,41 @@
 //! What `-o` takes.
 
 use block::Topology;
+use cli::Keyword;
 use gfs2_format::Superblock;
 
+/// A documented key.
+#[derive(Clone, Copy)]
+pub enum Key {
+    Help,
+    StripeWidth,
+    StripeUnit,
+    Align,
+    Format,
+}
+
+/// The options that the original's `-o help` lists. It accepts two more.
+pub const OPTIONS: &[Keyword<Key>] = &[
+    Keyword::new("help", "Display this help, then exit", Key::Help),
+    Keyword::new(
+        "swidth=N",
+        "Specify the stripe width of the device, overriding probed values",
+        Key::StripeWidth,
+    ),
+    Keyword::new(
+        "sunit=N",
+        "Specify the stripe unit of the device, overriding probed values",
+        Key::StripeUnit,
+    ),
+    Keyword::new("align=[0|1]", "Disable or enable alignment of resource groups", Key::Align),
+    Keyword::new("format=N", "Specify the format version number", Key::Format),
+];
+
 /// What `-o help` prints.
-pub const HELP: &str = "\
-Extended options:
-           help  Display this help, then exit
-       swidth=N  Specify the stripe width of the device, overriding probed values
-        sunit=N  Specify the stripe unit of the device, overriding probed values
-    align=[0|1]  Disable or enable alignment of resource groups
-       format=N  Specify the format version number
-";
+pub fn help() -> String {
+    let lines: String = OPTIONS.iter().map(|row| format!("{:>15}  {}\n", row.syntax, row.help)).collect();
+    format!("Extended options:\n{lines}")
+}
 
 /// Extended options.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -73,28 +97,30 @@ impl Extended {
             let number = size(value, block_bytes).filter(|number| *number <= max);
             number.ok_or_else(|| Stop::Wrong(format!("Value of '{key}' is invalid")))
         };
-        match key {
-            "" => return Err(Stop::Wrong("Missing argument to '-o' option".to_owned())),
-            "sunit" => self.stripe_unit_bytes = Some(bytes(u64::MAX)?),
-            "swidth" => self.stripe_width_bytes = Some(bytes(u64::MAX)?),
-            "align" => {
+        match cli::find(OPTIONS, key).map(|row| row.action) {
+            None if key.is_empty() => return Err(Stop::Wrong("Missing argument to '-o' option".to_owned())),
+            Some(Key::StripeUnit) => self.stripe_unit_bytes = Some(bytes(u64::MAX)?),
+            Some(Key::StripeWidth) => self.stripe_width_bytes = Some(bytes(u64::MAX)?),
+            Some(Key::Align) => {
                 self.is_aligned = match value {
                     Some("0") => false,
                     Some("1") => true,
                     _ => return Err(Stop::Wrong("Option 'align' must be either 1 or 0".to_owned())),
                 }
             }
-            "format" => {
+            Some(Key::Format) => {
                 self.format = bytes(u64::from(*Superblock::FORMATS.end()))? as u32;
                 if !Superblock::FORMATS.contains(&self.format) {
                     let given = value.unwrap_or_default();
                     return Err(Stop::Wrong(format!("Invalid filesystem format: {given}")));
                 }
             }
-            "root_inherit_jdata" => self.inherits_jdata = value.is_none() || bytes(1)? == 1,
-            "test_topology" => self.topology = topology(value.unwrap_or_default(), block_bytes)?,
-            "help" => return Err(Stop::Help),
-            _ => {
+            None if key == "root_inherit_jdata" => self.inherits_jdata = value.is_none() || bytes(1)? == 1,
+            None if key == "test_topology" => {
+                self.topology = topology(value.unwrap_or_default(), block_bytes)?
+            }
+            Some(Key::Help) => return Err(Stop::Help),
+            None => {
                 let text = format!("Invalid extended option (specified with -o): '{key}'");
                 return Err(Stop::Unknown(text));
             }

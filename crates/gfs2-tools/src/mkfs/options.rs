@@ -68,6 +68,7 @@ pub fn command_line() -> Command {
         .arg(flag("O", "Don't ask for confirmation"))
         .arg(
             option("o", "key[=value][,...]", "Specify extended options. See '-o help'.")
+                .value_parser(cli::Keywords::of(extended::OPTIONS))
                 .action(ArgAction::Append),
         )
         .arg(option("p", "name", "Name of the locking protocol"))
@@ -191,9 +192,9 @@ fn read_extended(matches: &ArgMatches, block_bytes: u32) -> Result<Extended, Sto
     let mut extended = Extended::default();
     for options in matches.get_many::<String>("o").into_iter().flatten() {
         extended.take(options, block_bytes).map_err(|stop| match stop {
-            extended::Stop::Help => Stop::said(extended::HELP),
+            extended::Stop::Help => Stop::said(&extended::help()),
             extended::Stop::Unknown(text) => {
-                print!("{}", extended::HELP);
+                print!("{}", extended::help());
                 Stop::refused(text)
             }
             extended::Stop::Wrong(text) => Stop::refused(text),

@@ -1,0 +1,95 @@
+//! Command-line definitions shared by the tools.
+//!
+//! Help, manual pages and completions are generated from each tool's [`clap::Command`]. Syntax that clap cannot
+//! parse, such as `-o a,b=c`, is defined by a table of [`Keyword`]s: the tool's parser dispatches on it with
+//! [`find`], and [`Keywords`] attaches the same table to the `Command`.
+
+pub mod mount;
+
+use std::ffi::{OsStr, OsString};
+
+use clap::builder::{PossibleValue, TypedValueParser};
+use clap::{Arg, ArgMatches, Command, Parser};
+
+/// A word of a command line, with its documentation and its implementation.
+pub struct Keyword<A> {
+    /// The name and what follows it, as in `commit=SECONDS` or `restore-md [FILE]`.
+    pub syntax: &'static str,
+    /// One line of help.
+    pub help: &'static str,
+    /// What the parser does with it; usually a function.
+    pub action: A,
+}
+
+impl<A> Keyword<A> {
+    /// A row of a table.
+    pub const fn new(syntax: &'static str, help: &'static str, action: A) -> Self {
+        Self { syntax, help, action }
+    }
+
+    /// The word itself.
+    pub fn name(&self) -> &'static str {
+        name_of(self.syntax)
+    }
+
+    /// Whether anything may follow the name.
+    pub fn takes_value(&self) -> bool {
+        self.name() != self.syntax
+    }
+}
+
+/// The word that a [`Keyword::syntax`] begins with.
+pub fn name_of(syntax: &str) -> &str {
+    syntax.split(['=', ' ', '[']).next().unwrap_or(syntax)
+}
+
+/// The row of `table` with this name.
+pub fn find<'t, A>(table: &'t [Keyword<A>], name: &str) -> Option<&'t Keyword<A>> {
+    table.iter().find(|keyword| keyword.name() == name)
+}
+
+/// A value parser that documents a table and accepts any `String`, so that the tool can report mistakes in the
+/// original's words.
+#[derive(Clone)]
+pub struct Keywords(Vec<PossibleValue>);
+
+impl Keywords {
+    /// Documents every row of `table`.
+    pub fn of<A>(table: &[Keyword<A>]) -> Self {
+        Self(table.iter().map(|keyword| PossibleValue::new(keyword.syntax).help(keyword.help)).collect())
+    }
+}
+
+impl TypedValueParser for Keywords {
+    type Value = String;
+
+    fn parse_ref(&self, _: &Command, _: Option<&Arg>, value: &OsStr) -> Result<String, clap::Error> {
+        Ok(value.to_string_lossy().into_owned())
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(self.0.iter().cloned()))
+    }
+}
+
+/// Parses the arguments after the program's name.
+///
+/// Exits the process with 0 after `--help` or `--version`, and with `usage_status` after a mistake: the original
+/// tools differ in that status.
+pub fn matches(
+    command: Command,
+    args: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+    usage_status: u8,
+) -> ArgMatches {
+    let name = command.get_name().to_owned();
+    command.bin_name(name).no_binary_name(true).try_get_matches_from(args).unwrap_or_else(|error| {
+        // The reader may have closed the pipe.
+        let _ = error.print();
+        std::process::exit(if error.use_stderr() { usage_status.into() } else { 0 })
+    })
+}
+
+/// [`matches()`] for a derived parser.
+pub fn parse<P: Parser>(args: Vec<OsString>, usage_status: u8) -> P {
+    P::from_arg_matches(&matches(P::command(), args, usage_status)).unwrap_or_else(|error| error.exit())
+}

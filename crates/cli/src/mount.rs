@@ -1,0 +1,77 @@
+//! The command line that mount(8) passes to a `mount.TYPE` helper (see EXTERNAL HELPERS in its manual).
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+
+use crate::{Keyword, Keywords};
+
+/// An option of `-o`. Its action stores the value in a request `R`, or returns what was expected instead.
+pub type MountOption<R> = Keyword<fn(&mut R, &str) -> Result<(), &'static str>>;
+
+/// The usual end of a [`MountOption`]'s action.
+///
+/// # Errors
+/// None: the result only fits the action's signature.
+pub fn set<T>(field: &mut T, value: T) -> Result<(), &'static str> {
+    *field = value;
+    Ok(())
+}
+
+/// A helper's command line. `source` is the help of the first operand; `ignored` lists options without effect.
+pub fn command<R>(
+    name: &'static str,
+    source: &'static str,
+    options: &[MountOption<R>],
+    ignored: &[&str],
+) -> Command {
+    let flag = |id: &'static str, letter| Arg::new(id).short(letter).action(ArgAction::SetTrue);
+    let unused = [
+        flag("no-mtab", 'n'),
+        flag("sloppy", 's'),
+        flag("verbose", 'v'),
+        Arg::new("TYPE").short('t'),
+        Arg::new("NAMESPACE").short('N'),
+    ];
+    let list = Arg::new("OPTIONS").short('o').action(ArgAction::Append).value_parser(Keywords::of(options));
+    Command::new(name)
+        .version(env!("CARGO_PKG_VERSION"))
+        .args_override_self(true)
+        .arg(Arg::new("SOURCE").required(true).help(source))
+        .arg(Arg::new("DIRECTORY").required(true).help("The mount point"))
+        .arg(
+            list.help(
+                "Comma-separated options: the generic ones of mount(8), such as ro and noatime, and these",
+            ),
+        )
+        .arg(flag("fake", 'f').help("Do everything except mount"))
+        .arg(flag("ro", 'r').overrides_with("rw").help("Mount read-only"))
+        .arg(flag("rw", 'w').help("Mount read-write (the default)"))
+        .args(unused.map(|arg| arg.help("Passed by mount(8); ignored")))
+        .after_help(format!("Mount options that are accepted and have no effect: {}.", ignored.join(", ")))
+}
+
+/// What a helper was called with.
+pub struct Invocation<'m> {
+    /// What to mount.
+    pub source: &'m str,
+    /// The mount point.
+    pub directory: &'m str,
+    /// Every `-o`, then `-r` or `-w`, joined by commas.
+    pub options: String,
+    /// `-f`.
+    pub is_fake: bool,
+}
+
+impl<'m> Invocation<'m> {
+    /// From the matches of a [`command`].
+    pub fn new(matches: &'m ArgMatches) -> Self {
+        let operand = |id| matches.get_one::<String>(id).map_or("", String::as_str);
+        let lists = matches.get_many::<String>("OPTIONS").into_iter().flatten().map(String::as_str);
+        let access = ["ro", "rw"].into_iter().filter(|id| matches.get_flag(id));
+        Self {
+            source: operand("SOURCE"),
+            directory: operand("DIRECTORY"),
+            options: lists.chain(access).collect::<Vec<_>>().join(","),
+            is_fake: matches.get_flag("fake"),
+        }
+    }
+}
