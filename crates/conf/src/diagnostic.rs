@@ -65,6 +65,11 @@ impl Diagnostic {
         &self.content.message
     }
 
+    /// What would be right, if that is known.
+    pub fn advice(&self) -> Option<&str> {
+        self.content.help.as_deref()
+    }
+
     /// Where, if a place of a file shows it.
     pub fn span(&self) -> Option<Span> {
         self.content.place.as_ref().map(|&(span, _)| span)

@@ -60,7 +60,7 @@ fn entries_matching(files: &dyn Files, directory: &Path, pattern: &str) -> io::R
 }
 
 /// Whether a name matches a pattern of the shell. Linear in both: on a mismatch only the last `*` is stretched.
-fn name_matches(pattern: &[char], name: &[char]) -> bool {
+pub fn name_matches(pattern: &[char], name: &[char]) -> bool {
     let (mut p, mut n) = (0, 0);
     let mut stretch: Option<(usize, usize)> = None;
     while n < name.len() {

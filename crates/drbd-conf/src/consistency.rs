@@ -8,12 +8,12 @@ use super::model::{Config, Resource, Setting};
 
 /// What is wrong with the resources of `node`, as far as options were handed down ([`super::effective::expand`]).
 pub fn findings(config: &Config, node: &str) -> Vec<Diagnostic> {
-    let mut findings = Vec::new();
-    for resource in config.resources.iter().filter(|resource| resource.host(node).is_some()) {
-        findings.extend(two_primaries(resource));
-        findings.extend(unknown_hosts(resource));
-    }
-    findings
+    config.resources.iter().filter(|resource| resource.host(node).is_some()).flat_map(of_resource).collect()
+}
+
+/// The same for one resource.
+pub fn of_resource(resource: &Resource) -> impl Iterator<Item = Diagnostic> {
+    two_primaries(resource).into_iter().chain(unknown_hosts(resource))
 }
 
 fn last<'s>(settings: &'s [Setting], name: &str) -> Option<&'s Setting> {

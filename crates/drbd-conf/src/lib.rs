@@ -15,7 +15,9 @@ pub mod options;
 mod parse;
 mod parse_host;
 mod parse_options;
+mod survey;
 mod unique;
 pub mod value;
 
 pub use parse::{Invalid, load, load_also, load_default, load_from};
+pub use survey::{Survey, Unsupported, survey};

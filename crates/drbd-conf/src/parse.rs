@@ -10,6 +10,7 @@ use conf::{
 
 use super::model::{Config, Global, Resource, Sections, Word};
 use super::options::Section;
+use super::survey::Tolerance;
 use super::unique::Unique;
 
 /// Depth of includes, as drbdadm has it.
@@ -49,7 +50,7 @@ pub fn load_also(path: &Path, also: Option<&Path>) -> Result<Config, Invalid> {
         return match text {
             Ok(text) => {
                 let path = Path::new("STDIN");
-                load_with(&FileSystem, path, also, |sources| sources.add(path, text))
+                load_with(&FileSystem, also, |sources| sources.add(path, text))
             }
             Err(error) => Err(Invalid {
                 sources: Sources::new(),
@@ -57,7 +58,7 @@ pub fn load_also(path: &Path, also: Option<&Path>) -> Result<Config, Invalid> {
             }),
         };
     }
-    load_with(&FileSystem, path, also, |sources| sources.read(&FileSystem, path))
+    load_with(&FileSystem, also, |sources| sources.read(&FileSystem, path))
 }
 
 /// Reads the configuration at `path` of other files than the system's.
@@ -65,7 +66,7 @@ pub fn load_also(path: &Path, also: Option<&Path>) -> Result<Config, Invalid> {
 /// # Errors
 /// As [`load`].
 pub fn load_from(files: &dyn Files, path: &Path) -> Result<Config, Invalid> {
-    load_with(files, path, None, |sources| sources.read(files, path))
+    load_with(files, None, |sources| sources.read(files, path))
 }
 
 /// Reads `/etc/drbd.conf`, or without one `/etc/drbd.d` as Debian's drbd.conf includes it.
@@ -77,17 +78,20 @@ pub fn load_default(also: Option<&Path>) -> Result<Config, Invalid> {
     if file.exists() || !Path::new("/etc/drbd.d").is_dir() {
         return load_also(file, also);
     }
-    let includes = if Path::new("/etc/drbd.d/global_common.conf").exists() {
+    load_with(&FileSystem, also, |sources| sources.add(file, default_includes(&FileSystem).into()))
+}
+
+/// What stands in for a missing /etc/drbd.conf.
+pub(super) fn default_includes(files: &dyn Files) -> &'static str {
+    if files.exists(Path::new("/etc/drbd.d/global_common.conf")) {
         "include \"drbd.d/global_common.conf\";\ninclude \"drbd.d/*.res\";\n"
     } else {
         "include \"drbd.d/*.res\";\n"
-    };
-    load_with(&FileSystem, file, also, |sources| sources.add(file, includes.into()))
+    }
 }
 
 fn load_with(
     files: &dyn Files,
-    path: &Path,
     also: Option<&Path>,
     read: impl FnOnce(&mut Sources) -> Result<FileId, conf::ReadFault>,
 ) -> Result<Config, Invalid> {
@@ -102,8 +106,6 @@ fn load_with(
         }
     };
     let mut parser = Parser::new(files, &mut sources, file);
-    parser.read_files.insert(files.identity(path));
-    parser.include_stack.push(files.identity(path));
     parser.file();
     if let Some(also) = also {
         parser.second_file(also);
@@ -126,23 +128,27 @@ pub(super) struct Parser<'a> {
     /// The token that [`Parser::next`] gave last.
     previous: Span,
     include_stack: Vec<PathBuf>,
-    read_files: HashSet<PathBuf>,
+    pub(super) read_files: HashSet<PathBuf>,
+    /// Set in a survey.
+    pub(super) tolerance: Option<Tolerance>,
     pub(super) unique: Unique,
     pub(super) findings: Vec<Diagnostic>,
     pub(super) global: Global,
-    common: Option<Sections>,
+    pub(super) common: Option<Sections>,
     pub(super) resources: Vec<Resource>,
 }
 
 impl<'a> Parser<'a> {
-    fn new(files: &'a dyn Files, sources: &'a mut Sources, file: FileId) -> Self {
+    pub(super) fn new(files: &'a dyn Files, sources: &'a mut Sources, file: FileId) -> Self {
+        let identity = files.identity(sources.path(file));
         Self {
             files,
             sources,
             lexer: Lexer::new(file),
             previous: Span { file, start: 0, end: 0 },
-            include_stack: Vec::new(),
-            read_files: HashSet::new(),
+            include_stack: vec![identity.clone()],
+            read_files: HashSet::from([identity]),
+            tolerance: None,
             unique: Unique::default(),
             findings: Vec::new(),
             global: Global::default(),
@@ -269,9 +275,12 @@ impl<'a> Parser<'a> {
     }
 
     /// One file, to its end or its first mistake in the grammar.
-    fn file(&mut self) {
+    pub(super) fn file(&mut self) {
         let outcome = self.top_level();
-        self.report(outcome);
+        match &mut self.tolerance {
+            Some(tolerance) => tolerance.syntax_errors.extend(outcome.err()),
+            None => self.report(outcome),
+        }
     }
 
     /// Another file, after the first.
@@ -289,7 +298,7 @@ impl<'a> Parser<'a> {
     fn top_level(&mut self) -> Result<(), Diagnostic> {
         const KNOWN: &[&str] = &["global", "common", "resource", "include", "skip"];
         loop {
-            let token = self.next();
+            let token = self.keyword()?;
             match self.sources.slice(token.span) {
                 _ if token.kind == TokenKind::End => return Ok(()),
                 "global" => self.global_section(token.span)?,
@@ -317,12 +326,16 @@ impl<'a> Parser<'a> {
         self.report(once);
         self.expect('{')?;
         loop {
-            let token = self.next();
+            let token = self.keyword()?;
             match self.sources.slice(token.span) {
                 "}" => return Ok(()),
                 "udev-always-use-vnr" => self.global.udev_always_use_vnr = true,
                 "disable-ip-verification" => self.global.disable_ip_verification = true,
-                "minor-count" => self.global.minor_count = Some(self.integer("minor-count", 1, 255)?.0),
+                "minor-count" => {
+                    // DRBD 9 has raised the limit.
+                    let max = if self.tolerance.is_some() { 1 << 20 } else { 255 };
+                    self.global.minor_count = Some(self.integer("minor-count", 1, max)?.0);
+                }
                 "dialog-refresh" => {
                     self.global.dialog_refresh = Some(self.integer("dialog-refresh", 0, 600)?.0);
                 }
@@ -390,6 +403,7 @@ impl<'a> Parser<'a> {
         let mut resource =
             Resource { name, sections: Sections::default(), volumes: Vec::new(), hosts: Vec::new(), span };
         self.resource_statements(&mut resource)?;
+        self.claim_unsupported(&resource);
         self.resources.push(resource);
         Ok(())
     }
@@ -413,7 +427,7 @@ impl<'a> Parser<'a> {
             "stacked-on-top-of",
         ];
         loop {
-            let token = self.next();
+            let token = self.keyword()?;
             let word = self.sources.slice(token.span).to_owned();
             match word.as_str() {
                 "}" => return Ok(()),

@@ -59,7 +59,7 @@ impl Parser<'_> {
         }
         self.expect('{')?;
         loop {
-            let token = self.next();
+            let token = self.keyword()?;
             match self.sources.slice(token.span) {
                 "}" => break,
                 "volume" => self.volume_section(&mut host.volumes)?,
@@ -120,7 +120,7 @@ impl Parser<'_> {
         let mut volume = Volume::new(number as u16, false, span);
         self.expect('{')?;
         loop {
-            let token = self.next();
+            let token = self.keyword()?;
             match self.sources.slice(token.span) {
                 "}" => break,
                 "disk" | "device" | "meta-disk" | "flexible-meta-disk" => {
@@ -260,7 +260,9 @@ impl Parser<'_> {
     /// `[ipv4] A.B.C.D:PORT` or `ipv6 [ADDRESS]:PORT`, up to the semicolon.
     fn address(&mut self) -> Result<Address, Diagnostic> {
         const FORM: &str = "write `address 192.0.2.1:7788;` or `address ipv6 [2001:db8::1]:7788;`";
-        if self.peek_is("ipv4") || self.peek_is("ipv6") {
+        const OTHER_FAMILIES: [&str; 3] = ["sdp", "ssocks", "sci"];
+        let is_other = OTHER_FAMILIES.iter().any(|family| self.peek_is(family));
+        if self.peek_is("ipv4") || self.peek_is("ipv6") || is_other && self.tolerates(self.peek().span) {
             self.next();
         }
         let token = self.peek();
@@ -271,7 +273,7 @@ impl Parser<'_> {
             (self.sources.slice(inner).trim().to_owned(), open)
         } else {
             let word = self.value("an IP address")?;
-            if ["sdp", "ssocks", "sci"].contains(&word.text.as_str()) {
+            if OTHER_FAMILIES.contains(&word.text.as_str()) {
                 return Err(Diagnostic::error(
                     format!("address family `{}` is not supported", word.text),
                     word.span,
@@ -311,7 +313,10 @@ impl Parser<'_> {
         self.put_on_top(&mut resources);
         for resource in &resources {
             for host in &resource.hosts {
-                self.check_complete(resource, host);
+                // DRBD 9 can have addresses in connections, and volumes in templates.
+                if !self.has_unsupported(resource) {
+                    self.check_complete(resource, host);
+                }
                 self.check_unique(host);
             }
             self.check_same_volumes(resource);

@@ -5,6 +5,7 @@ use conf::{Diagnostic, Span, Token, TokenKind, nearest};
 use super::model::{Resource, Setting, Word};
 use super::options::{self, Kind, ONLY_IN_9, OptionDef, Section};
 use super::parse::{Parser, known_text};
+use super::survey::is_valid_elsewhere;
 use super::value;
 
 impl Parser<'_> {
@@ -27,7 +28,7 @@ impl Parser<'_> {
     pub(super) fn options_until_brace(&mut self, section: Section) -> Result<Vec<Setting>, Diagnostic> {
         let mut settings = Vec::new();
         loop {
-            let token = self.next();
+            let token = self.keyword()?;
             if token.is('}') {
                 return Ok(settings);
             }
@@ -41,7 +42,7 @@ impl Parser<'_> {
         self.once(resource, "syncer section", span);
         self.expect('{')?;
         loop {
-            let token = self.next();
+            let token = self.keyword()?;
             if token.is('}') {
                 return Ok(());
             }
@@ -66,7 +67,7 @@ impl Parser<'_> {
         self.once(resource, "startup section", span);
         self.expect('{')?;
         loop {
-            let token = self.next();
+            let token = self.keyword()?;
             match self.sources.slice(token.span) {
                 "}" => return Ok(()),
                 "stacked-timeouts" => resource.sections.stacked_timeouts = true,
@@ -98,12 +99,20 @@ impl Parser<'_> {
                 self.unexpected(token, &format!("an option of the {} section or `}}`", section.name()))
             );
         }
-        let word = self.sources.slice(token.span);
+        let word = &self.sources.slice(token.span).to_owned();
+        // DRBD 9 has moved it from the disk section.
+        let is_moved = section == Section::Net && word == "fencing" && self.tolerates(token.span);
+        let section = if is_moved { Section::Disk } else { section };
         if let Some(option) = options::find_negated(section, word) {
             return Ok(Some(Setting { option, value: "no".into(), span: token.span, in_syncer: false }));
         }
         match options::find(section, word) {
             Some(option) => self.setting_of(option, token.span),
+            None if self.tolerance.is_some() => {
+                self.findings.push(unknown_option(section, word, token.span));
+                self.raw_until(';');
+                Ok(None)
+            }
             None => Err(unknown_option(section, word, token.span)),
         }
     }
@@ -123,6 +132,9 @@ impl Parser<'_> {
         }
         match value::check(option, &word.text) {
             Ok(value) => Ok(Some(Setting { option, value, span: name.to(word.span), in_syncer: false })),
+            Err(_) if is_valid_elsewhere(option, &word.text) && self.tolerates(name.to(word.span)) => {
+                Ok(None)
+            }
             Err(bad) => {
                 let help = match nearest(&word.text, bad.choices.iter().copied()) {
                     Some(near) => format!("did you mean `{near}`? {}", bad.help),

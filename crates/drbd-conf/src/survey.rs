@@ -1,0 +1,149 @@
+//! Reading a configuration in order to analyse it: whatever some version of drbdadm accepts is accepted, and there is a
+//! result in spite of errors.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+
+use conf::{Diagnostic, Files, ReadFault, Sources, Span, Token, TokenKind};
+
+use super::model::{Config, Resource};
+use super::options::{ONLY_IN_9, OptionDef};
+use super::parse::{Parser, default_includes};
+use super::value::{Scale, number};
+
+/// Statements and handlers of DRBD 9 and DRBD Proxy other than options.
+const STATEMENTS: &[&str] = &[
+    "alternate-link-address",
+    "connection",
+    "connection-mesh",
+    "disconnected",
+    "outside-address",
+    "peer-device-options",
+    "proxy",
+    "quorum-lost",
+    "template-file",
+];
+
+/// The result of [`survey`].
+#[derive(Debug)]
+pub struct Survey {
+    /// What was understood.
+    pub config: Config,
+    /// The first syntax error of each file; the rest of that file is missing from `config`.
+    pub syntax_errors: Vec<Diagnostic>,
+    /// Other errors.
+    pub errors: Vec<Diagnostic>,
+    /// What is valid for the original and refused by [`super::load`].
+    pub unsupported: Vec<Unsupported>,
+    /// [`Files::identity`] of every file that is part of the configuration.
+    pub included: HashSet<PathBuf>,
+}
+
+/// A statement that only other versions of DRBD accept.
+#[derive(Debug)]
+pub struct Unsupported {
+    /// The resource it is in; none in `common` and at the top level.
+    pub resource: Option<String>,
+    /// From its keyword on.
+    pub span: Span,
+}
+
+/// What the parser collects in a survey.
+#[derive(Default)]
+pub(super) struct Tolerance {
+    pub(super) syntax_errors: Vec<Diagnostic>,
+    unsupported: Vec<Unsupported>,
+}
+
+/// Reads /etc/drbd.conf of `files`, or /etc/drbd.d if there is none.
+///
+/// # Errors
+/// If /etc/drbd.conf exists and cannot be read.
+pub fn survey(files: &dyn Files) -> Result<Survey, ReadFault> {
+    let path = Path::new("/etc/drbd.conf");
+    let mut sources = Sources::new();
+    let file = if files.exists(path) {
+        sources.read(files, path)?
+    } else {
+        sources.add(path, default_includes(files).into())?
+    };
+    let mut parser = Parser::new(files, &mut sources, file);
+    parser.tolerance = Some(Tolerance::default());
+    parser.file();
+    parser.finish();
+    let Parser { global, common, resources, findings, tolerance, read_files: included, .. } = parser;
+    let Tolerance { syntax_errors, unsupported } = tolerance.unwrap_or_default();
+    let (warnings, errors) = findings.into_iter().partition(Diagnostic::is_warning);
+    let config = Config { sources, global, common, resources, warnings };
+    Ok(Survey { config, syntax_errors, errors, unsupported, included })
+}
+
+/// Whether 8.3 or 9 accepts a value that 8.4 does not.
+pub(super) fn is_valid_elsewhere(option: &OptionDef, value: &str) -> bool {
+    let within = |min, max| number(value, Scale::One).is_some_and(|number| (min..=max).contains(&number));
+    match option.name {
+        "al-extents" | "congestion-extents" => within(7, 66),
+        "sndbuf-size" | "rcvbuf-size" => within(0, 128 << 20),
+        "c-max-rate" => within(0, 0),
+        "rr-conflict" => ["retry-connect", "auto-discard"].contains(&value),
+        _ => false,
+    }
+}
+
+impl Parser<'_> {
+    /// Records something unsupported and returns true, if this is a survey.
+    pub(super) fn tolerates(&mut self, span: Span) -> bool {
+        let Some(tolerance) = &mut self.tolerance else { return false };
+        tolerance.unsupported.push(Unsupported { resource: None, span });
+        true
+    }
+
+    /// The first token of the next statement. A survey skips unsupported statements.
+    pub(super) fn keyword(&mut self) -> Result<Token, Diagnostic> {
+        loop {
+            let token = self.next();
+            let word = self.sources.slice(token.span);
+            let is_unsupported = STATEMENTS.contains(&word)
+                || ONLY_IN_9.contains(&word)
+                || word.starts_with("require-drbd-module-version");
+            if self.tolerance.is_none() || !(is_unsupported || word == "skip") {
+                return Ok(token);
+            }
+            let end = self.skip_statement()?;
+            if is_unsupported {
+                self.tolerates(token.span.to(end));
+            }
+        }
+    }
+
+    /// Takes tokens up to the `;` or `}` that ends the current statement.
+    fn skip_statement(&mut self) -> Result<Span, Diagnostic> {
+        let mut depth = 0_usize;
+        loop {
+            let token = self.next();
+            match (token.kind, depth) {
+                (TokenKind::Punctuation(';'), 0) | (TokenKind::Punctuation('}'), 1) => return Ok(token.span),
+                (TokenKind::End, _) | (TokenKind::Punctuation('}'), 0) => {
+                    return Err(self.unexpected(token, "the end of the statement"));
+                }
+                (TokenKind::Punctuation('{'), _) => depth += 1,
+                (TokenKind::Punctuation('}'), _) => depth -= 1,
+                _ => {}
+            }
+        }
+    }
+
+    /// Attributes to a resource that has just been parsed the unsupported statements in it.
+    pub(super) fn claim_unsupported(&mut self, resource: &Resource) {
+        let Span { file, start, .. } = resource.span;
+        let latest = self.tolerance.iter_mut().flat_map(|tolerance| &mut tolerance.unsupported).rev();
+        for statement in latest.take_while(|found| found.span.file == file && found.span.start > start) {
+            statement.resource = Some(resource.name.text.clone());
+        }
+    }
+
+    pub(super) fn has_unsupported(&self, resource: &Resource) -> bool {
+        let mut all = self.tolerance.iter().flat_map(|tolerance| &tolerance.unsupported);
+        all.any(|statement| statement.resource.as_ref() == Some(&resource.name.text))
+    }
+}
