@@ -2,11 +2,13 @@
 
 mod read;
 mod show;
+mod survey;
 
 use crate::element::Element;
 
 pub use read::read;
 pub use show::{quoted, show};
+pub use survey::{Statement, survey};
 
 /// How a child of `<configuration>` is called that has such elements, and whether the element is that child's own set of values.
 const SECTIONS: &[(&str, &str)] = &[

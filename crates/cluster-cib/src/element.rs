@@ -2,8 +2,11 @@
 
 use std::fmt;
 
+/// Nesting of elements, as in libxml2: much of what is done with them is recursive.
+const DEPTH_MAX: usize = 256;
+
 /// An element with everything in it.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq)]
 pub struct Element {
     /// Its tag.
     pub name: String,
@@ -11,15 +14,27 @@ pub struct Element {
     pub attributes: Vec<(String, String)>,
     /// The same.
     pub children: Vec<Self>,
+    /// Byte offset in the text it was read from, else 0. Comparisons ignore it.
+    pub offset: usize,
+}
+
+impl PartialEq for Element {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.name, &self.attributes, &self.children) == (&other.name, &other.attributes, &other.children)
+    }
 }
 
 /// Why a text is not taken.
 #[derive(Debug)]
-pub struct NotXml(String);
+pub struct NotXml {
+    reason: String,
+    /// Where, from 1.
+    pub line: u32,
+}
 
 impl fmt::Display for NotXml {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.reason)
     }
 }
 
@@ -36,16 +51,21 @@ impl Element {
     /// # Errors
     /// If it is none.
     pub fn parse(text: &str) -> Result<Self, NotXml> {
-        let document = roxmltree::Document::parse(text).map_err(|why| NotXml(why.to_string()))?;
+        let document = roxmltree::Document::parse(text)
+            .map_err(|why| NotXml { reason: why.to_string(), line: why.pos().row })?;
+        if let Some(deep) = document.descendants().find(|node| node.ancestors().nth(DEPTH_MAX).is_some()) {
+            let reason = format!("elements are nested more than {DEPTH_MAX} deep");
+            return Err(NotXml { reason, line: document.text_pos_at(deep.range().start).row });
+        }
         Ok(Self::from_node(document.root_element()))
     }
 
-    // As deep as the parser lets a document be.
     fn from_node(node: roxmltree::Node<'_, '_>) -> Self {
         Self {
             name: node.tag_name().name().to_owned(),
             attributes: node.attributes().map(|a| (a.name().to_owned(), a.value().to_owned())).collect(),
             children: node.children().filter(|child| child.is_element()).map(Self::from_node).collect(),
+            offset: node.range().start,
         }
     }
 

@@ -11,7 +11,7 @@ mod redact;
 
 pub use adjust::{adjust, find_resource};
 pub use element::{Element, NotXml};
-pub use meaning::{ACCEPTS_DATA_LOSS, Told, meaning, score};
+pub use meaning::{ACCEPTS_DATA_LOSS, Told, is_yes, meaning, score};
 pub use redact::{HIDDEN, redact};
 
 /// Pacemaker refuses a configuration with a greater one than its own: this one is of 1.1.16 and all that came after it.

@@ -85,7 +85,8 @@ struct Reader<'a> {
 }
 
 /// As Pacemaker reads booleans.
-fn is_yes(text: &str) -> bool {
+/// Whether Pacemaker takes a value for true.
+pub fn is_yes(text: &str) -> bool {
     ["true", "on", "yes", "y", "1"].iter().any(|yes| text.eq_ignore_ascii_case(yes))
 }
 

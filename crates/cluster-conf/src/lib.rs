@@ -14,7 +14,12 @@ use std::path::PathBuf;
 use control::run_directory;
 
 pub use fencing::{FenceDevice, Methods};
-pub use settings::{COROSYNC_CONF, LINKS_MAX, Node, Settings, Witness, WitnessPlace};
+pub use known::remarks;
+pub use section::{Section, parse};
+pub use settings::{
+    CLUSTER_CONF, COROSYNC_CONF, LINKS_MAX, Node, PORT, Settings, TOKEN_COEFFICIENT_MS, TOKEN_MS, Witness,
+    WitnessPlace,
+};
 
 /// Where a node's daemon takes [`cluster_engine::admin`]'s requests.
 pub fn socket() -> PathBuf {

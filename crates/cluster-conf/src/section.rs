@@ -2,10 +2,15 @@
 
 use conf::{Diagnostic, FileId, Sources, Span};
 
+/// Nesting of sections: dropping them is recursive.
+const DEPTH_MAX: usize = 32;
+
 /// A section with everything in it.
 #[derive(Debug, Default)]
 pub struct Section {
+    /// Empty for the file itself.
     pub name: String,
+    /// The line that opens it.
     pub span: Span,
     settings: Vec<Setting>,
     sections: Vec<Self>,
@@ -86,6 +91,9 @@ pub fn parse(sources: &Sources, file: FileId) -> Result<Section, Diagnostic> {
             continue;
         }
         if let Some((name, _)) = text.split_once('{') {
+            if open.len() > DEPTH_MAX {
+                return Err(Diagnostic::error("sections are nested too deeply", span, "a `}` is missing"));
+            }
             open.push(Section { name: name.trim().to_owned(), span, ..Section::default() });
         } else if let Some((key, value)) = text.split_once(':') {
             let value = value.trim();

@@ -15,16 +15,19 @@ use crate::section::{Section, parse};
 /// Where corosync has it.
 pub const COROSYNC_CONF: &str = "/etc/corosync/corosync.conf";
 
-const CLUSTER_CONF: &str = "/etc/cluster/cluster.conf";
+/// Where cman has it.
+pub const CLUSTER_CONF: &str = "/etc/cluster/cluster.conf";
 
-/// corosync's, in milliseconds: `token` and what every node beyond two adds to it.
-const TOKEN_MS: u64 = 3000;
-const TOKEN_COEFFICIENT_MS: u64 = 650;
+/// corosync's default `token`.
+pub const TOKEN_MS: u64 = 3000;
+/// What every node beyond two adds to it by default.
+pub const TOKEN_COEFFICIENT_MS: u64 = 650;
 
 /// Beats in a `token`: so many may be lost but one.
 const BEATS_PER_TOKEN: u32 = 10;
 
-const PORT: u16 = 5405;
+/// corosync's default `mcastport`.
+pub const PORT: u16 = 5405;
 
 /// A node's addresses at most: `ring0_addr` to `ring7_addr`.
 pub const LINKS_MAX: usize = 8;

@@ -6,9 +6,10 @@ use super::MEMBER;
 use crate::element::Element;
 
 /// A word without its quotes.
-struct Word {
-    text: String,
-    span: Span,
+#[derive(Clone)]
+pub(super) struct Word {
+    pub(super) text: String,
+    pub(super) span: Span,
 }
 
 /// Reads statements; groups and clones have names in them, for [`super::update`].
@@ -20,7 +21,7 @@ pub fn read(sources: &Sources, file: FileId) -> Result<Vec<Element>, Diagnostic>
 }
 
 /// Cuts a text into statements.
-fn statements(text: &str, file: FileId) -> Result<Vec<Vec<Word>>, Diagnostic> {
+pub(super) fn statements(text: &str, file: FileId) -> Result<Vec<Vec<Word>>, Diagnostic> {
     let mut statements = vec![Vec::new()];
     let mut chars = text.char_indices().peekable();
     while let Some((start, c)) = chars.next() {
@@ -55,7 +56,7 @@ fn statements(text: &str, file: FileId) -> Result<Vec<Vec<Word>>, Diagnostic> {
     Ok(statements)
 }
 
-const KEYWORDS: &[&str] = &[
+pub(super) const KEYWORDS: &[&str] = &[
     "node",
     "primitive",
     "group",
@@ -70,7 +71,7 @@ const KEYWORDS: &[&str] = &[
     "op_defaults",
 ];
 
-fn statement(words: &[Word]) -> Result<Element, Diagnostic> {
+pub(super) fn statement(words: &[Word]) -> Result<Element, Diagnostic> {
     let (keyword, rest) = words.split_first().expect("statements have words");
     match keyword.text.as_str() {
         "node" => node(keyword, rest),
@@ -138,7 +139,7 @@ fn set(tag: &str, default_id: &str, words: &[Word]) -> Result<Element, Diagnosti
     let mut set = Element::new(tag).with("id", id);
     for word in words {
         let (name, value) = assignment(word)?;
-        set.children.push(nvpair(id, name, value));
+        set.children.push(Element { offset: word.span.start, ..nvpair(id, name, value) });
     }
     Ok(set)
 }

@@ -1,0 +1,68 @@
+//! Reading crm text in order to analyse it: a statement that is not understood does not hide the others.
+
+use conf::{Diagnostic, FileId};
+
+use super::read::{KEYWORDS, Word, statement, statements};
+use crate::element::Element;
+
+/// Statements and commands of crm shell that [`super::read`] does not implement.
+const OTHER_KEYWORDS: &str = "acl_group acl_target alert bundle collocation delete erase fencing_topology load modgroup \
+                              monitor rename role rsc_template rsc_ticket set tag user xml";
+
+/// Commands of an interactive session that configure nothing.
+const SESSION: &str = "bye cd cib commit edit end exit quit resource show status up verify";
+
+/// One statement of a [`survey`].
+#[derive(Debug)]
+pub struct Statement {
+    /// Byte offset of its keyword.
+    pub offset: usize,
+    /// None if crm shell has no such keyword.
+    pub keyword: Option<&'static str>,
+    /// As much as was understood.
+    pub element: Option<Element>,
+    /// Whether all of it was.
+    pub is_supported: bool,
+}
+
+/// Reads the output of `crm configure show`, or statements typed after a prompt or `crm configure`.
+///
+/// # Errors
+/// If a quote is not closed.
+pub fn survey(text: &str) -> Result<Vec<Statement>, Diagnostic> {
+    let is_prefix = |word: &Word| {
+        ["sudo", "crm", "configure"].contains(&word.text.as_str())
+            || word.text.starts_with(['-', '['])
+            || word.text.ends_with(['#', '$'])
+    };
+    let read = |words: &Vec<Word>| {
+        let words = &words[words.iter().position(|word| !is_prefix(word))?..];
+        let (first, offset) = (words[0].text.as_str(), words[0].span.start);
+        if SESSION.split(' ').any(|command| command == first) {
+            return None;
+        }
+        let keyword = KEYWORDS.iter().copied().chain(OTHER_KEYWORDS.split(' ')).find(|known| *known == first);
+        let whole = statement(words).ok();
+        let is_supported = whole.is_some();
+        let element = whole.or_else(|| simplified(words)).map(|element| Element { offset, ..element });
+        Some(Statement { offset, keyword, element, is_supported })
+    };
+    Ok(statements(text, FileId::default())?.iter().filter_map(read).collect())
+}
+
+/// A primitive or clone with nothing but its head and its `name=value` words.
+fn simplified(words: &[Word]) -> Option<Element> {
+    let (head, rest) = words.split_at_checked(3)?;
+    let section = match head[0].text.as_str() {
+        "primitive" | "rsc_template" => "params",
+        "clone" | "ms" | "master" => "meta",
+        _ => return None,
+    };
+    let mut plain = head.to_vec();
+    if section == "params" {
+        plain[0].text = "primitive".into();
+    }
+    plain.push(Word { text: section.into(), span: head[2].span });
+    plain.extend(rest.iter().filter(|word| word.text.contains('=')).cloned());
+    statement(&plain).ok()
+}
