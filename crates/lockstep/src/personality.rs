@@ -46,6 +46,7 @@ pub const GROUPS: &[(Group, &str)] = &[
 /// Every personality, in the order of `--help`.
 #[rustfmt::skip]
 pub const PERSONALITIES: &[Personality] = &[
+    row(Group::Monitor, "lint", lint::lint, lint::command_line),
     row(Group::Monitor, "bundle", bundle::bundle, bundle::command_line),
     row(Group::Drbd, "drbdadm", drbd_tools::drbdadm, drbd_tools::drbdadm_command_line).linked("sbin"),
     row(Group::Drbd, "drbdsetup", drbd_tools::drbdsetup, drbd_tools::drbdsetup_command_line).linked("sbin"),

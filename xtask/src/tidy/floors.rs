@@ -33,6 +33,8 @@ enum Product {
     Drbd,
     Gfs2,
     Gluster,
+    /// Tools that span all products.
+    All,
 }
 
 struct Cell {
@@ -85,6 +87,7 @@ const CELLS: &[Cell] = &[
     cell("gluster-tools", Floor::Top, Product::Gluster),
     cell("bundle", Floor::Top, Product::Ground),
     cell("lab", Floor::Top, Product::Ground),
+    cell("lint", Floor::Top, Product::All),
     cell("siege", Floor::Top, Product::Ground),
     cell("status", Floor::Top, Product::Ground),
     cell("lockstep", Floor::Binary, Product::Ground),

@@ -1,0 +1,101 @@
+//! What a PATH is, and bounded reading of the files in it.
+
+mod document;
+mod root;
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::Path;
+
+pub use document::{Document, Location};
+pub use root::Root;
+
+/// The largest file that is read.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// Where files belong that are given outside a root.
+const USUAL_PATHS: &[&str] = &[
+    "/etc/cib.xml",
+    "/etc/cluster/cluster.conf",
+    "/etc/corosync/corosync.conf",
+    "/etc/crm.conf",
+    "/etc/drbd.conf",
+    "/etc/drbd.d/global_common.conf",
+    "/etc/fstab",
+    "/etc/hosts",
+    "/etc/iptables/rules.v4",
+    "/etc/nftables.conf",
+    "/etc/ssh/sshd_config",
+    "/etc/sysconfig/iptables",
+];
+
+/// What is checked.
+pub enum Input {
+    Root(Root),
+    Runbook(Document),
+}
+
+impl Input {
+    /// A directory with etc or var in it is a root, and any other stands for /etc. A file is configuration if it has
+    /// one of the usual names, else a runbook.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        if !fs::metadata(path)?.is_dir() {
+            return Self::of_file(path);
+        }
+        let entries = fs::read_dir(path)?;
+        if ["etc", "var", "root"].iter().any(|name| path.join(name).symlink_metadata().is_ok()) {
+            return Ok(Self::Root(Root::on_disk("/", path)));
+        }
+        let mut root = Root::on_disk("/etc", path);
+        for entry in entries.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file())) {
+            if let Some(usual) = usual_path(&entry.path())
+                && let Some(document) = root.document(Path::new("/etc").join(entry.file_name()))
+            {
+                root.insert(usual, document);
+            }
+        }
+        Ok(Self::Root(root))
+    }
+
+    fn of_file(path: &Path) -> io::Result<Self> {
+        let document = Document::new(path, &read_text(path)?);
+        let Some(usual) = usual_path(path) else { return Ok(Self::Runbook(document)) };
+        let mut root = match usual.as_str() {
+            // It can include anything beside it.
+            "/etc/drbd.conf" => Root::on_disk("/etc", &path.with_file_name(".")),
+            // The resource inherits options from there.
+            _ if usual.ends_with(".res") => {
+                Root::on_disk("/etc/drbd.d/global_common.conf", &path.with_file_name("global_common.conf"))
+            }
+            _ => Root::default(),
+        };
+        root.insert(usual, document);
+        Ok(Self::Root(root))
+    }
+}
+
+fn usual_path(file: &Path) -> Option<String> {
+    let name = file.file_name()?.to_str()?;
+    match name.rsplit_once('.') {
+        Some((_, "res")) => Some(format!("/etc/drbd.d/{name}")),
+        Some((_, "crm")) => Some("/etc/crm.conf".into()),
+        _ => USUAL_PATHS.iter().find(|path| Path::new(path).ends_with(name)).map(ToString::to_string),
+    }
+}
+
+/// Bytes that are not UTF-8 are replaced: old files have Latin-1 in their comments.
+fn read_text(path: &Path) -> io::Result<String> {
+    // Opening a FIFO would block, and opening a device can have effects.
+    if !fs::metadata(path)?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("larger than {} MiB", FILE_BYTES_MAX >> 20)));
+    }
+    if bytes.contains(&0) {
+        return Err(io::Error::other("binary data or UTF-16, where UTF-8 text is expected"));
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}

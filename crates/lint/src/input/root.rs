@@ -1,0 +1,196 @@
+//! A server's files. Every path and symbolic link resolves inside the root, as after chroot(2).
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::{fs, io};
+
+use conf::{FileSystem, Files};
+
+use super::{Document, Location, read_text};
+use crate::Report;
+
+/// Symbolic links in one path, as in Linux.
+const LINKS_MAX: usize = 40;
+
+/// Bytes read from one root, so that includes and wildcards cannot multiply without end.
+const TOTAL_BYTES_MAX: usize = 128 << 20;
+
+/// What a directory entry or an opened file counts towards that.
+const ENTRY_BYTES: usize = 4096;
+
+/// Files on disk, and documents that take precedence over them.
+#[derive(Default)]
+pub struct Root {
+    /// A path in the root, and what on disk stands for it.
+    disk: Option<(PathBuf, PathBuf)>,
+    overlay: BTreeMap<PathBuf, Rc<Document>>,
+    loaded: RefCell<BTreeMap<PathBuf, Rc<Document>>>,
+    failed: RefCell<BTreeMap<PathBuf, io::Error>>,
+    spent_bytes: Cell<usize>,
+}
+
+impl Root {
+    pub fn on_disk(inside: &str, outside: &Path) -> Self {
+        Self { disk: Some((inside.into(), outside.into())), ..Self::default() }
+    }
+
+    pub fn insert(&mut self, path: impl Into<PathBuf>, document: impl Into<Rc<Document>>) {
+        self.overlay.insert(path.into(), document.into());
+    }
+
+    /// A file, if it exists. One that cannot be read is reported by [`Self::finish`].
+    pub fn document(&self, path: impl AsRef<Path>) -> Option<Rc<Document>> {
+        let path = path.as_ref();
+        self.load(path).map_err(|error| self.fail(path, error)).ok()
+    }
+
+    /// A file that is not missed if it cannot be read.
+    pub fn optional(&self, path: impl AsRef<Path>) -> Option<Rc<Document>> {
+        self.load(path.as_ref()).ok()
+    }
+
+    /// The paths that match an absolute shell pattern, in order.
+    pub fn glob(&self, pattern: impl AsRef<Path>) -> Vec<PathBuf> {
+        conf::include::matches(self, Path::new("/"), &pattern.as_ref().to_string_lossy()).unwrap_or_default()
+    }
+
+    /// The files that match one.
+    pub fn documents(&self, pattern: impl AsRef<Path>) -> impl Iterator<Item = Rc<Document>> {
+        self.glob(pattern).into_iter().filter_map(|path| self.document(path))
+    }
+
+    /// Whether something whose path starts like this could not be read.
+    pub fn has_failed(&self, prefix: &str) -> bool {
+        self.failed.borrow().keys().any(|path| path.to_string_lossy().starts_with(prefix))
+    }
+
+    /// The start of a file, under a name that leads to it from outside the root as well.
+    pub fn location(&self, path: &Path) -> Location {
+        Location::of_file(
+            self.real(path)
+                .ok()
+                .filter(|real| real.is_file())
+                .or_else(|| self.outside(path))
+                .as_deref()
+                .unwrap_or(path),
+        )
+    }
+
+    /// Tells the report what was read, and what could not be.
+    pub fn finish(self, report: &mut Report) {
+        for (path, error) in self.failed.take() {
+            report.unreadable(&self.location(&path), &error);
+        }
+        let documents = self.loaded.take().into_values().chain(self.overlay.into_values());
+        report.files.extend(documents.map(|document| document.file.to_string()).collect::<BTreeSet<_>>());
+    }
+
+    fn fail(&self, path: &Path, error: io::Error) {
+        let error = if !is_absence(&error) {
+            error
+        } else if self.exists(path) {
+            io::Error::other("a symbolic link to something that is not in this root")
+        } else {
+            return;
+        };
+        self.failed.borrow_mut().insert(path.into(), error);
+    }
+
+    fn spend(&self, bytes: usize) -> io::Result<()> {
+        self.spent_bytes.set(self.spent_bytes.get().saturating_add(bytes));
+        if self.spent_bytes.get() > TOTAL_BYTES_MAX {
+            return Err(io::Error::other("the configuration has too many files, or includes them too often"));
+        }
+        Ok(())
+    }
+
+    fn load(&self, path: &Path) -> io::Result<Rc<Document>> {
+        if let Some(document) = self.overlay.get(path).or(self.loaded.borrow().get(path)) {
+            return Ok(document.clone());
+        }
+        self.spend(ENTRY_BYTES)?;
+        // A link to /dev/null masks a file.
+        let is_masked = self.resolve(path)? == Path::new("/dev/null");
+        let text = if is_masked { String::new() } else { read_text(&self.real(path)?)? };
+        self.spend(text.len())?;
+        let document = Rc::new(Document::new(Path::new(&*self.location(path).file), &text));
+        self.loaded.borrow_mut().insert(path.into(), document.clone());
+        Ok(document)
+    }
+
+    fn outside(&self, path: &Path) -> Option<PathBuf> {
+        let (inside, outside) = self.disk.as_ref()?;
+        Some(outside.components().chain(path.strip_prefix(inside).ok()?.components()).collect())
+    }
+
+    fn real(&self, path: &Path) -> io::Result<PathBuf> {
+        self.outside(&self.resolve(path)?).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    /// The path in the root without links and `..`.
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        let mut pending: Vec<OsString> = path.iter().rev().map(Into::into).collect();
+        let (mut resolved, mut links) = (PathBuf::from("/"), 0);
+        while let Some(name) = pending.pop() {
+            if name == ".." {
+                resolved.pop();
+                continue;
+            }
+            resolved.push(name);
+            // The path that the user gave may itself be a link.
+            let is_top = self.disk.as_ref().is_some_and(|(inside, _)| *inside == resolved);
+            if !is_top && let Some(Ok(target)) = self.outside(&resolved).map(fs::read_link) {
+                links += 1;
+                if links > LINKS_MAX {
+                    return Err(io::Error::other("too many levels of symbolic links"));
+                }
+                resolved.pop();
+                pending.extend(target.iter().rev().map(Into::into));
+            }
+        }
+        Ok(resolved)
+    }
+}
+
+fn is_absence(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
+
+/// Failures are kept for [`Root::finish`], and parsers see empty files and directories in their place.
+impl Files for Root {
+    fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+        let text =
+            self.document(path).map(|document| document.text.bytes().take(bytes_max as usize).collect());
+        Ok(text.unwrap_or_default())
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        if self.overlay.keys().any(|file| file.starts_with(path)) {
+            return true;
+        }
+        let Some((directory, name)) = path.parent().zip(path.file_name()) else { return true };
+        // What cannot be examined counts as present, so that reading it reports why.
+        let Ok(directory) = self.resolve(directory) else { return true };
+        let entry = self.outside(&directory.join(name));
+        entry.is_some_and(|entry| !entry.symlink_metadata().is_err_and(|error| is_absence(&error)))
+    }
+
+    fn names(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        let below = self.overlay.keys().filter_map(|file| file.strip_prefix(directory).ok()?.iter().next());
+        let mut names: BTreeSet<OsString> = below.map(Into::into).collect();
+        let listed = self.spend(0).and_then(|()| FileSystem.names(&self.real(directory)?));
+        match listed.and_then(|listed| self.spend(listed.len() * ENTRY_BYTES).map(|()| listed)) {
+            Ok(listed) => names.extend(listed),
+            Err(error) if is_absence(&error) => {}
+            Err(error) => self.fail(directory, error),
+        }
+        Ok(names.into_iter().collect())
+    }
+
+    fn identity(&self, path: &Path) -> PathBuf {
+        self.resolve(path).unwrap_or_else(|_| path.into())
+    }
+}

@@ -1,0 +1,119 @@
+//! What the files say, with locations. Readers report what is wrong with the form of a file; `checks` judge its meaning.
+
+pub mod cib;
+pub mod cluster;
+pub mod drbd;
+pub mod firewall;
+pub mod gluster;
+pub mod mounts;
+pub mod network;
+pub mod sshd;
+
+use crate::input::{Location, Root};
+use crate::{Code, Report};
+
+/// Items of one kind that are compared with each other; many checks are quadratic.
+const ITEMS_MAX: usize = 1024;
+
+/// Everything that is known of a server.
+pub struct System {
+    pub drbd: Vec<drbd::Resource>,
+    pub corosync: Option<cluster::Cluster>,
+    pub cman: Option<cluster::Cluster>,
+    pub cib: Option<cib::Cib>,
+    pub gluster: gluster::Pool,
+    pub mounts: Vec<mounts::Mount>,
+    pub network: network::Network,
+    pub firewalls: Vec<firewall::Firewall>,
+    pub sshd: sshd::Sshd,
+    /// The files are from a runbook: they may be excerpts, and of different servers.
+    pub is_excerpt: bool,
+}
+
+impl System {
+    pub fn read(root: &Root, report: &mut Report) -> Self {
+        let cib = cib::read(root, report);
+        Self {
+            drbd: drbd::read(root, report),
+            corosync: cluster::read_corosync(root, report),
+            cman: cluster::read_cman(root, report),
+            gluster: gluster::read(root, report),
+            mounts: mounts::read(root, cib.as_ref(), report),
+            network: network::read(root, report),
+            firewalls: firewall::read(root, report),
+            sshd: sshd::read(root),
+            cib,
+            is_excerpt: false,
+        }
+    }
+
+    /// Whether cman starts corosync. A corosync.conf with a node list is of a later generation than cman.
+    pub fn uses_cman(&self) -> bool {
+        let stack = self.cib.as_ref().and_then(|cib| cib.property("cluster-infrastructure"));
+        let is_old = self.corosync.as_ref().is_none_or(|corosync| corosync.nodes.is_empty());
+        self.cman.is_some() && stack.map_or(is_old, |stack| stack.text == "cman")
+    }
+
+    /// The configuration that decides membership.
+    pub fn cluster(&self) -> Option<&cluster::Cluster> {
+        if self.uses_cman() { self.cman.as_ref() } else { self.corosync.as_ref() }
+    }
+
+    /// The cluster's nodes, from the best source there is.
+    pub fn node_names(&self) -> Vec<&str> {
+        let sources: [Vec<&str>; 3] = [
+            self.cluster().iter().flat_map(|cluster| &cluster.nodes).map(|node| &*node.name).collect(),
+            self.cib.iter().flat_map(|cib| &cib.nodes).map(|node| &*node.text).collect(),
+            self.drbd.iter().take(1).flat_map(|resource| &resource.hosts).map(|host| &*host.name).collect(),
+        ];
+        sources.into_iter().find(|names| !names.is_empty()).unwrap_or_default()
+    }
+
+    /// Whether the files are written for Lockstep's own cluster daemon.
+    pub fn uses_lockstep(&self) -> bool {
+        let mut handlers = self.drbd.iter().filter_map(|resource| resource.get("fence-peer"));
+        handlers.any(|handler| handler.text.contains("lockstep"))
+            || self
+                .cib
+                .iter()
+                .flat_map(|cib| &cib.primitives)
+                .any(|primitive| primitive.provider == "lockstep")
+    }
+
+    /// Whether something needs the lock manager.
+    pub fn uses_dlm(&self) -> bool {
+        self.cib.as_ref().is_some_and(|cib| cib.of_agent("controld").next().is_some())
+            || self.mounts.iter().any(|mount| mount.kind.ends_with("gfs2") && mount.has_cluster_locks())
+    }
+}
+
+/// A setting's value and where it is set.
+#[derive(Clone, Debug)]
+pub struct Value {
+    pub text: String,
+    pub at: Location,
+}
+
+impl Value {
+    pub fn new(text: &str, at: Location) -> Self {
+        Self { text: text.to_owned(), at }
+    }
+
+    /// At most 32 bits, so that sums and products fit.
+    pub fn number(&self) -> Option<u64> {
+        self.text.parse::<u32>().ok().map(u64::from)
+    }
+
+    pub fn is_on(&self) -> bool {
+        cluster_cib::is_yes(&self.text)
+    }
+}
+
+/// Whether there are few enough of something to check them; says so if not.
+pub fn is_within_limit(count: usize, what: &str, at: &Location, report: &mut Report) -> bool {
+    if count > ITEMS_MAX {
+        let reason = format!("there are {count} {what}, more than the {ITEMS_MAX} that can be checked");
+        report.add(Code::Unreadable, at, reason).mend("check a copy with a part of them");
+    }
+    count <= ITEMS_MAX
+}

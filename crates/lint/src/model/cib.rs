@@ -1,0 +1,211 @@
+//! Pacemaker's configuration, from crm text or XML.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_cib::{Element, crm};
+
+use super::{Value, is_within_limit};
+use crate::input::{Document, Location, Root};
+use crate::{Code, Report};
+
+/// The first of these that exists is read.
+const PATHS: &[&str] = &[
+    "/etc/crm.conf",
+    "/var/lib/pacemaker/cib/cib.xml",
+    "/var/lib/heartbeat/crm/cib.xml",
+    "/etc/cib.xml",
+    "/etc/pacemaker/cib.xml",
+    "/cib.xml",
+];
+
+/// Statements that define nothing that a check looks at.
+const IRRELEVANT: &str = "acl_group acl_target alert fencing_topology location monitor node op_defaults role \
+                          rsc_defaults rsc_ticket user";
+
+type Pairs = BTreeMap<String, Value>;
+
+#[derive(Default)]
+pub struct Cib {
+    /// Without remote nodes.
+    pub nodes: Vec<Value>,
+    pub primitives: Vec<Primitive>,
+    pub containers: Vec<Container>,
+    pub constraints: Vec<Constraint>,
+    properties: Pairs,
+    /// A statement was not understood, so nothing follows from the absence of something.
+    pub is_partial: bool,
+}
+
+pub struct Primitive {
+    pub id: String,
+    pub at: Location,
+    pub class: String,
+    pub provider: String,
+    pub agent: String,
+    pub parameters: Pairs,
+}
+
+/// A group, clone, bundle or tag.
+pub struct Container {
+    pub id: String,
+    members: Vec<String>,
+    is_clone: bool,
+    pub meta: Pairs,
+}
+
+/// An order or a colocation.
+pub struct Constraint {
+    pub id: String,
+    pub at: Location,
+    pub is_order: bool,
+    pub is_advisory: bool,
+    pub resources: Vec<String>,
+}
+
+impl Primitive {
+    pub fn parameter(&self, name: &str) -> Option<&str> {
+        self.parameters.get(name).map(|value| value.text.as_str())
+    }
+}
+
+impl Cib {
+    pub fn property(&self, name: &str) -> Option<&Value> {
+        self.properties.get(name)
+    }
+
+    pub fn of_agent(&self, agent: &str) -> impl Iterator<Item = &Primitive> {
+        self.primitives.iter().filter(move |primitive| primitive.agent == agent)
+    }
+
+    /// The primitive that promotes a DRBD resource.
+    pub fn manager_of(&self, resource: &str) -> Option<&Primitive> {
+        self.of_agent("drbd").find(|primitive| primitive.parameter("drbd_resource") == Some(resource))
+    }
+
+    /// The clone that a primitive is in, directly or through a group.
+    pub fn clone_of(&self, id: &str) -> Option<&Container> {
+        let parent = |id: &str| self.containers.iter().find(|c| c.members.iter().any(|member| member == id));
+        std::iter::successors(parent(id), |inner| parent(&inner.id))
+            .take(2)
+            .find(|container| container.is_clone)
+    }
+
+    /// Whether orders (else colocations) and containers connect two resources, in any direction.
+    pub fn connects(&self, from: &str, to: &str, by_order: bool) -> bool {
+        let constraints =
+            self.constraints.iter().filter(|c| c.is_order == by_order).map(|c| (&c.id, &c.resources));
+        let mut neighbours: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (id, members) in constraints.chain(self.containers.iter().map(|c| (&c.id, &c.members))) {
+            for member in members {
+                neighbours.entry(id).or_default().push(member);
+                neighbours.entry(member).or_default().push(id);
+            }
+        }
+        let (mut reached, mut pending) = (BTreeSet::new(), vec![from]);
+        while let Some(id) = pending.pop() {
+            reached.insert(id);
+            pending.extend(neighbours.remove(id).unwrap_or_default());
+        }
+        reached.contains(to)
+    }
+
+    fn add(&mut self, element: &Element, document: &Document) {
+        let (id, at) = (element.id().to_owned(), document.at(element.offset));
+        let attribute = |name| element.get(name).unwrap_or_default().to_owned();
+        let sets = |name| element.all(name).flat_map(|set| pairs(set, document)).collect();
+        match element.name.as_str() {
+            "node" if attribute("type") != "remote" && !attribute("uname").contains(':') => {
+                self.nodes.push(Value { text: attribute("uname"), at });
+            }
+            "cluster_property_set" => self.properties.extend(pairs(element, document)),
+            "primitive" | "template" => {
+                let [class, provider, agent] = ["class", "provider", "type"].map(attribute);
+                self.is_partial |= agent.is_empty() || agent.starts_with('@');
+                self.primitives.push(Primitive {
+                    id,
+                    at,
+                    class,
+                    provider,
+                    agent,
+                    parameters: sets("instance_attributes"),
+                });
+            }
+            kind @ ("group" | "clone" | "master" | "bundle" | "tag") => {
+                let members =
+                    element.children.iter().filter_map(|child| child.get("id")).map(Into::into).collect();
+                let is_clone = ["clone", "master"].contains(&kind);
+                self.containers.push(Container { id, members, is_clone, meta: sets("meta_attributes") });
+            }
+            kind @ ("rsc_order" | "rsc_colocation") => {
+                let named =
+                    ["first", "then", "rsc", "with-rsc"].into_iter().filter_map(|name| element.get(name));
+                let in_sets = element.all("resource_set").flat_map(|set| &set.children).map(Element::id);
+                let resources =
+                    named.chain(in_sets).map(|id| id.trim_matches(['(', ')', '[', ']']).into()).collect();
+                let is_advisory = attribute("score") == "0" || attribute("kind") == "Optional";
+                self.constraints.push(Constraint {
+                    id,
+                    at,
+                    is_order: kind == "rsc_order",
+                    is_advisory,
+                    resources,
+                });
+            }
+            _ => {}
+        }
+    }
+}
+
+fn pairs(set: &Element, document: &Document) -> impl Iterator<Item = (String, Value)> {
+    set.all("nvpair").filter_map(|pair| {
+        Some((pair.get("name")?.to_owned(), Value::new(pair.get("value")?, document.at(pair.offset))))
+    })
+}
+
+pub fn read(root: &Root, report: &mut Report) -> Option<Cib> {
+    let document = PATHS.iter().find_map(|path| root.document(path))?;
+    let is_xml = document.text.trim_start().starts_with('<');
+    let cib = if is_xml { read_xml(&document, report) } else { read_text(&document, report) }?;
+    let most = cib.primitives.len().max(cib.nodes.len()).max(cib.containers.len()).max(cib.constraints.len());
+    is_within_limit(most, "nodes, resources or constraints", &document.at(0), report).then_some(cib)
+}
+
+fn read_xml(document: &Document, report: &mut Report) -> Option<Cib> {
+    let (xml, mut cib) = (document.xml(report)?, Cib::default());
+    for element in xml.child("configuration").unwrap_or(&xml).descendants() {
+        cib.add(element, document);
+    }
+    Some(cib)
+}
+
+/// Messages name keywords only: any other word can be part of a fence device's password.
+fn read_text(document: &Document, report: &mut Report) -> Option<Cib> {
+    let document = document.map(|line| {
+        let line = line.trim_end().replace("\\\"", "");
+        line.strip_suffix('\\').map_or_else(|| line.clone(), |start| format!("{start} \\"))
+    });
+    let statements = crm::survey(&document.text).inspect_err(|error| {
+        let at = document.at(error.span().unwrap_or_default().start);
+        report.add(Code::Syntax, &at, "a quote is not closed, so the file was not checked").mend("close it");
+    });
+    let mut cib = Cib::default();
+    for statement in statements.ok()? {
+        let at = document.at(statement.offset);
+        let Some(keyword) = statement.keyword else {
+            let mend =
+                "start it with a keyword such as primitive or property, or end the previous line with \\";
+            report.add(Code::Syntax, &at, "this line is not a statement of crm shell").mend(mend);
+            cib.is_partial = true;
+            continue;
+        };
+        if !statement.is_supported {
+            let reason = format!("Lockstep does not understand all of this {keyword} statement");
+            report.add(Code::Unsupported, &at, reason);
+        }
+        match &statement.element {
+            Some(element) => cib.add(element, &document),
+            None => cib.is_partial |= !IRRELEVANT.split(' ').any(|known| known == keyword),
+        }
+    }
+    Some(cib)
+}

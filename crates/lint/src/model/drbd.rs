@@ -1,0 +1,231 @@
+//! DRBD resources with the options that they inherit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::Path;
+
+use conf::{Diagnostic, Files, Span};
+use drbd_conf::model::{self, Place};
+use drbd_conf::{Survey, consistency, effective};
+
+use super::{Value, is_within_limit};
+use crate::input::{Location, Root};
+use crate::{Code, Report, text};
+
+pub struct Resource {
+    pub name: String,
+    pub at: Location,
+    pub hosts: Vec<Host>,
+    /// The options as the parser has them, for `drbd_conf::effective`; the last one counts.
+    pub settings: Vec<model::Setting>,
+    /// The same and DRBD 9's by name. The secret's value is left out.
+    options: BTreeMap<String, Value>,
+    /// False if a template or a connection of DRBD 9 may set more options.
+    pub is_complete: bool,
+}
+
+pub struct Host {
+    pub name: String,
+    pub at: Location,
+    /// False for a floating or stacked section, or one of several hosts: its address moves.
+    pub is_fixed: bool,
+    pub address: Option<(SocketAddr, Location)>,
+    /// Device and backing disk of each volume.
+    pub volumes: Vec<(String, String)>,
+}
+
+impl Resource {
+    pub fn get(&self, option: &str) -> Option<&Value> {
+        self.options.get(option)
+    }
+
+    /// `allow-two-primaries`, if it is on.
+    pub fn dual_primary(&self) -> Option<&Value> {
+        self.get("allow-two-primaries").filter(|value| value.is_on())
+    }
+
+    pub fn is_single_primary(&self) -> bool {
+        self.is_complete && self.dual_primary().is_none()
+    }
+
+    /// The fencing policy, if it is not `dont-care`.
+    pub fn fencing(&self) -> Option<&Value> {
+        self.get("fencing").filter(|policy| policy.text != "dont-care")
+    }
+
+    /// Whether DRBD 9's own quorum stops a minority from writing.
+    pub fn has_quorum(&self) -> bool {
+        self.get("quorum").is_some_and(|quorum| quorum.text != "off")
+    }
+
+    pub fn has_device(&self, path: &str) -> bool {
+        let by_resource = path.strip_prefix("/dev/drbd/by-res/").and_then(|rest| rest.split('/').next());
+        by_resource == Some(&self.name)
+            || self.hosts.iter().flat_map(|host| &host.volumes).any(|(device, _)| device == path)
+    }
+}
+
+/// No resources if a file cannot be parsed: it may hold options that they inherit.
+pub fn read(root: &Root, report: &mut Report) -> Vec<Resource> {
+    let main = root.location(Path::new("/etc/drbd.conf"));
+    let mut survey = match drbd_conf::survey(root) {
+        Ok(survey) => survey,
+        Err(fault) => {
+            report.add(Code::Unreadable, &main, fault.to_string());
+            return Vec::new();
+        }
+    };
+    effective::expand(&mut survey.config);
+    let reader = Reader { root, survey: &survey };
+    survey.syntax_errors.iter().for_each(|error| reader.report(Code::Syntax, error, report));
+    let resources = &survey.config.resources;
+    let most = resources.iter().map(|resource| resource.hosts.len()).fold(resources.len(), usize::max);
+    if !survey.syntax_errors.is_empty()
+        || root.has_failed("/etc/drbd")
+        || !is_within_limit(most, "resources or hosts", &main, report)
+    {
+        return Vec::new();
+    }
+    let contradictions: Vec<_> = resources.iter().flat_map(consistency::of_resource).collect();
+    survey.errors.iter().chain(&contradictions).for_each(|error| reader.report(Code::Invalid, error, report));
+    for document in survey.included.iter().filter_map(|path| root.optional(path)) {
+        document.refuse_byte_order_mark("drbdadm", report);
+    }
+    reader.report_unsupported(report);
+    reader.report_stray_files(report);
+    resources.iter().map(|resource| reader.resource(resource)).collect()
+}
+
+struct Reader<'a> {
+    root: &'a Root,
+    survey: &'a Survey,
+}
+
+impl Reader<'_> {
+    fn at(&self, span: Span) -> Location {
+        let path = self.survey.config.sources.path(span.file);
+        self.root.optional(path).map_or_else(|| self.root.location(path), |document| document.at(span.start))
+    }
+
+    fn words(&self, span: Span) -> impl Iterator<Item = &str> {
+        let is_separator = |c: char| c.is_whitespace() || "{};\"".contains(c);
+        self.survey.config.sources.slice(span).split(is_separator).filter(|word| !word.is_empty())
+    }
+
+    fn report(&self, code: Code, error: &Diagnostic, report: &mut Report) {
+        let span = error.span().unwrap_or_default();
+        // The parser quotes what it stumbles over, which can be part of a badly quoted secret.
+        let text = self.survey.config.sources.text(span.file);
+        let near =
+            text.floor_char_boundary(span.start.saturating_sub(1024))..text.floor_char_boundary(span.end);
+        let is_secret = regex!(r"secret[ \t\n;]*[^\n]*$").is_match(&text[near]);
+        let message = if is_secret { "an error in or after the shared secret" } else { error.message() };
+        let rest = if code == Code::Syntax { "; no DRBD resource was checked" } else { "" };
+        let finding = report.add(code, &self.at(span), format!("drbdadm refuses this: {message}{rest}"));
+        if let Some(advice) = error.advice() {
+            finding.mend(advice);
+        }
+        // Our limits and rules are those of 8.4.
+        if code == Code::Invalid && self.survey.unsupported.iter().any(|other| other.span.file == span.file) {
+            finding.reason = format!("DRBD 8.4 refuses this, though other versions may not: {message}");
+            finding.note_if(true);
+        }
+    }
+
+    fn report_unsupported(&self, report: &mut Report) {
+        for statements in self.survey.unsupported.chunk_by(|a, b| a.span.file == b.span.file) {
+            let mut keywords: Vec<_> = statements.iter().filter_map(|s| self.words(s.span).next()).collect();
+            keywords.sort_unstable();
+            keywords.dedup();
+            let reason = format!(
+                "Lockstep implements DRBD 8.4 and would not accept these as written here: {}",
+                text::list(keywords)
+            );
+            report.add(Code::Unsupported, &self.at(statements[0].span), reason);
+        }
+    }
+
+    /// Other suffixes than these (.bak, .dpkg-old, .disabled) take a file out of use on purpose.
+    fn report_stray_files(&self, report: &mut Report) {
+        let included = self.survey.included.iter().filter_map(|path| self.root.optional(path));
+        let included: BTreeSet<_> = included.map(|document| document.file.clone()).collect();
+        for path in self.root.glob("/etc/drbd.d/*") {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+
+            let is_template = || {
+                self.survey.unsupported.iter().any(|s| self.words(s.span).any(|word| word.ends_with(&*name)))
+            };
+            if !regex!(r"^[^.~]+(\.(conf|cfg|res|resource))?$").is_match(&name) || is_template() {
+                continue;
+            }
+            let Some(document) = self.root.optional(&path).filter(|file| !included.contains(&file.file))
+            else {
+                continue;
+            };
+            let Some((at, words)) = document.records().next() else { continue };
+            let is_taken = |name: &str| self.root.exists(&path.with_file_name(name));
+            let mend = match words[0].split('{').next().unwrap_or_default() {
+                _ if name.ends_with(".res") || name == "global_common.conf" => {
+                    format!("add `include \"drbd.d/{name}\";` to drbd.conf, or delete the file")
+                }
+                "resource" => format!("rename it to {}", Path::new(&*name).with_extension("res").display()),
+                "global" | "common" if !is_taken("global_common.conf") => {
+                    "rename it to global_common.conf".into()
+                }
+                "global" | "common" | "syncer" | "net" | "disk" | "rate" => {
+                    "move its settings into global_common.conf and delete it".into()
+                }
+                _ => continue,
+            };
+            let reason = format!("drbd.conf does not include {name}, so nothing in it has any effect");
+            // The package's own file stays behind when everything is written into drbd.conf.
+            report
+                .add(Code::DrbdFileNotIncluded, &at, reason)
+                .mend(mend)
+                .note_if(name == "global_common.conf");
+        }
+    }
+
+    fn resource(&self, resource: &model::Resource) -> Resource {
+        let (name, sections) = (resource.name.text.clone(), &resource.sections);
+        let of_volume = resource.hosts.iter().flat_map(|host| &host.volumes).take(1).map(|v| &v.disk_options);
+        let all = [&sections.net, &sections.disk, &sections.handlers].into_iter().chain(of_volume);
+        let settings: Vec<_> = all.flatten().cloned().collect();
+        let mut options = BTreeMap::new();
+        let mut set =
+            |name: &str, text: &str, span| options.insert(name.into(), Value::new(text, self.at(span)));
+        for setting in &settings {
+            set(
+                setting.option.name,
+                if setting.option.is_secret() { "" } else { &setting.value },
+                setting.span,
+            );
+        }
+        if let Some(node) = sections.become_primary_on.first() {
+            set("become-primary-on", &node.text, node.span);
+        }
+        let mut is_complete = true;
+        for statement in self.survey.unsupported.iter().filter(|s| s.resource.iter().all(|own| *own == name))
+        {
+            let words: Vec<_> = self.words(statement.span).collect();
+            is_complete &= !words.iter().any(|word| ["template-file", "net", "disk"].contains(word));
+            if let [option, value] = words[..] {
+                set(option, value, statement.span);
+            }
+        }
+        let hosts = resource.hosts.iter().map(|host| self.host(host)).collect();
+        Resource { name, at: self.at(resource.name.span), hosts, settings, options, is_complete }
+    }
+
+    fn host(&self, host: &model::Host) -> Host {
+        let text =
+            |word: &Option<model::Word>| word.as_ref().map(|word| word.text.clone()).unwrap_or_default();
+        Host {
+            name: host.names_text(),
+            at: self.at(host.span),
+            is_fixed: host.place == Place::Named && host.names.len() == 1,
+            address: host.address.as_ref().map(|a| (SocketAddr::new(a.ip, a.port), self.at(a.span))),
+            volumes: host.volumes.iter().map(|volume| (text(&volume.device), text(&volume.disk))).collect(),
+        }
+    }
+}

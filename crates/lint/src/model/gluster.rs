@@ -1,0 +1,144 @@
+//! GlusterFS volumes and peers, from glusterd's working directory.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use gluster_engine::store::path_in_name;
+use gluster_format::store::StoreFile;
+
+use super::{Value, is_within_limit};
+use crate::input::{Document, Location, Root};
+use crate::{Code, Report};
+
+pub struct Pool {
+    pub volumes: Vec<Volume>,
+    pub peers: Vec<Peer>,
+    pub port: u16,
+    pub brick_ports: RangeInclusive<u16>,
+}
+
+pub struct Peer {
+    pub names: Vec<String>,
+    pub state: Option<Value>,
+}
+
+pub struct Volume {
+    pub name: String,
+    pub at: Location,
+    pub bricks: Vec<Brick>,
+    /// The keys of its `info` file, and the options of all volumes.
+    pub settings: BTreeMap<String, Value>,
+}
+
+pub struct Brick {
+    pub host: String,
+    /// With `-` for `/`, as `info` has it.
+    pub path: String,
+    pub at: Location,
+}
+
+impl Brick {
+    /// `HOST:/PATH` or `HOST:-PATH`.
+    pub fn parse(text: &str, at: &Location) -> Option<Self> {
+        let (host, path) = text.rsplit_once(':')?;
+        Some(Self { host: host.into(), path: path_in_name(path), at: at.clone() })
+    }
+}
+
+impl Volume {
+    pub fn text(&self, key: &str) -> Option<&str> {
+        self.settings.get(key).map(|value| value.text.as_str())
+    }
+
+    /// A setting that is a number above 0.
+    pub fn count(&self, key: &str) -> Option<usize> {
+        self.settings.get(key)?.number().map(|number| number as usize).filter(|&count| count > 0)
+    }
+
+    /// Bricks in each replica set or disperse set.
+    pub fn set_size(&self) -> usize {
+        // Before 3.3 there was only sub_count, which for type 1 counts stripes.
+        let old = self.count("sub_count").filter(|_| self.text("type") != Some("1"));
+        self.count("disperse_count").or(self.count("replica_count")).or(old).unwrap_or(1)
+    }
+
+    /// Reports bricks that do not make up whole sets.
+    pub fn validated(self, report: &mut Report) -> Option<Self> {
+        let (name, bricks, size) = (&self.name, self.bricks.len(), self.set_size());
+        if self.text("type") == Some("5") {
+            report.add(Code::Unsupported, &self.at, format!("volume {name} is tiered, and was not checked"));
+            return None;
+        }
+        if !bricks.is_multiple_of(size) {
+            let reason =
+                format!("volume {name} has {bricks} bricks, which cannot be divided into sets of {size}");
+            report.add(Code::Invalid, &self.at, reason).mend(format!("give it a multiple of {size} bricks"));
+            return None;
+        }
+        is_within_limit(bricks, "bricks", &self.at, report).then_some(self)
+    }
+}
+
+pub fn read(root: &Root, report: &mut Report) -> Pool {
+    let volfile = root.document("/etc/glusterfs/glusterd.vol");
+    let option = |name: &str| {
+        let mut records = volfile.as_ref()?.records();
+        records.find_map(|(_, words)| words.strip_prefix(&["option", name])?.first().map(ToString::to_string))
+    };
+    let port = |name, default| option(name).and_then(|port| port.parse().ok()).unwrap_or(default);
+    let mut pool = Pool {
+        volumes: Vec::new(),
+        peers: Vec::new(),
+        port: port("transport.socket.listen-port", 24007),
+        brick_ports: port("base-port", 49152)..=port("max-port", 60999),
+    };
+    let configured = option("working-directory");
+    let mut directories =
+        configured.as_deref().into_iter().chain(["/var/lib/glusterd", "/etc/glusterd", "/etc/glusterfs"]);
+    let has_state = |directory: &&str| {
+        ["vols", "peers"].iter().any(|d| !root.glob(format!("{directory}/{d}/*")).is_empty())
+    };
+    let Some(directory) = directories.find(has_state).map(Path::new) else { return pool };
+    let global = root.document(directory.join("options")).and_then(|file| settings(&file, report));
+    for path in root.glob(directory.join("vols/*/info")) {
+        pool.volumes.extend(volume(root, &path, report).map(|mut volume| {
+            volume.settings.extend(global.clone().unwrap_or_default());
+            volume
+        }));
+    }
+    for mut peer in root.documents(directory.join("peers/*")).filter_map(|file| settings(&file, report)) {
+        let state = peer.remove("state");
+        let names =
+            peer.into_iter().filter(|(key, _)| key.starts_with("hostname")).map(|(_, name)| name.text);
+        pool.peers.push(Peer { names: names.collect(), state });
+    }
+    pool
+}
+
+fn settings(document: &Document, report: &mut Report) -> Option<BTreeMap<String, Value>> {
+    let mut settings = BTreeMap::new();
+    for (at, line) in document.lines().filter(|(_, line)| !line.trim_start().starts_with('#')) {
+        let Ok(StoreFile(pairs)) = StoreFile::parse(line.trim()) else {
+            let mend = "restore the file from another server of the pool";
+            report
+                .add(Code::Syntax, &at, "this line is not key=value, so the file was not checked")
+                .mend(mend);
+            return None;
+        };
+        settings
+            .extend(pairs.iter().map(|(key, text)| (key.trim().into(), Value::new(text.trim(), at.clone()))));
+    }
+    Some(settings)
+}
+
+fn volume(root: &Root, info: &Path, report: &mut Report) -> Option<Volume> {
+    let document = root.document(info)?;
+    let settings = settings(&document, report)?;
+    let numbered = settings.iter().filter_map(|(key, value)| {
+        Some((key.strip_prefix("brick-")?.parse().ok()?, Brick::parse(&value.text, &value.at)?))
+    });
+    let bricks = numbered.collect::<BTreeMap<u32, _>>().into_values().collect();
+    let name = info.parent()?.file_name()?.to_string_lossy().into_owned();
+    Volume { name, at: document.at(0), bricks, settings }.validated(report)
+}

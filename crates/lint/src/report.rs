@@ -1,0 +1,122 @@
+//! Findings, and the exit status that they add up to.
+
+use std::cmp::Reverse;
+use std::{fmt, io};
+
+use serde::Serialize;
+
+use crate::Code;
+use crate::input::Location;
+
+/// Findings of one code and severity that are kept. Only garbage produces more.
+const SIMILAR_MAX: usize = 1000;
+
+/// How bad a finding is; the number is the exit status.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// A prediction, or advice about a legitimate choice.
+    Note = 0,
+    /// It works until something fails or somebody attacks it.
+    Warning = 1,
+    /// It does not work, or it corrupts data.
+    Error = 2,
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Note => "note",
+            Self::Warning => "warning",
+            Self::Error => "error",
+        })
+    }
+}
+
+/// One mistake or prediction. The fields are those of `--json`.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize)]
+pub struct Finding {
+    /// What kind it is.
+    pub code: Code,
+    /// That of the code, or a note where the files leave room for doubt.
+    pub severity: Severity,
+    /// The file, starting with the path that was given.
+    pub file: String,
+    /// From 1; 1 if the finding is about the whole file.
+    pub line: usize,
+    /// What will happen, and why.
+    pub reason: String,
+    /// What to change.
+    pub mend: String,
+}
+
+impl Finding {
+    /// Replaces the catalogue's general advice.
+    pub(crate) fn mend(&mut self, mend: impl Into<String>) -> &mut Self {
+        self.mend = mend.into();
+        self
+    }
+
+    /// Lowers it to a note.
+    pub(crate) fn note_if(&mut self, may_be_right: bool) {
+        if may_be_right {
+            self.severity = Severity::Note;
+        }
+    }
+}
+
+/// The result of a check.
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    /// Worst first, then by file and line.
+    pub findings: Vec<Finding>,
+    /// The files that were read.
+    #[serde(skip)]
+    pub files: Vec<String>,
+    /// How many findings there are of each kind, except for the last one.
+    #[serde(skip)]
+    counts: std::collections::BTreeMap<(Code, Severity), usize>,
+}
+
+impl Report {
+    pub(crate) fn add(&mut self, code: Code, at: &Location, reason: impl Into<String>) -> &mut Finding {
+        // The caller may still lower a finding, so it is counted when the next one arrives.
+        self.findings.pop_if(|last| {
+            let count = self.counts.entry((last.code, last.severity)).or_default();
+            *count += 1;
+            *count > SIMILAR_MAX
+        });
+        let entry = code.entry();
+        self.findings.push(Finding {
+            code,
+            severity: entry.severity,
+            file: at.file.to_string(),
+            line: at.line,
+            reason: reason.into(),
+            mend: entry.mend.to_owned(),
+        });
+        self.findings.last_mut().expect("just pushed")
+    }
+
+    pub(crate) fn unreadable(&mut self, at: &Location, error: &io::Error) {
+        let finding = self.add(Code::Unreadable, at, format!("cannot be read, and was not checked: {error}"));
+        if error.kind() == io::ErrorKind::PermissionDenied {
+            finding.mend("run as root, or on a copy that you can read");
+        }
+    }
+
+    pub(crate) fn sort(&mut self) {
+        self.findings
+            .sort_by_cached_key(|f| (Reverse(f.severity), f.file.clone(), f.line, f.code, f.reason.clone()));
+        self.findings.dedup();
+    }
+
+    /// 0: nothing above notes, 1: warnings, 2: errors, 3: something could not be read or parsed.
+    pub fn exit_status(&self) -> u8 {
+        let status = |finding: &Finding| match (finding.code, finding.severity) {
+            (Code::Unreadable | Code::Syntax, Severity::Error) => 3,
+            (_, severity) => severity as u8,
+        };
+        self.findings.iter().map(status).max().unwrap_or(0)
+    }
+}

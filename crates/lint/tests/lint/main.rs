@@ -1,0 +1,9 @@
+//! `lockstep lint` on the roots in ../roots, and on copies of them with one change.
+
+mod command;
+mod inputs;
+mod mistakes;
+mod predictions;
+mod right;
+mod scratch;
+mod tutorial;
