@@ -126,9 +126,9 @@ fn is_to_run() -> bool {
     let asked = Client::connect(&cluster_conf::resources_socket(), CONNECT_TIMEOUT)
         .and_then(|mut resources| resources.call(&resources::Request::Status));
     match asked {
-        Ok(resources::Reply::Status(status)) => Element::parse(&status.cib)
+        Ok(resources::Reply::Status(status)) if !status.cib.is_empty() => Element::parse(&status.cib)
             .is_ok_and(|cib| meaning(&cib).configuration.primitives.iter().any(Primitive::is_lock_manager)),
-        // The cluster is just forming.
+        // The cluster is just forming: a new coordinator has no CIB until it has heard all members.
         Ok(_) => true,
         Err(_) => false,
     }
