@@ -35,6 +35,9 @@ const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 /// So long the others may take to hear that this node locks nothing more.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// For a program that is ending to disconnect: umount(2) returns before a mount's daemon has.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The latest are kept for people.
 const EVENTS_MAX: usize = 1000;
 
@@ -294,15 +297,22 @@ impl Locks {
             // The others may go on without this node, so nobody can rely on what he has here.
             self.abandon();
         }
-        let until = Instant::now() + LEAVE_TIMEOUT;
+        let began = Instant::now();
         let mut state = self.state();
         loop {
             let used: Vec<&str> =
                 state.parts.iter().filter(|(_, part)| part.is_wanted).map(|(name, _)| &**name).collect();
-            if !used.is_empty() {
+            // The locks of a program that has gone are still being released at their masters.
+            let patience = if state.programs.is_empty() && state.kept.is_empty() {
+                LEAVE_TIMEOUT
+            } else {
+                DISCONNECT_TIMEOUT
+            };
+            let waited = began.elapsed();
+            if !used.is_empty() && waited >= patience {
                 return Err(format!("still in use: {}", used.join(", ")));
             }
-            if state.manager.is_over() || Instant::now() >= until {
+            if used.is_empty() && (state.manager.is_over() || waited >= LEAVE_TIMEOUT) {
                 break;
             }
             let waited = self.changed.wait_timeout(state, ASK_INTERVAL);
