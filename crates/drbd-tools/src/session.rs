@@ -195,7 +195,10 @@ fn spawn(error_path: &std::path::Path) -> io::Result<Child> {
     if let Some(directory) = error_path.parent() {
         control::create_socket_directory(directory)?;
     }
-    let mut command = std::process::Command::new(std::env::current_exe()?);
+    // An agent of a cluster daemon that has outlived an upgrade runs a replaced file: start the installed one.
+    let own = std::env::current_exe()?;
+    let replaced = own.to_str().and_then(|path| path.strip_suffix(" (deleted)"));
+    let mut command = std::process::Command::new(replaced.map_or(own.as_os_str(), AsRef::as_ref));
     command
         .arg0("lockstep")
         .args(["drbd", "daemon"])
