@@ -67,7 +67,14 @@ fn what_lockstep_lacks_is_a_note() {
 #[test]
 fn our_own_examples() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    for example in ["docs/cluster.md", "README.md"] {
+    for example in [
+        "docs/cluster.md",
+        "README.md",
+        "examples/failover",
+        "examples/gfs2",
+        "examples/gluster",
+        "examples/mirror",
+    ] {
         assert_clean(&lint::check(&top.join(example)));
     }
 }

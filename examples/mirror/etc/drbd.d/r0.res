@@ -1,0 +1,17 @@
+resource r0 {
+    device /dev/drbd0;
+    disk /dev/xvdb;
+    meta-disk internal;
+    net {
+        protocol C;
+        cram-hmac-alg sha256;
+        shared-secret "replace with: openssl rand -hex 24";
+    }
+    disk {
+        resync-rate 100M;
+        c-min-rate 20M;
+    }
+    startup { become-primary-on alpha; }
+    on alpha { address 10.0.0.2:7788; }
+    on bravo { address 10.0.0.3:7788; }
+}
