@@ -3,9 +3,11 @@
 use std::ffi::OsString;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 
-use front::holder::mount::{FAILED, SYSTEM_ERROR, USAGE_ERROR, exit_code, launch, not_started};
+use front::holder::mount::{
+    FAILED, SYSTEM_ERROR, USAGE_ERROR, daemon_command, exit_code, launch, not_started,
+};
 use front::holder::supervise;
 use rustix::fs::{major, minor};
 use rustix::io::Errno;
@@ -76,9 +78,8 @@ fn start(request: &Request) -> Result<(), (u8, String)> {
     if request.remounts {
         return remount(request).map_err(failed);
     }
-    let program = std::env::current_exe().map_err(not_started)?;
     let words = request.words_from_anywhere().map_err(not_started)?;
-    let mut command = Command::new(program);
+    let mut command = daemon_command(&request.directory).map_err(not_started)?;
     command.args(["mount.gfs2", HOLDER, &std::process::id().to_string()]).args(words).current_dir("/");
     match front::nbd::socket_of(&request.device) {
         Some(socket) => command.env(MIRROR, socket),

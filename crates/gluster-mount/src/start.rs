@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::sync::Arc;
 
-use front::holder::mount::{FAILED, USAGE_ERROR, exit_code, launch, not_started, say};
+use front::holder::mount::{FAILED, USAGE_ERROR, daemon_command, exit_code, launch, not_started, say};
 use front::holder::supervise;
 use gluster_client::{Graph, Volume};
 use rustix::io::Errno;
@@ -108,7 +108,7 @@ fn start(request: &Request, words: &[String]) -> Result<(), Failure> {
     if request.is_dry {
         return Ok(());
     }
-    let mut command = Command::new(std::env::current_exe().map_err(not_started)?);
+    let mut command = daemon_command(&request.directory).map_err(not_started)?;
     command.args([PROGRAM, DAEMON]).args(words);
     launch(command, |_| ())
 }

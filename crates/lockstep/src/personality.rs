@@ -28,6 +28,7 @@ pub enum Group {
     Cluster,
     Gfs2,
     Gluster,
+    Installation,
     Lab,
     Helper,
 }
@@ -39,6 +40,7 @@ pub const GROUPS: &[(Group, &str)] = &[
     (Group::Cluster, "Cluster (Corosync, Pacemaker, DLM)"),
     (Group::Gfs2, "Shared-disk file system (GFS2)"),
     (Group::Gluster, "Distributed file system (GlusterFS)"),
+    (Group::Installation, "Manage this installation"),
     (Group::Lab, "Try it on one machine"),
     (Group::Helper, "Run by other programs"),
 ];
@@ -72,6 +74,9 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Gluster, "glusterd", gluster_node::glusterd, gluster_node::glusterd_command_line).linked("sbin"),
     row(Group::Gluster, "mount.glusterfs", gluster_mount::mount, gluster_mount::command_line).linked("sbin"),
     row(Group::Gluster, "mount-health", gluster_mount::mount_health, gluster_mount::mount_health_command_line),
+    row(Group::Installation, "links", installation::links::main, installation::links::command_line),
+    row(Group::Installation, "upgrade", installation::upgrade::main, installation::upgrade::command_line),
+    row(Group::Installation, "stop", installation::stop::main, installation::stop::command_line),
     row(Group::Lab, "nova", lab::nova, lab::nova_command_line).linked("bin"),
     row(Group::Lab, "lab", lab::lab, lab::lab_command_line),
     row(Group::Lab, "bench", siege::bench, siege::command_line),

@@ -10,6 +10,8 @@ pub const UNITS: &[(&str, &str)] = &[
     ("glusterd.service", include_str!("../units/glusterd.service")),
     ("corosync.service", include_str!("../units/corosync.service")),
     ("drbd.service", include_str!("../units/drbd.service")),
+    ("lockstep-bricks.service", include_str!("../units/lockstep-bricks.service")),
+    ("lockstep-mounts.service", include_str!("../units/lockstep-mounts.service")),
     ("lockstep-drbd.service", include_str!("../units/lockstep-drbd.service")),
     ("lockstep-witness.service", include_str!("../units/lockstep-witness.service")),
 ];
@@ -30,7 +32,7 @@ mod tests {
     fn a_unit_names_the_program_and_the_units_it_needs() {
         for (name, _) in UNITS {
             let text = text(name, Path::new("/opt/bin/lockstep")).expect("its text");
-            assert!(text.contains("ExecStart=/opt/bin/lockstep ") && !text.contains('@'), "{name}:\n{text}");
+            assert!(text.contains("=/opt/bin/lockstep ") && !text.contains('@'), "{name}:\n{text}");
         }
         let drbd = text("drbd.service", Path::new("/x")).expect("its text");
         assert!(drbd.contains("Requires=lockstep-drbd.service\n"), "{drbd}");

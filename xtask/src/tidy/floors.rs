@@ -86,6 +86,7 @@ const CELLS: &[Cell] = &[
     cell("gluster-node", Floor::Top, Product::Gluster),
     cell("gluster-tools", Floor::Top, Product::Gluster),
     cell("bundle", Floor::Top, Product::Ground),
+    cell("installation", Floor::Top, Product::All),
     cell("lab", Floor::Top, Product::Ground),
     cell("lint", Floor::Top, Product::All),
     cell("siege", Floor::Top, Product::Ground),

@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 
 use fuse::abi::InitFlags;
@@ -31,6 +32,32 @@ pub fn say(what: &str) {
 /// The exit status and message for a daemon that cannot be started.
 pub fn not_started(why: io::Error) -> (u8, String) {
     (SYSTEM_ERROR, format!("the daemon does not start: {why}"))
+}
+
+/// The command that runs this program as a mount's daemon.
+///
+/// Where systemd has Lockstep's units, the daemon gets a scope of its own: in the caller's login session or service it
+/// would be killed with that, under its mount. `lockstep-mounts.service` unmounts it at shutdown.
+///
+/// # Errors
+/// This program's path is not known.
+pub fn daemon_command(directory: &Path) -> io::Result<Command> {
+    let program = std::env::current_exe()?;
+    let mut start = Command::new("systemctl");
+    start.args(["start", "--no-block", "--no-ask-password", "--job-mode=fail", "lockstep-mounts.service"]);
+    // sd_booted(3). With LOCKSTEP_RUN the daemon is not the system's.
+    let is_managed = Path::new("/run/systemd/system").is_dir()
+        && std::env::var_os("LOCKSTEP_RUN").is_none()
+        && start.output().is_ok_and(|output| output.status.success());
+    // A mount unit's cgroup already lasts as long as the mount.
+    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    if !is_managed || cgroups.lines().any(|line| line.ends_with(".mount")) {
+        return Ok(Command::new(program));
+    }
+    let mut command = Command::new("systemd-run");
+    command.args(["--scope", "--quiet", "--collect", "--property=DefaultDependencies=no"]);
+    command.arg(format!("--description=Lockstep mount {}", directory.display())).arg(program);
+    Ok(command)
 }
 
 /// Starts a daemon and waits until it says [`READY`]; `waits` is told what it is waiting for.

@@ -1,0 +1,160 @@
+//! The running daemons of this installation, found in /proc: that works whatever their version and state.
+
+use std::path::{Path, PathBuf};
+use std::{fmt, fs};
+
+use anyhow::{Context, ensure};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::system::{retry, systemctl};
+
+/// What a process does. Upgrades go in this order: a device before the file systems on it, `glusterd` before its bricks.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Kind {
+    /// The worker of the DRBD daemon.
+    Drbd,
+    /// The worker of the GFS2 on this device.
+    Gfs2(String),
+    /// The worker of the GlusterFS mount on this directory.
+    GlusterMount(PathBuf),
+    Glusterd,
+    SelfHeal,
+    /// `glusterfsd`, by the name of its volfile.
+    Brick(String),
+    Rebalance,
+    Cluster,
+    Witness,
+    /// A service that nothing depends on, by its command.
+    Monitor(String),
+}
+
+impl Kind {
+    /// By the command line; none for tools, and for holders, which follow their workers.
+    fn of(command_line: &str) -> Option<Self> {
+        let mut words: Vec<&str> = command_line.split('\0').collect();
+        words[0] = words[0].rsplit('/').next()?;
+        Some(match words.strip_prefix(&["lockstep"]).unwrap_or(&words) {
+            ["drbd", "worker", ..] => Self::Drbd,
+            ["mount.gfs2", "--worker", _, device, ..] => Self::Gfs2((*device).to_owned()),
+            ["mount.glusterfs", "--worker", base, rest @ ..] => {
+                Self::GlusterMount(Path::new(base).join(operands(rest).nth(1)?))
+            }
+            ["glusterd", ..] => Self::Glusterd,
+            ["glustershd", ..] => Self::SelfHeal,
+            ["glusterfsd", rest @ ..] => {
+                let volfile = rest.iter().find_map(|word| word.strip_suffix(".vol")?.rsplit('/').next());
+                Self::Brick(volfile.unwrap_or_default().to_owned())
+            }
+            ["gluster-rebalance", ..] => Self::Rebalance,
+            ["cluster", rest @ ..] if rest.contains(&"daemon") => Self::Cluster,
+            ["witness", ..] => Self::Witness,
+            [name @ ("metrics" | "hooks" | "mount-health"), ..] => Self::Monitor((*name).to_owned()),
+            _ => return None,
+        })
+    }
+}
+
+/// The arguments of a mount helper without its options.
+fn operands<'a>(words: &[&'a str]) -> impl Iterator<Item = &'a str> {
+    let previous = [""].into_iter().chain(words.iter().copied());
+    previous
+        .zip(words.iter().copied())
+        .filter(|(previous, word)| !word.starts_with('-') && !["-o", "-t"].contains(previous))
+        .map(|(_, word)| word)
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Drbd => f.write_str("DRBD daemon"),
+            Self::Gfs2(device) => write!(f, "GFS2 on {device}"),
+            Self::GlusterMount(directory) => write!(f, "GlusterFS mount {}", directory.display()),
+            Self::Glusterd => f.write_str("glusterd"),
+            Self::SelfHeal => f.write_str("self-heal daemon"),
+            Self::Brick(name) => write!(f, "brick {name}"),
+            Self::Rebalance => f.write_str("rebalance"),
+            Self::Cluster => f.write_str("cluster daemon"),
+            Self::Witness => f.write_str("witness"),
+            Self::Monitor(command) => write!(f, "lockstep {command}"),
+        }
+    }
+}
+
+/// A process that was started from this program's path.
+#[derive(Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Daemon {
+    pub kind: Kind,
+    pub pid: u32,
+    /// The file has been replaced since.
+    pub is_outdated: bool,
+}
+
+/// All of them, sorted by kind. Those of containers and lab servers belong to other installations.
+pub fn running() -> anyhow::Result<Vec<Daemon>> {
+    let program = std::env::current_exe().context("/proc/self/exe")?;
+    let replaced = PathBuf::from(format!("{} (deleted)", program.display()));
+    let namespace = fs::read_link("/proc/self/ns/pid").context("/proc/self/ns/pid")?;
+    let daemon = |entry: fs::DirEntry| {
+        let (pid, path) = (entry.file_name().to_str()?.parse().ok()?, entry.path());
+        let exe = fs::read_link(path.join("exe")).ok().filter(|exe| [&program, &replaced].contains(&exe))?;
+        fs::read_link(path.join("ns/pid")).ok().filter(|other| *other == namespace)?;
+        let kind = Kind::of(&String::from_utf8_lossy(&fs::read(path.join("cmdline")).ok()?))?;
+        Some(Daemon { kind, pid, is_outdated: exe == replaced })
+    };
+    let mut daemons: Vec<_> = fs::read_dir("/proc").context("/proc")?.flatten().filter_map(daemon).collect();
+    daemons.sort();
+    Ok(daemons)
+}
+
+/// Sends SIGTERM to the chosen daemons and waits until they have ended.
+pub fn terminate(is_chosen: impl Fn(&Daemon) -> bool) -> anyhow::Result<()> {
+    let chosen: Vec<_> = running()?.into_iter().filter(is_chosen).collect();
+    for pid in chosen.iter().filter_map(|daemon| Pid::from_raw(daemon.pid.cast_signed())) {
+        match kill_process(pid, Signal::TERM) {
+            Ok(()) | Err(Errno::SRCH) => {}
+            Err(errno) => return Err(errno).context(format!("SIGTERM to process {pid}")),
+        }
+    }
+    chosen.iter().try_for_each(Daemon::await_exit)
+}
+
+impl Daemon {
+    /// False once it has exited, even if nobody has reaped it.
+    pub fn is_running(&self) -> bool {
+        fs::read_link(format!("/proc/{}/exe", self.pid)).is_ok()
+    }
+
+    /// Fails if it is still running after the time-out.
+    pub fn await_exit(&self) -> anyhow::Result<()> {
+        retry(|| {
+            ensure!(!self.is_running(), "{} (process {}) does not end: see its log", self.kind, self.pid);
+            Ok(())
+        })
+    }
+
+    /// The systemd service whose main process it is.
+    pub fn service(&self) -> Option<String> {
+        let cgroups = fs::read_to_string(format!("/proc/{}/cgroup", self.pid)).ok()?;
+        let unit = cgroups.lines().find(|line| line.ends_with(".service"))?.rsplit('/').next()?;
+        let main = systemctl(&["show", "--value", "--property=MainPID", unit]).ok()?;
+        (main == self.pid.to_string()).then(|| unit.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Kind;
+
+    #[test]
+    fn command_lines_are_classified() {
+        let kind = |line: &str| Kind::of(&line.replace(' ', "\0"));
+        let mount = Some(Kind::GlusterMount("/srv/www".into()));
+        assert_eq!(kind("/usr/bin/lockstep mount.glusterfs --worker /root a:/v /srv/www -o rw"), mount);
+        assert_eq!(kind("lockstep mount.glusterfs --worker /srv -n -o rw a:/v ./www/"), mount);
+        assert_eq!(kind("glusterfsd --volfile /x/v.a.brick.vol"), Some(Kind::Brick("v.a.brick".into())));
+        for other in ["", "lockstep", "lockstep drbd daemon", "lockstep cluster keygen", "drbdadm up r0"] {
+            assert_eq!(kind(other), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! `lockstep links`.
+//!
+//! The package keeps each product's files in a tree of its own. Enabling a product mirrors that tree in /usr/local,
+//! which shells, man(1) and systemd search first. The originals stay where they are: they call each other by absolute
+//! path, and `gluster hand-back` needs them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use clap::{CommandFactory, Parser, Subcommand};
+use serde::{Deserialize, Serialize};
+use walkdir::WalkDir;
+
+use crate::diversion;
+use crate::system::{has_systemd, require_root, systemctl};
+
+/// Has a directory for each product.
+const PRIVATE: &str = "/usr/lib/lockstep";
+
+/// Exists while a product is enabled.
+const RECORD: &str = "/var/lib/lockstep/links.json";
+
+/// Make the originals' command and unit names run Lockstep, or undo that
+///
+/// The package installs drbdadm, mount.gfs2, gluster, crm and the rest below /usr/lib/lockstep, where they disturb no
+/// other package. Enabling a product puts its programs, manual pages, completions and units into /usr/local and diverts
+/// its mount helpers in /sbin. No service is started or stopped. Without a command, the products are listed.
+#[derive(Parser)]
+#[command(name = "lockstep links", args_conflicts_with_subcommands = true)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// List as {"products": [{"name", "enabled", "files"}]}
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Put Lockstep's names before the originals'
+    Enable(Selection),
+    /// Give the names back
+    Disable(Selection),
+    /// Bring the enabled products' files up to date; the package does this when it is upgraded
+    Refresh,
+}
+
+#[derive(clap::Args)]
+struct Selection {
+    /// drbd, gfs2, gluster, cluster, lab, or all
+    #[arg(required = true, value_name = "PRODUCT")]
+    products: Vec<String>,
+}
+
+/// What this command has created, and therefore may remove.
+#[derive(Default, Deserialize, Serialize)]
+struct Record {
+    products: BTreeSet<String>,
+    files: BTreeSet<PathBuf>,
+    directories: BTreeSet<PathBuf>,
+}
+
+/// The command line, for the manual page and completions.
+pub fn command_line() -> clap::Command {
+    Arguments::command()
+}
+
+/// The personality `links`.
+pub fn main(args: Vec<OsString>) -> ExitCode {
+    crate::run(args, |arguments| run(arguments).map(|()| ExitCode::SUCCESS))
+}
+
+fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let known: BTreeSet<String> = fs::read_dir(PRIVATE)
+        .with_context(|| format!("this command needs the Debian package, which installs {PRIVATE}"))?
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+        .collect();
+    let Some(command) = arguments.command else { return list(&known, arguments.json) };
+    require_root()?;
+    let lock = fs::File::open(PRIVATE)?;
+    lock.try_lock().context("another `lockstep links` is running")?;
+    // Everybody has to be able to search the new directories.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    let mut record = Record::load()?;
+    let before = &record.products & &known;
+    let after = match command {
+        Command::Enable(selection) => &before | &selection.resolve(&known)?,
+        Command::Disable(selection) => &before - &selection.resolve(&known)?,
+        Command::Refresh => before.clone(),
+    };
+    record.change_to(&after)?;
+    after.difference(&before).for_each(|product| println!("{product}: enabled"));
+    before.difference(&after).for_each(|product| println!("{product}: disabled"));
+    Ok(())
+}
+
+impl Selection {
+    fn resolve(self, known: &BTreeSet<String>) -> anyhow::Result<BTreeSet<String>> {
+        let names = Vec::from_iter(known.iter().cloned()).join(", ");
+        for name in &self.products {
+            ensure!(name == "all" || known.contains(name), "no product `{name}`: choose from {names}, all");
+        }
+        let selected = BTreeSet::from_iter(self.products);
+        Ok(if selected.contains("all") { known.clone() } else { selected })
+    }
+}
+
+fn list(known: &BTreeSet<String>, as_json: bool) -> anyhow::Result<()> {
+    let record = Record::load()?;
+    let mut products = Vec::new();
+    for name in known {
+        let (enabled, paths) = (record.products.contains(name), Vec::from_iter(files([name])?.into_keys()));
+        if as_json {
+            products.push(serde_json::json!({ "name": name, "enabled": enabled, "files": paths }));
+        } else {
+            let shown = paths.iter().filter(|path| !path.starts_with("/usr/local/share"));
+            let names = Vec::from_iter(shown.filter_map(|path| path.file_name()?.to_str())).join(" ");
+            println!("{name:8} {:9} {names}", if enabled { "enabled" } else { "disabled" });
+        }
+    }
+    if as_json {
+        println!("{}", serde_json::json!({ "products": products }));
+    }
+    Ok(())
+}
+
+/// The public paths of these products' files, each with its private one.
+fn files<'a>(products: impl IntoIterator<Item = &'a String>) -> anyhow::Result<BTreeMap<PathBuf, PathBuf>> {
+    let mut files = BTreeMap::new();
+    for tree in products.into_iter().map(|product| Path::new(PRIVATE).join(product)) {
+        for entry in WalkDir::new(&tree) {
+            let source = entry?.into_path();
+            let relative = source.strip_prefix(&tree)?;
+            let prefix =
+                if relative.to_string_lossy().starts_with("sbin/mount.") { "/" } else { "/usr/local" };
+            if !source.is_dir() {
+                files.insert(Path::new(prefix).join(relative), source);
+            }
+        }
+    }
+    Ok(files)
+}
+
+fn as_unit(path: &Path) -> Option<&str> {
+    path.file_name()?.to_str().filter(|name| name.ends_with(".service"))
+}
+
+fn as_mount_helper(path: &Path) -> Option<&str> {
+    path.to_str().filter(|path| path.starts_with("/sbin/"))
+}
+
+impl Record {
+    fn load() -> anyhow::Result<Self> {
+        match fs::read(RECORD) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
+            bytes => serde_json::from_slice(&bytes.context(RECORD)?).context(RECORD),
+        }
+    }
+
+    fn save(&self) -> anyhow::Result<()> {
+        if self.files.is_empty() {
+            return remove_if_present(Path::new(RECORD));
+        }
+        replace(Path::new(RECORD), &serde_json::to_vec_pretty(self)?)
+    }
+
+    /// Checks everything first. Files are recorded before they are made, so an interrupted run can be repeated or undone.
+    fn change_to(&mut self, products: &BTreeSet<String>) -> anyhow::Result<()> {
+        let sources = files(products)?;
+        let wanted: BTreeSet<PathBuf> = sources.keys().cloned().collect();
+        let (added, removed) = (&wanted - &self.files, &self.files - &wanted);
+        check(&added, &removed)?;
+        let parents = added.iter().flat_map(|path| path.ancestors().skip(1));
+        self.directories.extend(parents.filter(|parent| !parent.exists()).map(Path::to_owned));
+        self.products.clone_from(products);
+        self.files.extend(added);
+        self.save()?;
+        for path in &removed {
+            withdraw(path).with_context(|| format!("removing {}", path.display()))?;
+        }
+        for (path, source) in &sources {
+            publish(path, source).with_context(|| format!("creating {}", path.display()))?;
+        }
+        let deepest_first = std::mem::take(&mut self.directories).into_iter().rev();
+        self.directories = deepest_first.filter(|directory| fs::remove_dir(directory).is_err()).collect();
+        self.files = wanted;
+        self.save()?;
+        if has_systemd() {
+            systemctl(&["daemon-reload"])?;
+        }
+        Ok(())
+    }
+}
+
+fn check(added: &BTreeSet<PathBuf>, removed: &BTreeSet<PathBuf>) -> anyhow::Result<()> {
+    for path in added.iter().filter(|path| as_mount_helper(path).is_none()) {
+        ensure!(path.symlink_metadata().is_err(), "{} exists: move it away first", path.display());
+    }
+    // Stopping Debian's glusterd.service kills the bricks, and stopping ours does not: a takeover swaps the unit first.
+    let claimed = added.iter().filter_map(|path| as_unit(path)).filter(|unit| *unit != "glusterd.service");
+    for unit in claimed.chain(removed.iter().filter_map(|path| as_unit(path))).filter(|_| has_systemd()) {
+        let state = systemctl(&["show", "--value", "--property=ActiveState", unit])?;
+        ensure!(
+            ["inactive", "failed"].contains(&&*state),
+            "{unit} is {state}, and has to be stopped by the unit that started it: `systemctl stop {unit}` first"
+        );
+    }
+    Ok(())
+}
+
+fn is_own_link(path: &Path) -> bool {
+    fs::read_link(path).is_ok_and(|target| target.starts_with(PRIVATE))
+}
+
+fn publish(path: &Path, source: &Path) -> anyhow::Result<()> {
+    if as_unit(path).is_some() {
+        // systemd would treat a link as a "linked unit", which conflicts with the original's enablement.
+        return replace(path, &fs::read(source)?);
+    }
+    if !is_own_link(path) {
+        as_mount_helper(path).map_or(Ok(()), diversion::add)?;
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        symlink(source, path)?;
+    }
+    Ok(())
+}
+
+fn withdraw(path: &Path) -> anyhow::Result<()> {
+    if as_unit(path).is_some() {
+        // systemd goes by a link's name: what enabled our unit would start the original at the next boot.
+        for entry in WalkDir::new("/etc/systemd/system").into_iter().flatten() {
+            if fs::read_link(entry.path()).is_ok_and(|target| target == path) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        return remove_if_present(path);
+    }
+    if is_own_link(path) {
+        fs::remove_file(path)?;
+    }
+    as_mount_helper(path).map_or(Ok(()), diversion::remove)
+}
+
+/// Writes a file atomically.
+fn replace(path: &Path, content: &[u8]) -> anyhow::Result<()> {
+    let staged = path.with_added_extension("new");
+    path.parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| fs::write(&staged, content))
+        .and_then(|()| fs::File::open(&staged)?.sync_all())
+        .and_then(|()| fs::rename(&staged, path))
+        .with_context(|| format!("writing {}", path.display()))
+}
+
+fn remove_if_present(path: &Path) -> anyhow::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| path.display().to_string()),
+    }
+}

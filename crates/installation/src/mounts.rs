@@ -1,0 +1,49 @@
+//! The mounts that depend on Lockstep's daemons.
+
+use std::fs;
+use std::path::Path;
+
+use block::mountinfo::{self, Mount};
+
+use crate::daemons::{Daemon, Kind};
+
+/// Whether this daemon is the mount's FUSE server.
+pub fn serves(daemon: &Daemon, mount: &Mount) -> bool {
+    match &daemon.kind {
+        Kind::Gfs2(device) => mount.kind == "fuseblk.gfs2" && mount.source == *device,
+        Kind::GlusterMount(directory) => {
+            mount.kind == "fuse.glusterfs" && Path::new(&mount.point) == directory
+        }
+        _ => false,
+    }
+}
+
+/// File systems that these daemons serve or that are on a mirror, and all that is stacked on them, in unmount order.
+pub fn dependent(daemons: &[Daemon]) -> anyhow::Result<Vec<Mount>> {
+    // A mirror is a loop device on a file below this directory.
+    let mirrors = control::run_directory().join("drbd");
+    let mut found: Vec<Mount> = Vec::new();
+    for mount in mountinfo::own()? {
+        let is_inside = |path: &Path| found.iter().any(|lower| path.starts_with(&lower.point));
+        let device = format!("/sys/dev/block/{}:{}", mount.device.0, mount.device.1);
+        if daemons.iter().any(|daemon| serves(daemon, &mount))
+            || found.iter().any(|bound| bound.device == mount.device)
+            || is_inside(Path::new(&mount.point))
+            || is_backed(Path::new(&device), &|file| file.starts_with(&mirrors) || is_inside(file))
+        {
+            found.push(mount);
+        }
+    }
+    found.reverse();
+    Ok(found)
+}
+
+/// Whether a block device in sysfs is a loop device on such a file, a partition of one, or mapped onto one (LVM, dm-crypt).
+fn is_backed(device: &Path, is_wanted: &dyn Fn(&Path) -> bool) -> bool {
+    let names_it = |entry: &&str| {
+        fs::read_to_string(device.join(entry)).is_ok_and(|file| is_wanted(Path::new(file.trim_end())))
+    };
+    let mut lower = fs::read_dir(device.join("slaves")).into_iter().flatten().flatten();
+    ["loop/backing_file", "../loop/backing_file"].iter().any(names_it)
+        || lower.any(|lower| is_backed(&lower.path(), is_wanted))
+}

@@ -1,0 +1,144 @@
+//! `lockstep stop`.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use clap::{CommandFactory, Parser};
+use cluster_cib::{Element, meaning};
+use cluster_resources::admin::{Reply, Request};
+use rustix::mount::{UnmountFlags, unmount};
+
+use crate::daemons::{self, Daemon, Kind};
+use crate::mounts;
+use crate::system::{POLL, ask, has_systemd, output, require_root, retry, systemctl};
+
+/// How long a busy mount is retried once systemd is stopping nothing else that could release it.
+const BUSY_GRACE: Duration = Duration::from_secs(3);
+
+/// Stop this server's mounts, bricks or daemons in order
+///
+/// The systemd units run this at shutdown, and the package before it is removed.
+#[derive(Parser)]
+#[command(name = "lockstep stop")]
+enum Arguments {
+    /// Unmount every file system that depends on a Lockstep daemon, except those that the cluster manages
+    Mounts,
+    /// Stop the brick, self-heal and rebalance processes, which outlive glusterd
+    Bricks,
+    /// Stop all daemons; refused while a file system that depends on one is mounted
+    Daemons,
+}
+
+/// The command line, for the manual page and completions.
+pub fn command_line() -> clap::Command {
+    Arguments::command()
+}
+
+/// The personality `stop`.
+pub fn main(args: Vec<OsString>) -> ExitCode {
+    crate::run(args, |arguments| {
+        require_root()?;
+        match arguments {
+            Arguments::Mounts => stop_mounts()?,
+            Arguments::Bricks => daemons::terminate(|daemon| {
+                matches!(daemon.kind, Kind::Brick(_) | Kind::SelfHeal | Kind::Rebalance)
+            })?,
+            Arguments::Daemons => stop_daemons()?,
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+fn is_mount_daemon(daemon: &Daemon) -> bool {
+    matches!(daemon.kind, Kind::Gfs2(_) | Kind::GlusterMount(_))
+}
+
+fn stop_mounts() -> anyhow::Result<()> {
+    let (managed, daemons) = (cluster_directories(), daemons::running()?);
+    let mut deadline = Instant::now() + BUSY_GRACE;
+    loop {
+        let mut busy = Vec::new();
+        for mount in mounts::dependent(&daemons)? {
+            if managed.iter().any(|directory| Path::new(&mount.point).starts_with(directory)) {
+                continue;
+            }
+            match unmount(&mount.point, UnmountFlags::NOFOLLOW) {
+                Ok(()) => println!("unmounted {}", mount.point),
+                Err(errno) => busy.push((mount.point, errno)),
+            }
+        }
+        if busy.is_empty() {
+            return await_unmounted(&daemons);
+        }
+        if other_units_are_stopping() {
+            deadline = Instant::now() + BUSY_GRACE;
+        } else if Instant::now() >= deadline {
+            for (point, errno) in &busy {
+                eprintln!("cannot unmount {point}: {errno}");
+                // The last chance to write back while the network and the cluster are up.
+                if let Err(error) = output("sync", &["--file-system", point]) {
+                    eprintln!("{error}");
+                }
+            }
+            bail!("some file systems stay mounted: `fuser -vm DIRECTORY` shows who uses them");
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+/// umount(2) returns before a mount's daemon has released its locks and left its lockspace.
+fn await_unmounted(daemons: &[Daemon]) -> anyhow::Result<()> {
+    let mounted = mounts::dependent(daemons)?;
+    daemons
+        .iter()
+        .filter(|daemon| {
+            is_mount_daemon(daemon) && !mounted.iter().any(|mount| mounts::serves(daemon, mount))
+        })
+        .try_for_each(Daemon::await_exit)
+}
+
+/// The cluster unmounts these itself, after it has stopped the resources that use them.
+fn cluster_directories() -> Vec<PathBuf> {
+    let cib = retry(|| match ask(&cluster_conf::resources_socket(), &Request::Status) {
+        // Both fail while the coordinator changes, as when it is shutting down, too.
+        Ok(Reply::Status(status)) => Element::parse(&status.cib).map(Some).ok().context("no CIB yet"),
+        Ok(_) => bail!("no coordinator"),
+        Err(_) => Ok(None),
+    });
+    let Ok(Some(cib)) = cib else { return Vec::new() };
+    let primitives = meaning(&cib).configuration.primitives;
+    let file_systems = primitives.iter().filter(|primitive| primitive.agent == "Filesystem");
+    file_systems.filter_map(|primitive| primitive.parameters.get("directory").map(PathBuf::from)).collect()
+}
+
+fn other_units_are_stopping() -> bool {
+    let is_other = |job: &str| {
+        let fields: Vec<&str> = job.split_whitespace().collect();
+        matches!(fields[..], [_, unit, "stop", "running"] if unit != "lockstep-mounts.service")
+    };
+    systemctl(&["list-jobs", "--no-legend", "--full"]).is_ok_and(|jobs| jobs.lines().any(is_other))
+}
+
+fn stop_daemons() -> anyhow::Result<()> {
+    let daemons = daemons::running()?;
+    let points: Vec<String> = mounts::dependent(&daemons)?.into_iter().map(|mount| mount.point).collect();
+    ensure!(
+        points.is_empty(),
+        "nothing was stopped, because these file systems depend on Lockstep: {}\n\
+         hint: `lockstep stop mounts` unmounts them; `crm node standby` moves those of the cluster away",
+        points.join(", ")
+    );
+    await_unmounted(&daemons)?;
+    if has_systemd() {
+        let services: Vec<String> = daemons.iter().filter_map(Daemon::service).collect();
+        let mut words = vec!["stop", "lockstep-*.service"];
+        words.extend(services.iter().map(String::as_str));
+        systemctl(&words)?;
+    }
+    // What was started by hand: managers first, or they would restart the rest.
+    daemons::terminate(|daemon| matches!(daemon.kind, Kind::Cluster | Kind::Glusterd))?;
+    daemons::terminate(|_| true)
+}

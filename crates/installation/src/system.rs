@@ -1,0 +1,61 @@
+//! Running programs, asking daemons, and waiting.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use control::Client;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// For a daemon to answer, start or end.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Between two checks of a condition.
+pub const POLL: Duration = Duration::from_millis(100);
+
+/// Fails unless this process is root, which alone sees and may signal the daemons.
+pub fn require_root() -> anyhow::Result<()> {
+    ensure!(rustix::process::geteuid().is_root(), "this needs root: run it with sudo");
+    Ok(())
+}
+
+/// Whether systemd is the init system (sd_booted(3)).
+pub fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").is_dir()
+}
+
+/// Runs a program and returns its trimmed output. The error has what it wrote to standard error.
+pub fn output(program: &str, args: &[&str]) -> anyhow::Result<String> {
+    let ended = Command::new(program).args(args).output().with_context(|| format!("cannot run {program}"))?;
+    if !ended.status.success() {
+        let said = String::from_utf8_lossy(&ended.stderr);
+        ensure!(!said.trim().is_empty(), "`{program} {}` failed: {}", args.join(" "), ended.status);
+        anyhow::bail!("{}", said.trim());
+    }
+    Ok(String::from_utf8_lossy(&ended.stdout).trim().to_owned())
+}
+
+/// [`output`] of systemctl(1).
+pub fn systemctl(args: &[&str]) -> anyhow::Result<String> {
+    output("systemctl", args)
+}
+
+/// Sends one request to a control socket.
+pub fn ask<R: DeserializeOwned>(socket: &Path, request: &impl Serialize) -> anyhow::Result<R> {
+    let mut client = Client::connect(socket, TIMEOUT)?;
+    client.set_answer_timeout(Some(TIMEOUT))?;
+    Ok(client.call(request)?)
+}
+
+/// Repeats `attempt` until it succeeds; after [`TIMEOUT`] returns its last error.
+pub fn retry<T>(mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match attempt() {
+            Err(_) if Instant::now() < deadline => std::thread::sleep(POLL),
+            outcome => return outcome,
+        }
+    }
+}

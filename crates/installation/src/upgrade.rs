@@ -1,0 +1,177 @@
+//! `lockstep upgrade`.
+
+mod brick;
+mod mirror;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use anyhow::{Context, bail, ensure};
+use clap::{CommandFactory, Parser};
+use serde::Serialize;
+
+use crate::daemons::{self, Daemon, Kind};
+use crate::system::{TIMEOUT, output, require_root, retry, systemctl};
+
+/// Exit status if a daemon still runs a replaced binary.
+const OUTDATED: u8 = 3;
+
+/// The first Linux with `FUSE_NOTIFY_RESEND`, without which a successor cannot take a mount over.
+const LINUX_MIN: [u32; 2] = [6, 9];
+
+/// Switch running daemons to the installed binary, keeping mounts
+///
+/// A daemon is restarted only where applications see no more than a pause. The others keep running the old binary, and
+/// are listed with the reason and what to do. The package runs this when it is upgraded.
+#[derive(Parser)]
+#[command(
+    name = "lockstep upgrade",
+    after_help = "Exit status: 0 if all daemons are current, 3 if some run an old binary, 1 on an error."
+)]
+struct Arguments {
+    /// Only list the daemons that run an old binary
+    #[arg(long, conflicts_with = "bricks")]
+    check: bool,
+    /// Also restart replicated bricks, one by one, waiting for heals; use it on one server at a time
+    #[arg(long)]
+    bricks: bool,
+    /// Print {"daemons": [{"name", "pid", "upgraded", "reason", "action"}]}
+    #[arg(long)]
+    json: bool,
+}
+
+/// What became of a daemon that was outdated.
+#[derive(Serialize)]
+struct Outcome {
+    name: String,
+    pid: u32,
+    upgraded: bool,
+    reason: Option<String>,
+    action: Option<&'static str>,
+}
+
+/// The command line, for the manual page and completions.
+pub fn command_line() -> clap::Command {
+    Arguments::command()
+}
+
+/// The personality `upgrade`.
+pub fn main(args: Vec<OsString>) -> ExitCode {
+    crate::run(args, run)
+}
+
+fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+    require_root()?;
+    let mut outcomes = Vec::new();
+    for daemon in daemons::running()?.iter().filter(|daemon| daemon.is_outdated) {
+        let error = if arguments.check { None } else { upgrade(daemon, arguments.bricks).err() };
+        let outcome = Outcome {
+            name: daemon.kind.to_string(),
+            pid: daemon.pid,
+            upgraded: !arguments.check && error.is_none(),
+            action: error.is_some().then(|| manual_action(&daemon.kind, arguments.bricks)),
+            reason: error.map(|error| format!("{error:#}")),
+        };
+        if !arguments.json {
+            println!("{}: {}", if outcome.upgraded { "upgraded" } else { "not upgraded" }, outcome.name);
+            if let (Some(reason), Some(action)) = (&outcome.reason, outcome.action) {
+                println!("  why:   {reason}\n  to do: {action}");
+            }
+        }
+        outcomes.push(outcome);
+    }
+    if arguments.json {
+        println!("{}", serde_json::json!({ "daemons": outcomes }));
+    } else if outcomes.is_empty() {
+        println!("No daemon runs an old binary.");
+    }
+    Ok(ExitCode::from(if outcomes.iter().all(|outcome| outcome.upgraded) { 0 } else { OUTDATED }))
+}
+
+/// Returns when a successor runs; the error says why there is none.
+fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
+    match &daemon.kind {
+        // A self-heal daemon has gone with glusterd.
+        _ if !daemon.is_running() => {}
+        Kind::Drbd => {
+            mirror::check_restart()?;
+            hand_over(&["drbd", "upgrade"])?;
+            daemon.await_exit()?;
+            // The successor answers once it has taken all devices over.
+            mirror::status()?;
+        }
+        Kind::Gfs2(device) => hand_over(&["gfs2", "upgrade", device])?,
+        Kind::GlusterMount(point) => hand_over(&["mount.glusterfs", "--upgrade", &point.to_string_lossy()])?,
+        Kind::Glusterd | Kind::SelfHeal => {
+            let glusterd = daemons::running()?.into_iter().find(|other| other.kind == Kind::Glusterd);
+            let unit = glusterd.and_then(|glusterd| glusterd.service());
+            let unit = unit.context("glusterd does not run as a systemd service")?;
+            daemons::terminate(|other| other.kind == Kind::SelfHeal && other.is_outdated)?;
+            systemctl(&["restart", &unit])?;
+        }
+        Kind::Monitor(_) => {
+            systemctl(&["restart", &daemon.service().context("it is not a systemd service")?])?;
+        }
+        Kind::Brick(_) if with_bricks => brick::restart(daemon.pid)?,
+        Kind::Brick(_) => bail!("its replicas on other servers must stay up while it restarts"),
+        Kind::Rebalance => bail!("it is moving files"),
+        Kind::Cluster => bail!("a restart stops this node's resources and gives up its locks"),
+        Kind::Witness => bail!("a node that depends on its vote would lose quorum"),
+    }
+    daemon.await_exit()?;
+    retry(|| {
+        let is_successor = |other: &Daemon| other.kind == daemon.kind && !other.is_outdated;
+        ensure!(
+            daemons::running()?.iter().any(is_successor),
+            "it has ended and has no successor: see its log"
+        );
+        Ok(())
+    })
+}
+
+/// Runs a product's own upgrade command. A hung mount must not hang dpkg.
+fn hand_over(words: &[&str]) -> anyhow::Result<()> {
+    check_kernel(&rustix::system::uname().release().to_string_lossy())?;
+    let (seconds, program) = (TIMEOUT.as_secs().to_string(), std::env::current_exe()?);
+    output("timeout", &[&[&seconds, &*program.to_string_lossy()], words].concat()).map(drop)
+}
+
+fn check_kernel(release: &str) -> anyhow::Result<()> {
+    let version = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
+    let [major, minor] = LINUX_MIN;
+    ensure!(version.ge(LINUX_MIN), "a live upgrade needs Linux {major}.{minor}, and this is {release}");
+    Ok(())
+}
+
+fn manual_action(kind: &Kind, with_bricks: bool) -> &'static str {
+    match kind {
+        Kind::Drbd | Kind::Cluster => "reboot this node when convenient, one node at a time",
+        Kind::Gfs2(_) | Kind::GlusterMount(_) => "unmount it and mount it again when convenient",
+        Kind::Brick(_) if with_bricks => {
+            "try again later, or accept client errors: `gluster adopt BRICK force`"
+        }
+        Kind::Brick(_) => "run `lockstep upgrade --bricks`, on one server at a time",
+        Kind::SelfHeal => "kill it, then restart glusterd",
+        Kind::Glusterd | Kind::Monitor(_) => "restart it",
+        Kind::Rebalance => "nothing: it ends with its task",
+        Kind::Witness => "run `systemctl restart lockstep-witness` while all nodes are up",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_kernel;
+
+    #[test]
+    fn kernels_that_cannot_resend_are_refused() {
+        for (release, works) in [
+            ("6.1.0-37-amd64", false),
+            ("5.15.0", false),
+            ("6.9", true),
+            ("6.12.38+deb13", true),
+            ("7.0-rc1", true),
+        ] {
+            assert_eq!(check_kernel(release).is_ok(), works, "{release}");
+        }
+    }
+}

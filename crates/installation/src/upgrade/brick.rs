@@ -1,0 +1,98 @@
+//! Restarting a brick while its replicas serve the clients.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use gluster_engine::admin::{Answer, Maker, Place, ProcessStatus, Request, Role, control_socket};
+use gluster_engine::options;
+use gluster_engine::pool::{State, Volume};
+use gluster_format::management::GLUSTERD_SOCKET;
+
+use crate::system::{self, retry};
+
+/// A client that is not back after this long has unmounted.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+fn ask(request: &Request) -> anyhow::Result<Answer> {
+    match system::ask(&control_socket(Path::new(GLUSTERD_SOCKET)), request)? {
+        Answer::Refused(refusal) => bail!("{refusal}"),
+        answer => Ok(answer),
+    }
+}
+
+fn processes(volume: &Volume) -> anyhow::Result<Vec<ProcessStatus>> {
+    match ask(&Request::Status { volume: volume.name.clone(), in_depth: true })? {
+        Answer::Status(processes) => Ok(processes),
+        _ => bail!("glusterd does not report the state of {}", volume.name),
+    }
+}
+
+/// The volume and index of the brick that a process of this server serves, and its number of clients.
+fn find(pid: u32) -> anyhow::Result<(Volume, usize, usize)> {
+    let Answer::Volumes(volumes) = ask(&Request::Volumes)? else { bail!("glusterd does not list volumes") };
+    // Another server may use the same process id; `--server-id` tells them apart.
+    let arguments = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
+    let is_it =
+        |other: &ProcessStatus| other.pid == Some(pid) && arguments.contains(&other.server.to_string());
+    for volume in volumes.into_iter().filter(|volume| volume.state == State::Started) {
+        if let Some(process) = processes(&volume)?.into_iter().find(is_it)
+            && let Some(index) =
+                volume.bricks.iter().position(|brick| process.role == Role::Brick(brick.into()))
+        {
+            return Ok((volume, index, process.clients.len()));
+        }
+    }
+    bail!("glusterd does not manage it")
+}
+
+/// Whether clients can write while the brick with this index is down (`afr_has_quorum`).
+fn is_dispensable(set: &[(String, String)], replicas: u32, index: usize) -> bool {
+    let needed = match options::value(set, "cluster.quorum-type") {
+        Some("fixed") => {
+            options::value(set, "cluster.quorum-count").and_then(|n| n.parse().ok()).unwrap_or(1)
+        }
+        // The first brick of a pair breaks the tie.
+        Some("auto") if replicas == 2 && index.is_multiple_of(2) => 2,
+        _ => 1,
+    };
+    replicas > needed
+}
+
+/// Returns when the new process has its clients back and has been healed, so that a replica may go next.
+pub fn restart(pid: u32) -> anyhow::Result<()> {
+    let (volume, index, clients) = find(pid)?;
+    let brick = Place::from(&volume.bricks[index]);
+    ensure!(is_dispensable(&volume.options, volume.replicas, index), "clients cannot write without {brick}");
+    // glusterd refuses while a replica is down or waits to be healed from this brick.
+    retry(|| ask(&Request::Exchange { brick: brick.clone(), maker: Maker::Lockstep, force: false }))?;
+    let (role, restarted) = (Role::Brick(brick), Instant::now());
+    retry(|| {
+        let processes = processes(&volume)?;
+        let is_back =
+            processes.iter().any(|process| process.role == role && process.clients.len() >= clients);
+        ensure!(is_back || restarted.elapsed() > RECONNECT_TIMEOUT, "clients have not reconnected");
+        let pending: usize = processes.iter().filter_map(|process| process.noted).sum();
+        ensure!(pending == 0, "`gluster volume heal {} info` has {pending} entries", volume.name);
+        Ok(())
+    })
+    .context("it has restarted but is not in sync yet")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_dispensable;
+
+    #[test]
+    fn a_brick_that_quorum_needs_is_not_restarted() {
+        let quorum = |kind: &str| {
+            [("cluster.quorum-type".to_owned(), kind.to_owned()), ("cluster.quorum-count".into(), "2".into())]
+        };
+        assert!(!is_dispensable(&[], 1, 0));
+        assert!(is_dispensable(&[], 2, 0));
+        assert!(!is_dispensable(&quorum("auto"), 2, 2));
+        assert!(is_dispensable(&quorum("auto"), 2, 3));
+        assert!(!is_dispensable(&quorum("fixed"), 2, 1));
+        assert!(is_dispensable(&quorum("fixed"), 3, 0));
+    }
+}
