@@ -1,11 +1,13 @@
 //! The project's one front door.
 
 mod bench;
+mod deb;
 mod demo;
 mod install;
 mod packages;
 mod process;
 mod setup;
+mod staging;
 mod suite;
 mod tidy;
 mod tools;
@@ -17,7 +19,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use crate::workspace::Workspace;
+use crate::workspace::{Profile, Workspace};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", version, about, disable_help_subcommand = true)]
@@ -143,7 +145,29 @@ enum Command {
         /// Where: /usr/local, or a staging directory
         #[arg(long, value_name = "DIR")]
         prefix: PathBuf,
+        #[command(flatten)]
+        binary: Binary,
     },
+    /// The Debian package, made with cargo-deb
+    Package {
+        #[command(flatten)]
+        options: deb::Options,
+        #[command(flatten)]
+        binary: Binary,
+    },
+}
+
+#[derive(clap::Args)]
+struct Binary {
+    /// Take this lockstep instead of making a release build
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+}
+
+impl Binary {
+    fn path(self, workspace: &Workspace) -> anyhow::Result<PathBuf> {
+        self.binary.map_or_else(|| Ok(workspace.build(&["lockstep"], Profile::Release)?.join("lockstep")), Ok)
+    }
 }
 
 fn main() -> ExitCode {
@@ -182,6 +206,7 @@ fn run(command: Command) -> anyhow::Result<bool> {
         Command::Bench { name, json, quick, limit_mbit, .. } => {
             bench::run(&workspace, &name, json.as_deref(), quick, limit_mbit)
         }
-        Command::Install { prefix } => install::run(&workspace, &prefix),
+        Command::Install { prefix, binary } => install::run(&workspace, &binary.path(&workspace)?, &prefix),
+        Command::Package { options, binary } => deb::run(&workspace, &binary.path(&workspace)?, &options),
     }
 }

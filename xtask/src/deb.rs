@@ -1,0 +1,107 @@
+//! `cargo xtask package`: lays the installation's files out as Debian wants them, and has cargo-deb archive them.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+
+use crate::process;
+use crate::staging::{self, BINARY, Content};
+use crate::workspace::Workspace;
+
+/// Where `assets` of crates/lockstep/Cargo.toml looks, below the target directory.
+const STAGE: &str = "release/run `cargo xtask package` instead";
+
+/// The products of `lockstep links`, and a part of the name of each of their files.
+const PRODUCTS: &[(&str, &[&str])] = &[
+    ("drbd", &["drbd"]),
+    ("gfs2", &["gfs2"]),
+    ("gluster", &["gluster", "glfs"]),
+    ("cluster", &["corosync", "cman", "dlm", "crm", "cib", "fence"]),
+    ("lab", &["nova"]),
+];
+
+/// Files of the repository that only the package has, and their places.
+const COPIED: &[(&str, &str)] = &[
+    ("CHANGELOG.md", "usr/share/doc/lockstep/changelog"),
+    ("crates/lockstep/debian/needrestart.conf", "etc/needrestart/conf.d/lockstep.conf"),
+    ("crates/lockstep/debian/lintian-overrides", "usr/share/lintian/overrides/lockstep"),
+    ("crates/logging/lockstep.logrotate", "etc/logrotate.d/00-lockstep"),
+];
+
+/// How the package is made.
+#[derive(clap::Args)]
+pub struct Options {
+    /// The file or directory to write [default: target/debian/]
+    #[arg(long, value_name = "PATH")]
+    output: Option<PathBuf>,
+    /// The Debian revision, after the version
+    #[arg(long, default_value = "1")]
+    revision: String,
+    /// Compress quickly instead of well
+    #[arg(long)]
+    fast: bool,
+}
+
+/// Packages `binary`; cargo-deb prints the package's path.
+pub fn run(workspace: &Workspace, binary: &Path, options: &Options) -> anyhow::Result<bool> {
+    let (has_cargo_deb, _) = process::output(process::cargo(workspace.root()).args(["deb", "--version"]))?;
+    ensure!(has_cargo_deb, "cargo-deb is missing: `cargo xtask setup package` installs it");
+    let target = tempfile::tempdir()?;
+    stage(workspace.root(), binary, &target.path().join(STAGE), changelog(workspace, &options.revision)?)?;
+    let default = workspace.metadata.target_directory.as_std_path().join("debian/");
+    let mut cargo = process::cargo(workspace.root());
+    cargo.env("CARGO_TARGET_DIR", target.path());
+    cargo.args(["deb", "--locked", "--package", "lockstep", "--no-build", "--no-strip", "--compress-system"]);
+    cargo.args(["--deb-revision", &options.revision, "--output"]);
+    cargo.arg(std::path::absolute(options.output.as_ref().unwrap_or(&default))?);
+    if options.fast {
+        cargo.args(["--fast", "--compress-type", "gzip"]);
+    }
+    process::succeeds(&mut cargo)
+}
+
+fn stage(repository: &Path, binary: &Path, root: &Path, changelog: String) -> anyhow::Result<()> {
+    let usr = root.join("usr");
+    let doc = usr.join("share/doc/lockstep");
+    Content::text(changelog).write(&doc, Path::new("changelog.Debian"))?;
+    let mut compressed = vec![doc.join("changelog"), doc.join("changelog.Debian")];
+    for (path, content) in staging::files(repository, binary, Path::new("/usr"))? {
+        let place = place(&path)?;
+        content.write(&usr, &place)?;
+        if path.starts_with("share/man") {
+            compressed.push(usr.join(place));
+        }
+    }
+    for (source, target) in COPIED {
+        Content::copy(&repository.join(source))?.write(root, Path::new(target))?;
+    }
+    process::run(Command::new("gzip").args(["--best", "--no-name"]).args(compressed))?;
+    process::run(Command::new("strip").arg("--remove-section=.comment").arg(usr.join(BINARY)))
+}
+
+/// A file's place below /usr. Whatever lacks our name could be another package's, and goes into its product's directory.
+fn place(path: &Path) -> anyhow::Result<PathBuf> {
+    let text = path.to_string_lossy();
+    if text.contains("lockstep") {
+        // Debian's zsh reads site-functions only in /usr/local.
+        return Ok(text.replace("zsh/site-functions", "zsh/vendor-completions").into());
+    }
+    let (product, _) = PRODUCTS
+        .iter()
+        .find(|(_, parts)| parts.iter().any(|part| text.contains(part)))
+        .with_context(|| format!("{text} belongs to no product: add it to PRODUCTS in {}", file!()))?;
+    Ok(Path::new("lib/lockstep").join(product).join(path))
+}
+
+/// The Debian changelog: one entry that refers to ours.
+fn changelog(workspace: &Workspace, revision: &str) -> anyhow::Result<String> {
+    let package = workspace.member("lockstep").context("the workspace has no crate `lockstep`")?;
+    let maintainer = package.metadata["deb"]["maintainer"].as_str().context("lockstep has no maintainer")?;
+    let mut date = Command::new("date");
+    date.args(["--rfc-email", "--reference"]).arg(workspace.root().join("CHANGELOG.md"));
+    let (version, (_, date)) = (&package.version, process::output(&mut date)?);
+    Ok(format!(
+        "lockstep ({version}-{revision}) unstable; urgency=medium\n\n  * See changelog.gz.\n\n -- {maintainer}  {date}"
+    ))
+}

@@ -1,0 +1,80 @@
+//! GFS2 on a dual-primary mirror in a cluster: `alpha` mounts it from fstab, `bravo` by hand.
+
+use crate::site::{EXAMPLES, INSTALL, Site};
+
+const BY_HAND: &str = "mount -t gfs2 /dev/drbd0 /srv/shared";
+
+/// Makes the cluster mount a GFS2 of its own on alpha's second disk, and keep it busy.
+const MANAGED: &str = "mkfs.gfs2 -O -K -J 8 -p lock_nolock /dev/xvdc; mkdir /srv/managed
+    crm configure << END
+primitive fs ocf:lockstep:Filesystem params device=/dev/xvdc directory=/srv/managed fstype=gfs2
+primitive user ocf:lockstep:anything params binfile=/usr/bin/flock cmdline_options='-F /srv/managed/lock sleep 1d'
+group managed fs user
+location not-on-bravo managed -inf: bravo
+END";
+
+#[test]
+fn a_shared_file_system_survives_upgrade_and_reboots() {
+    if !testing_lab::can_run("a_shared_file_system_survives_upgrade_and_reboots") {
+        return;
+    }
+    let site = Site::boot("deb-cluster", &["alpha", "bravo"], &["xvdb", "xvdc"]);
+    let (alpha, bravo) = (site.server("alpha"), site.server("bravo"));
+    set_up(&site);
+    alpha.start_writers("shared");
+    bravo.start_writers("shared");
+
+    let told = [
+        "r0 has two primaries",
+        "not upgraded: GFS2 on /dev/drbd0",
+        "not upgraded: cluster daemon",
+        "to do:",
+    ];
+    alpha.expect(INSTALL, 0, &told);
+    alpha.writers_progress("shared");
+    // The old cluster daemon still runs its agents, although its file is gone.
+    alpha.run(MANAGED);
+    alpha.wait("crm status; test -e /srv/managed/lock");
+    // So does an agent that has to start the DRBD daemon without systemd.
+    alpha.run(
+        "export LOCKSTEP_RUN=/run/other; old=/proc/$(systemctl show --value -p MainPID corosync)/exe
+        $old drbdsetup new-resource r; drbdsetup down r; lockstep drbd stop",
+    );
+
+    // The fence device cannot be reached: if a node left uncleanly, the other's writer would block.
+    let order = [
+        ("unmounted /srv/shared", "Stopping corosync.service"),
+        ("unmounted /srv/shared", "Stopping drbd.service"),
+    ];
+    bravo.reboot(&order);
+    alpha.writers_progress("shared");
+    bravo.await_mirrors();
+    bravo.run(BY_HAND);
+    bravo.nothing_is_lost("shared");
+
+    bravo.start_writers("shared");
+    alpha.reboot(&[
+        ("Stopped lockstep-mounts.service", "Stopping corosync.service"),
+        ("Stopping corosync.service", "srv-managed.mount: Deactivated"),
+    ]);
+    bravo.writers_progress("shared");
+    alpha.nothing_is_lost("shared");
+    assert_eq!(alpha.outdated(), "");
+}
+
+fn set_up(site: &Site) {
+    site.all(&format!(
+        "{INSTALL}; lockstep links enable drbd gfs2 cluster
+        cp -r {EXAMPLES}/gfs2/etc/{{drbd*,hosts,corosync,crm.conf}} /etc; mkdir /srv/shared
+        rm -rf /var/lib/pacemaker /etc/corosync/authkey; (umask 077; seq 100 > /etc/corosync/authkey)
+        systemctl enable --now corosync"
+    ));
+    site.create_mirrors();
+    let (alpha, bravo) = (site.server("alpha"), site.server("bravo"));
+    alpha.wait("crm configure load update /etc/crm.conf");
+    alpha.run(&format!(
+        "systemctl enable --now drbd; mkfs.gfs2 -O -K -J 8 -p lock_dlm -t shared:data -j 2 /dev/drbd0
+        cp {EXAMPLES}/gfs2/etc/fstab /etc; systemctl daemon-reload; systemctl start srv-shared.mount"
+    ));
+    bravo.run(&format!("systemctl enable --now drbd; {BY_HAND}"));
+}

@@ -1,0 +1,6 @@
+//! The Debian package of the binary under test, in lab servers that systemd runs.
+
+mod cluster;
+mod originals;
+mod site;
+mod standalone;

@@ -1,0 +1,94 @@
+//! Beside Debian's drbd-utils, glusterfs, gfs2-utils, corosync and pacemaker.
+
+use std::collections::BTreeSet;
+
+use crate::site::{EXAMPLES, INSTALL, Server, Site};
+
+/// Makes a package of the installed glusterfs-client, which owns the one file that has to be diverted.
+const REPACK: &str = "mkdir -p /tmp/client/DEBIAN; cd /tmp/client
+    dpkg --status glusterfs-client | grep -E '^(Package|Version|Architecture|Maintainer|Description):' > DEBIAN/control
+    for f in $(dpkg --listfiles glusterfs-client); do if [ -f $f ]; then mkdir -p .${f%/*}; cp -a $f .$f; fi; done
+    dpkg-deb -Znone --build . /root/client.deb";
+
+#[test]
+fn the_package_leaves_the_originals_alone_and_goes_without_a_trace() {
+    if !testing_lab::can_run("the_package_leaves_the_originals_alone_and_goes_without_a_trace") {
+        return;
+    }
+    let site = Site::boot("deb-originals", &["alpha"], &[]);
+    let alpha = site.server("alpha");
+    alpha.run(REPACK);
+    alpha.run(
+        "systemctl start glusterd; gluster volume create v alpha:/run/brick force; gluster volume start v",
+    );
+    let originals = "pidof glusterd glusterfsd; which drbdadm gluster mkfs.gfs2 crm_mon mount.glusterfs
+        systemctl cat drbd glusterd corosync";
+    let (files_before, originals_before) = (files(&alpha), alpha.run(originals));
+
+    alpha.expect(INSTALL, 0, &["lockstep links enable"]);
+    assert_eq!(alpha.run(originals), originals_before);
+    contents(&alpha);
+    refusals(&alpha);
+    links(&alpha);
+
+    alpha.run("systemctl enable drbd lockstep-witness; dpkg --purge lockstep");
+    let files_after = files(&alpha);
+    let changed = Vec::from_iter(files_before.symmetric_difference(&files_after));
+    assert!(changed.is_empty(), "{changed:#?}");
+    assert_eq!(alpha.run("dpkg --verify glusterfs-client; dpkg-divert --list lockstep"), "");
+}
+
+/// Path, type and link target of everything in the directories that the package or its links touch.
+fn files(server: &Server<'_>) -> BTreeSet<String> {
+    let list = "shopt -s nullglob
+        find /etc /usr/{bin,sbin,local/{bin,sbin,share},lib/{ocf,systemd,udev,sysusers.d}} /usr/{lib,share,share/doc}/locks* \
+            /usr/local/lib/systemd /usr/share/{man/man?,bash-completion} /var/lib/lockstep \
+            -not -path '/etc/rc?.d/*' -not -name '*.wants' -printf '%p %y %l\\n'";
+    server.run(list).lines().map(str::to_owned).collect()
+}
+
+fn contents(server: &Server<'_>) {
+    let listed =
+        server.run("for f in $(dpkg --listfiles lockstep); do test -d $f || { test -s $f; echo $f; }; done");
+    // So it collides with no package, installed here or not.
+    assert_eq!(listed.lines().find(|path| !path.contains("lockstep")), None);
+    for path in [
+        "/usr/share/man/man1/lockstep.1.gz",
+        "/usr/share/zsh/vendor-completions/_lockstep",
+        "/etc/logrotate.d/00-lockstep",
+        "/usr/lib/lockstep/drbd/share/bash-completion/completions/drbdadm",
+    ] {
+        assert!(listed.lines().any(|line| line == path), "no {path}");
+    }
+    server.run("getent group lockstep-view lockstep-operate lockstep-admin; test -d /etc/lockstep/hooks.d");
+    server.expect("/usr/lib/ocf/resource.d/lockstep/drbd meta-data", 0, &["<resource-agent"]);
+    server.run(&format!("for root in {EXAMPLES}/*/; do lockstep lint $root; done"));
+}
+
+fn refusals(server: &Server<'_>) {
+    server.expect("lockstep links enable drdb", 1, &["no product `drdb`", "drbd"]);
+    server.expect("touch /usr/local/sbin/tunegfs2; lockstep links enable all", 1, &["tunegfs2 exists"]);
+    server.run("rm /usr/local/sbin/tunegfs2; test ! -e /usr/local/sbin/drbdadm");
+}
+
+fn links(server: &Server<'_>) {
+    let are_ours = "for p in drbdadm gluster mkfs.gfs2 crm nova /sbin/mount.{gfs2,glusterfs}; do
+            test $(which $p) -ef /usr/bin/lockstep
+        done";
+    server.run(&format!(
+        "lockstep links enable all; {are_ours}; test -s /usr/local/share/man/man8/drbdadm.8.gz"
+    ));
+    let verify = "systemd-analyze verify --man=no $(dpkg --listfiles lockstep | grep -o '[^/]*[.]service$')";
+    assert_eq!(server.run(&format!("{verify} 2>&1")), "");
+    server.expect("lockstep links", 0, &["drbd     enabled"]);
+    // The other order: the original is installed second.
+    server.run(&format!(
+        "dpkg --remove --force-depends glusterfs-client; dpkg --install /root/client.deb; {are_ours}"
+    ));
+
+    let brick = "cat /proc/$(cat /run/gluster/vols/v/*.pid)/cmdline";
+    let before = server.run(brick);
+    server.run("systemctl restart glusterd; test /proc/$(< /run/glusterd.pid)/exe -ef /usr/bin/lockstep");
+    assert_eq!(server.run(brick), before, "the original's brick survives the takeover");
+    server.expect("lockstep links disable gluster", 1, &["systemctl stop glusterd.service"]);
+}

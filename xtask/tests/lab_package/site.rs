@@ -1,0 +1,166 @@
+//! Servers that have the originals and the package file, and none of the lab's links and units of Lockstep.
+
+use std::fs::File;
+use std::process::Command;
+use std::time::Duration;
+
+use testing_lab::{TestLab, program};
+
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// Where the package has them.
+pub const EXAMPLES: &str = "/usr/share/doc/lockstep/examples";
+
+/// Installing over the same version runs the scripts of an upgrade, and replaces the binary by another file.
+pub const INSTALL: &str = "dpkg --install /root/lockstep.deb";
+
+/// A command that runs `script` in a strict bash. The lab's own `lockstep` comes first in PATH, so a function hides it.
+fn bash(script: &str) -> String {
+    let script = script.replace('\'', r"'\''");
+    format!("bash -eo pipefail -c 'lockstep() {{ /usr/bin/lockstep \"$@\"; }}\n{script}'")
+}
+
+pub struct Site {
+    lab: TestLab,
+    names: &'static [&'static str],
+}
+
+impl Site {
+    /// Servers from 10.0.0.2 on, each with empty disks of these names.
+    pub fn boot(test: &str, names: &'static [&'static str], disks: &[&str]) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let deb = directory.path().join("lockstep.deb");
+        let mut xtask = Command::new(env!("CARGO_BIN_EXE_xtask"));
+        xtask.args(["package", "--fast", "--binary"]).arg(program()).arg("--output").arg(&deb);
+        assert!(xtask.status().unwrap().success());
+        let lab = TestLab::new(test);
+        lab.nova(&["network-create", "net", "10.0.0.0/24"]);
+        let writer = concat!("/root/writer.py=", env!("CARGO_MANIFEST_DIR"), "/tests/lab_package/writer.py");
+        for name in names {
+            let boot = "boot --image Originals --flavor 4 --no-public --no-service-net --nic net-id=net";
+            lab.nova(&Vec::from_iter(boot.split(' ').chain(["--file", writer, name])));
+            let mut upload = lab.command("nova", &["ssh", name, "cat > /root/lockstep.deb"]);
+            assert!(upload.stdin(File::open(&deb).unwrap()).status().unwrap().success());
+            for disk in disks {
+                let volume = format!("{name}-{disk}");
+                lab.nova(&["volume-create", "--display-name", &volume, "1"]);
+                lab.nova(&["volume-attach", name, &volume, &format!("/dev/{disk}")]);
+            }
+        }
+        let site = Self { lab, names };
+        // The lab would unmount what the package's units forget. Indexing manual pages takes long.
+        site.all("systemctl mask --quiet lab-unmount; rm -f /var/lib/man-db/auto-update /etc/drbd.d/*.res");
+        site
+    }
+
+    pub fn server(&self, name: &'static str) -> Server<'_> {
+        Server { lab: &self.lab, name }
+    }
+
+    /// Runs a script on all servers at once: some commands wait for the peer.
+    pub fn all(&self, script: &str) {
+        std::thread::scope(|scope| {
+            for name in self.names {
+                scope.spawn(|| self.server(name).run(script));
+            }
+        });
+    }
+
+    /// Brings the configured mirrors up, in sync.
+    pub fn create_mirrors(&self) {
+        self.all("drbdadm create-md --force all; drbdadm up all; drbdadm wait-connect all");
+        self.server("alpha").run("drbdadm new-current-uuid --clear-bitmap all");
+        self.server("bravo").await_mirrors();
+    }
+}
+
+pub struct Server<'a> {
+    lab: &'a TestLab,
+    name: &'static str,
+}
+
+impl Server<'_> {
+    /// Runs a script, every command of which must succeed.
+    #[track_caller]
+    pub fn run(&self, script: &str) -> String {
+        self.lab.inside(self.name, &bash(script))
+    }
+
+    /// Runs a script that must end with this status and print all these texts.
+    #[track_caller]
+    pub fn expect(&self, script: &str, status: i32, texts: &[&str]) {
+        let said = self.lab.refused(self.name, &bash(script), status);
+        println!("{}# {script}\n{said}", self.name);
+        for text in texts {
+            assert!(said.contains(text), "no {text:?} in\n{said}");
+        }
+    }
+
+    /// Repeats a script until it succeeds.
+    #[track_caller]
+    pub fn wait(&self, script: &str) {
+        self.lab.within(PATIENCE, self.name, &bash(script));
+    }
+
+    #[track_caller]
+    pub fn await_mirrors(&self) {
+        self.wait("lockstep proc drbd; test \"$(drbdadm dstate all | sort -u)\" = UpToDate/UpToDate");
+    }
+
+    /// Starts a writer in each of these directories of /srv, as a service that declares no order.
+    #[track_caller]
+    pub fn start_writers(&self, mounts: &str) {
+        self.run(&format!(
+            "for m in {mounts}; do
+                mountpoint /srv/$m; echo 0 > /root/$m.count
+                systemd-run --unit writer-$m python3 -S /root/writer.py /srv/$m/$HOSTNAME-$m /root/$m.count
+            done"
+        ));
+        self.writers_progress(mounts);
+    }
+
+    /// Each writer gets past another fsync(2), so none has seen an error.
+    #[track_caller]
+    pub fn writers_progress(&self, mounts: &str) {
+        self.run(&format!("for m in {mounts}; do cp /root/$m.count /root/$m.seen; done"));
+        self.wait(&format!(
+            "for m in {mounts}; do
+                (( $(< /root/$m.count) > $(< /root/$m.seen) + 6 )) || {{ journalctl -u writer-$m; false; }}
+            done"
+        ));
+    }
+
+    /// The files have exactly the lines that the writers, which have ended, wrote.
+    #[track_caller]
+    pub fn nothing_is_lost(&self, mounts: &str) {
+        self.run(&format!(
+            "for m in {mounts}; do seq $(< /root/$m.count) | cmp - /srv/$m/$HOSTNAME-$m; done"
+        ));
+    }
+
+    /// The command lines of Lockstep's processes that do not run the installed file, by inode; without holders.
+    pub fn outdated(&self) -> String {
+        self.run(
+            "for p in /proc/[0-9]*; do
+                if [[ $(readlink $p/exe) = */lockstep* && ! $p/exe -ef /usr/bin/lockstep ]]; then xargs -0 < $p/cmdline; fi
+            done | sed -E '/drbd daemon|--holder|--daemon/d'",
+        )
+    }
+
+    /// Reboots, and checks that the shutdown had no failure or time-out and that it logged each pair in order.
+    #[track_caller]
+    pub fn reboot(&self, order: &[(&str, &str)]) {
+        self.lab.nova(&["reboot", self.name]);
+        let log = self.run("journalctl --boot -1 --output cat");
+        println!("{log}");
+        for bad in ["timed out", ".service: Failed", "ordering cycle", "Traceback", "but in use", "has locks"]
+        {
+            assert!(!log.contains(bad), "the journal has {bad:?}");
+        }
+        let at = |text: &str| log.rfind(text).unwrap_or_else(|| panic!("the journal has no {text:?}"));
+        for (earlier, later) in order {
+            assert!(at(earlier) < at(later), "{earlier:?} came after {later:?}");
+        }
+        self.run("timeout 90 systemctl is-system-running --wait || { journalctl --boot; false; }");
+    }
+}

@@ -1,0 +1,90 @@
+//! Without a cluster manager: ext4 and GFS2 on mirrors, and a GlusterFS volume that its own server mounts.
+
+use crate::site::{EXAMPLES, INSTALL, Server, Site};
+
+/// `mirror` and `gluster` are in fstab; [`BY_HAND`] mounts the others.
+const MOUNTS: &str = "mirror gluster gfs2 single";
+
+/// The volume `single` has one brick, so no replica can hide that it has stopped too early.
+const BY_HAND: &str = "mount -t gfs2 /dev/drbd1 /srv/gfs2; mount -t glusterfs alpha:/single /srv/single";
+
+#[test]
+fn mounts_survive_upgrade_and_reboot_and_block_removal() {
+    if !testing_lab::can_run("mounts_survive_upgrade_and_reboot_and_block_removal") {
+        return;
+    }
+    let site = Site::boot("deb-standalone", &["alpha", "bravo"], &["xvdb", "xvdc", "xvdd"]);
+    let alpha = site.server("alpha");
+    set_up(&site);
+    alpha.start_writers(MOUNTS);
+    upgrade(&alpha);
+
+    alpha.expect(
+        "dpkg --remove lockstep",
+        1,
+        &["nothing was stopped", "/srv/mirror", "/srv/gfs2", "/srv/gluster"],
+    );
+    alpha.writers_progress(MOUNTS);
+
+    alpha.run("cd /srv; mkdir loop bind; mkfs.ext4 -q gfs2/image 4M; mount gfs2/image loop; mount --bind single bind");
+    // A lab server has no network manager to start this target.
+    alpha.run("systemd-run --remain-after-exit --property Wants=network.target true");
+    alpha.reboot(&[
+        ("unmounted /srv/loop", "unmounted /srv/gfs2"),
+        ("unmounted /srv/gfs2", "Stopping drbd.service"),
+        ("Stopped lockstep-mounts.service", "Stopping glusterd.service"),
+        ("Stopped lockstep-bricks.service", "Stopped target network.target"),
+        ("Stopped lockstep-bricks.service", "Unmounted bricks.mount"),
+    ]);
+    alpha.run(BY_HAND);
+    alpha.nothing_is_lost(MOUNTS);
+    remove(&alpha);
+}
+
+fn set_up(site: &Site) {
+    site.all(&format!(
+        "{INSTALL}; lockstep links enable drbd gfs2 gluster
+        cp -r {EXAMPLES}/mirror/etc/{{drbd*,hosts}} /etc
+        sed 's/r0/r1/; s/drbd0/drbd1/; s/xvdb/xvdc/; s/7788/7789/' /etc/drbd.d/r0.res > /etc/drbd.d/r1.res
+        mkfs.ext4 -q -J size=4 /dev/xvdd 200M; mkdir /bricks; mount /dev/xvdd /bricks
+        systemctl enable --now glusterd"
+    ));
+    site.create_mirrors();
+    site.server("alpha").run(&format!(
+        "systemctl enable --now drbd
+        mkfs.ext4 -q /dev/drbd0 32M; mkfs.gfs2 -O -K -J 8 -p lock_nolock /dev/drbd1
+        gluster peer probe bravo
+        gluster --mode=script volume create data replica 2 {{alpha,bravo}}:/bricks/data; gluster volume start data
+        gluster volume create single alpha:/bricks/single; gluster volume start single
+        cat {EXAMPLES}/{{mirror,gluster}}/etc/fstab > /etc/fstab; systemctl daemon-reload
+        cd /srv; mkdir {MOUNTS}; systemctl start srv-mirror.mount srv-gluster.mount; {BY_HAND}"
+    ));
+    // Lab servers have no udev, so the rule that fstab needs elsewhere is run by hand.
+    let rule = "udevadm test /sys/dev/block/$(mountpoint --devno /dev/drbd1)";
+    site.server("alpha").expect(&format!("{rule} 2>&1 | grep ^SYSTEMD"), 0, &["SYSTEMD_ALIAS=/dev/drbd1\n"]);
+}
+
+fn upgrade(alpha: &Server<'_>) {
+    alpha.expect(
+        INSTALL,
+        0,
+        &["\nupgraded: DRBD daemon", "not upgraded: brick data", "lockstep upgrade --bricks"],
+    );
+    alpha.writers_progress(MOUNTS);
+    alpha.expect("lockstep upgrade --bricks", 3, &["clients cannot write without alpha:/bricks/single"]);
+    alpha.writers_progress(MOUNTS);
+    let outdated = alpha.outdated();
+    assert!(outdated.lines().count() == 1 && outdated.contains("single.alpha"), "{outdated}");
+    alpha.expect("lockstep upgrade --check --json", 3, &["\"name\":\"brick single.alpha"]);
+    alpha.await_mirrors();
+}
+
+fn remove(alpha: &Server<'_>) {
+    let data =
+        "md5sum /etc/{fstab,drbd.conf,drbd.d/*} /var/lib/glusterd/vols/*/info /bricks/single/alpha-single";
+    let before = alpha.run(data);
+    alpha.run("lockstep stop mounts; dpkg --remove lockstep");
+    assert_eq!(alpha.run("pgrep -af '^(/usr/bin/lockstep|lockstep|gluster)' || test $? = 1"), "");
+    alpha.run("dpkg --purge lockstep; test ! -e /dev/drbd0; e2fsck -fn /dev/xvdb; fsck.gfs2 -n /dev/xvdc");
+    assert_eq!(alpha.run(data), before);
+}
