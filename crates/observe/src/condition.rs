@@ -70,10 +70,10 @@ codes! {
         "Run `drbdadm connect {resource}`.";
     MIRROR_SPLIT_BRAIN: Critical "mirror-split-brain"
         "Both nodes were Primary while disconnected, and no after-sb policy resolved it. The changes of one \
-         node must be discarded; back up what you need of them first."
-        "On the node whose changes you give up: unmount, `drbdadm disconnect {resource}`, `drbdadm \
-         secondary {resource}`, `drbdadm connect --discard-my-data {resource}`. On the other: `drbdadm \
-         connect {resource}`.";
+         node must be discarded; back up what you need of them first. If that node is not StandAlone, run \
+         `drbdadm disconnect` there before the steps below."
+        "On the node whose changes you give up: unmount, `drbdadm secondary {resource}`, `drbdadm connect \
+         --discard-my-data {resource}`. On the other, if it is StandAlone: `drbdadm connect {resource}`.";
     MIRROR_SYNCING: Warning "mirror-syncing"
         "A resync is running. Until it ends only the source has a usable copy."
         "Keep the source running; `drbdadm wait-sync {resource}` returns when it is done.";
@@ -146,6 +146,10 @@ codes! {
         "GFS2 met damage or a disk error, or the cluster went on without this node. Every operation fails."
         "Run `umount {name}` and mount it again. After damage, first unmount it on all nodes and run \
          `fsck.gfs2 {source}`.";
+    FILESYSTEM_BLOCKED: Critical "filesystem-blocked"
+        "A shared GFS2 may not write, because this node lacks quorum or its cluster daemon is gone. \
+         Programs that use it hang."
+        "Restore the cluster on this node; see `corosync-quorumtool`.";
     FILESYSTEM_FROZEN: Warning "filesystem-frozen"
         "The file system is frozen, so writers wait."
         "Run `lockstep gfs2 thaw {name}` on the node that froze it.";
@@ -171,6 +175,9 @@ codes! {
     VOLUME_STOPPED: Info "volume-stopped"
         "The volume is not started, so it cannot be mounted."
         "To serve it, run `gluster volume start {name}`.";
+    VOLUME_UNMONITORED: Unknown "volume-unmonitored"
+        "Some of the volume's daemons run here, but only glusterd knows about all of its bricks."
+        "Get glusterd running; see `systemctl status glusterd`.";
     VOLUME_BRICK_DOWN: Warning "volume-brick-down"
         "A brick's process is not running, or its server does not answer."
         "Check its server, its disk and its log, then run `gluster volume start {name} force`.";

@@ -14,6 +14,8 @@ mod journal;
 pub mod metric;
 mod model;
 mod server;
+#[cfg(test)]
+mod tests;
 pub mod text;
 
 pub use endpoint::Endpoint;

@@ -20,7 +20,7 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Reports in progress. Those of a hung daemon never end, and must not use up the socket's connections.
-const REPORTS_MAX: usize = 16;
+const REPORTS_MAX: usize = 8;
 
 static SHARED: OnceLock<Shared> = OnceLock::new();
 
