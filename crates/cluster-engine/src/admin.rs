@@ -50,6 +50,19 @@ pub struct Status {
     pub waits_for_all: bool,
 }
 
+impl Status {
+    /// The votes of the members, and the witness's if it has given them.
+    pub fn total_votes(&self) -> u32 {
+        let members = self.nodes.iter().filter(|node| node.is_member);
+        members.map(|node| node.votes).chain(self.witness_votes.filter(|_| self.has_witness)).sum()
+    }
+
+    /// The votes that suffice: one of two nodes may go on alone.
+    pub fn needed_votes(&self) -> u32 {
+        if self.two_node && self.witness_votes.is_none() { 1 } else { self.quorum }
+    }
+}
+
 /// A node as another one sees it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct NodeStatus {

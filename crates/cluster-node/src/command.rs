@@ -200,6 +200,7 @@ fn daemon(has_corosync: bool) -> Result<(), String> {
     let sockets = [cluster_conf::socket(), cluster_conf::resources_socket(), cluster_conf::locks_socket()];
     let [questions, orders, locking] = [bind(&sockets[0])?, bind(&sockets[1])?, bind(&sockets[2])?];
     let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(|why| why.to_string())?;
+    let _registration = observed(&node, &member, &locks);
     // Who asks from here on is answered.
     readiness::tell("READY=1");
     let (signalled, ends) = (signals.handle(), AtomicBool::new(false));
@@ -256,6 +257,17 @@ fn daemon(has_corosync: bool) -> Result<(), String> {
     });
     sockets.iter().for_each(|socket| drop(std::fs::remove_file(socket)));
     ran.map_err(|why| why.to_string())
+}
+
+/// Makes the daemon visible to `lockstep status`.
+fn observed(node: &Arc<Node>, member: &Arc<Member>, locks: &Arc<Locks>) -> observe::Registration {
+    let (node, member, locks) = (Arc::clone(node), Arc::clone(member), Arc::clone(locks));
+    let surveyor = Arc::clone(&member);
+    // Not waited for at the end: a coordinator that hangs would hold it up.
+    std::thread::spawn(move || surveyor.survey());
+    observe::serve(observe::Program::Cluster, "", move || {
+        [vec![node.report()], member.report(), locks.report()].concat()
+    })
 }
 
 fn bind(socket: &Path) -> Result<Server, String> {

@@ -4,6 +4,7 @@
 //! another thread.
 
 mod outgoing;
+mod report;
 mod wires;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -177,6 +178,7 @@ impl Locks {
         let parts = state.manager.parts();
         if parts != state.parts {
             state.parts = parts;
+            report::publish(&state.manager);
             self.changed.notify_all();
         }
     }
@@ -414,6 +416,7 @@ impl Locks {
             let unheard =
                 state.manager.unheard().filter(|node| !state.wires.contains_key(node)).collect::<Vec<_>>();
             unheard.into_iter().for_each(|node| self.call(&mut state, node));
+            report::publish(&state.manager);
             self.look(&mut state);
         }
     }

@@ -2,8 +2,9 @@
 
 mod corosync;
 mod fencing;
+mod report;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -80,6 +81,10 @@ struct State {
     seen: BTreeMap<u32, Seen>,
     /// For Corosync to pass on.
     unsaid: Vec<Beat>,
+    /// Lost nodes whose last fencing has failed.
+    unfenced: BTreeSet<u32>,
+    /// How often this node has turned one off.
+    fenced_count: u64,
 }
 
 impl Node {
@@ -111,6 +116,8 @@ impl Node {
             times_lost: 0,
             seen: BTreeMap::new(),
             unsaid: Vec::new(),
+            unfenced: BTreeSet::new(),
+            fenced_count: 0,
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
         let (is_silent, devices) = (AtomicBool::new(false), Mutex::default());
@@ -213,6 +220,7 @@ impl Node {
                 }
             }
         }
+        observe::publish(self.describe(&state));
         let is_new = state.party.permitted().is_some_and(|permitted| permitted != state.remembered);
         if is_new || stood_before != stood(&state) {
             self.changed.notify_all();
@@ -373,7 +381,7 @@ impl Node {
     /// Answers a tool.
     pub fn answer(&self, request: Request) -> Reply {
         match request {
-            Request::Status => Reply::Status(self.status()),
+            Request::Status => Reply::Status(self.status(&self.state())),
             Request::Fenced(node) => {
                 let state = self.state();
                 if state.party.view().members.iter().any(|member| member.node == node) {
@@ -389,8 +397,8 @@ impl Node {
         }
     }
 
-    fn status(&self) -> Status {
-        let (state, settings, now) = (self.state(), &self.settings, now());
+    fn status(&self, state: &State) -> Status {
+        let (settings, now) = (&self.settings, now());
         let (party, config) = (&state.party, settings.config());
         let view = party.view();
         // One of an earlier view says nothing of who is outside this one.

@@ -1,14 +1,17 @@
 //! The witness on its machine: it answers whoever asks.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv6Addr, UdpSocket};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use cluster_conf::Settings;
 use cluster_engine::Witness;
 use cluster_format::History;
+use observe::{Kind, Program, Subject, condition, metric};
 
 use crate::clock::now;
 use crate::links::{DATAGRAM_BYTES_MAX, is_passing, resolve};
@@ -40,6 +43,10 @@ pub fn run(
     let nodes = addresses.filter_map(|address| resolve(address, settings.port).ok());
     let mut ear = Ear::new(nodes);
     let mut datagram = [0; DATAGRAM_BYTES_MAX];
+    let heard = Arc::new(Mutex::new(Heard::default()));
+    let (observed, cluster) = (Arc::clone(&heard), settings.clone());
+    let report = move || vec![observed.lock().unwrap_or_else(PoisonError::into_inner).describe(&cluster)];
+    let _registration = observe::serve(Program::Witness, "", report).sampled(PATIENCE);
     while !ends.load(Relaxed) {
         let (len, from) = match socket.recv_from(&mut datagram) {
             Ok(received) => received,
@@ -47,6 +54,13 @@ pub fn run(
             Err(why) => return Err(why),
         };
         let beat = ear.take(envelope, &datagram[..len], from);
+        if let Some(beat) =
+            beat.as_ref().filter(|beat| settings.nodes.iter().any(|node| node.id == beat.from.node))
+        {
+            let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
+            heard.beats += 1;
+            heard.last.insert(beat.from.node, Instant::now());
+        }
         let answer = beat.and_then(|beat| witness.answer(now(), beat));
         if witness.served() != served {
             if let Err(why) = memory.write(&witness.served().0) {
@@ -60,4 +74,30 @@ pub fn run(
         }
     }
     Ok(())
+}
+
+/// The heartbeats that have arrived.
+#[derive(Default)]
+struct Heard {
+    beats: u64,
+    last: BTreeMap<u32, Instant>,
+}
+
+impl Heard {
+    fn describe(&self, settings: &Settings) -> Subject {
+        let is_heard = |id| self.last.get(id).is_some_and(|at| at.elapsed() < settings.token);
+        let (heard, silent): (Vec<_>, Vec<_>) = settings.nodes.iter().partition(|node| is_heard(&node.id));
+        let state = format!("hears {} of {} nodes", heard.len(), settings.nodes.len());
+        let mut subject = Subject::new(Kind::Witness, &settings.cluster_name, state);
+        for node in silent {
+            subject.raise_for(
+                &condition::WITNESS_NODE_SILENT,
+                &node.name,
+                format!("no heartbeats from {}", node.name),
+            );
+        }
+        subject.measure(&metric::WITNESS_HEARTBEATS, self.beats);
+        subject.measure(&metric::WITNESS_NODES, heard.len() as u64);
+        subject
+    }
 }

@@ -52,10 +52,7 @@ pub fn corosync_quorumtool(args: Vec<OsString>) -> ExitCode {
 fn quorum(status: &Status, date: &str) -> String {
     let is_quorate = status.permit_ms.is_some();
     let members = || status.nodes.iter().filter(|node| node.is_member);
-    let witness = status.witness_votes.filter(|_| status.has_witness).unwrap_or(0);
-    let total = members().map(|node| node.votes).sum::<u32>() + witness;
-    // One of two may go on alone.
-    let quorum = if status.two_node && status.witness_votes.is_none() { 1 } else { status.quorum };
+    let (total, quorum) = (status.total_votes(), status.needed_votes());
     let mut flags = String::new();
     for (is_set, flag) in [
         (status.two_node, "2Node "),

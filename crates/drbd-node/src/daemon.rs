@@ -186,6 +186,8 @@ fn serve() -> io::Result<()> {
     keeper.store("control", &[], &[server.as_fd()]);
     let registry = Arc::new(Registry::new(own, keeper));
     registry.take_over(inheritance);
+    let observed = Arc::clone(&registry);
+    let _registration = observe::serve(observe::Program::Drbd, "", move || observed.report());
     let stopper = server.stopper();
     let signals = Signals::new([SIGTERM, SIGINT])?;
     spawn_named("signals", {

@@ -16,6 +16,7 @@ mod kept;
 mod links;
 mod peer_socket;
 mod registry;
+mod report;
 pub mod resync_groups;
 mod ring;
 mod roles;

@@ -162,6 +162,12 @@ impl Registry {
         }
     }
 
+    /// All mirrors, for `lockstep status`.
+    pub fn report(&self) -> Vec<observe::Subject> {
+        let entries: Vec<Entry> = lock(&self.resources).values().cloned().collect();
+        entries.iter().filter_map(|entry| entry.worker.ask(worker::Command::Report)).flatten().collect()
+    }
+
     /// The state of everything, sorted by name.
     pub fn status(&self) -> Vec<ResourceStatus> {
         let entries: Vec<Entry> = lock(&self.resources).values().cloned().collect();

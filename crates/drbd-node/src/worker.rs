@@ -13,7 +13,7 @@ use drbd_engine::admin::{Refusal, StateChange};
 use drbd_engine::event::{
     Event, FrontFault, FrontId, FrontOp, IoFault, Level, Order, SocketId, SocketOptions, Ticket,
 };
-use drbd_engine::handlers::{HandlerCall, HandlerRun};
+use drbd_engine::handlers::{Handler, HandlerCall, HandlerRun, Subject};
 use drbd_engine::resync_order::Standing;
 use drbd_engine::status::ResourceStatus;
 use drbd_engine::{Instant, Resource};
@@ -28,6 +28,7 @@ use crate::cpu_mask;
 use crate::handlers::Handlers;
 use crate::journal::Journal;
 use crate::peer_socket::{self, PeerSocket};
+use crate::report::Reporter;
 use crate::resync_groups::ResyncGroups;
 use crate::ring::{Completion, Interest, Ring};
 use crate::shell::{Area, Chunk, DiskOp, DiskToken, Ports, Shell};
@@ -130,6 +131,8 @@ pub enum Command {
     Permit(Option<u64>),
     /// State.
     Status(Sender<ResourceStatus>),
+    /// The same for `lockstep status`.
+    Report(Sender<Vec<observe::Subject>>),
     /// Write changes of the state there from now on.
     Tell(Arc<Journal>),
     /// Take nothing more from the fronts; answered when nothing of theirs is under way.
@@ -223,6 +226,7 @@ struct World {
     /// Ended at once: reported after the turn.
     ended: VecDeque<(DiskToken, Result<(), IoFault>)>,
     dial_failed: bool,
+    reporter: Reporter,
     handlers: Handlers,
     resync_groups: Arc<ResyncGroups>,
     /// The way to this thread, for those that wait for handlers.
@@ -347,6 +351,9 @@ impl Ports for World {
     }
 
     fn run_handler(&mut self, call: HandlerCall) {
+        if let (Handler::SplitBrain, Subject::Minor(minor)) = (call.handler, &call.subject) {
+            self.reporter.split_brains.insert(*minor);
+        }
         self.handlers.run(call, &self.handle);
     }
 
@@ -443,6 +450,7 @@ impl Worker {
             tickets_made: 0,
             ended: VecDeque::new(),
             dial_failed: false,
+            reporter: Reporter::default(),
             handlers: Handlers::default(),
             resync_groups,
             handle,
@@ -497,6 +505,7 @@ impl Worker {
         if digest != self.told {
             self.told = digest;
             let status = self.shell.engine.status();
+            self.shell.ports.reporter.publish(&status);
             journal.add(StateChange { resource: status.name.clone(), status: Some(status) });
         }
     }
@@ -831,7 +840,13 @@ impl Worker {
                 self.shell.handle(Event::Permit { until });
             }
             Command::Status(reply) => {
-                let _ = reply.send(self.shell.engine.status());
+                let status = self.shell.engine.status();
+                // Asked twice a second for /proc/drbd, which catches what time alone changes: an expired permit, a stalled resync.
+                self.shell.ports.reporter.publish(&status);
+                let _ = reply.send(status);
+            }
+            Command::Report(reply) => {
+                let _ = reply.send(self.shell.ports.reporter.subjects(&self.shell.engine.status()));
             }
             Command::Tell(journal) => self.journal = Some(journal),
             Command::Drain(reply) => {

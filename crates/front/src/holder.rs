@@ -32,6 +32,7 @@ const PARTING: Duration = Duration::from_millis(100);
 pub fn make_way() {
     std::thread::spawn(|| {
         std::thread::sleep(PARTING);
+        observe::stop();
         // SAFETY: raises a signal in this process.
         unsafe { libc::raise(libc::SIGKILL) };
     });
@@ -42,6 +43,7 @@ const EXIT_RESTART: i32 = 75;
 
 /// Ends this process now. The holder starts the program anew without delay, and does not count that as a death.
 pub fn restart() -> ! {
+    observe::stop();
     std::process::exit(EXIT_RESTART)
 }
 

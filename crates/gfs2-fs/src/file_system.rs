@@ -71,6 +71,11 @@ impl FileSystem {
         self.journal.clone().ok_or_else(|| io::ErrorKind::ReadOnlyFilesystem.into())
     }
 
+    /// Whether this node or another one has frozen it.
+    pub fn is_frozen(&self) -> bool {
+        self.core().is_ok_and(|core| core.is_frozen)
+    }
+
     /// Why it has withdrawn, if it has: it found damage or its disk failed, and writes no more.
     pub fn withdrawn(&self) -> Option<&str> {
         self.withdrawn.get().map(String::as_str)

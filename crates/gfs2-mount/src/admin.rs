@@ -72,6 +72,7 @@ impl Admin {
         let served = self.server.serve_with_roles(required_role, |_, order: Order| {
             let is_upgrade = matches!(order, Order::FileSystem(Request::Upgrade));
             let reply = answer(order);
+            observe::refresh();
             if is_upgrade && matches!(reply, Reply::Done) {
                 make_way();
             }

@@ -9,6 +9,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use cluster_engine::dlm::{FileRange, Mode, RangeAct, RangeAnswer};
+use front::holder::mount::Traffic;
 use fuse::abi::{
     AttrOut, CreateIn, CreateOut, EntryOut, FATTR_SIZE, FITRIM, FOPEN_CACHE_DIR, FOPEN_DIRECT_IO,
     FOPEN_KEEP_CACHE, FS_IOC_FSGETXATTR, FS_IOC_FSSETXATTR, FS_IOC_GETFLAGS, FS_IOC_SETFLAGS, FallocateIn,
@@ -52,6 +53,7 @@ pub struct Handler {
     pub fs: FileSystem,
     pub nameless: Nameless,
     pub room: Room,
+    pub traffic: Traffic,
     notifier: Notifier<Arc<Device>>,
     /// `MountFlags`; a remount changes them.
     flags: AtomicU32,
@@ -60,7 +62,7 @@ pub struct Handler {
     /// Requests that a process did that died, and may not have answered.
     done: FxHashSet<u64>,
     /// With the other nodes' locks.
-    cluster: Option<Arc<Cluster>>,
+    pub cluster: Option<Arc<Cluster>>,
     /// Other nodes change it, too.
     is_shared: bool,
     /// The kernel may remember names.
@@ -101,6 +103,7 @@ impl Handler {
             fs,
             nameless,
             room,
+            traffic: Traffic::default(),
             notifier,
             flags,
             root,
@@ -256,6 +259,7 @@ impl Handler {
     /// Answers a request.
     pub fn serve(&self, call: Call) {
         let request = call.request();
+        self.traffic.count(&request.operation);
         if let Operation::Read(read) = request.operation {
             let (ino, ReadIn { offset, size, read_flags, .. }) = (self.ino(request.node), *read);
             // What a program reads past the cache has its name with it.

@@ -14,6 +14,7 @@ mod namespace;
 mod options;
 mod privileges;
 mod remount;
+mod report;
 mod room;
 mod start;
 mod worker;

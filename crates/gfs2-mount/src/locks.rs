@@ -161,6 +161,13 @@ struct State {
     is_lost: bool,
 }
 
+impl State {
+    fn has_permit(&self) -> bool {
+        let now = clock_gettime(ClockId::Boottime);
+        self.permitted_until_ns > now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
+    }
+}
+
 thread_local! {
     /// This thread puts in order what the others wait for.
     static RECOVERS: Cell<bool> = const { Cell::new(false) };
@@ -175,6 +182,12 @@ pub fn recovering<T>(act: impl FnOnce() -> T) -> T {
 }
 
 impl Cluster {
+    /// Whether the cluster permits this node to write now.
+    pub fn may_write(&self) -> bool {
+        let state = self.state();
+        !state.is_lost && state.has_permit()
+    }
+
     /// Uses the lockspace of a file system with this lock table, as soon as this node is one of its members. `waits` is told until when before it
     /// waits for a majority or for what the cluster is to start, which can take for ever; none: it does not.
     pub fn join(table: &str, waits: Option<&dyn Fn(&str)>) -> Result<(Arc<Self>, Receiver<Told>), Failure> {
@@ -274,11 +287,7 @@ impl Cluster {
 
     /// Waits until this node may write.
     fn await_permit(&self) -> io::Result<()> {
-        let is_late = |state: &mut State| {
-            let now = clock_gettime(ClockId::Boottime);
-            !state.is_lost
-                && state.permitted_until_ns <= now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
-        };
+        let is_late = |state: &mut State| !state.is_lost && !state.has_permit();
         let waited = self.changed.wait_while(self.state(), is_late).unwrap_or_else(PoisonError::into_inner);
         if waited.is_lost {
             Err(io::Error::other("the other nodes have gone on without this one"))

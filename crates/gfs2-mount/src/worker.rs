@@ -187,7 +187,6 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
         holder.store(ADMIN, &[], &[admin.listener()]).map_err(system("holder"))?;
     }
     tracing::info!(directory = %request.directory.display(), "mounted");
-    say(READY);
 
     let (nameless, to_do_for_nameless) = Nameless::new();
     let notifier = server.notifier();
@@ -198,12 +197,15 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
     let no_signals = signals.handle();
     let (cluster, to_do) = cluster.unzip();
     let handler = Handler::new(fs, nameless, room, notifier.clone(), request.flags, done, cluster.clone())?;
+    let handler = Arc::new(handler);
+    let registration = crate::report::serve(&handler, &request, shared);
+    say(READY);
     let device = request.device.clone();
     let request = Mutex::new(request);
     let remounts = Remounts { request: &request, holder: Mutex::new(holder) };
     std::thread::scope(|scope| {
         let (ended, is_ended) = channel();
-        let handler = &handler;
+        let handler = &*handler;
         scope.spawn(move || {
             // Whom the kernel does not answer about is not touched before the end.
             let is_known = |ino| notifier.is_known(handler.node(ino)).unwrap_or(true);
@@ -229,6 +231,7 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
         }
         scope.spawn(|| unmount_when_told(signals, &device, &remounts.holder));
         let served = server.run(|call| handler.serve(call)).map_err(system("serve"));
+        drop(registration);
         drop(ended);
         no_signals.close();
         if let Some(admin) = &admin {

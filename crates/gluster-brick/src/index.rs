@@ -138,6 +138,11 @@ impl Index {
         names.map_or(0, |names| names.len())
     }
 
+    /// How many inodes are to be healed, so many at most.
+    pub fn pending_count(&self, most: usize) -> usize {
+        self.count(Part::Pending, most)
+    }
+
     /// Whether anything is to be healed, as LOOKUP asks. The folder is read when it has changed, whoever did that.
     pub fn has_pending(&self) -> bool {
         let stat = self.root.stat(Part::Pending.folder().as_bytes());

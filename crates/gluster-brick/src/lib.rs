@@ -125,6 +125,21 @@ impl Brick {
         &self.options.directory
     }
 
+    /// The name of its volume.
+    pub fn volume(&self) -> &str {
+        &self.options.volume
+    }
+
+    /// Locks that are held or waited for.
+    pub fn lock_count(&self) -> usize {
+        self.locks.total()
+    }
+
+    /// Inodes whose changes another replica has missed, so many at most. Reads the index on the disk.
+    pub fn pending_heals(&self, most: usize) -> usize {
+        self.index.pending_count(most)
+    }
+
     /// An inode by its gfid, also one that has lost all its names and is open. If it is gone, the client has to look again.
     fn inode(&self, gfid: &Gfid) -> Result<Object> {
         match self.tree.object(gfid) {

@@ -36,6 +36,13 @@ impl Brick {
         }
     }
 
+    /// The bytes that clients may still use, and the size of the disk; none if the disk fails.
+    pub fn space_bytes(&self) -> Option<(u64, u64)> {
+        let disk = self.tree.root.fd.statvfs().ok()?;
+        let free = disk.f_bfree.saturating_sub(self.policy().reserve.blocks(&disk)).min(disk.f_bavail);
+        Some((free.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
+    }
+
     /// STATFS: what is kept free is not there for clients, and bricks on one disk share it.
     pub(crate) fn statfs(&self) -> Outcome<StatFs> {
         let disk = self.tree.root.fd.statvfs()?;

@@ -30,6 +30,7 @@ use crate::inode::{FILE, Inode, kind};
 use crate::layout::{LAYOUT, LINK, METADATA, Part, RENAME, VOLUME_COMMIT};
 use crate::members::Members;
 use crate::port::Port;
+use crate::quorum::Quorum;
 use crate::{Errno, Moment};
 
 pub(crate) use answers::Answers;
@@ -43,15 +44,6 @@ pub(crate) use writing::Writing;
 
 /// `AFR_DIRTY`: somebody is changing it, or has died while he did.
 pub(crate) const DIRTY: &str = "trusted.afr.dirty";
-
-/// How many bricks have to take a change (`quorum-type`).
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Quorum {
-    None,
-    Fixed(usize),
-    /// More than half; of exactly half that with the first brick.
-    Auto,
-}
 
 /// A subvolume.
 pub(crate) struct Replicate {
@@ -161,14 +153,7 @@ impl Replicate {
                 unheard_at_s: AtomicU64::new(0),
             })
             .collect();
-        let quorum = match options.get("quorum-type") {
-            Some("fixed") => {
-                Quorum::Fixed(options.get("quorum-count").and_then(|n| n.parse().ok()).unwrap_or(0))
-            }
-            Some("auto") => Quorum::Auto,
-            None if bricks.len() > 2 => Quorum::Auto,
-            _ => Quorum::None,
-        };
+        let quorum = Quorum::of(options.get("quorum-type"), options.get("quorum-count"), bricks.len());
         let is_on = |option| options.flag(option) == Some(true);
         let volume_id = options.get("volume-id").and_then(|id| id.parse().ok());
         let mut wishes = Dict::default();
@@ -256,13 +241,7 @@ impl Replicate {
 
     /// Whether so many may change something, or speak for all (`afr_has_quorum`).
     pub fn has_quorum(&self, members: Members) -> bool {
-        let (count, all) = (members.len(), self.bricks.len());
-        match self.quorum {
-            Quorum::None => count > 0,
-            Quorum::Fixed(least) => count >= least.max(1),
-            Quorum::Auto if 2 * count == all => members.has(0),
-            Quorum::Auto => 2 * count > all,
-        }
+        self.quorum.is_met(members.len(), self.bricks.len(), members.has(0))
     }
 
     /// Whether these bricks are a quorum without which no change can have been acknowledged.

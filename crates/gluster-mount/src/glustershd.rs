@@ -6,13 +6,13 @@ mod healer;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use clap::{CommandFactory, Parser};
 use gluster_client::Volume;
 use gluster_rpc::{Listener, Server};
 use jiff::Timestamp;
-use signal_hook::consts::SIGUSR1;
+use signal_hook::consts::{SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
 use uuid::Uuid;
 
@@ -111,11 +111,24 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
     }
     let orders = Server::new(healer::Healer::new(volume, arguments.server_id), listeners)
         .map_err(|why| format!("threads: {why}"))?;
+    let orders = Arc::new(orders);
+    signals.add_signal(SIGTERM).map_err(|why| format!("signals: {why}"))?;
+    let instance = arguments
+        .volfile
+        .as_ref()
+        .map_or(name.trim_start_matches("shd/").into(), |path| path.to_string_lossy());
+    let (observed, volume_name) = (Arc::clone(&orders), instance.to_string());
+    let report = move || vec![observed.service.report(&volume_name)];
+    let _registration = observe::serve(observe::Program::Glustershd, &instance, report);
     tracing::info!("heals {name}");
     std::thread::scope(|scope| {
         scope.spawn(|| orders.run(1));
         scope.spawn(|| {
-            for _ in signals.forever() {
+            for signal in signals.forever() {
+                if signal == SIGTERM {
+                    observe::stop();
+                    std::process::exit(0);
+                }
                 let now = orders.service.volume();
                 if let Err(why) = write_statedump(&now, Path::new(STATEDUMPS)) {
                     tracing::warn!("{STATEDUMPS}: {why}");

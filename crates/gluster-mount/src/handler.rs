@@ -12,12 +12,13 @@ mod timeouts;
 
 use std::collections::HashMap;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_lock::{RwLock, RwLockReadGuard};
+use front::holder::mount::Traffic;
 use fuse::abi::{InitFlags, OpenOut};
 use fuse::{Answer, Call, Errno, Operation, Request, Server};
 use gluster_client::{Handle, Inode, Listing, Volume};
@@ -74,7 +75,7 @@ pub struct Handler {
     nodes: Arc<Nodes>,
     kernel: Arc<Kernel>,
     /// How many the kernel has made.
-    requests: AtomicU64,
+    pub traffic: Traffic,
     files: Opened<Open<Arc<Handle>>>,
     directories: Opened<Open<Listing>>,
     positions: Mutex<Positions>,
@@ -123,7 +124,7 @@ impl Handler {
             links: Arc::clone(links),
             nodes,
             kernel,
-            requests: AtomicU64::new(0),
+            traffic: Traffic::default(),
             files: Opened::new(store.table("files")?),
             directories: Opened::new(store.table("directories")?),
             positions: Positions::new(store.table("positions")?).into(),
@@ -196,7 +197,7 @@ impl Handler {
             Operation::Ioctl(asked, _) if asked.cmd == UPGRADE => return Box::pin(self.upgrade(call)).await,
             _ => {}
         }
-        self.requests.fetch_add(1, Relaxed);
+        self.traffic.count(&request.operation);
         let (serving, promise) = (self.serving.read().await, Promise::new());
         let mut outcome = match request.operation {
             Operation::Read(&read) => return self.read(call, &read, &promise).await,

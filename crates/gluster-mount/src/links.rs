@@ -3,6 +3,7 @@
 mod connection;
 mod leasing;
 mod liveness;
+mod report;
 
 use std::io;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
@@ -84,6 +85,12 @@ impl Link {
     /// Where its brick is.
     fn place(&self) -> (Option<&str>, Option<&str>) {
         place(&self.volume)
+    }
+
+    /// `HOST:PATH`.
+    fn brick(&self) -> String {
+        let (host, path) = self.place();
+        format!("{}:{}", host.unwrap_or_default(), path.unwrap_or_default())
     }
 
     fn end(&self) {
@@ -229,6 +236,7 @@ impl Links {
                     if let Some(volume) = above {
                         self.spawn(Box::pin(async move { volume.reopen().await }));
                     }
+                    observe::refresh();
                     let ended = connection.tend(&link.liveness);
                     self.change(link);
                     link.liveness.close();
@@ -244,6 +252,7 @@ impl Links {
                 tracing::warn!("no connection to {}: {why}", link.volume.name);
             }
             link.was_tried.store(true, Release);
+            observe::refresh();
             std::thread::sleep(*self.retry.get().unwrap_or(&RETRY));
         }
     }
@@ -252,10 +261,7 @@ impl Links {
     pub fn missing(&self) -> String {
         let missing =
             self.all().into_iter().filter(|link| link.connection().is_none() && !link.ends.load(Acquire));
-        let tell = |link: Arc<Link>| {
-            let (host, path) = link.place();
-            format!("{}:{}: {}", host.unwrap_or_default(), path.unwrap_or_default(), held(&link.why))
-        };
+        let tell = |link: Arc<Link>| format!("{}: {}", link.brick(), held(&link.why));
         missing.map(tell).collect::<Vec<_>>().join("; ")
     }
 

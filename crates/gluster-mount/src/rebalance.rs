@@ -6,16 +6,19 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
 use futures_executor::block_on;
 use gluster_client::{Errno, RebalancePlan, RebalanceProgress, Volume};
 use gluster_engine::rebalance::{Mode, NodeState, Status};
+use observe::{Kind, Program, Progress, Subject};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::links::Links;
+use crate::nodes::held;
 use crate::start::build;
 
 /// Between two updates of the state file.
@@ -95,6 +98,12 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<Status, String> {
     tracing::info!(task = %state.id, ?plan, "starts");
     let mut meter = Meter { earlier: state.clone(), started: Instant::now(), first_work: None };
     let progress = RebalanceProgress::default();
+    let file = arguments.volfile.file_name().unwrap_or_default().to_string_lossy();
+    let name = file.trim_end_matches("-rebalance.vol");
+    let subject = Arc::new(Mutex::new(Subject::new(Kind::Volume, name, "")));
+    let observed = Arc::clone(&subject);
+    let _registration =
+        observe::serve(Program::GlusterRebalance, name, move || vec![held(&observed).clone()]);
     std::thread::scope(|scope| {
         let (sender, receiver) = channel();
         let (plan, progress) = (&plan, &progress);
@@ -103,6 +112,7 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<Status, String> {
             let ended = receiver.recv_timeout(REPORT_PERIOD);
             progress.stop.fetch_or(signals.pending().next().is_some(), Relaxed);
             *state = meter.read(progress);
+            held(&subject).progress = Some(shown(state, progress));
             match ended {
                 Ok(outcome) => return outcome,
                 Err(RecvTimeoutError::Timeout) => save(&arguments.state_file, state),
@@ -110,6 +120,17 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<Status, String> {
             }
         }
     })
+}
+
+/// For `lockstep status`. The counters come from glusterd, which still has them when this process has ended.
+fn shown(state: &NodeState, progress: &RebalanceProgress) -> Progress {
+    let (done, total) = (progress.work_done.load(Relaxed), progress.work_total.load(Relaxed));
+    Progress {
+        activity: "rebalance".to_owned(),
+        ratio: done.min(total) as f64 / total.max(1) as f64,
+        bytes_per_second: state.bytes.checked_div(state.run_time_s),
+        seconds_left: state.time_left_s,
+    }
 }
 
 fn persevere(volume: &Volume, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<Status, String> {

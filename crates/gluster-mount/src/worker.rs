@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use front::holder::mount::{READY, say};
 use fuse::abi::InitFlags;
@@ -24,6 +25,9 @@ use crate::start::build;
 
 /// Two READs of the largest size.
 const READ_AHEAD_KIB: u32 = 2048;
+
+/// How soon a silent server becomes an event. A lost connection is one at once.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 fn failed(step: &str) -> impl FnOnce(io::Error) -> String {
     move |why| format!("{step}: {why}")
@@ -59,6 +63,7 @@ pub fn serve(request: &Request) -> Result<(), String> {
     } else {
         store.keep_session(&server).map_err(failed("holder"))?;
     }
+    let registration = observed(request, &handler, &links);
     say(READY);
     tracing::info!(
         pid = std::process::id(),
@@ -74,10 +79,22 @@ pub fn serve(request: &Request) -> Result<(), String> {
     let directory = request.directory.clone();
     std::thread::spawn(move || unmount_when_told(signals, &directory, &store));
     let served = crate::requests::serve(server, Arc::clone(&handler), &links.reactor).map_err(failed("FUSE"));
+    drop(registration);
     block_on(handler.close_all());
     block_on(links.settle());
     links.end_others(&[]);
     served
+}
+
+/// Makes the daemon visible to `lockstep status`.
+fn observed(request: &Request, handler: &Arc<Handler>, links: &Arc<Links>) -> observe::Registration {
+    // As the mount table has it. Only the parent is resolved: the mount itself is not served yet.
+    let resolved = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    let directory = resolved(&request.directory).unwrap_or_else(|| request.directory.clone());
+    let instance = directory.to_string_lossy().into_owned();
+    let (handler, links, source) = (Arc::clone(handler), Arc::clone(links), request.source.clone());
+    let report = move || vec![links.describe(handler.traffic.subject(&directory, "glusterfs", &source))];
+    observe::serve(observe::Program::GlusterMount, &instance, report).sampled(SAMPLE_INTERVAL)
 }
 
 /// The volume, and the path in it that is still to be looked up.

@@ -6,6 +6,7 @@ mod grace;
 #[cfg(test)]
 mod hostile;
 mod orders;
+mod report;
 mod speed;
 mod volfile;
 

@@ -17,6 +17,7 @@ mod peers;
 mod processes;
 mod rebalancing;
 mod replacing;
+mod report;
 mod roles;
 mod server;
 mod service;
@@ -24,6 +25,7 @@ mod settings;
 mod signals;
 mod state_file;
 mod statistics;
+mod survey;
 mod takeover;
 mod volfiles;
 mod watchers;
@@ -202,6 +204,9 @@ fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
     std::thread::Builder::new().name("keeper".into()).spawn(move || keeper::follow(&follower, &follows))?;
     let supervisor = Arc::clone(&glusterd);
     std::thread::Builder::new().name("movers".into()).spawn(move || movers::supervise(&supervisor))?;
+    let (observed, surveyor) = (Arc::clone(&glusterd), Arc::clone(&glusterd));
+    let _registration = observe::serve(observe::Program::Glusterd, "", move || observed.report());
+    std::thread::Builder::new().name("survey".into()).spawn(move || survey::run(&surveyor))?;
     let listeners = vec![Listener::Tcp(port), Listener::Unix(local)];
     let server = Arc::new(Server::new(Programs(Arc::clone(&glusterd)), listeners)?);
     if let Some(path) = &arguments.pid_file {

@@ -117,6 +117,7 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
     let server = Arc::new(Server::new(Bricks::new(bricks, process), listeners)?);
     server.service.answers_through(&server);
     Bricks::look_after(&server);
+    let _registration = Bricks::observed(&server, hostname.clone());
     let stopped = Arc::clone(&server);
     let volfiles = arguments.volfiles.clone();
     // Where glusterd has everything that belongs to processes.

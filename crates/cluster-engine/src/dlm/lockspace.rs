@@ -237,6 +237,15 @@ impl Lockspace {
         resources.collect()
     }
 
+    /// How many locks this node has, and how many of them wait.
+    pub fn lock_counts(&self) -> (usize, usize) {
+        // No lookup by name for each lock: locking waits while this runs.
+        let own = || self.locks.values().filter(|held| held.owner == self.me);
+        let elsewhere = own().filter_map(|held| held.away.as_ref()?.requested).count();
+        let here: usize = self.places.values().map(|place| place.resource.waiting_of(self.me)).sum();
+        (own().count(), elsewhere + here)
+    }
+
     /// This node's part of the directory is told who is the master of some names.
     pub fn learn(&mut self, master: NodeId, names: impl IntoIterator<Item = Vec<u8>>) {
         for name in names {

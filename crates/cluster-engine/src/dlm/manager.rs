@@ -301,6 +301,11 @@ impl Manager {
         spaces.collect()
     }
 
+    /// How many locks this node has in one, and how many of them wait; none: there is no such lockspace here.
+    pub fn lock_counts(&self, name: &str) -> Option<(usize, usize)> {
+        self.spaces.get(name).map(|space| space.lockspace.lock_counts())
+    }
+
     /// All that is locked in one, as this node knows it; none: there is no such lockspace here.
     pub fn resources(&self, name: &str) -> Option<Vec<ResourceStatus>> {
         self.spaces.get(name).map(|space| space.lockspace.resources())

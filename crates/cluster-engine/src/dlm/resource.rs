@@ -167,6 +167,11 @@ enum Turn {
 }
 
 impl Resource {
+    /// How many requests and conversions of a node are not granted yet.
+    pub fn waiting_of(&self, node: NodeId) -> usize {
+        self.converting.iter().chain(&self.waiting).filter(|lock| lock.id.0 == node).count()
+    }
+
     /// Nobody has or wants it.
     pub fn is_unused(&self) -> bool {
         self.locks().next().is_none()

@@ -27,7 +27,10 @@ impl Node {
     pub fn fence_lost(&self, losses: Receiver<Member>, leaves: &AtomicBool) {
         std::thread::scope(|scope| {
             for member in losses {
-                scope.spawn(move || self.fence(member, leaves));
+                scope.spawn(move || {
+                    self.fence(member, leaves);
+                    self.state().unfenced.remove(&member.node);
+                });
             }
         });
     }
@@ -57,7 +60,10 @@ impl Node {
                     tracing::info!(node = name, "fenced");
                     return self.know_off(member);
                 }
-                Err(why) => tracing::error!(node = name, why, "not fenced"),
+                Err(why) => {
+                    tracing::error!(node = name, why, "not fenced");
+                    self.state().unfenced.insert(member.node);
+                }
             }
             std::thread::sleep(FENCE_INTERVAL);
         }
@@ -96,7 +102,10 @@ impl Node {
         let mut why = NO_WAY.to_owned();
         for method in self.methods(name) {
             match method.iter().try_for_each(|device| agent::run(device, name)) {
-                Ok(()) => return Ok(()),
+                Ok(()) => {
+                    self.report_fenced(name);
+                    return Ok(());
+                }
                 Err(failed) => why = failed,
             }
         }

@@ -1,5 +1,7 @@
 //! A node's part: it runs agents, watches what they have started, and says what is.
 
+mod report;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
@@ -55,6 +57,7 @@ struct State {
     configuration: Configuration,
     is_stale: bool,
     report: Report,
+    survey: report::Survey,
     /// What each was started with: it is stopped in the same way.
     started: BTreeMap<String, Primitive>,
     /// How often something has been done with each; who watches it ends when that changes.
@@ -103,6 +106,7 @@ impl Member {
             configuration,
             is_stale: false,
             report: Report::new(),
+            survey: report::Survey::new(node.own_name()),
             started: BTreeMap::new(),
             turns: BTreeMap::new(),
             agents: BTreeMap::new(),
@@ -616,6 +620,7 @@ impl State {
     }
 
     fn say(&mut self) {
+        self.publish();
         let report = Word::Report {
             number: self.number,
             report: self.report.clone(),

@@ -63,6 +63,7 @@ impl Registry {
     /// Ends a resource's thread, which has the last word about its state.
     fn end(&self, resource: &str, worker: &Handle) {
         worker.stop();
+        crate::report::publish(resource, Vec::new());
         self.journal.add(StateChange { resource: resource.to_owned(), status: None });
     }
 

@@ -4,9 +4,12 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use fuse::abi::InitFlags;
-use fuse::{Agreed, Server};
+use fuse::{Agreed, Operation, Server};
+use observe::{Kind, Subject, metric};
 use serde::{Deserialize, Serialize};
 
 use super::{Ended, Kept, Lost};
@@ -23,6 +26,43 @@ pub const READY: &str = "ready";
 
 /// Prefix of a line that says what a worker is waiting for.
 pub const WAITS: &str = "waits: ";
+
+/// Counts what the kernel asks of a mount.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    requests: AtomicU64,
+    read_bytes: AtomicU64,
+    written_bytes: AtomicU64,
+}
+
+impl Traffic {
+    /// Counts one request.
+    pub fn count(&self, operation: &Operation<'_>) {
+        self.requests.fetch_add(1, Relaxed);
+        match operation {
+            Operation::Read(read) => _ = self.read_bytes.fetch_add(read.size.into(), Relaxed),
+            Operation::Write(write, _) => _ = self.written_bytes.fetch_add(write.size.into(), Relaxed),
+            _ => {}
+        }
+    }
+
+    /// Requests so far.
+    pub fn requests(&self) -> u64 {
+        self.requests.load(Relaxed)
+    }
+
+    /// The mount as `lockstep status` shows it, with these counters.
+    pub fn subject(&self, directory: &Path, fs_type: &str, source: &str) -> Subject {
+        let mut subject =
+            Subject::new(Kind::Filesystem, directory.to_string_lossy(), format!("{fs_type} {source}"));
+        subject.set("type", fs_type);
+        subject.set("source", source);
+        subject.measure(&metric::FILESYSTEM_OPERATIONS, self.requests());
+        subject.measure(&metric::FILESYSTEM_READ_BYTES, self.read_bytes.load(Relaxed));
+        subject.measure(&metric::FILESYSTEM_WRITTEN_BYTES, self.written_bytes.load(Relaxed));
+        subject
+    }
+}
 
 /// Writes a line to the mount helper, if that still listens.
 pub fn say(what: &str) {

@@ -56,6 +56,16 @@ impl OfInode {
 }
 
 impl Locks {
+    /// How many are held or waited for.
+    pub fn total(&self) -> usize {
+        let of_inode = |inode: &OfInode| {
+            let entries = inode.entries.values().map(|queue| queue.len());
+            entries.chain(inode.ranges.values().map(|queue| queue.len())).sum::<usize>()
+                + inode.program.all().count()
+        };
+        self.all().inodes.values().map(of_inode).sum()
+    }
+
     /// All inodes with locks that are held or waited for, and these.
     pub fn dump(&self) -> Vec<(Gfid, String)> {
         self.all().inodes.iter().map(|(gfid, inode)| (*gfid, inode.dump())).collect()

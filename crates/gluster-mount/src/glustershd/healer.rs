@@ -13,6 +13,8 @@ use gluster_format::program::{self, Brick};
 use gluster_format::rpc::{Call, Unserved};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::{Connection, Outcome, Service};
+use observe::text::count;
+use observe::{Kind, Subject, condition, metric};
 use rustix::io::Errno;
 use uuid::Uuid;
 
@@ -53,6 +55,10 @@ pub struct Healer {
 
 #[derive(Default)]
 struct History {
+    /// Files healed by all crawls that have ended.
+    healed: u64,
+    /// What those have copied.
+    copied_bytes: u64,
     /// Oldest first.
     ended: Vec<Crawl>,
     /// With the volume that knows its progress.
@@ -96,6 +102,7 @@ impl Healer {
         loop {
             let (epoch, volume) = (port.epoch(), self.volume());
             let has_healed = self.sweep(&volume, order == Order::Full);
+            observe::refresh();
             let is_quiet = !has_healed && order == Order::Timeout;
             pause = if is_quiet { (pause * 2).min(volume.heal_timeout()) } else { PAUSE_MIN };
             // Healing a directory puts its new entries into the index.
@@ -161,6 +168,8 @@ impl Healer {
         let mut crawls = held(&self.crawls);
         let history = crawls.entry(brick).or_default();
         history.running = None;
+        history.healed += healed;
+        history.copied_bytes += copied_bytes;
         if history.ended.len() == CRAWLS_MAX {
             history.ended.remove(0);
         }
@@ -168,9 +177,38 @@ impl Healer {
         healed
     }
 
+    /// What it adds to the volume in `lockstep status`.
+    pub fn report(&self, name: &str) -> Subject {
+        let mut total = Sweep::default();
+        // Replicas on one server find the same files.
+        let mut split_by_set = BTreeMap::new();
+        for (brick, history) in &*held(&self.crawls) {
+            total.healed += history.healed;
+            total.copied_bytes += history.copied_bytes;
+            if let Some(last) = history.ended.last() {
+                total.failed += last.failed;
+                let split = split_by_set.entry(brick.subvolume).or_insert(0);
+                *split = last.split.max(*split);
+            }
+        }
+        total.split = split_by_set.values().sum();
+        let mut subject = Subject::new(Kind::Volume, name, "");
+        if total.split > 0 {
+            subject.raise(
+                &condition::VOLUME_SPLIT_BRAIN,
+                format!("the last crawl found {} in split brain", count(total.split, "file")),
+            );
+        }
+        subject.measure(&metric::HEAL_FILES, total.healed);
+        subject.measure(&metric::HEAL_COPIED_BYTES, total.copied_bytes);
+        subject.measure(&metric::HEAL_SPLIT_BRAIN_FILES, total.split);
+        subject.measure(&metric::HEAL_FAILED_FILES, total.failed);
+        subject
+    }
+
     fn statistics(&self) -> Dict<'static> {
         let mut output = Dict::default();
-        for (brick, History { ended, running }) in &*held(&self.crawls) {
+        for (brick, History { ended, running, .. }) in &*held(&self.crawls) {
             let running =
                 running.iter().map(|(crawl, volume)| counted(crawl.clone(), volume.heal_progress(*brick)));
             let all: Vec<Crawl> = ended.iter().cloned().chain(running).collect();

@@ -162,7 +162,7 @@ impl Handler {
                 sized(crate::health::of(volume).into_bytes(), asked.size)
             }
             Operation::Getxattr(asked, name) if name == COUNTS => {
-                let (requests, calls) = (self.requests.load(Relaxed), self.links.calls());
+                let (requests, calls) = (self.traffic.requests(), self.links.calls());
                 let waiters = held(&self.waiters).count();
                 sized(
                     format!("requests={requests} calls={calls} lock-waiters={waiters}").into_bytes(),

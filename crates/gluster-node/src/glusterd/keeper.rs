@@ -45,7 +45,9 @@ pub fn follow(glusterd: &Glusterd, news: &Receiver<News>) {
             }
         }
         glusterd.watchers.tell(&pool);
+        glusterd.survey.followed(&pool);
         glusterd.progress.followed();
+        observe::refresh();
         before = pool;
     }
 }
@@ -70,7 +72,7 @@ pub(super) fn write(path: &Path, text: &str) -> io::Result<bool> {
 }
 
 impl Glusterd {
-    fn own_bricks<'a>(&self, volume: &'a Volume) -> impl Iterator<Item = &'a Brick> + use<'a> {
+    pub(super) fn own_bricks<'a>(&self, volume: &'a Volume) -> impl Iterator<Item = &'a Brick> + use<'a> {
         let own = self.id;
         volume.bricks.iter().filter(move |brick| brick.server == own)
     }

@@ -372,6 +372,7 @@ impl Glusterd {
         let done = |outcome: Result<(), Refusal>| outcome.map_or_else(Reply::Refused, |()| Reply::Done);
         match question {
             Question::Ping => Reply::Done,
+            Question::DownBricks => Reply::Bricks(self.down_bricks(&self.pool())),
             Question::PrepareBrick { path, host, volume_id, force } => {
                 let directory = self.settings.directory.to_string_lossy();
                 if Path::new(&path).starts_with(&*directory) {

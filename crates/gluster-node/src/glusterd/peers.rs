@@ -72,6 +72,8 @@ pub enum Welcome {
 pub enum Question {
     /// Whether it is there.
     Ping,
+    /// Which of its bricks should run and do not.
+    DownBricks,
     /// A folder is to become a brick of a volume.
     PrepareBrick {
         /// Which.
@@ -175,6 +177,8 @@ pub enum Reply {
     Done,
     /// It is not done.
     Refused(Refusal),
+    /// Bricks, as `HOST:PATH`.
+    Bricks(Vec<String>),
     /// Processes.
     Status(Vec<ProcessStatus>),
     /// Progress.

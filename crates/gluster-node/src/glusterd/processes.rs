@@ -96,6 +96,7 @@ pub(super) fn watch(mut child: Child, what: String) {
     std::thread::spawn(move || {
         if let Ok(status) = child.wait() {
             tracing::info!("{what}: process {} has ended: {status}", child.id());
+            observe::refresh();
         }
     });
 }

@@ -15,6 +15,7 @@ use super::names;
 use super::peers::{self, Link, Links, Question, Reply, Route, Secret, Ways};
 use super::processes::Processes;
 use super::settings::Settings;
+use super::survey::Survey;
 use super::watchers::Watchers;
 
 /// How far this server's files, processes and clients have followed the configuration.
@@ -58,6 +59,8 @@ pub struct Glusterd {
     pub watchers: Watchers,
     /// Ways to the others for messages of Raft.
     pub links: Links,
+    /// Which servers and bricks are up.
+    pub survey: Survey,
     pub(super) secret: RwLock<Secret>,
     /// Held while a mover is started or ended.
     pub(super) tending: Mutex<()>,
@@ -84,6 +87,7 @@ impl Glusterd {
             progress: Progress::default(),
             watchers: Watchers::default(),
             links: Links::default(),
+            survey: Survey::default(),
             secret: RwLock::new(secret),
             tending: Mutex::default(),
             pool: RwLock::default(),
@@ -181,6 +185,7 @@ impl Audience for Ear {
     }
 
     fn changed(&self, news: News) {
+        self.0.survey.pool_changed();
         *self.0.pool.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&news.pool);
         self.0.progress.heard();
         let _ = self.0.news.lock().unwrap_or_else(PoisonError::into_inner).send(news);

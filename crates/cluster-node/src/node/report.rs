@@ -1,0 +1,81 @@
+//! The cluster as `lockstep status` shows it.
+
+use cluster_engine::admin::NodeStatus;
+use observe::{EventType, Kind, Subject, condition, metric};
+
+use super::{Node, State};
+use crate::clock::now;
+use crate::party::Party;
+
+impl Node {
+    /// Membership and quorum as this node sees them.
+    pub fn report(&self) -> Subject {
+        self.describe(&self.state())
+    }
+
+    pub(super) fn describe(&self, state: &State) -> Subject {
+        let status = self.status(state);
+        let (votes, needed) = (status.total_votes(), status.needed_votes());
+        // A new view has no permit for a moment, even if a node only joins; the last one covers that.
+        let is_quorate = state.permit.until > now();
+        let members: Vec<&str> =
+            status.nodes.iter().filter(|node| node.is_member).map(|node| &*node.name).collect();
+        let quorum = if is_quorate { "quorate" } else { "not quorate" };
+        let summary = format!("{quorum}, {} of {} nodes", members.len(), status.nodes.len());
+        let mut subject = Subject::new(Kind::Cluster, &status.cluster, summary);
+        subject.set("quorate", is_quorate);
+        subject.set("members", members.join(" "));
+        if !is_quorate {
+            let reason = if votes < needed {
+                format!("this partition has {votes} of the {needed} votes needed")
+            } else {
+                "waiting until the other nodes have joined or are known to be off".to_owned()
+            };
+            subject.raise(&condition::CLUSTER_NO_QUORUM, reason);
+        }
+        status.nodes.iter().for_each(|node| check_node(&mut subject, node, state));
+        if status.witness_votes.is_some() && !status.has_witness && matches!(state.party, Party::Own(_)) {
+            subject.raise(&condition::CLUSTER_WITNESS_DOWN, "this node does not have the witness's vote");
+        }
+        subject.measure(&metric::CLUSTER_QUORATE, is_quorate);
+        subject.measure(&metric::CLUSTER_VOTES, votes);
+        subject.measure(&metric::CLUSTER_QUORUM_VOTES, needed);
+        subject.measure(&metric::CLUSTER_FENCED_NODES, state.fenced_count);
+        subject
+    }
+
+    pub(super) fn report_fenced(&self, name: &str) {
+        self.state().fenced_count += 1;
+        let mut subject =
+            Subject::new(Kind::Cluster, &self.settings.cluster_name, format!("{name} was fenced"));
+        subject.set("node", name);
+        observe::emit(EventType::NodeFenced, &subject);
+    }
+}
+
+fn check_node(subject: &mut Subject, node: &NodeStatus, state: &State) {
+    let NodeStatus { name, id, seen, .. } = node;
+    subject.measure_with(&metric::CLUSTER_NODE_UP, &[("node", name)], node.is_member);
+    if state.unfenced.contains(id) {
+        // The agent's message may quote its credentials, so it stays in the log.
+        let reason = format!("every fence device failed for {name} (nodeid {id}); the log says why");
+        subject.raise_for(&condition::CLUSTER_FENCING_FAILED, name, reason);
+    }
+    if !node.is_member {
+        let fate = match seen.gone_s {
+            0 => "has not joined",
+            gone_s if seen.fenced_s >= gone_s => "was fenced",
+            gone_s if seen.lost_s == gone_s => "stopped answering",
+            _ => "has left",
+        };
+        subject.raise_for(&condition::CLUSTER_NODE_DOWN, name, format!("{name} (nodeid {id}) {fate}"));
+    } else if node.links.iter().any(|(_, is_heard)| *is_heard) {
+        for (address, _) in node.links.iter().filter(|(_, is_heard)| !is_heard) {
+            subject.raise_for(
+                &condition::CLUSTER_LINK_DOWN,
+                address,
+                format!("no heartbeats from {name} at {address}"),
+            );
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Mirrors as `lockstep status` shows them.
+
+use std::collections::BTreeSet;
+
+use drbd_engine::status::{DeviceStatus, ResourceStatus};
+use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
+use observe::text::bytes;
+use observe::{Kind, Progress, Subject, condition, metric};
+
+/// Describes the volumes of one resource.
+#[derive(Default)]
+pub struct Reporter {
+    /// Minors whose last handshake ended in a split brain. DRBD's state says only `StandAlone`.
+    pub split_brains: BTreeSet<u32>,
+}
+
+impl Reporter {
+    /// A subject for each volume.
+    pub fn subjects(&mut self, resource: &ResourceStatus) -> Vec<Subject> {
+        let devices = &resource.devices;
+        self.split_brains
+            .retain(|minor| devices.iter().any(|d| d.minor == *minor && !d.connection.is_connected()));
+        devices
+            .iter()
+            .map(|device| describe(resource, device, self.split_brains.contains(&device.minor)))
+            .collect()
+    }
+
+    /// Emits events for what has changed.
+    pub fn publish(&mut self, resource: &ResourceStatus) {
+        publish(&resource.name, self.subjects(resource));
+    }
+}
+
+/// Publishes the volumes of a resource, and withdraws those that it no longer has.
+pub fn publish(resource: &str, volumes: Vec<Subject>) {
+    observe::withdraw(|old| {
+        old.properties["resource"] == resource && volumes.iter().all(|new| new.name != old.name)
+    });
+    volumes.into_iter().for_each(observe::publish);
+}
+
+fn describe(resource: &ResourceStatus, device: &DeviceStatus, is_split: bool) -> Subject {
+    let DeviceStatus { volume, minor, connection, role, peer_role, disk, peer_disk, .. } = *device;
+    let state = format!("{connection}, {role}/{peer_role}, {disk}/{peer_disk}");
+    let mut subject = Subject::new(Kind::Mirror, format!("{}/{volume}", resource.name), state);
+    subject.set("resource", &resource.name);
+    subject.set("device", format!("/dev/drbd{minor}"));
+    subject.set("connection", connection);
+    subject.set("role", role);
+    subject.set("peer_role", peer_role);
+    subject.set("disk", disk);
+    subject.set("peer_disk", peer_disk);
+    if is_split {
+        let changed = bytes(device.counters.out_of_sync_kib << 10);
+        let reason = format!("both nodes were Primary while disconnected; {changed} changed here");
+        subject.raise(&condition::MIRROR_SPLIT_BRAIN, reason);
+    } else {
+        check_replication(&mut subject, resource, device);
+    }
+    check_disks(&mut subject, device);
+    check_suspension(&mut subject, device);
+    subject.progress = device.sync.map(|sync| Progress {
+        activity: if connection.is_syncing() { "resync" } else { "verify" }.to_owned(),
+        ratio: sync.total_kib.saturating_sub(sync.left_kib) as f64 / sync.total_kib.max(1) as f64,
+        bytes_per_second: Some(sync.speed_kib_per_s << 10).filter(|_| !is_paused(device)),
+        seconds_left: Some(sync.finish_s).filter(|_| sync.speed_kib_per_s > 0 && !is_paused(device)),
+    });
+    measure(&mut subject, device);
+    subject
+}
+
+fn is_paused(device: &DeviceStatus) -> bool {
+    matches!(device.connection, C::PausedSyncS | C::PausedSyncT | C::Ahead | C::Behind)
+        || device.sync.is_some_and(|sync| sync.is_stalled)
+}
+
+/// Whether it is connected, and no resync is running or due.
+fn is_established(device: &DeviceStatus) -> bool {
+    matches!(device.connection, C::Connected | C::VerifyS | C::VerifyT)
+}
+
+fn check_replication(subject: &mut Subject, resource: &ResourceStatus, device: &DeviceStatus) {
+    let (flags, out_of_sync_kib) = (device.flags, device.counters.out_of_sync_kib);
+    let peer = resource.addresses.map_or_else(|| "the peer".to_owned(), |(_, peer)| peer.to_string());
+    let (code, reason) = match device.connection {
+        C::StandAlone | C::Disconnecting => {
+            (&condition::MIRROR_STANDALONE, "not trying to connect".to_owned())
+        }
+        state if !state.is_connected() => {
+            (&condition::MIRROR_DISCONNECTED, format!("no connection to {peer}"))
+        }
+        _ if is_established(device) => {
+            if out_of_sync_kib == 0 || device.disk.min(device.peer_disk) < D::UpToDate {
+                return;
+            }
+            (&condition::MIRROR_OUT_OF_SYNC, "the copies differ".to_owned())
+        }
+        state if is_paused(device) => {
+            let reason = match state {
+                C::Ahead | C::Behind => "the link is congested",
+                _ if flags.resync_paused_by_user => "paused on this node",
+                _ if flags.resync_after => "waiting for the resync of another resource",
+                _ if flags.resync_paused_by_peer => "paused by the peer",
+                _ => "stalled",
+            };
+            (&condition::MIRROR_SYNC_PAUSED, reason.to_owned())
+        }
+        C::StartingSyncS | C::WFBitMapS | C::SyncSource => {
+            (&condition::MIRROR_SYNCING, format!("copying to {peer}"))
+        }
+        _ => (&condition::MIRROR_SYNCING, format!("copying from {peer}")),
+    };
+    subject.raise(code, format!("{reason}; {} out of sync", bytes(out_of_sync_kib << 10)));
+}
+
+fn check_disks(subject: &mut Subject, device: &DeviceStatus) {
+    let DeviceStatus { disk, peer_disk, connection, role, .. } = *device;
+    let reason = format!("this node's disk is {disk}, the peer's is {peer_disk}");
+    // Every `drbdadm up` and `down` passes through this state, which must not page anybody.
+    let is_unused = disk < D::Inconsistent && role != Role::Primary && !connection.is_connected();
+    if disk.max(peer_disk) < D::UpToDate && !is_unused {
+        subject.raise(&condition::MIRROR_NO_DATA, reason);
+    } else if is_unused || is_established(device) && disk.min(peer_disk) < D::UpToDate {
+        subject.raise(&condition::MIRROR_DISK_DEGRADED, reason);
+    }
+}
+
+fn check_suspension(subject: &mut Subject, device: &DeviceStatus) {
+    let reason = match device.flags {
+        flags if flags.suspended_user => "`drbdadm suspend-io` was run",
+        flags if flags.suspended_no_data => "no up-to-date disk is within reach",
+        flags if flags.suspended_fencing => "the peer is lost and not fenced yet",
+        flags if flags.io_suspended => "the cluster does not permit this node to write",
+        _ => return,
+    };
+    subject.raise(&condition::MIRROR_SUSPENDED, reason);
+}
+
+fn measure(subject: &mut Subject, device: &DeviceStatus) {
+    let counters = &device.counters;
+    subject.measure(&metric::MIRROR_CONNECTED, device.connection.is_connected());
+    subject.measure(&metric::MIRROR_PRIMARY, device.role == Role::Primary);
+    subject.measure(&metric::MIRROR_UP_TO_DATE, device.disk == D::UpToDate);
+    subject.measure(&metric::MIRROR_SIZE_BYTES, device.size_sectors << 9);
+    subject.measure(&metric::MIRROR_OUT_OF_SYNC_BYTES, counters.out_of_sync_kib << 10);
+    subject.measure(&metric::MIRROR_READ_BYTES, counters.disk_read_kib << 10);
+    subject.measure(&metric::MIRROR_WRITTEN_BYTES, counters.disk_written_kib << 10);
+    subject.measure(&metric::MIRROR_SENT_BYTES, counters.sent_kib << 10);
+    subject.measure(&metric::MIRROR_RECEIVED_BYTES, counters.received_kib << 10);
+    subject.measure(&metric::MIRROR_ACTIVITY_LOG_WRITES, counters.al_writes);
+    subject.measure(&metric::MIRROR_PENDING_REQUESTS, counters.pending);
+}

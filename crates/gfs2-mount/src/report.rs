@@ -1,0 +1,51 @@
+//! The mount as `lockstep status` shows it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use observe::{Program, Registration, Subject, condition, metric};
+use rustix::mount::MountFlags;
+
+use crate::handler::Handler;
+use crate::options::Request;
+
+/// How soon a withdrawal, a lack of space or another node's freeze becomes an event.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Makes the daemon visible. `lock_table` is that of a file system shared with other nodes.
+pub fn serve(handler: &Arc<Handler>, request: &Request, lock_table: Option<String>) -> Registration {
+    let (handler, mounted) = (Arc::downgrade(handler), request.clone());
+    let report = move || {
+        Vec::from_iter(handler.upgrade().map(|handler| describe(&handler, &mounted, lock_table.as_deref())))
+    };
+    observe::serve(Program::Gfs2Mount, &request.directory.to_string_lossy(), report).sampled(SAMPLE_INTERVAL)
+}
+
+/// Reads memory only: it waits for neither the disk nor a cluster lock.
+fn describe(handler: &Handler, request: &Request, lock_table: Option<&str>) -> Subject {
+    let mut subject = handler.traffic.subject(&request.directory, "gfs2", &request.device.to_string_lossy());
+    let is_read_only = handler.flags().contains(MountFlags::RDONLY);
+    subject.set("read_only", is_read_only);
+    if is_read_only {
+        subject.state += ", read-only";
+    }
+    if let Some(table) = lock_table {
+        subject.set("lock_table", table);
+    }
+    if let Some(why) = handler.fs.withdrawn() {
+        subject.raise(&condition::FILESYSTEM_WITHDRAWN, why);
+    } else if handler.cluster.as_ref().is_some_and(|cluster| !cluster.may_write()) {
+        subject.raise(&condition::FILESYSTEM_BLOCKED, "the cluster does not permit this node to write");
+    }
+    if handler.fs.is_frozen() {
+        subject.raise(&condition::FILESYSTEM_FROZEN, "it was frozen, and writers wait");
+    }
+    if let Ok(totals) = handler.fs.totals() {
+        let [size, free] =
+            [totals.blocks, totals.free].map(|blocks| blocks.saturating_mul(totals.block_bytes.into()));
+        subject.check_space("", free, size);
+        subject.measure(&metric::FILESYSTEM_SIZE_BYTES, size);
+        subject.measure(&metric::FILESYSTEM_FREE_BYTES, free);
+    }
+    subject
+}

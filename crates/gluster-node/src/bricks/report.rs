@@ -1,0 +1,64 @@
+//! What bricks add to their volumes in `lockstep status`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gluster_brick::Brick;
+use gluster_rpc::Server;
+use observe::text::count;
+use observe::{Kind, Program, Registration, Subject, condition, metric};
+
+use super::{Bricks, Entry};
+
+/// How soon pending heals or a lack of space become an event.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Bounds the time and memory that counting takes.
+const PENDING_HEALS_MAX: usize = 100_000;
+
+impl Bricks {
+    /// Makes the daemon visible, under the name of its first brick.
+    pub fn observed(server: &Arc<Server<Self>>, host: String) -> Registration {
+        let first = server.service.bricks.iter().find_map(Entry::brick);
+        let instance =
+            first.map(|brick| format!("{}:{}", brick.volume(), brick.folder().display())).unwrap_or_default();
+        let server = Arc::downgrade(server);
+        let report = move || server.upgrade().map(|server| server.service.report(&host)).unwrap_or_default();
+        observe::serve(Program::Glusterfsd, &instance, report).sampled(SAMPLE_INTERVAL)
+    }
+
+    fn report(&self, host: &str) -> Vec<Subject> {
+        let served =
+            self.bricks.iter().enumerate().filter_map(|(number, entry)| Some((number, entry.brick()?)));
+        served.map(|(number, brick)| describe(&brick, host, self.users(number).len())).collect()
+    }
+}
+
+fn describe(brick: &Brick, host: &str, clients: usize) -> Subject {
+    let mut subject = Subject::new(Kind::Volume, brick.volume(), "");
+    let name = format!("{host}:{}", brick.folder().display());
+    let labels = [("brick", &*name)];
+    let pending = brick.pending_heals(PENDING_HEALS_MAX);
+    if pending > 0 {
+        let at_least = if pending == PENDING_HEALS_MAX { "at least " } else { "" };
+        let reason = format!("{at_least}{} to be healed from {name}", count(pending as u64, "file"));
+        subject.raise_for(&condition::VOLUME_HEAL_PENDING, &name, reason);
+    }
+    if let Some((free, size)) = brick.space_bytes() {
+        subject.check_space(&name, free, size);
+        subject.measure_with(&metric::BRICK_FREE_BYTES, &labels, free);
+        subject.measure_with(&metric::BRICK_SIZE_BYTES, &labels, size);
+    }
+    let [total, _] = brick.periods(false);
+    for (metric, value) in [
+        (&metric::BRICK_OPERATIONS, total.calls.iter().map(|calls| calls.count).sum()),
+        (&metric::BRICK_READ_BYTES, total.read_bytes),
+        (&metric::BRICK_WRITTEN_BYTES, total.written_bytes),
+        (&metric::BRICK_CLIENTS, clients as u64),
+        (&metric::BRICK_LOCKS, brick.lock_count() as u64),
+        (&metric::BRICK_PENDING_HEALS, pending as u64),
+    ] {
+        subject.measure_with(metric, &labels, value);
+    }
+    subject
+}

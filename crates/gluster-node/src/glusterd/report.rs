@@ -1,0 +1,120 @@
+//! The pool and its volumes as `lockstep status` shows them.
+
+use std::collections::HashMap;
+
+use gluster_client::Quorum;
+use gluster_engine::pool::{Pool, State, Volume};
+use gluster_engine::rebalance::Status;
+use observe::text::{bytes, count};
+use observe::{Kind, Subject, condition, metric};
+use uuid::Uuid;
+
+use super::server::Glusterd;
+
+/// The servers that answer, each with its bricks that are down.
+type Servers = HashMap<Uuid, Vec<String>>;
+
+impl Glusterd {
+    /// The pool and each volume. It waits for no other server.
+    pub fn report(&self) -> Vec<Subject> {
+        let pool = self.pool();
+        let mut servers: Servers =
+            pool.peers.iter().filter_map(|peer| Some((peer.id, self.survey.down_bricks(peer.id)?))).collect();
+        servers.insert(self.id, self.down_bricks(&pool));
+        let volumes = pool.volumes.iter().map(|volume| self.describe_volume(volume, &servers));
+        volumes.chain([self.describe_pool(&pool, &servers)]).collect()
+    }
+
+    fn describe_pool(&self, pool: &Pool, servers: &Servers) -> Subject {
+        let mut subject = Subject::new(Kind::Pool, "gluster", "not adopted");
+        if !self.consensus().is_member() {
+            subject.raise(&condition::POOL_NOT_ADOPTED, "bricks on other servers are assumed to be up");
+            return subject;
+        }
+        let (up, all) = (servers.len(), pool.peers.len().max(servers.len()));
+        subject.state = format!("{up} of {} connected", count(all as u64, "server"));
+        // While a majority answers, the lack of a leader is an election that ends by itself.
+        let is_quorate = self.consensus().has_leader() || 2 * up > all;
+        if !is_quorate {
+            subject.raise(&condition::POOL_NO_QUORUM, "without a majority, volumes cannot be changed");
+        }
+        subject.measure(&metric::POOL_QUORATE, is_quorate);
+        for peer in pool.peers.iter().filter(|peer| peer.id != self.id) {
+            let (name, is_up) = (peer.name(), servers.contains_key(&peer.id));
+            subject.measure_with(&metric::POOL_PEER_UP, &[("peer", name)], is_up);
+            if !is_up {
+                subject.raise_for(
+                    &condition::POOL_PEER_DOWN,
+                    name,
+                    format!("glusterd on {name} does not answer"),
+                );
+            }
+        }
+        subject
+    }
+
+    fn describe_volume(&self, volume: &Volume, servers: &Servers) -> Subject {
+        let mut subject =
+            Subject::new(Kind::Volume, &volume.name, format!("{}, {}", volume.state, volume.kind()));
+        subject.set("status", volume.state);
+        subject.set("type", volume.kind());
+        subject.measure(&metric::VOLUME_STARTED, volume.state == State::Started);
+        if volume.state != State::Started {
+            subject.raise(&condition::VOLUME_STOPPED, "it is not started");
+            return subject;
+        }
+        check_bricks(&mut subject, volume, servers);
+        let needs_healer =
+            |volume: &Volume| volume.wants_self_heal() && self.own_bricks(volume).next().is_some();
+        if self.survey.is_due(volume, needs_healer) && self.processes.self_heal(volume).is_none() {
+            subject.raise(&condition::VOLUME_SELF_HEAL_DOWN, "glustershd is not running on this server");
+        }
+        if volume.task.is_some() {
+            self.check_rebalance(&mut subject, volume);
+        }
+        subject
+    }
+
+    fn check_rebalance(&self, subject: &mut Subject, volume: &Volume) {
+        let state = self.node_state(volume);
+        let moved = format!("{} ({}) moved", count(state.files, "file"), bytes(state.bytes));
+        if state.status == Status::InProgress {
+            subject.raise(&condition::VOLUME_REBALANCING, format!("{moved} so far"));
+        } else if state.status == Status::Failed || state.failures > 0 {
+            let reason = format!("{}: {moved}, {}", state.describe().1, count(state.failures, "failure"));
+            subject.raise(&condition::VOLUME_REBALANCE_FAILED, reason);
+        }
+        subject.measure(&metric::REBALANCE_FILES, state.files);
+        subject.measure(&metric::REBALANCE_MOVED_BYTES, state.bytes);
+        subject.measure(&metric::REBALANCE_FAILURES, state.failures);
+    }
+}
+
+fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &Servers) {
+    let mut up = Vec::new();
+    for brick in &volume.bricks {
+        let name = brick.to_string();
+        let fault = match servers.get(&brick.server) {
+            None => Some(format!("the server of {name} does not answer")),
+            Some(down) => down.contains(&name).then(|| format!("{name} is not running")),
+        };
+        up.push(fault.is_none());
+        subject.measure_with(&metric::BRICK_UP, &[("brick", &name)], fault.is_none());
+        if let Some(reason) = fault {
+            subject.raise_for(&condition::VOLUME_BRICK_DOWN, &name, reason);
+        }
+    }
+    let count_up = |bricks: &[bool]| bricks.iter().filter(|is_up| **is_up).count();
+    subject.state += &format!(", {} of {} up", count_up(&up), count(up.len() as u64, "brick"));
+    let option = |key| volume.options.iter().find(|(set, _)| set == key).map(|(_, value)| &**value);
+    let replicas = volume.replicas.max(1) as usize;
+    let quorum = Quorum::of(option("cluster.quorum-type"), option("cluster.quorum-count"), replicas);
+    for (number, set) in up.chunks_exact(replicas).enumerate() {
+        let has_data = set[..replicas - usize::from(volume.has_arbiter)].contains(&true);
+        if !has_data || replicas > 1 && !quorum.is_met(count_up(set), replicas, set[0]) {
+            let reason =
+                format!("subvolume {number} has {} of {} up", count_up(set), count(replicas as u64, "brick"));
+            subject.raise_for(&condition::VOLUME_UNAVAILABLE, &number.to_string(), reason);
+        }
+    }
+}

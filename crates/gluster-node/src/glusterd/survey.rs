@@ -1,0 +1,117 @@
+//! Which servers and bricks are up. Servers are asked in the background, so that a report never waits for the network.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use gluster_engine::pool::{Pool, State, Volume};
+use uuid::Uuid;
+
+use super::peers::{Question, Reply};
+use super::server::Glusterd;
+
+/// How often each server is asked.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// A server that takes longer to answer is down.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long processes may take to start after a change before they count as down.
+const START_GRACE: Duration = Duration::from_secs(30);
+
+/// The latest findings.
+#[derive(Default)]
+pub struct Survey(Mutex<Findings>);
+
+#[derive(Default)]
+struct Findings {
+    peers: HashMap<Uuid, Peer>,
+    /// The configuration whose processes have been started.
+    followed: Arc<Pool>,
+    changed: Option<Instant>,
+}
+
+#[derive(Default)]
+struct Peer {
+    /// When the unanswered question was asked.
+    asked: Option<Instant>,
+    has_failed: bool,
+    down_bricks: Vec<String>,
+}
+
+impl Survey {
+    fn lock(&self) -> MutexGuard<'_, Findings> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The configuration is changing.
+    pub fn pool_changed(&self) {
+        self.lock().changed = Some(Instant::now());
+    }
+
+    /// The processes of this configuration have been started.
+    pub fn followed(&self, pool: &Arc<Pool>) {
+        self.lock().followed = Arc::clone(pool);
+    }
+
+    /// Whether a process should be running by now, where `needs` says whether a version of the volume needs it.
+    pub fn is_due(&self, volume: &Volume, needs: impl Fn(&Volume) -> bool) -> bool {
+        let findings = self.lock();
+        let is_late = findings.changed.is_none_or(|at| at.elapsed() > START_GRACE);
+        needs(volume) && (is_late || findings.followed.volume(&volume.name).is_ok_and(needs))
+    }
+
+    /// The bricks that another server last said are down; none if it does not answer.
+    pub fn down_bricks(&self, server: Uuid) -> Option<Vec<String>> {
+        let mut findings = self.lock();
+        let peer = findings.peers.entry(server).or_default();
+        let is_down = peer.has_failed || peer.asked.is_some_and(|at| at.elapsed() > ANSWER_TIMEOUT);
+        (!is_down).then(|| peer.down_bricks.clone())
+    }
+}
+
+/// Asks the other servers, for ever. Each has its own thread, so that a hung one delays no other.
+pub fn run(glusterd: &Glusterd) {
+    std::thread::scope(|scope| {
+        loop {
+            let (pool, is_member) = (glusterd.pool(), glusterd.consensus().is_member());
+            let mut findings = glusterd.survey.lock();
+            findings.peers.retain(|id, _| pool.peer(*id).is_some());
+            for id in pool.peers.iter().map(|peer| peer.id).filter(|id| is_member && *id != glusterd.id) {
+                findings.peers.entry(id).or_default().asked.get_or_insert_with(|| {
+                    scope.spawn(move || ask(glusterd, id));
+                    Instant::now()
+                });
+            }
+            drop(findings);
+            observe::refresh();
+            std::thread::sleep(INTERVAL);
+        }
+    });
+}
+
+fn ask(glusterd: &Glusterd, server: Uuid) {
+    let peer = match glusterd.ask(server, Question::DownBricks) {
+        Ok(Reply::Bricks(down_bricks)) => Peer { down_bricks, ..Peer::default() },
+        _ => Peer { has_failed: true, ..Peer::default() },
+    };
+    let before = glusterd.survey.down_bricks(server);
+    glusterd.survey.lock().peers.insert(server, peer);
+    if glusterd.survey.down_bricks(server) != before {
+        observe::refresh();
+    }
+}
+
+impl Glusterd {
+    /// This server's bricks that should run and do not.
+    pub(super) fn down_bricks(&self, pool: &Pool) -> Vec<String> {
+        let own =
+            pool.volumes.iter().flat_map(|volume| self.own_bricks(volume).map(move |brick| (volume, brick)));
+        let down = own.filter(|(volume, brick)| {
+            self.survey
+                .is_due(volume, |volume| volume.state == State::Started && volume.bricks.contains(brick))
+                && self.processes.brick(&volume.name, brick).is_none()
+        });
+        down.map(|(_, brick)| brick.to_string()).collect()
+    }
+}
