@@ -51,7 +51,7 @@ fn parse(line: &str) -> Option<Mount> {
 }
 
 /// Blank, tab, newline and backslash appear as three octal digits.
-fn unescape(field: &str) -> String {
+pub fn unescape(field: &str) -> String {
     let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
     escapes.iter().fold(field.to_owned(), |text, (escape, plain)| text.replace(escape, plain))
 }

@@ -13,6 +13,7 @@ pub const UNITS: &[(&str, &str)] = &[
     ("lockstep-bricks.service", include_str!("../units/lockstep-bricks.service")),
     ("lockstep-mounts.service", include_str!("../units/lockstep-mounts.service")),
     ("lockstep-drbd.service", include_str!("../units/lockstep-drbd.service")),
+    ("lockstep-hooks.service", include_str!("../units/lockstep-hooks.service")),
     ("lockstep-witness.service", include_str!("../units/lockstep-witness.service")),
 ];
 

@@ -1,5 +1,13 @@
 //! `lockstep status`, `lockstep events` and `lockstep hooks`.
 
 mod collect;
+mod command;
+mod events;
+mod expected;
+mod hooks;
+mod render;
 
 pub use collect::collect;
+pub use command::{command_line, status};
+pub use events::{command_line as events_command_line, events};
+pub use hooks::{command_line as hooks_command_line, hooks};

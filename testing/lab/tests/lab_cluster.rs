@@ -27,6 +27,8 @@ fn a_witness_decides_between_two() {
         lab.within(PATIENCE, server, "test $(corosync-quorumtool -l | grep -c '1 [ab]') = 2");
     }
 
+    lab.within(PATIENCE, "w", "lockstep status | grep '^OK .* hears 2 of 2 nodes'");
+
     // Both hear the witness, and not each other: one of them goes on.
     lab.fault(&["partition", "a", "b"]);
     lab.within(PATIENCE, "a", "corosync-cfgtool -s | grep -q disconnected");
@@ -41,7 +43,9 @@ fn a_witness_decides_between_two() {
 
     lab.fault(&["power-cut", "b"]);
     lab.within(PATIENCE, "a", &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 1"));
+    lab.within(PATIENCE, "w", "lockstep status | grep 'no heartbeats from b'");
     lab.fault(&["power-on", "b"]);
+    lab.inside("b", "lockstep status | grep 'cluster  *not running'");
     cluster::daemon(&lab, "b", "cluster daemon");
     lab.within(PATIENCE, "b", &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 2"));
 
@@ -53,6 +57,7 @@ fn a_witness_decides_between_two() {
     lab.within(PATIENCE, "w", "! pgrep -f '[l]ockstep witness'");
     cluster::daemon(&lab, "w", "witness");
     lab.within(PATIENCE, "w", "grep -q 'it has another key' /var/log/cluster");
+    lab.within(PATIENCE, "a", "lockstep status | grep cluster-witness-down");
 }
 
 #[test]

@@ -156,10 +156,15 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
     site.starts("drbd0", VISITOR);
     SERVERS.iter().for_each(|server| site.goes_on(server));
 
+    lab.within(PATIENCE, "drbd0", "lockstep status");
+    lab.inside("drbd0", r"printf '#!/bin/sh\necho $LOCKSTEP_EVENT\n' > /root/hook && install -D /root/hook /etc/lockstep/hooks.d/log");
+    lab.inside("drbd0", "systemctl start lockstep-hooks");
+
     lab.fault(&["power-cut", "drbd1"]);
     site.goes_on("drbd0");
     let said = lab.inside("drbd0", "journalctl --boot --output cat --unit corosync");
     assert!(said.contains("fenced node=\"drbd1\""), "{said}");
+    lab.within(PATIENCE, "drbd0", "journalctl --boot --output cat | grep -x node-fenced");
     lab.fault(&["power-on", "drbd1"]);
     // It gets what it has missed while both have it mounted and write.
     lab.within(PATIENCE, "drbd1", "mountpoint -q /clustered");

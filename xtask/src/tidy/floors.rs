@@ -90,7 +90,7 @@ const CELLS: &[Cell] = &[
     cell("lab", Floor::Top, Product::Ground),
     cell("lint", Floor::Top, Product::All),
     cell("siege", Floor::Top, Product::Ground),
-    cell("status", Floor::Top, Product::Ground),
+    cell("status", Floor::Top, Product::All),
     cell("lockstep", Floor::Binary, Product::Ground),
     cell("bench", Floor::Test, Product::Ground),
     cell("fuzz", Floor::Test, Product::Ground),
