@@ -1,6 +1,7 @@
 //! `lockstep stop`.
 
 use std::ffi::OsString;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -28,7 +29,7 @@ enum Arguments {
     Mounts,
     /// Stop the brick, self-heal and rebalance processes, which outlive glusterd
     Bricks,
-    /// Stop all daemons; refused while a file system that depends on one is mounted
+    /// Stop all daemons; refused while a file system that depends on one is mounted, or a mirror is open
     Daemons,
 }
 
@@ -122,6 +123,16 @@ fn other_units_are_stopping() -> bool {
     systemctl(&["list-jobs", "--no-legend", "--full"]).is_ok_and(|jobs| jobs.lines().any(is_other))
 }
 
+/// Another program that has a mirror open without mounting it, as a virtual machine does: its process id and the device.
+fn mirror_user() -> Option<(OsString, PathBuf)> {
+    fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
+        fs::read_to_string(process.path().join("comm")).ok().filter(|name| name != "lockstep\n")?;
+        let descriptors = fs::read_dir(process.path().join("fd")).ok()?.flatten();
+        let mut files = descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
+        Some((process.file_name(), files.find(|file| file.to_string_lossy().starts_with("/dev/drbd"))?))
+    })
+}
+
 fn stop_daemons() -> anyhow::Result<()> {
     let daemons = daemons::running()?;
     let points: Vec<String> = mounts::dependent(&daemons)?.into_iter().map(|mount| mount.point).collect();
@@ -131,6 +142,11 @@ fn stop_daemons() -> anyhow::Result<()> {
          hint: `lockstep stop mounts` unmounts them; `crm node standby` moves those of the cluster away",
         points.join(", ")
     );
+    if daemons.iter().any(|daemon| daemon.kind == Kind::Drbd)
+        && let Some((pid, device)) = mirror_user()
+    {
+        bail!("nothing was stopped, because process {} has {} open", pid.display(), device.display());
+    }
     await_unmounted(&daemons)?;
     if has_systemd() {
         let services: Vec<String> = daemons.iter().filter_map(Daemon::service).collect();

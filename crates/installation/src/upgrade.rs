@@ -91,8 +91,9 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
 /// Returns when a successor runs; the error says why there is none.
 fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
     match &daemon.kind {
-        // A self-heal daemon has gone with glusterd.
-        _ if !daemon.is_running() => {}
+        // It was restarted together with glusterd.
+        Kind::SelfHeal if !daemon.is_running() => {}
+        _ if !daemon.is_running() => return Ok(()),
         Kind::Drbd => {
             mirror::check_restart()?;
             hand_over(&["drbd", "upgrade"])?;

@@ -83,7 +83,12 @@ fn remove(alpha: &Server<'_>) {
     let data =
         "md5sum /etc/{fstab,drbd.conf,drbd.d/*} /var/lib/glusterd/vols/*/info /bricks/single/alpha-single";
     let before = alpha.run(data);
-    alpha.run("lockstep stop mounts; dpkg --remove lockstep");
+    alpha.expect(
+        "lockstep stop mounts; exec 9< /dev/drbd0; lockstep stop daemons",
+        1,
+        &["has /dev/drbd0 open"],
+    );
+    alpha.run("dpkg --remove lockstep");
     assert_eq!(alpha.run("pgrep -af '^(/usr/bin/lockstep|lockstep|gluster)' || test $? = 1"), "");
     alpha.run("dpkg --purge lockstep; test ! -e /dev/drbd0; e2fsck -fn /dev/xvdb; fsck.gfs2 -n /dev/xvdc");
     assert_eq!(alpha.run(data), before);
