@@ -51,7 +51,7 @@ fn set_up(site: &Site) {
     ));
     site.create_mirrors();
     site.server("alpha").run(&format!(
-        "systemctl enable --now drbd
+        "ln -s /bin/true /etc/lockstep/hooks.d/mine; systemctl enable --now drbd lockstep-hooks
         mkfs.ext4 -q /dev/drbd0 32M; mkfs.gfs2 -O -K -J 8 -p lock_nolock /dev/drbd1
         gluster peer probe bravo
         gluster --mode=script volume create data replica 2 {{alpha,bravo}}:/bricks/data; gluster volume start data
@@ -68,7 +68,12 @@ fn upgrade(alpha: &Server<'_>) {
     alpha.expect(
         INSTALL,
         0,
-        &["\nupgraded: DRBD daemon", "not upgraded: brick data", "lockstep upgrade --bricks"],
+        &[
+            "\nupgraded: DRBD daemon",
+            "\nupgraded: lockstep hooks",
+            "not upgraded: brick data",
+            "lockstep upgrade --bricks",
+        ],
     );
     alpha.writers_progress(MOUNTS);
     alpha.expect("lockstep upgrade --bricks", 3, &["clients cannot write without alpha:/bricks/single"]);
@@ -80,8 +85,7 @@ fn upgrade(alpha: &Server<'_>) {
 }
 
 fn remove(alpha: &Server<'_>) {
-    let data =
-        "md5sum /etc/{fstab,drbd.conf,drbd.d/*} /var/lib/glusterd/vols/*/info /bricks/single/alpha-single";
+    let data = "md5sum /etc/{fstab,drbd.conf,drbd.d/*,lockstep/hooks.d/mine} /var/lib/glusterd/vols/*/info /bricks/single/alpha-single";
     let before = alpha.run(data);
     alpha.expect(
         "lockstep stop mounts; exec 9< /dev/drbd0; lockstep stop daemons",
