@@ -52,6 +52,40 @@ const WORDS: &[(&str, &str, &str)] = &[
     ("system", "qb_ipc_type sched_rr priority move_to_root_cgroup allow_knet_handle_fallback state_dir", ""),
 ];
 
+/// The keys that have an effect.
+const HELP: &[(&str, &str)] = &[
+    ("totem.cluster_name", "The cluster's name, which GFS2 lock tables must match"),
+    ("totem.token", "Milliseconds of silence after which a node is lost (default 3000)"),
+    ("totem.token_coefficient", "Milliseconds added to token per nodelist entry beyond two (default 650)"),
+    ("totem.consensus", "Milliseconds to wait for agreement on membership (default 1.2 times token)"),
+    ("totem.secauth", "Encrypt and authenticate with authkey (default: off with a nodelist, else on)"),
+    ("totem.crypto_cipher", "Any value but `none` turns secauth on"),
+    ("totem.interface.mcastport", "The heartbeat port (default 5405); heartbeats are always unicast"),
+    ("quorum.expected_votes", "The total of votes, if more than the nodes and the witness have"),
+    ("quorum.two_node", "Marks a two-node cluster and turns wait_for_all on"),
+    ("quorum.wait_for_all", "After a cold start, wait for all nodes before granting quorum"),
+    ("quorum.device.votes", "The witness's votes (default 1)"),
+    ("quorum.device.net.host", "The machine that runs `lockstep witness`"),
+    ("quorum.device.disk.device", "A shared disk prepared by `lockstep cluster make-witness`"),
+    ("nodelist.node.nodeid", "A unique number from 1; required"),
+    ("nodelist.node.name", "The node's `uname -n` (default: ring0_addr)"),
+    ("nodelist.node.quorum_votes", "The node's votes (default 1)"),
+    ("nodelist.node.ring_addr", "The node's address on this link; link 0 is required"),
+    ("resources.watchdog_device", "A watchdog that resets the node if it cannot stop its resources"),
+];
+
+/// Each section's path and keys, with help for the keys that have an effect.
+pub fn known_keys() -> impl Iterator<Item = (&'static str, Vec<(&'static str, Option<&'static str>)>)> {
+    WORDS.iter().filter(|(_, keys, _)| !keys.is_empty()).map(|&(section, keys, _)| {
+        let described = keys.split_whitespace().map(|key| {
+            // ring0_addr to ring7_addr share a row.
+            let path = format!("{section}.{key}").replace(char::is_numeric, "");
+            (key, HELP.iter().find(|(known, _)| *known == path).map(|(_, help)| *help))
+        });
+        (section, described.collect())
+    })
+}
+
 /// What says nothing: keys and sections that are not known, in sections that are.
 pub fn remarks(file: &Section) -> Vec<Diagnostic> {
     let mut remarks = Vec::new();
@@ -83,5 +117,17 @@ fn look(path: &str, section: &Section, remarks: &mut Vec<Diagnostic>) {
     for inner in section.sections() {
         let below = if path.is_empty() { inner.name.clone() } else { format!("{path}.{}", inner.name) };
         look(&below, inner, remarks);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn all_help_belongs_to_known_keys() {
+        let used: Vec<_> =
+            super::known_keys().flat_map(|(_, keys)| keys).filter_map(|(_, help)| help).collect();
+        for (key, help) in super::HELP {
+            assert!(used.contains(help), "{key}");
+        }
     }
 }

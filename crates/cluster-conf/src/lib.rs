@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use control::run_directory;
 
 pub use fencing::{FenceDevice, Methods};
+pub use known::known_keys;
 pub use known::remarks;
 pub use section::{Section, parse};
 pub use settings::{

@@ -5,6 +5,7 @@ mod command_line;
 mod conversation;
 mod handover;
 mod names;
+mod option_help;
 mod patterns;
 mod peer;
 mod tasks;
@@ -20,6 +21,7 @@ use command_line::Options;
 pub use command_line::command_line;
 use conversation::{Failure, Gluster, misused};
 use gluster_engine::admin::Request;
+pub use option_help::option_help;
 use patterns::{GLOBAL, PEER, VOLUME};
 
 /// The personality `gluster`.

@@ -1,6 +1,7 @@
 //! Manual pages and the book's reference, from the definitions that parse command lines and configuration.
 
 mod commands;
+mod configuration;
 mod page;
 mod topics;
 

@@ -13,12 +13,8 @@ pub const AGENT: Agent = Agent {
     description: "The cluster's lock manager",
     parameters: &[
         ("daemon", false, "dlm_controld, or gfs_controld: both are the cluster's own daemon"),
-        ("args", false, "Options of theirs, which mean nothing here"),
-        (
-            "allow_stonith_disabled",
-            false,
-            "Nothing here: what is written to by several nodes needs fencing, says crm",
-        ),
+        ("args", false, "Ignored"),
+        ("allow_stonith_disabled", false, "Ignored: crm itself requires fencing for shared data"),
     ],
     start,
     stop,

@@ -18,8 +18,8 @@ pub const AGENT: Agent = Agent {
     description: "A mounted file system",
     parameters: &[
         ("device", true, "What to mount: a block device, or what mount(8) takes"),
-        ("directory", true, "Where"),
-        ("fstype", true, "Its type"),
+        ("directory", true, "The mount point"),
+        ("fstype", true, "The file system type"),
         ("options", false, "Mount options"),
     ],
     start,

@@ -1,6 +1,7 @@
 //! Pages that are not about a single personality.
 
 use super::commands::{self, sentence};
+use super::configuration;
 use super::page::{Block, Page};
 use crate::personality::{GROUPS, Group};
 
@@ -17,6 +18,25 @@ pub struct Topic {
 pub const TOPICS: &[Topic] = &[
     Topic { file: "lockstep.1", about: "Clustered storage in user space", group: None, write: overview },
     Topic {
+        file: "lockstep-drbd.conf.5",
+        about: "Options of drbd.conf",
+        group: Some(Group::Drbd),
+        write: configuration::drbd,
+    },
+    Topic {
+        file: "lockstep-corosync.conf.5",
+        about: "Keys of corosync.conf",
+        group: Some(Group::Cluster),
+        write: configuration::corosync,
+    },
+    Topic {
+        file: "lockstep-volume-options.7",
+        about: "Options of GlusterFS volumes",
+        group: Some(Group::Gluster),
+        write: configuration::volumes,
+    },
+    Topic { file: "lockstep-environment.7", about: "Environment variables", group: None, write: environment },
+    Topic {
         file: "lockstep-agents.7",
         about: "OCF resource agents and their parameters",
         group: Some(Group::Cluster),
@@ -29,6 +49,32 @@ pub const TOPICS: &[Topic] = &[
         write: scenario,
     },
 ];
+
+/// `cargo xtask book` fails if the program uses a `LOCKSTEP_` variable that is missing here.
+const VARIABLES: &[(&str, &str)] = &[
+    ("LOCKSTEP_ERA", "With `2013`, tools print the formats of DRBD 8.3 and of that year's crm and gluster."),
+    ("LOCKSTEP_HOLDER", "Internal: the descriptor through which a worker reaches its holder process."),
+    ("LOCKSTEP_LAB", "The lab that `nova` and `lockstep lab` use; the same as `--lab`."),
+    ("LOCKSTEP_LOG", "The daemons' log level: error, warn, info (the default), debug or trace."),
+    ("LOCKSTEP_LOG_FORMAT", "The format of log files: text (the default) or json."),
+    ("LOCKSTEP_LOG_TARGET", "Where daemons log: auto (the default), journal or file."),
+    ("LOCKSTEP_PROTOCOL_MAX", "The highest DRBD protocol version to offer, from 86 to 101 (the default)."),
+    ("LOCKSTEP_RUN", "The directory of sockets and runtime state (default /run/lockstep)."),
+    ("LOCKSTEP_EVENT", "Set for hooks: the type of the event."),
+    ("LOCKSTEP_SEVERITY", "Set for hooks: the event's severity."),
+    ("LOCKSTEP_MESSAGE", "Set for hooks: the event's text."),
+    ("LOCKSTEP_KIND", "Set for hooks: the kind of object concerned."),
+    ("LOCKSTEP_NAME", "Set for hooks: the object's name."),
+    ("LOCKSTEP_CODE", "Set for hooks: the condition's code, if any."),
+    ("LOCKSTEP_ITEM", "Set for hooks: the condition's item, if any."),
+    ("NO_COLOR", "If set, turns automatic colour off."),
+    ("VISUAL, EDITOR", "The editor of `crm configure edit` (default vi)."),
+];
+
+fn environment(page: &mut Page) {
+    page.heading("Environment");
+    VARIABLES.iter().for_each(|(name, help)| page.define(*name, *help));
+}
 
 fn overview(page: &mut Page) {
     commands::write(page, &crate::command_line());

@@ -1,0 +1,74 @@
+//! Descriptions of the volume options that Lockstep implements. Values and defaults are in
+//! [`gluster_engine::options::TABLE`].
+
+const HELP: &[(&str, &str)] = &[
+    ("auth.allow", "Clients that may connect; `/DIRECTORY(HOST)` confines one to a directory"),
+    ("auth.reject", "Clients that may not connect"),
+    ("cluster.background-self-heal-count", "Heals that a mount runs at once"),
+    ("cluster.choose-local", "Prefer to read from a brick on the client's machine"),
+    ("cluster.data-self-heal", "Let mounts heal file contents"),
+    ("cluster.data-self-heal-algorithm", "Copy only differing blocks, or whole files"),
+    ("cluster.ensure-durability", "Flush data before clearing a file's dirty mark"),
+    ("cluster.entry-self-heal", "Let mounts heal directories"),
+    ("cluster.extra-hash-regex", "A second pattern like cluster.rsync-hash-regex"),
+    ("cluster.favorite-child-policy", "Resolve split brain automatically by this rule"),
+    ("cluster.granular-entry-heal", "Record which names of a directory a brick has missed"),
+    ("cluster.heal-timeout", "Longest pause between self-heal crawls, in seconds"),
+    ("cluster.heal-wait-queue-length", "Heals that a mount queues"),
+    ("cluster.lookup-optimize", "In a balanced directory, look for a name only where it hashes"),
+    ("cluster.metadata-self-heal", "Let mounts heal owners, modes and attributes"),
+    ("cluster.min-free-disk", "Place new files elsewhere when a brick has less free space"),
+    ("cluster.min-free-inodes", "Place new files elsewhere when a brick has fewer free inodes"),
+    ("cluster.quorum-count", "Replicas required when cluster.quorum-type is `fixed`"),
+    ("cluster.quorum-type", "How many replicas must be up; `auto` if unset with more than two"),
+    ("cluster.randomize-hash-range-by-gfid", "Derive a directory's layout from its gfid"),
+    ("cluster.read-hash-mode", "How to choose the replica to read from"),
+    ("cluster.read-subvolume", "Name of the preferred replica for reads"),
+    ("cluster.read-subvolume-index", "Index of the preferred replica for reads"),
+    ("cluster.rebal-throttle", "How many files a rebalance moves at once"),
+    ("cluster.rsync-hash-regex", "Hash only the part of a name that this pattern captures"),
+    ("cluster.self-heal-daemon", "Let the self-heal daemon heal"),
+    ("cluster.self-heal-window-size", "Heal block size in units of 128 KiB; at most 8 are used"),
+    ("cluster.shd-max-threads", "Inodes that the self-heal daemon heals at once; 16 if unset"),
+    ("cluster.subvols-per-directory", "Spread a directory over at most this many subvolumes"),
+    ("cluster.use-anonymous-inode", "Keep renamed files in a hidden directory while healing"),
+    ("cluster.weighted-rebalance", "Size hash ranges by brick capacity"),
+    ("features.cache-invalidation", "Notify clients of changes to inodes they have used"),
+    ("features.cache-invalidation-timeout", "For how many seconds after use a client is notified"),
+    ("features.ctime", "Keep file times in an attribute, so that replicas agree"),
+    ("features.locks-notify-contention", "Tell a lock's holder when another client waits"),
+    ("features.locks-notify-contention-delay", "Shortest pause between such notifications"),
+    ("features.read-only", "Refuse all changes"),
+    ("features.selinux", "Store SELinux labels"),
+    ("features.worm", "Make the whole volume write-once"),
+    ("network.ping-timeout", "How long a brick may be silent before a client disconnects"),
+    ("server.all-squash", "Map all users to the anonymous user"),
+    ("server.anongid", "The anonymous group id"),
+    ("server.anonuid", "The anonymous user id"),
+    ("server.root-squash", "Map root to the anonymous user"),
+    ("storage.create-directory-mask", "Permission bits that directories may have"),
+    ("storage.create-mask", "Permission bits that files may have"),
+    ("storage.force-create-mode", "Permission bits that files always get"),
+    ("storage.force-directory-mode", "Permission bits that directories always get"),
+    ("storage.health-check-interval", "Seconds between checks of a brick's disk; 0 disables them"),
+    ("storage.health-check-timeout", "Seconds that such a check may take"),
+    ("storage.max-hardlinks", "Most hard links to one file"),
+    ("storage.owner-gid", "Group of the bricks' root directories"),
+    ("storage.owner-uid", "Owner of the bricks' root directories"),
+    ("storage.reserve", "Space to keep free on each brick"),
+];
+
+/// What the volume option `key` does, if Lockstep implements it.
+pub fn option_help(key: &str) -> Option<&'static str> {
+    HELP.iter().find(|(known, _)| *known == key).map(|(_, help)| *help)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn all_help_belongs_to_known_options() {
+        for (key, _) in super::HELP {
+            assert!(gluster_engine::options::key(key).is_ok(), "{key}");
+        }
+    }
+}
