@@ -1,6 +1,7 @@
 //! The project's one front door.
 
 mod bench;
+mod book;
 mod deb;
 mod demo;
 mod install;
@@ -55,6 +56,12 @@ enum Command {
     },
     /// The rules of the house that a program can check
     Tidy,
+    /// Build the documentation and check its links, quoted messages and named tests
+    Book {
+        /// Take the reference from this program instead of building one
+        #[arg(long, value_name = "PROGRAM")]
+        lockstep: Option<PathBuf>,
+    },
     /// Our side against the originals
     Interop {
         /// Suite; see `cargo xtask interop --list`
@@ -190,6 +197,7 @@ fn run(command: Command) -> anyhow::Result<bool> {
         Command::Setup { what, list } => setup::run(&what, list),
         Command::Demo { plot, keep } => demo::run(&workspace, plot, keep),
         Command::Test { no_setup } => verify::run(&workspace, no_setup),
+        Command::Book { lockstep } => book::run(&workspace, lockstep),
         Command::Tidy => tidy::run(&workspace),
         Command::Interop { name, quick, list, only, source, partition } => {
             let options = suite::InteropOptions { quick, list, only, source, partition };

@@ -34,6 +34,7 @@ pub fn run(workspace: &Workspace, no_setup: bool) -> anyhow::Result<bool> {
     budget.time(Part::Interop, || checks::interop(workspace, &mut tally))?;
     budget.time(Part::Rest, || {
         background.finish(&mut tally)?;
+        checks::book(workspace, &mut tally);
         checks::rest(workspace, &mut tally)
     })?;
     budget.print();

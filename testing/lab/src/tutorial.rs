@@ -162,14 +162,14 @@ fn row(number: usize, chapter: &str, line: &str, blocks: &BTreeMap<&str, Line>) 
     let [place, tutorial, today, now, about] = &cells[..] else { panic!("line {number}: not five cells") };
     let now = match now.as_str() {
         "yes" => Now::Yes,
-        "mended" | "partly" => Now::Instead,
+        "corrected" | "partly" => Now::Instead,
         "not yet" => Now::NotYet,
         "cannot" => Now::Cannot,
         "not needed" => Now::NotNeeded,
         other => panic!("line {number}: {other:?} is not explained"),
     };
     let typed = |cell: &str| -> Option<Line> {
-        if let Some(name) = cell.strip_prefix("block `").and_then(|cell| cell.strip_suffix('`')) {
+        if let Some(name) = cell.strip_prefix("[block `").and_then(|cell| cell.strip_suffix("`]")) {
             return Some(
                 blocks.get(name).unwrap_or_else(|| panic!("line {number}: no block {name}")).clone(),
             );

@@ -51,6 +51,16 @@ pub fn rest(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The documentation, with the reference of the program built above.
+pub fn book(workspace: &Workspace, tally: &mut Tally) {
+    if !process::is_installed("mdbook") {
+        return tally
+            .add("book", Outcome::Skipped("mdbook is not installed: `cargo xtask setup book`".to_owned()));
+    }
+    let built = crate::book::run(workspace, Some(workspace.bin_dir(Profile::Ci).join("lockstep")));
+    tally.check("book", built.inspect_err(|error| println!("book: {error:#}")).unwrap_or(false));
+}
+
 /// A program of the build above; none, counted as a failure, if the build has not made it.
 fn program(workspace: &Workspace, name: &str, tally: &mut Tally) -> Option<Command> {
     let programs = workspace.bin_dir(Profile::Ci);

@@ -1,0 +1,164 @@
+//! `cargo xtask book`: builds docs/ and the generated reference with mdbook, and checks the result.
+
+mod handbook;
+mod links;
+mod matrix;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use regex::Regex;
+
+use crate::process;
+use crate::workspace::{Profile, Workspace};
+
+/// The entry of SUMMARY.md below which the generated pages are listed.
+const REFERENCE: &str = "(reference.md)\n";
+
+/// Journal fields that look like environment variables.
+const JOURNAL_FIELDS: &[&str] = &["LOCKSTEP_INSTANCE", "LOCKSTEP_MODULE"];
+
+/// Text files by relative path.
+type Files = BTreeMap<String, String>;
+
+/// Builds the book below the target directory, with the reference of `lockstep` or else of a new build. True if
+/// all checks pass.
+pub fn run(workspace: &Workspace, lockstep: Option<PathBuf>) -> anyhow::Result<bool> {
+    ensure!(process::is_installed("mdbook"), "mdbook is not installed: `cargo xtask setup book` installs it");
+    let lockstep = match lockstep {
+        Some(path) => path,
+        None => workspace.build(&["lockstep"], Profile::Ci)?.join("lockstep"),
+    };
+    let (root, book) = (workspace.root(), workspace.metadata.target_directory.as_std_path().join("book"));
+    let mut pages = read(root, "docs", "md")?;
+    add_reference(&mut pages, &lockstep)?;
+    stage(root, &pages, &book)?;
+    let built = Command::new("mdbook").arg("build").arg(&book).env("MDBOOK_LOG", "warn").output()?;
+    let warnings = String::from_utf8_lossy(&built.stderr);
+    ensure!(built.status.success(), "mdbook failed:\n{warnings}");
+
+    let mut sources = read(root, "crates", "rs")?;
+    sources.append(&mut read(root, "testing", "rs")?);
+    let problems = [
+        warnings.lines().map(str::to_owned).collect(),
+        links::check_pages(&pages),
+        links::check_html(&book)?,
+        handbook::check(&pages, &sources),
+        matrix::check(text(&pages, "docs/compatibility.md"), &sources),
+        undocumented_variables(&pages, &sources),
+    ]
+    .concat();
+    problems.iter().for_each(|problem| println!("book: {problem}"));
+    println!("book: {} pages, {} problems: {}/html/index.html", pages.len(), problems.len(), book.display());
+    Ok(problems.is_empty())
+}
+
+fn add_reference(pages: &mut Files, lockstep: &Path) -> anyhow::Result<()> {
+    let markdown = |page: Option<&str>| {
+        let (success, text) = process::output(Command::new(lockstep).arg("--markdown").args(page))?;
+        success.then_some(text).context("`lockstep --markdown` failed")
+    };
+    let mut entries = REFERENCE.to_owned();
+    for page in markdown(None)?.lines() {
+        let text = markdown(Some(page))?;
+        let title = text.lines().next().unwrap_or_default().trim_start_matches("# ");
+        entries += &format!("  - [{title}](reference/{page}.md)\n");
+        pages.insert(format!("docs/reference/{page}.md"), text);
+    }
+    pages.entry("docs/SUMMARY.md".to_owned()).and_modify(|text| *text = text.replace(REFERENCE, &entries));
+    Ok(())
+}
+
+/// Makes `book` a directory that mdbook can build. mdbook cannot follow `../`, so what pages link to elsewhere in
+/// the repository is moved in beside them.
+fn stage(root: &Path, pages: &Files, book: &Path) -> anyhow::Result<()> {
+    if book.exists() {
+        fs::remove_dir_all(book)?;
+    }
+    let put = |path: &str, content: &[u8]| {
+        let path = book.join(path);
+        fs::create_dir_all(path.parent().unwrap_or(book)).and_then(|()| fs::write(&path, content))
+    };
+    for path in walk(root, "docs")?.iter().map(String::as_str).chain(["book.toml"]) {
+        put(path, &fs::read(root.join(path))?)?;
+    }
+    let outside = pattern(r"\]\(\.\./([^)#]+)");
+    for (page, text) in pages {
+        put(page, text.replace("](../", "](").as_bytes())?;
+        for path in captures(&outside, text) {
+            let mut content =
+                fs::read(root.join(path)).with_context(|| format!("{page} links to ../{path}"))?;
+            if path.ends_with(".md") {
+                content = String::from_utf8(content)?.replace("](docs/", "](").into_bytes();
+            }
+            put(&format!("docs/{path}"), &content)?;
+        }
+    }
+    Ok(())
+}
+
+fn undocumented_variables(pages: &Files, sources: &Files) -> Vec<String> {
+    let (variable, page) =
+        (pattern(r#""(LOCKSTEP_[A-Z_]+)""#), text(pages, "docs/reference/lockstep-environment.7.md"));
+    let used =
+        shipped(sources).flat_map(|(path, code)| captures(&variable, code).map(move |name| (path, name)));
+    used.filter(|(_, name)| !JOURNAL_FIELDS.contains(name) && !page.contains(&format!("`{name}`")))
+        .map(|(path, name)| format!("{path}: describe {name} in crates/lockstep/src/manual/topics.rs"))
+        .collect()
+}
+
+/// The program's source files, without their tests.
+fn shipped(sources: &Files) -> impl Iterator<Item = (&String, &str)> {
+    let files = sources.iter().filter(|(path, _)| path.starts_with("crates/") && !path.contains("/tests"));
+    files.map(|(path, code)| (path, code.split("\nmod tests {").next().unwrap_or_default()))
+}
+
+/// The paths, relative to `root`, of all files below its `directory`.
+fn walk(root: &Path, directory: &str) -> anyhow::Result<Vec<String>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(root.join(directory)).with_context(|| format!("listing {directory}"))? {
+        let entry = entry?;
+        let path = format!("{directory}/{}", entry.file_name().display());
+        paths.extend(if entry.file_type()?.is_dir() { walk(root, &path)? } else { vec![path] });
+    }
+    Ok(paths)
+}
+
+fn read(root: &Path, directory: &str, extension: &str) -> anyhow::Result<Files> {
+    let paths = walk(root, directory)?.into_iter().filter(|path| path.ends_with(&format!(".{extension}")));
+    paths.map(|path| Ok((path.clone(), fs::read_to_string(root.join(&path)).context(path)?))).collect()
+}
+
+/// A missing file is empty, so that checks report what it should contain.
+fn text<'f>(files: &'f Files, path: &str) -> &'f str {
+    files.get(path).map_or("", String::as_str)
+}
+
+fn pattern(source: &str) -> Regex {
+    Regex::new(source).expect("a constant pattern")
+}
+
+/// The first group of every match.
+fn captures<'t>(pattern: &Regex, text: &'t str) -> impl Iterator<Item = &'t str> {
+    pattern.captures_iter(text).filter_map(|found| Some(found.get(1)?.as_str()))
+}
+
+/// The cells of each row of the Markdown tables whose first column has this `heading`.
+fn rows<'t>(page: &'t str, heading: &str) -> Vec<Vec<&'t str>> {
+    let tables = page.split("\n\n").filter(|block| block.starts_with(&format!("| {heading} |")));
+    let lines = tables.flat_map(|table| table.lines().skip(2));
+    lines.map(|line| line.trim_matches('|').split('|').map(str::trim).collect()).collect()
+}
+
+/// What stands between backticks.
+fn code_spans(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
+}
+
+#[cfg(test)]
+fn files(pairs: &[(&str, &str)]) -> Files {
+    pairs.iter().map(|&(path, text)| (path.to_owned(), text.to_owned())).collect()
+}

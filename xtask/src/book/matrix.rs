@@ -1,0 +1,50 @@
+//! Every cell of the compatibility matrix says no, or names a test that exists.
+
+use super::{Files, code_spans, rows};
+
+/// Checks the tables headed "Component". A test is `SUITE/SCENARIO` or `CRATE::FUNCTION`.
+pub fn check(page: &str, sources: &Files) -> Vec<String> {
+    let rows = rows(page, "Component");
+    let mut problems = Vec::from_iter(rows.is_empty().then(|| "no matrix found".to_owned()));
+    for cell in rows.iter().flat_map(|row| &row[1..]) {
+        if !cell.contains('`') && !cell.starts_with("No") && *cell != "n/a" {
+            problems.push(format!("\"{cell}\" names no test"));
+        }
+        let missing = code_spans(cell).filter(|test| !exists(test, sources));
+        problems.extend(missing.map(|test| format!("there is no test {test}")));
+    }
+    problems.iter().map(|problem| format!("docs/compatibility.md: {problem}")).collect()
+}
+
+fn exists(test: &str, sources: &Files) -> bool {
+    let (module, definition) = match (test.split_once("::"), test.split_once('/')) {
+        (Some((krate, function)), _) => (format!("crates/{krate}"), format!("#[test]fn{function}()")),
+        (_, Some((suite, name))) => {
+            (format!("testing/interop/src/suites/{}", suite.replace('-', "_")), format!("\"{name}\","))
+        }
+        _ => return false,
+    };
+    sources.iter().any(|(path, code)| {
+        path.strip_prefix(&module).is_some_and(|rest| rest.starts_with(['/', '.']))
+            && code.replace(char::is_whitespace, "").contains(&definition)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::book::files;
+
+    #[test]
+    fn a_claim_needs_an_existing_test() {
+        let sources = files(&[
+            ("crates/a/src/lib.rs", "#[test]\nfn reads() {}\nfn helper() {}"),
+            ("testing/interop/src/suites/b_c.rs", "scenario(\"joins\", run)"),
+        ]);
+        for (cell, problems) in
+            [("No", 0), ("`a::reads` `b-c/joins`", 0), ("Yes", 1), ("`a::helper` `b/joins`", 2)]
+        {
+            let page = format!("| Component | Read |\n|---|---|\n| X | {cell} |\n");
+            assert_eq!(super::check(&page, &sources).len(), problems, "{cell}");
+        }
+    }
+}
