@@ -20,6 +20,7 @@ const COPIED: &[(&str, &str)] = &[
     ("crates/lockstep/units/lockstep.sysusers", "lib/sysusers.d/lockstep.conf"),
     ("docs/install.md", "share/doc/lockstep/install.md"),
     ("examples", "share/doc/lockstep/examples"),
+    ("monitoring", "share/lockstep/monitoring"),
 ];
 
 /// What is at a path.

@@ -52,6 +52,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Monitor, "status", status::status, status::command_line),
     row(Group::Monitor, "events", status::events, status::events_command_line),
     row(Group::Monitor, "hooks", status::hooks, status::hooks_command_line),
+    row(Group::Monitor, "metrics", metrics::metrics, metrics::command_line),
     row(Group::Monitor, "bundle", bundle::bundle, bundle::command_line),
     row(Group::Drbd, "drbdadm", drbd_tools::drbdadm, drbd_tools::drbdadm_command_line).linked("sbin"),
     row(Group::Drbd, "drbdsetup", drbd_tools::drbdsetup, drbd_tools::drbdsetup_command_line).linked("sbin"),

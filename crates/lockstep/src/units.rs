@@ -14,6 +14,7 @@ pub const UNITS: &[(&str, &str)] = &[
     ("lockstep-mounts.service", include_str!("../units/lockstep-mounts.service")),
     ("lockstep-drbd.service", include_str!("../units/lockstep-drbd.service")),
     ("lockstep-hooks.service", include_str!("../units/lockstep-hooks.service")),
+    ("lockstep-metrics.service", include_str!("../units/lockstep-metrics.service")),
     ("lockstep-witness.service", include_str!("../units/lockstep-witness.service")),
 ];
 

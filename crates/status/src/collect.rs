@@ -11,40 +11,70 @@ use crate::expected::{self, Host};
 
 /// The state of this host. Whatever cannot be found out within `timeout` is a condition in the result.
 pub fn collect(timeout: Duration) -> Status {
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let (time, mut host) = (Timestamp::now(), Host { name, ..Host::default() });
-    let endpoints = host.readable(&Endpoint::root().to_string_lossy(), Endpoint::list());
-    let answers = ask_all(&endpoints, |endpoint| endpoint.report(timeout));
-    host.mounts = host.readable("/proc/self/mountinfo", block::mountinfo::own());
-    host.mounts.retain(|mount| expected::is_clustered(&mount.kind));
-    let is_dead = |answer: &Result<_, _>| matches!(answer, Err(ControlError::NotRunning { .. }));
-    let alive: Vec<&Daemon> =
-        answers.iter().filter(|(_, answer)| !is_dead(answer)).map(|(endpoint, _)| &endpoint.daemon).collect();
-    for (endpoint, answer) in answers {
-        if answer.is_err() && !endpoint.is_current()
-            || is_dead(&answer) && !is_missed(&endpoint.daemon, &alive, &host)
-        {
-            continue;
+    Reports::collect(timeout).host
+}
+
+/// The state of this host, and what each daemon has contributed to it.
+pub struct Reports {
+    /// Everything, merged and compared with the configuration.
+    pub host: Status,
+    /// In the order of `host.daemons`.
+    parts: Vec<Vec<Subject>>,
+}
+
+impl Reports {
+    /// Only what some daemons have reported.
+    pub fn of_daemons(&self, is_wanted: impl Fn(&Daemon) -> bool) -> Status {
+        let wanted = self.host.daemons.iter().zip(&self.parts).filter(|(asked, _)| is_wanted(&asked.daemon));
+        let subjects = Subject::merged(wanted.clone().flat_map(|(_, part)| part.clone()).collect::<Vec<_>>());
+        let daemons = wanted.map(|(asked, _)| asked.clone()).collect();
+        worst_first(self.host.host.clone(), self.host.time, subjects, daemons)
+    }
+
+    /// Asks all daemons; `timeout` bounds each step.
+    pub fn collect(timeout: Duration) -> Self {
+        let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let (time, mut host) = (Timestamp::now(), Host { name, ..Host::default() });
+        let endpoints = host.readable(&Endpoint::root().to_string_lossy(), Endpoint::list());
+        let answers = ask_all(&endpoints, |endpoint| endpoint.report(timeout));
+        host.mounts = host.readable("/proc/self/mountinfo", block::mountinfo::own());
+        host.mounts.retain(|mount| expected::is_clustered(&mount.kind));
+        let is_dead = |answer: &Result<_, _>| matches!(answer, Err(ControlError::NotRunning { .. }));
+        let alive: Vec<&Daemon> = answers
+            .iter()
+            .filter(|(_, answer)| !is_dead(answer))
+            .map(|(endpoint, _)| &endpoint.daemon)
+            .collect();
+        let mut parts = Vec::new();
+        for (endpoint, answer) in answers {
+            if answer.is_err() && !endpoint.is_current()
+                || is_dead(&answer) && !is_missed(&endpoint.daemon, &alive, &host)
+            {
+                continue;
+            }
+            host.daemons.push(DaemonStatus { daemon: endpoint.daemon.clone(), up: answer.is_ok() });
+            parts.push(answer.unwrap_or_else(|error| vec![endpoint.failure(&error)]));
         }
-        host.daemons.push(DaemonStatus { daemon: endpoint.daemon.clone(), up: answer.is_ok() });
-        host.subjects.extend(answer.unwrap_or_else(|error| vec![endpoint.failure(&error)]));
+        host.subjects.extend(parts.concat());
+        host.check_configuration(timeout);
+        let mut subjects = Subject::merged(host.subjects);
+        for orphan in subjects.iter_mut().filter(|subject| subject.state.is_empty()) {
+            "served".clone_into(&mut orphan.state);
+            orphan.raise(&condition::VOLUME_UNMONITORED, "glusterd does not report on it");
+        }
+        Self { host: worst_first(host.name, time, subjects, host.daemons), parts }
     }
-    host.check_configuration(timeout);
-    let mut subjects = Subject::merged(host.subjects);
-    for orphan in subjects.iter_mut().filter(|subject| subject.state.is_empty()) {
-        "served".clone_into(&mut orphan.state);
-        orphan.raise(&condition::VOLUME_UNMONITORED, "glusterd does not report on it");
-    }
+}
+
+fn worst_first(
+    host: String,
+    time: Timestamp,
+    mut subjects: Vec<Subject>,
+    daemons: Vec<DaemonStatus>,
+) -> Status {
     subjects.sort_by_key(|subject| Reverse(subject.severity));
     let severity = subjects.first().map(|worst| worst.severity).unwrap_or_default();
-    Status {
-        schema_version: SCHEMA_VERSION,
-        host: host.name,
-        time,
-        severity,
-        subjects,
-        daemons: host.daemons,
-    }
+    Status { schema_version: SCHEMA_VERSION, host, time, severity, subjects, daemons }
 }
 
 /// Whether a dead daemon needs a row of its own.

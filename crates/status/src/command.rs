@@ -10,6 +10,7 @@ use observe::condition::{self, Code};
 
 use crate::collect::collect;
 use crate::render::{self, Layout};
+use crate::watch::watch;
 
 /// The exit status UNKNOWN of monitoring plugins, which they also use for a wrong command line.
 const UNKNOWN: u8 = 3;
@@ -27,6 +28,12 @@ struct Arguments {
     /// Print one JSON document, with all metrics
     #[arg(long)]
     json: bool,
+    /// Show a live full-screen view with throughput and events; q quits
+    #[arg(short, long, conflicts_with = "json")]
+    watch: bool,
+    /// Time between updates of --watch
+    #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds, requires = "watch")]
+    interval: Duration,
     /// How long to wait for a daemon
     #[arg(long, value_name = "SECONDS", default_value = "3", value_parser = seconds)]
     timeout: Duration,
@@ -43,6 +50,11 @@ pub fn command_line() -> clap::Command {
 /// The personality `status`.
 pub fn status(args: Vec<OsString>) -> ExitCode {
     let arguments: Arguments = cli::parse(args, UNKNOWN);
+    if arguments.watch {
+        let Err(error) = watch(arguments.interval, arguments.timeout) else { return ExitCode::SUCCESS };
+        eprintln!("lockstep status: {error}");
+        return ExitCode::from(UNKNOWN);
+    }
     let layout = Layout::detect();
     if let Some(code) = arguments.explain {
         let (meaning, action) =

@@ -6,8 +6,9 @@ mod events;
 mod expected;
 mod hooks;
 mod render;
+mod watch;
 
-pub use collect::collect;
+pub use collect::Reports;
 pub use command::{command_line, status};
 pub use events::{command_line as events_command_line, events};
 pub use hooks::{command_line as hooks_command_line, hooks};

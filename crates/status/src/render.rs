@@ -27,14 +27,7 @@ impl Layout {
     }
 
     fn label(self, severity: Severity, width: usize) -> String {
-        let colour = match severity {
-            Severity::Ok => AnsiColor::Green,
-            Severity::Info => AnsiColor::Cyan,
-            Severity::Warning => AnsiColor::Yellow,
-            Severity::Unknown => AnsiColor::Magenta,
-            Severity::Critical => AnsiColor::Red,
-        };
-        let style = if self.has_colour { colour.on_default().bold() } else { Style::new() };
+        let style = if self.has_colour { colour(severity).on_default().bold() } else { Style::new() };
         format!("{style}{:width$}{style:#}", severity.to_string().to_uppercase())
     }
 
@@ -60,29 +53,52 @@ pub fn screen(status: &Status, layout: Layout) -> String {
     if status.subjects.is_empty() {
         return text + "\nTo set one up, see drbdadm(8), mkfs.gfs2(8) or gluster(8).\n";
     }
-    let widest = |width: fn(&Subject) -> usize| status.subjects.iter().map(width).max().unwrap_or(0);
-    let (kinds, names) = (widest(|row| row.kind.to_string().len()), widest(|row| row.name.chars().count()));
     text += "\n";
-    for subject in &status.subjects {
-        let row = format!("{:kinds$}  {:names$}  {}", subject.kind, subject.name, summary(subject));
+    for (subject, row) in rows(status) {
         text += &format!("{}  {}\n", layout.label(subject.severity, 8), printable(&row));
         if let Some(work) = &subject.progress {
             let done = "#".repeat((work.ratio.clamp(0.0, 1.0) * BAR_WIDTH as f64) as usize);
             text += &format!("          [{done:.<BAR_WIDTH$}] {}\n", progress(work));
         }
-        for alike in subject.conditions.chunk_by(|a, b| a.action == b.action) {
-            for condition in alike {
-                text +=
-                    &layout.paragraph("     why: ", &format!("{} [{}]", condition.reason, condition.code));
-            }
-            text += &layout.paragraph("    next: ", &alike[0].action);
+        text += &explanation(subject, layout);
+    }
+    text
+}
+
+pub fn colour(severity: Severity) -> AnsiColor {
+    match severity {
+        Severity::Ok => AnsiColor::Green,
+        Severity::Info => AnsiColor::Cyan,
+        Severity::Warning => AnsiColor::Yellow,
+        Severity::Unknown => AnsiColor::Magenta,
+        Severity::Critical => AnsiColor::Red,
+    }
+}
+
+/// Each subject with its kind, name and summary in aligned columns.
+pub fn rows(status: &Status) -> impl Iterator<Item = (&Subject, String)> {
+    let widest = |width: fn(&Subject) -> usize| status.subjects.iter().map(width).max().unwrap_or(0);
+    let (kinds, names) = (widest(|row| row.kind.to_string().len()), widest(|row| row.name.chars().count()));
+    status.subjects.iter().map(move |subject| {
+        let row = format!("{:kinds$}  {:names$}  {}", subject.kind, subject.name, summary(subject));
+        (subject, row)
+    })
+}
+
+/// The `why` and `next` lines of a subject.
+pub fn explanation(subject: &Subject, layout: Layout) -> String {
+    let mut text = String::new();
+    for alike in subject.conditions.chunk_by(|a, b| a.action == b.action) {
+        for condition in alike {
+            text += &layout.paragraph("     why: ", &format!("{} [{}]", condition.reason, condition.code));
         }
+        text += &layout.paragraph("    next: ", &alike[0].action);
     }
     text
 }
 
 /// `1 critical, 3 ok`.
-fn tally(status: &Status) -> String {
+pub fn tally(status: &Status) -> String {
     if status.subjects.is_empty() {
         return "no mirror, cluster, file system or volume is configured".to_owned();
     }

@@ -90,6 +90,7 @@ const CELLS: &[Cell] = &[
     cell("lab", Floor::Top, Product::Ground),
     cell("lint", Floor::Top, Product::All),
     cell("siege", Floor::Top, Product::Ground),
+    Cell { name: "metrics", floor: Floor::Top, product: Product::All, beside: &["status"] },
     cell("status", Floor::Top, Product::All),
     cell("lockstep", Floor::Binary, Product::Ground),
     cell("bench", Floor::Test, Product::Ground),

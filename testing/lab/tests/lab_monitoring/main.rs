@@ -2,6 +2,8 @@
 
 mod bundle;
 mod logs;
+mod metrics;
+mod watch;
 
 use std::time::Duration;
 
@@ -34,8 +36,11 @@ fn a_server_with_every_daemon_can_be_monitored() {
     start_gluster(&lab);
 
     logs::check(&lab);
+    metrics::check(&lab);
     lab.inside("b", "kill -CONT $(cat /run/gluster/vols/archive/*.pid)");
+    watch::check(&lab);
     bundle::check(&lab);
+    metrics::the_exporter_keeps_no_mount_alive(&lab);
 }
 
 fn start_gfs2_on_a_mirror(lab: &TestLab) {
