@@ -301,7 +301,7 @@ mod tests {
         assert!(text.starts_with("USAGE:\n drbdsetup attach {minor} {lower_dev}"), "{text}");
         assert!(
             text.contains(
-                "\n  --c-max-rate=...                   Highest pace of a resync [default 102400K]\n"
+                "\n  --c-max-rate=...                   Highest rate of a resync [default 102400K]\n"
             ),
             "{text}"
         );
