@@ -55,9 +55,13 @@ fn drbdmeta(image: &Path, minor: &str, words: &[&str]) -> Option<Output> {
 }
 
 fn first_difference(a: &Path, b: &Path) -> Option<usize> {
-    let (a, b) = (std::fs::read(a).unwrap(), std::fs::read(b).unwrap());
+    first_differing_byte(&std::fs::read(a).unwrap(), &std::fs::read(b).unwrap())
+}
+
+fn first_differing_byte(a: &[u8], b: &[u8]) -> Option<usize> {
     assert_eq!(a.len(), b.len());
-    a.iter().zip(&b).position(|(a, b)| a != b)
+    // memcmp first: unoptimised, the search takes seconds.
+    if a == b { None } else { a.iter().zip(b).position(|(a, b)| a != b) }
 }
 
 #[test]
@@ -259,7 +263,6 @@ fn meta_data_of_other_versions_are_converted_as_drbdmeta_does() {
         let uuid = offset as usize + DEVICE_UUID.start..offset as usize + DEVICE_UUID.end;
         ours[uuid.clone()].fill(0);
         theirs[uuid].fill(0);
-        let difference = ours.iter().zip(&theirs).position(|(ours, theirs)| ours != theirs);
-        assert_eq!(difference, None, "{version} {index}");
+        assert_eq!(first_differing_byte(&ours, &theirs), None, "{version} {index}");
     }
 }
