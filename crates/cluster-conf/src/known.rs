@@ -19,7 +19,7 @@ const WORDS: &[(&str, &str, &str)] = &[
          crypto_model crypto_type key keyfile transport ip_version link_mode nodeid clear_node_high_bit vsftype rrp_mode \
          rrp_problem_count_timeout rrp_problem_count_threshold rrp_problem_count_mcast_threshold rrp_token_expired_timeout \
          rrp_autorecovery_check_timeout knet_compression_model knet_compression_threshold knet_compression_level knet_mtu \
-         knet_pmtud_interval block_unlisted_ips cancel_token_hold_on_retransmit config_version",
+         knet_pmtud_interval block_unlisted_ips cancel_token_hold_on_retransmit config_version cluster_uuid",
         "interface",
     ),
     (

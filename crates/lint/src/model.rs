@@ -83,7 +83,7 @@ impl System {
     /// Whether something needs the lock manager.
     pub fn uses_dlm(&self) -> bool {
         self.cib.as_ref().is_some_and(|cib| cib.of_agent("controld").next().is_some())
-            || self.mounts.iter().any(|mount| mount.kind.ends_with("gfs2") && mount.has_cluster_locks())
+            || self.mounts.iter().any(mounts::Mount::needs_dlm)
     }
 }
 

@@ -143,9 +143,15 @@ codes! {
     CrmDrbdMismatch "crm-drbd-mismatch" Error "Pacemaker and drbd.conf disagree"
         "The cluster names a DRBD resource that does not exist, or promotes more nodes than it allows."
         "make the two configurations agree";
-    CrmConstraintMissing "crm-constraint-missing" Warning "A file system is not tied to its DRBD device"
+    CrmConstraintMissing "crm-constraint-missing" Warning "A file system is not tied to its DRBD device or lock manager"
         "Pacemaker does not know that one needs the other unless constraints say so."
         "add an order and a colocation constraint";
+    CrmUnknownResource "crm-unknown-resource" Warning "A constraint names a resource that does not exist"
+        "An order or a colocation with a misspelt or deleted resource does not protect the one that was meant."
+        "correct the name, or delete the constraint";
+    CrmLockManagerMissing "crm-lock-manager-missing" Note "The cluster mounts GFS2 but does not start the lock manager"
+        "Mounting fails unless dlm_controld runs. This is a note, because it may be started outside the cluster."
+        "clone an ocf:pacemaker:controld resource, and order the file system after it";
     CrmAdvisoryOrder "crm-advisory-order" Note "A dependency is only advisory"
         "An order with score 0 or kind Optional applies only when both resources happen to start or stop in the same \
          transition."
@@ -160,6 +166,9 @@ codes! {
     BackingDiskMounted "backing-disk-mounted" Error "DRBD's backing disk is mounted directly"
         "DRBD cannot attach a mounted disk, and does not learn what was written to it, so the copies differ silently."
         "mount the DRBD device instead";
+    DrbdUnknownDevice "drbd-unknown-device" Note "A mount names a DRBD device that no resource has"
+        "The device's number is mistyped, or its resource is in a file that was not read."
+        "use the device of the intended resource, or /dev/drbd/by-res/RESOURCE/VOLUME";
     FstabDrbdAtBoot "fstab-drbd-at-boot" Warning "A DRBD device is mounted at boot"
         "Resources start as secondary, and a failed local mount stops the boot in emergency mode. With `nofail` or \
          `_netdev` the boot goes on, and this is a note."

@@ -1,5 +1,7 @@
 //! File systems against the devices and volumes below them.
 
+use std::collections::BTreeSet;
+
 use crate::model::System;
 use crate::model::drbd::Resource;
 use crate::model::mounts::{Mount, Owner};
@@ -13,6 +15,7 @@ pub fn check(system: &System, report: &mut Report) {
             on_drbd(mount, resource, report);
         } else if !system.is_excerpt {
             backing_disk(mount, system, report);
+            unknown_device(mount, system, report);
         }
         if let Some((server, volume)) = mount.gluster_source() {
             on_gluster(mount, server, volume, system, report);
@@ -62,6 +65,20 @@ fn backing_disk(mount: &Mount, system: &System, report: &mut Report) {
                 format!("{disk} is the backing disk of {}: writes to it bypass replication", resource.name);
             report.add(Code::BackingDiskMounted, &mount.at, reason).mend(format!("mount {device} instead"));
         }
+    }
+}
+
+fn unknown_device(mount: &Mount, system: &System, report: &mut Report) {
+    let numbered = regex!(r"^/dev/drbd\d+$");
+    let volumes = system.drbd.iter().flat_map(|resource| &resource.hosts).flat_map(|host| &host.volumes);
+    let devices: BTreeSet<_> = volumes.map(|(device, _)| device).collect();
+    // A device with a name of its own also appears under its minor.
+    if numbered.is_match(&mount.device)
+        && !devices.is_empty()
+        && devices.iter().all(|device| numbered.is_match(device))
+    {
+        let reason = format!("no DRBD resource has {}, only {}", mount.device, list(devices));
+        report.add(Code::DrbdUnknownDevice, &mount.at, reason);
     }
 }
 

@@ -1,5 +1,7 @@
 //! Pacemaker's resources against DRBD's and the cluster's files.
 
+use std::collections::BTreeSet;
+
 use crate::model::System;
 use crate::model::cib::{Cib, Primitive};
 use crate::model::mounts::{Mount, Owner};
@@ -14,8 +16,15 @@ pub fn check(system: &System, report: &mut Report) {
     for primitive in cib.of_agent("drbd") {
         managed_drbd(primitive, cib, system, report);
     }
-    for mount in system.mounts.iter().filter(|_| !cib.is_partial) {
+    if cib.is_partial {
+        return;
+    }
+    if !system.is_excerpt {
+        resource_names(cib, report);
+    }
+    for mount in &system.mounts {
         constraints(mount, cib, system, report);
+        lock_manager(mount, cib, system, report);
     }
 }
 
@@ -29,6 +38,17 @@ fn node_names(cib: &Cib, system: &System, report: &mut Report) {
         let reason =
             format!("node {} will never come online: the cluster's nodes are {}", node.text, list(&names));
         report.add(Code::CrmUnknownNode, &node.at, reason);
+    }
+}
+
+fn resource_names(cib: &Cib, report: &mut Report) {
+    let primitives = cib.primitives.iter().map(|primitive| &primitive.id);
+    let known: BTreeSet<_> = primitives.chain(cib.containers.iter().map(|container| &container.id)).collect();
+    for constraint in cib.constraints.iter().filter(|_| !known.is_empty()) {
+        if let Some(unknown) = constraint.resources.iter().find(|id| !known.contains(id)) {
+            let reason = format!("{} names {unknown}, and there is no such resource", constraint.id);
+            report.add(Code::CrmUnknownResource, &constraint.at, reason);
+        }
     }
 }
 
@@ -108,5 +128,26 @@ fn constraints(mount: &Mount, cib: &Cib, system: &System, report: &mut Report) {
                 format!("{id} can be placed where {device} is secondary, and fail"),
             )
             .mend(format!("add `colocation {own}-with-{drbd} inf: {own} {drbd}:Master`"));
+    }
+}
+
+fn lock_manager(mount: &Mount, cib: &Cib, system: &System, report: &mut Report) {
+    let Owner::Cluster { id, .. } = &mount.owner else { return };
+    // cman starts the lock manager before Pacemaker.
+    if !mount.needs_dlm() || system.uses_cman() {
+        return;
+    }
+    let managers: Vec<_> = cib.of_agent("controld").chain(cib.of_agent("dlm")).collect();
+    let Some(manager) = managers.first() else {
+        let reason = format!("{id} needs the lock manager, and no resource starts it");
+        report.add(Code::CrmLockManagerMissing, &mount.at, reason);
+        return;
+    };
+    if !managers.iter().any(|manager| cib.connects(id, &manager.id, true)) {
+        let [dlm, own] = [&manager.id, id].map(|id| cib.clone_of(id).map_or(id, |clone| &clone.id));
+        let reason = format!("{id} can be mounted before {dlm} has started, or stay mounted while it stops");
+        report
+            .add(Code::CrmConstraintMissing, &mount.at, reason)
+            .mend(format!("add `order {own}-after-{dlm} Mandatory: {dlm} {own}`"));
     }
 }

@@ -140,8 +140,10 @@ impl Cib {
                 let named =
                     ["first", "then", "rsc", "with-rsc"].into_iter().filter_map(|name| element.get(name));
                 let in_sets = element.all("resource_set").flat_map(|set| &set.children).map(Element::id);
+                // In crm text, the brackets and attributes of sets stand among the resources.
+                let words = named.chain(in_sets).map(|word| word.trim_matches(['(', ')', '[', ']']));
                 let resources =
-                    named.chain(in_sets).map(|id| id.trim_matches(['(', ')', '[', ']']).into()).collect();
+                    words.filter(|word| !word.is_empty() && !word.contains('=')).map(Into::into).collect();
                 let is_advisory = attribute("score") == "0" || attribute("kind") == "Optional";
                 self.constraints.push(Constraint {
                     id,

@@ -47,6 +47,10 @@ impl Mount {
         ["gfs", "gfs2", "ocfs2"].contains(&self.kind.trim_start_matches("fuse.")) && !self.is_local()
     }
 
+    pub fn needs_dlm(&self) -> bool {
+        self.kind.ends_with("gfs2") && self.has_cluster_locks()
+    }
+
     /// Whether it is known to assume that nobody else uses its device.
     pub fn is_local(&self) -> bool {
         ["ext2", "ext3", "ext4", "xfs", "btrfs", "jfs", "reiserfs", "f2fs", "vfat", "ntfs"]

@@ -53,6 +53,10 @@ cases! {
         "crm.conf": "alice bob" => "alice", Warning FencingMissing "power";
         "crm.conf": "2: bob" => "2: robert", Warning CrmUnknownNode "robert";
         "crm.conf": "=r0" => "=r1", Error CrmDrbdMismatch "=r1";
+        "crm.conf": "order dlm-first" => "#", Warning CrmConstraintMissing "primitive fs";
+        "crm.conf": "dlms mounts" => "dlms mounts web", Warning CrmUnknownResource "dlm-first";
+        "crm.conf": "pacemaker:controld" => "pacemaker:Dummy", Note CrmLockManagerMissing "primitive fs";
+        "fstab": "drbd0" => "drbd7", Note DrbdUnknownDevice "drbd7";
         "crm.conf": "order disk-first" => "#", Warning CrmConstraintMissing "primitive fs";
         "crm.conf": "=gfs2" => "=xfs", Error LocalFsOnDualPrimary "xfs";
         "crm.conf": " password" => "\npassword", Error Syntax "password";

@@ -37,6 +37,9 @@ fn other_ways_to_be_right() {
         ("pair", "crm.conf", "primitive power", "property stonith-watchdog-timeout=10\n#"),
         ("pair", "crm.conf", "power stonith", "power @apc\nrsc_template apc stonith"),
         ("pair", "crm.conf", "disks:promote mounts:start", "[ disks:promote dlms ] mounts"),
+        ("pair", "crm.conf", "dlms mounts", "( dlms disks sequential=true ) mounts symmetrical=false"),
+        ("pair", "crm.conf", "dlms mounts", "base mounts\ntag base dlms disks"),
+        ("pair", "crm.conf", "dlms mounts", "dlms mounts\ncolocation c inf: mounts dlms node-attribute=site"),
         ("pair", "corosync.conf", "two_node", "auto_tie_breaker"),
         ("pair", "hosts", "10.0.0.2", "198.51.100.2"),
         ("pair", "hosts", "10.0.0.", "10.0.1."),
@@ -56,6 +59,13 @@ fn other_ways_to_be_right() {
         root.replace(file, old, new);
         assert_clean(&root.lint());
     }
+}
+
+#[test]
+fn keys_that_pcs_writes_are_known() {
+    let root = Scratch::of("pair");
+    root.replace("corosync.conf", "totem {", "totem {\ncluster_uuid: e592f61f916943978bdf7c046a195980");
+    assert_eq!(root.find(Code::CorosyncUnknownKey), None);
 }
 
 #[test]
