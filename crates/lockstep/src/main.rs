@@ -52,20 +52,28 @@ const USAGE: u8 = 2;
 /// As if SIGPIPE had ended it, which Rust's runtime ignores (and daemons want it so).
 const BROKEN_PIPE: i32 = 128 + 13;
 
-/// Whoever has seen enough (`… | head`) is told nothing more, as by any tool.
-fn end_with_the_reader() {
+/// `EX_IOERR` of sysexits(3).
+const OUTPUT_FAILED: i32 = 74;
+
+/// `print!` panics if it cannot write. Whoever has seen enough (`… | head`) is told nothing more, as by any tool; any
+/// other cause, such as a full disk, is a plain error.
+fn end_if_output_fails() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        let said = panic.payload().downcast_ref::<String>();
-        if said.is_some_and(|said| said.starts_with("failed printing to stdout: Broken pipe")) {
-            std::process::exit(BROKEN_PIPE);
+        match panic.payload_as_str().and_then(|said| said.strip_prefix("failed printing to stdout: ")) {
+            Some(error) if error.starts_with("Broken pipe") => std::process::exit(BROKEN_PIPE),
+            Some(error) => {
+                // Standard error may be on the same disk.
+                let _ = writeln!(std::io::stderr(), "lockstep: cannot write the output: {error}");
+                std::process::exit(OUTPUT_FAILED);
+            }
+            None => report(panic),
         }
-        report(panic);
     }));
 }
 
 fn main() -> ExitCode {
-    end_with_the_reader();
+    end_if_output_fails();
     let mut args = std::env::args_os();
     let called_as = args.next().unwrap_or_default();
     let mut args: Vec<OsString> = args.collect();

@@ -113,3 +113,14 @@ fn zsh_completes() {
         zpty -r z seen '*end0*'; print -r $seen"#;
     completes("zsh", "zsh/site-functions/_lockstep", driver, "--after-sb-1pri=consensus end0");
 }
+
+#[test]
+fn a_full_disk_under_the_output_is_an_error_and_no_panic() {
+    for args in [&["status", "--json"][..], &["metrics"], &["lint", "--list"]] {
+        let full = fs::File::options().write(true).open("/dev/full").unwrap();
+        let ended = Command::new(LOCKSTEP).args(args).stdout(full).output().unwrap();
+        let errors = String::from_utf8_lossy(&ended.stderr);
+        assert_eq!(ended.status.code(), Some(74), "{args:?}: {errors}");
+        assert!(errors.contains("cannot write the output: No space left"), "{args:?}: {errors}");
+    }
+}
