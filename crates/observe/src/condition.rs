@@ -67,7 +67,8 @@ codes! {
     MIRROR_STANDALONE: Warning "mirror-standalone"
         "The mirror is not trying to connect: it was disconnected by command, or it refused the peer and \
          logged why."
-        "Run `drbdadm connect {resource}`.";
+        "If the log says that the peer was refused, as for a wrong shared-secret, mend that. Then run \
+         `drbdadm connect {resource}`.";
     MIRROR_SPLIT_BRAIN: Critical "mirror-split-brain"
         "Both nodes were Primary while disconnected, and no after-sb policy resolved it. The changes of one \
          node must be discarded; back up what you need of them first. If that node is not StandAlone, run \
@@ -76,7 +77,7 @@ codes! {
          --discard-my-data {resource}`. On the other, if it is StandAlone: `drbdadm connect {resource}`.";
     MIRROR_SYNCING: Warning "mirror-syncing"
         "A resync is running. Until it ends only the source has a usable copy."
-        "Keep the source running; `drbdadm wait-sync {resource}` returns when it is done.";
+        "Keep the source running; `drbdsetup wait-sync {device}` returns when it is done.";
     MIRROR_SYNC_PAUSED: Warning "mirror-sync-paused"
         "A resync is needed and is not advancing."
         "If it was paused, run `drbdadm resume-sync {resource}` on that node. Otherwise check the network, \

@@ -110,9 +110,11 @@ fn first_sync(a: &Server, b: &Server) {
     a.shows(2, &["Connected", "[mirror-no-data]", "`drbdadm primary --force r0`"]);
     a.run("drbdadm primary --force r0");
     a.shows(1, &["SyncSource", "[#", "resync", "iB/s", "s left", "[mirror-syncing]"]);
+    a.shows(1, &["`drbdsetup wait-sync /dev/drbd0`"]);
     b.run("drbdadm pause-sync r0");
     a.shows(1, &["paused by the peer"]);
     b.run("drbdadm disk-options --resync-rate=1G r0 && drbdadm resume-sync r0");
+    a.run("drbdsetup wait-sync /dev/drbd0");
     a.shows(0, &["Connected, Primary/Secondary, UpToDate/UpToDate"]);
     assert!(a.metric("mirror_size_bytes") > 60 << 20);
     // Too short for polling to see.
