@@ -57,6 +57,18 @@ codes! {
         "The caller cannot read drbd.conf, which usually holds a secret. Mirrors that are up are reported; \
          one that is configured and down is not."
         "Run this as root for the complete check.";
+    SETTING_UNSUPPORTED: Warning "setting-unsupported"
+        "The stored configuration has a setting that Lockstep does not implement. It has no effect; data is safe, \
+         and service goes on."
+        "Remove {item}, or hand back to the original software; `lockstep lint` explains it.";
+    SETTING_HELD: Critical "setting-held"
+        "The stored configuration has a setting that Lockstep does not implement, and ignoring it could corrupt \
+         data or weaken access control. What the setting affects is held as it is."
+        "Remove {item}, or hand back to the original software; `lockstep lint` explains it.";
+    MIRROR_HANDLER_MISSING: Warning "mirror-handler-missing"
+        "A handler in drbd.conf names a program that does not exist. Without its fence-peer handler, a mirror \
+         cannot fail over."
+        "Install {item}, or correct the `handlers` section.";
     MIRROR_DOWN: Critical "mirror-down"
         "drbd.conf has a resource for this host that is not up."
         "Run `drbdadm up {resource}`; if the cluster manages it, see `crm status`.";
@@ -105,6 +117,10 @@ codes! {
     CLUSTER_NODE_DOWN: Warning "cluster-node-down"
         "A configured node is not a member of the cluster."
         "Check that {item} is on and reachable, and run `lockstep status` there.";
+    CLUSTER_NODE_UNCLEAN: Critical "cluster-node-unclean"
+        "A node was lost and has not been fenced. Its resources may still be active there, so they start nowhere \
+         else."
+        "Wait for fencing, or turn {item} off yourself and run `lockstep cluster confirm-off NODEID`.";
     CLUSTER_LINK_DOWN: Warning "cluster-link-down"
         "A member's heartbeats do not arrive on one of its redundant links."
         "Check the network to {item}; `corosync-cfgtool -s` lists the links.";
