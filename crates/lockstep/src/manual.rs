@@ -1,9 +1,11 @@
 //! Manual pages and the book's reference, from the definitions that parse command lines and configuration.
 
 mod commands;
-mod configuration;
+mod corosync;
+mod drbd;
 mod page;
 mod topics;
+mod volumes;
 
 use crate::personality::{Group, PERSONALITIES, Personality};
 use page::Page;

@@ -1,8 +1,8 @@
 //! Pages that are not about a single personality.
 
 use super::commands::{self, sentence};
-use super::configuration;
 use super::page::{Block, Page};
+use super::{corosync, drbd, volumes};
 use crate::personality::{GROUPS, Group};
 
 /// One such page.
@@ -21,19 +21,19 @@ pub const TOPICS: &[Topic] = &[
         file: "lockstep-drbd.conf.5",
         about: "Options of drbd.conf",
         group: Some(Group::Drbd),
-        write: configuration::drbd,
+        write: drbd::write,
     },
     Topic {
         file: "lockstep-corosync.conf.5",
         about: "Keys of corosync.conf",
         group: Some(Group::Cluster),
-        write: configuration::corosync,
+        write: corosync::write,
     },
     Topic {
         file: "lockstep-volume-options.7",
         about: "Options of GlusterFS volumes",
         group: Some(Group::Gluster),
-        write: configuration::volumes,
+        write: volumes::write,
     },
     Topic { file: "lockstep-environment.7", about: "Environment variables", group: None, write: environment },
     Topic {

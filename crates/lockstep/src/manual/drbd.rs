@@ -1,0 +1,40 @@
+//! drbd.conf(5), from the table that validates the file.
+
+use drbd_conf::option_help;
+use drbd_conf::options::{Kind, Section, of_section};
+
+use super::page::{Block, Page};
+
+pub fn write(page: &mut Page) {
+    page.heading("Description");
+    page.text(
+        "Lockstep reads /etc/drbd.conf in the syntax of DRBD 8.3 and 8.4. The sections below go into `common` or \
+         into a `resource`, and `drbdadm adjust` applies changes. A minimal resource:\n\n\
+         resource r0 {\n  device /dev/drbd0; disk /dev/vdb; meta-disk internal;\n  \
+         on a { address 10.0.0.1:7788; }\n  on b { address 10.0.0.2:7788; }\n}",
+    );
+    page.heading("Sections");
+    for section in [Section::Net, Section::Disk, Section::Options, Section::Startup, Section::Handlers] {
+        page.push(Block::Subheading(section.name().to_owned()));
+        for option in of_section(section) {
+            let mut text = if option.kind == Kind::Forgotten {
+                "Obsolete".to_owned()
+            } else {
+                option_help::help(option)
+            } + ".";
+            text.extend(option.name_83.map(|name| format!(" Called `{name}` in 8.3.")));
+            text.extend(option.syncer_83.then_some(" Also accepted in a `syncer` section."));
+            // `has_effect` is about the daemon; handlers are run by drbdadm.
+            text.extend(
+                (!option.has_effect && section != Section::Handlers)
+                    .then_some(" Accepted, but has no effect."),
+            );
+            let values = if option.kind == Kind::Device {
+                "RESOURCE[/VOLUME]".to_owned()
+            } else {
+                option_help::values(option)
+            };
+            page.define(format!("{} {values}", option.name), text);
+        }
+    }
+}
