@@ -51,6 +51,7 @@ const fn cell(name: &'static str, floor: Floor, product: Product) -> Cell {
 
 /// Every crate, in exactly one cell.
 const CELLS: &[Cell] = &[
+    cell("support", Floor::Units, Product::Ground),
     cell("units", Floor::Units, Product::Ground),
     cell("cluster-format", Floor::Format, Product::Cluster),
     cell("drbd-format", Floor::Format, Product::Drbd),
