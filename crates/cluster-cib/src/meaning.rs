@@ -48,6 +48,8 @@ pub fn meaning(cib: &Element) -> Told {
         Some("off" | "poweroff") => "off",
         _ => "reboot",
     };
+    reader.told.configuration.is_fencing_disabled = option("stonith-enabled").is_some_and(|on| !is_yes(on));
+    reader.told.configuration.trusts_unseen_nodes = option("startup-fencing").is_some_and(|on| !is_yes(on));
     reader.told.accepts_data_loss = option(ACCEPTS_DATA_LOSS).is_some_and(is_yes);
     if let Some(policy @ ("ignore" | "freeze" | "demote" | "suicide")) = option("no-quorum-policy") {
         reader.told.warnings.push(format!(
@@ -241,6 +243,7 @@ impl Reader<'_> {
             timeouts,
             monitors,
             stickiness,
+            requires_fencing: !matches!(self.meta(&around, "requires"), Some("nothing" | "quorum")),
             migration_threshold: threshold.map_or(0, i32::unsigned_abs),
             failure_timeout: self
                 .meta(&around, "failure-timeout")

@@ -27,6 +27,10 @@ pub struct Configuration {
     pub is_in_maintenance: bool,
     /// `stonith-action`: what fence agents are told to do, `reboot` or `off`.
     pub fence_action: &'static str,
+    /// `stonith-enabled=false`.
+    pub is_fencing_disabled: bool,
+    /// `startup-fencing=false`.
+    pub trusts_unseen_nodes: bool,
 }
 
 /// One resource.
@@ -52,6 +56,8 @@ pub struct Primitive {
     pub migration_threshold: u32,
     /// `failure-timeout`: after so long a failure is forgotten.
     pub failure_timeout: Option<Duration>,
+    /// False with `requires=nothing` or `requires=quorum`.
+    pub requires_fencing: bool,
 }
 
 /// A monitor that is repeated.
@@ -151,9 +157,23 @@ impl Configuration {
     #[must_use]
     pub fn halted(&self, stays: impl Fn(&Primitive) -> bool) -> Self {
         let mut halted = self.clone();
-        halted.units.retain(|unit| !unit.members.iter().all(|member| stays(&self.primitives[*member])));
-        halted.units.iter_mut().for_each(|unit| unit.target = Role::Stopped);
+        // Constraints refer to units by index, so none is removed.
+        for unit in &mut halted.units {
+            unit.members.retain(|member| !stays(&self.primitives[*member]));
+            unit.target = Role::Stopped;
+        }
         halted
+    }
+
+    /// Whether the cluster may start, stop, promote or demote a primitive on a node.
+    pub fn is_managed(&self, id: &str, node: &str) -> bool {
+        let has_it = |unit: &&Unit| unit.members.iter().any(|member| self.primitives[*member].id == id);
+        !self.is_paused(id, node) && self.units.iter().find(has_it).is_none_or(|unit| unit.is_managed)
+    }
+
+    /// Whether maintenance suspends a primitive's recurring monitors on a node.
+    pub fn is_paused(&self, _id: &str, _node: &str) -> bool {
+        self.is_in_maintenance
     }
 
     /// The primitive of this name.
