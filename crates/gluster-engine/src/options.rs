@@ -1,11 +1,16 @@
 //! Options of volumes: one table, from which `set`, `reset`, `get` and the graphs are made.
 
 mod check;
+pub(crate) mod class;
 mod nearest;
 mod table;
+mod translators;
+
+use support::Support;
 
 pub use check::{boolean, seconds, size_bytes};
-pub use table::TABLE;
+pub use table::{SINCE_11, TABLE};
+pub use translators::{translator_option, translator_support, unsupported_in};
 
 use crate::Refusal;
 
@@ -27,6 +32,46 @@ pub struct VolumeOption {
     pub check: Check,
     /// The version that brought it.
     pub since: Since,
+    /// What Lockstep does with it. [`Self::support_of`] takes the value into account.
+    pub support: Support,
+}
+
+/// The class of a value that leaves an unsupported feature unused.
+pub(crate) const NEUTRAL: Support = Support::NoEffect("this value asks for nothing that Lockstep lacks");
+
+impl VolumeOption {
+    /// The one value that is accepted although the option is unsupported: its default, or `off`.
+    pub fn neutral_value(&self) -> Option<&'static str> {
+        match (self.default, self.check) {
+            (Default::Graph(value) | Default::Own(value), _) => Some(value),
+            (_, Check::Boolean) => Some("off"),
+            _ => (self.key == "config.transport").then_some("tcp"),
+        }
+    }
+
+    /// What Lockstep does with the option when it has this value.
+    pub fn support_of(&self, value: &str) -> Support {
+        let is_same =
+            |neutral: &str| neutral == value || boolean(neutral).is_some_and(|on| boolean(value) == Some(on));
+        match self.support {
+            Support::Unsupported(..) if self.neutral_value().is_some_and(is_same) => NEUTRAL,
+            support => support,
+        }
+    }
+}
+
+/// The options of GlusterFS 10.3 and 11.1.
+pub fn all() -> impl Iterator<Item = &'static VolumeOption> {
+    TABLE.iter().chain(SINCE_11)
+}
+
+/// The class of a volume option with this value, if the full key is known.
+pub fn support(key: &str, value: &str) -> Option<Support> {
+    match key.strip_prefix(USER) {
+        Some("smb" | "cifs") if boolean(value) == Some(true) => Some(class::SAMBA),
+        Some(_) => Some(Support::Implemented),
+        None => all().find(|option| option.key == key).map(|option| option.support_of(value)),
+    }
 }
 
 /// What is so if nothing is set.
@@ -83,8 +128,9 @@ const fn row(
     default: Default,
     check: Check,
     since: Since,
+    support: Support,
 ) -> VolumeOption {
-    VolumeOption { key, translator, name, default, check, since }
+    VolumeOption { key, translator, name, default, check, since, support }
 }
 
 /// The full key of what was typed: the domain may be left out where the rest is the only one of its name. What begins with `user.` is

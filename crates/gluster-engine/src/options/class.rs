@@ -1,0 +1,99 @@
+//! The classes that the tables of options, translators and store keys share, each with its reason.
+
+use support::Risk::{Degraded, Unsafe};
+use support::Support::{self, NoEffect, Unsupported};
+
+// Tuning of machinery that Lockstep does not have.
+pub const CACHES: Support =
+    NoEffect("it tunes GlusterFS's client, and Lockstep's mount manages its own caches");
+pub const CONNECTIONS: Support =
+    NoEffect("Lockstep sets its own socket options, and detects dead peers by network.ping-timeout");
+pub const DISK_IO: Support = NoEffect("it selects how GlusterFS's bricks submit disk I/O");
+pub const LOGGING: Support = NoEffect("Lockstep's daemons have log settings of their own");
+pub const LOOKUPS: Support = NoEffect("it tunes how GlusterFS's client searches and lists directories");
+pub const MEMORY: Support = NoEffect("it tunes the memory use of GlusterFS's processes");
+pub const REPLICATION: Support =
+    NoEffect("it tunes how GlusterFS's client batches locks, changelogs and heals");
+pub const STATISTICS: Support =
+    NoEffect("statistics come from `gluster volume profile` and `lockstep metrics`");
+pub const THREADS: Support = NoEffect("Lockstep sizes its own thread pools");
+pub const OBSOLETE: Support = NoEffect("GlusterFS 10 on Linux ignores it too");
+
+// Lockstep behaves the same with either value.
+pub const ALWAYS_DURABLE: Support =
+    NoEffect("a rebalance always flushes a copy before it removes the source");
+pub const ALWAYS_NAMES: Support = NoEffect("bricks always record the names of a file");
+pub const ALWAYS_SHA256: Support = NoEffect("bricks always use SHA-256 for heal checksums");
+pub const FORCE_MIGRATION: Support = NoEffect("a rebalance moves files safely while they are written");
+pub const LOCK_MIGRATION: Support = NoEffect("a rebalance leaves locked files where they are");
+pub const SAME_TIMES: Support = NoEffect("features.ctime already gives all replicas the same times");
+pub const SEND_GIDS: Support = NoEffect("it follows from server.manage-gids");
+
+// Parameters of a feature whose switch is unsupported. They stay behind in a store when the feature is switched off.
+pub const FOR_BITROT: Support = NoEffect("it applies only with features.bitrot");
+pub const FOR_CHANGELOG: Support = NoEffect("it applies only with changelog.changelog or geo-replication");
+pub const FOR_CLOUDSYNC: Support = NoEffect("it applies only with features.cloudsync");
+pub const FOR_COMPRESSION: Support = NoEffect("it applies only with network.compression");
+pub const FOR_DEBUGGING: Support = NoEffect("it applies only with a debugging translator");
+pub const FOR_DISPERSE: Support = NoEffect("it applies only to dispersed volumes");
+pub const FOR_HALO: Support = NoEffect("it applies only with cluster.halo-enabled");
+pub const FOR_LEASES: Support = NoEffect("it applies only with features.leases");
+pub const FOR_MULTIPLEXING: Support = NoEffect("it applies only with cluster.brick-multiplex");
+pub const FOR_NFS: Support = NoEffect("it applies only with nfs.disable off");
+pub const FOR_PLACEMENT: Support = NoEffect("it applies only with cluster.nufa or cluster.switch");
+pub const FOR_PROXY: Support = NoEffect("it applies only with config.gfproxyd");
+pub const FOR_QUOTA: Support = NoEffect("it applies only with quota");
+pub const FOR_RETENTION: Support = NoEffect("it applies only with features.worm-file-level");
+pub const FOR_REVOCATION: Support = NoEffect("it applies only with lock revocation");
+pub const FOR_SHARDING: Support = NoEffect("it applies only with features.shard");
+pub const FOR_SNAPSHOTS: Support = NoEffect("it applies only to snapshots");
+pub const FOR_THIN_ARBITER: Support = NoEffect("it applies only with a thin arbiter");
+pub const FOR_TRASH: Support = NoEffect("it applies only with features.trash");
+
+// Ignoring one of these corrupts data or weakens access control.
+pub const BITROT: Support =
+    Unsupported(Unsafe, "Lockstep does not detect bit rot, and would leave file signatures out of date");
+pub const CLOUDSYNC: Support = Unsupported(Unsafe, "Lockstep cannot fetch archived files");
+pub const COMPRESSION: Support = Unsupported(Unsafe, "Lockstep does not compress or decompress traffic");
+pub const DISPERSE: Support = Unsupported(Unsafe, "Lockstep has no dispersed volumes");
+pub const GEO_REPLICATION: Support =
+    Unsupported(Unsafe, "Lockstep has no geo-replication, and the secondary would miss changes");
+pub const LAYOUT_NAME: Support = Unsupported(Unsafe, "Lockstep keeps layouts only in trusted.glusterfs.dht");
+pub const MANDATORY_LOCKS: Support = Unsupported(Unsafe, "Lockstep's file locks are advisory");
+pub const QUOTA: Support = Unsupported(Unsafe, "Lockstep neither counts nor enforces quota");
+pub const RETENTION: Support =
+    Unsupported(Unsafe, "Lockstep makes only whole volumes write-once, with features.worm");
+pub const SHARDING: Support = Unsupported(Unsafe, "Lockstep's mount cannot read or write sharded files");
+pub const STRICT_LOCKS: Support =
+    Unsupported(Unsafe, "after a reconnect, Lockstep's mount takes its file locks again if they are free");
+pub const THIN_ARBITER: Support = Unsupported(Unsafe, "Lockstep has no thin arbiter");
+pub const TLS: Support = Unsupported(Unsafe, "Lockstep has no TLS");
+
+// A feature is missing, and data is safe.
+pub const BARRIER: Support = Unsupported(Degraded, "bricks cannot hold back replies for a snapshot");
+pub const CHANGELOG: Support = Unsupported(Degraded, "bricks keep no journal of changes");
+pub const DEBUGGING: Support =
+    Unsupported(Degraded, "Lockstep does not trace calls or inject faults in volumes");
+pub const GANESHA: Support = Unsupported(Degraded, "Lockstep does not manage NFS-Ganesha exports");
+pub const HALO: Support = Unsupported(Degraded, "Lockstep writes to all replicas, whatever their latency");
+pub const LEASES: Support = Unsupported(Degraded, "bricks grant no leases to Samba or NFS-Ganesha");
+pub const MULTIPLEXING: Support = Unsupported(Degraded, "Lockstep runs one process for each brick");
+pub const NFS: Support = Unsupported(Degraded, "Lockstep has no NFS server");
+pub const NO_ACL: Support = Unsupported(Degraded, "bricks always check permissions");
+pub const PARENT_IDS: Support = Unsupported(Degraded, "bricks do not keep trusted.pgfid attributes");
+pub const PATH_FORMAT: Support = Unsupported(Degraded, "bricks report paths only in the default format");
+pub const PLACEMENT: Support = Unsupported(Degraded, "Lockstep places files only by the hash of their names");
+pub const PROXY: Support = Unsupported(Degraded, "Lockstep has no gfproxy daemon");
+pub const REVOCATION: Support = Unsupported(Degraded, "bricks never revoke the locks of a connected client");
+pub const SAMBA: Support = Unsupported(Degraded, "Lockstep does not run the hook that adds Samba shares");
+pub const SERIALIZER: Support = Unsupported(Degraded, "bricks have no dentry serializer");
+pub const SHARED_STORAGE: Support =
+    Unsupported(Degraded, "Lockstep does not create or mount gluster_shared_storage");
+pub const SNAPSHOTS: Support = Unsupported(Degraded, "Lockstep has no snapshots");
+pub const STATEDUMP_PATH: Support =
+    Unsupported(Degraded, "bricks write statedumps only to the run directory");
+pub const STATIC_AUTH: Support =
+    Unsupported(Degraded, "bricks always disconnect a client that is no longer allowed");
+pub const TLS_PARAMETER: Support = Unsupported(Degraded, "Lockstep has no TLS");
+pub const TRANSPORT: Support = Unsupported(Degraded, "Lockstep serves only TCP");
+pub const TRASH: Support = Unsupported(Degraded, "bricks do not keep deleted files");

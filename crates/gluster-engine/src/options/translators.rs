@@ -1,0 +1,178 @@
+//! The classes of what volfiles contain: translators, and their options by the names that they have there.
+
+use gluster_format::volfile::{Volume, boolean};
+use support::Risk::{Degraded, Unsafe};
+use support::Support::{self, Implemented, NoEffect};
+use support::Unsupported;
+
+use super::{NEUTRAL, all, class};
+
+/// Marks a translator that does nothing until one of its options switches it on.
+const IDLE: Support = NoEffect("it is idle until an option switches it on");
+
+const UNKNOWN_TRANSLATOR: Support = Support::Unsupported(Unsafe, "Lockstep does not know this translator");
+const UNKNOWN_OPTION: Support = Support::Unsupported(Degraded, "Lockstep does not know this option");
+
+/// Every translator that `glusterd` 10.3 or 11.1 puts into the volfile of a brick or a client.
+const TRANSLATORS: &[(&str, Support)] = &[
+    ("cluster/disperse", class::DISPERSE),
+    ("cluster/distribute", Implemented),
+    ("cluster/nufa", class::PLACEMENT),
+    ("cluster/replicate", Implemented),
+    ("cluster/switch", class::PLACEMENT),
+    ("debug/delay-gen", class::DEBUGGING),
+    ("debug/error-gen", class::DEBUGGING),
+    ("debug/io-stats", Implemented),
+    ("debug/trace", class::DEBUGGING),
+    ("features/access-control", Implemented),
+    ("features/arbiter", Implemented),
+    ("features/barrier", IDLE),
+    ("features/bitrot-stub", IDLE),
+    ("features/cdc", class::COMPRESSION),
+    ("features/changelog", IDLE),
+    ("features/cloudsync", class::CLOUDSYNC),
+    ("features/index", Implemented),
+    ("features/leases", IDLE),
+    ("features/locks", Implemented),
+    ("features/marker", IDLE),
+    ("features/namespace", class::STATISTICS),
+    ("features/quiesce", class::PROXY),
+    ("features/quota", IDLE),
+    ("features/read-only", Implemented),
+    ("features/sdfs", class::SERIALIZER),
+    ("features/selinux", Implemented),
+    ("features/shard", class::SHARDING),
+    ("features/simple-quota", IDLE),
+    ("features/snapview-client", class::SNAPSHOTS),
+    ("features/snapview-server", class::SNAPSHOTS),
+    ("features/thin-arbiter", class::THIN_ARBITER),
+    ("features/trash", IDLE),
+    ("features/upcall", Implemented),
+    ("features/utime", Implemented),
+    ("features/worm", Implemented),
+    ("meta", class::STATISTICS),
+    ("performance/io-cache", class::CACHES),
+    ("performance/io-threads", class::THREADS),
+    ("performance/md-cache", class::CACHES),
+    ("performance/nl-cache", class::CACHES),
+    ("performance/open-behind", class::CACHES),
+    ("performance/quick-read", class::CACHES),
+    ("performance/read-ahead", class::CACHES),
+    ("performance/readdir-ahead", class::CACHES),
+    ("performance/write-behind", class::CACHES),
+    ("protocol/client", Implemented),
+    ("protocol/server", Implemented),
+    ("storage/posix", Implemented),
+    ("system/posix-acl", Implemented),
+];
+
+const FIXED_PLACE: Support = NoEffect("glusterd always writes the value that Lockstep uses");
+
+/// Options that no volume option sets under that name: translator, name, class. `*` stands for any text, and the first
+/// match counts. An unsupported one is accepted while it is off.
+const GENERATED: &[(&str, &str, Support)] = &[
+    ("cluster/distribute", "decommissioned-bricks", Implemented),
+    ("cluster/replicate", "afr-pending-xattr", Implemented),
+    ("cluster/replicate", "arbiter-count", Implemented),
+    ("cluster/replicate", "iam-self-heal-daemon", FIXED_PLACE),
+    ("cluster/replicate", "thin-arbiter", class::THIN_ARBITER),
+    ("cluster/replicate", "volume-id", Implemented),
+    ("debug/io-stats", "log-level", class::LOGGING),
+    ("debug/io-stats", "threads", class::THREADS),
+    ("debug/io-stats", "unique-id", class::STATISTICS),
+    ("debug/io-stats", "volume-id", class::STATISTICS),
+    ("features/bitrot-stub", "bitrot", class::BITROT),
+    ("features/bitrot-stub", "export", class::FOR_BITROT),
+    ("features/changelog", "changelog-brick", class::FOR_CHANGELOG),
+    ("features/changelog", "changelog-notification", class::FOR_BITROT),
+    ("features/index", "index-base", FIXED_PLACE),
+    ("features/index", "xattrop-dirty-watchlist", FIXED_PLACE),
+    ("features/index", "xattrop-pending-watchlist", FIXED_PLACE),
+    ("features/index", "xattrop64-watchlist", class::DISPERSE),
+    ("features/marker", "quota-version", class::FOR_QUOTA),
+    ("features/marker", "timestamp-file", class::FOR_CHANGELOG),
+    ("features/marker", "volume-uuid", class::FOR_CHANGELOG),
+    ("features/quota", "server-quota", class::QUOTA),
+    ("features/quota", "volume-uuid", class::FOR_QUOTA),
+    ("features/simple-quota", "no-distribute", class::FOR_QUOTA),
+    ("features/trash", "brick-path", class::FOR_TRASH),
+    ("performance/*", "*", class::CACHES),
+    ("protocol/*", "transport-type", Implemented),
+    ("protocol/*", "transport.address-family", Implemented),
+    ("protocol/*", "transport.socket.ssl-*", class::TLS_PARAMETER),
+    ("protocol/client", "password", Implemented),
+    ("protocol/client", "remote-host", Implemented),
+    ("protocol/client", "remote-subvolume", Implemented),
+    ("protocol/client", "username", Implemented),
+    ("protocol/server", "auth-path", FIXED_PLACE),
+    ("protocol/server", "auth.addr.*.allow", Implemented),
+    ("protocol/server", "auth.addr.*.reject", Implemented),
+    ("protocol/server", "auth.login.*.ssl-allow", class::TLS_PARAMETER),
+    ("protocol/server", "auth.login.*.allow", Implemented),
+    ("protocol/server", "auth.login.*.password", Implemented),
+    (
+        "protocol/server",
+        "transport.socket.bind-address",
+        NoEffect("glusterd passes the address with --listen"),
+    ),
+    ("protocol/server", "transport.socket.listen-port", NoEffect("glusterd passes the port with --listen")),
+    ("protocol/server", "auth.*", Support::Unsupported(Unsafe, "Lockstep does not know this access rule")),
+    (
+        "protocol/server",
+        "rpc-auth.*",
+        Support::Unsupported(Unsafe, "Lockstep does not know this access rule"),
+    ),
+    ("storage/posix", "directory", Implemented),
+    ("storage/posix", "shared-brick-count", Implemented),
+    ("storage/posix", "volume-id", Implemented),
+];
+
+/// Whether `text` fits `pattern`, in which one `*` stands for any text.
+pub(crate) fn fits(pattern: &str, text: &str) -> bool {
+    match pattern.split_once('*') {
+        Some((start, end)) => text.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => pattern == text,
+    }
+}
+
+/// The class of a translator such as `features/shard`, if it is known.
+pub fn translator_support(kind: &str) -> Option<Support> {
+    TRANSLATORS.iter().find(|(known, _)| *known == kind).map(|(_, support)| *support)
+}
+
+/// `cluster/nufa` and `cluster/switch` extend `cluster/distribute`, and take its options.
+fn base(kind: &str) -> &str {
+    if ["cluster/nufa", "cluster/switch"].contains(&kind) { "cluster/distribute" } else { kind }
+}
+
+/// The volume option that sets `option NAME VALUE` in a translator of this kind: its key, and its class with that value.
+pub fn translator_option(kind: &str, name: &str, value: &str) -> Option<(&'static str, Support)> {
+    let option = all().find(|option| {
+        [kind, base(kind)].contains(&option.translator) && option.name.trim_start_matches('!') == name
+    })?;
+    Some((option.key, option.support_of(value)))
+}
+
+/// The class of an option that only `glusterd` writes, if it is known.
+fn generated_option(kind: &str, name: &str, value: &str) -> Option<Support> {
+    let (.., support) =
+        GENERATED.iter().find(|(kinds, names, _)| fits(kinds, base(kind)) && fits(names, name))?;
+    let is_off: bool = boolean(value) == Some(false) || name.ends_with(".ssl-allow") && value == "*";
+    Some(if matches!(support, Support::Unsupported(..)) && is_off { NEUTRAL } else { *support })
+}
+
+/// What one translator of a volfile asks for that Lockstep does not serve, unknown translators and options included.
+pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
+    let kind: &str = &node.kind;
+    if let Some(found) = translator_support(kind).unwrap_or(UNKNOWN_TRANSLATOR).check(kind) {
+        return vec![found];
+    }
+    let check = |(name, value): &(String, String)| match translator_option(kind, name, value) {
+        Some((key, support)) => support.check(format_args!("{key}={value}")),
+        // The value is left out, because that of an unknown option may be a secret.
+        None => generated_option(kind, name, value)
+            .unwrap_or(UNKNOWN_OPTION)
+            .check(format_args!("option {name} of {kind}")),
+    };
+    node.options.iter().filter_map(check).collect()
+}
