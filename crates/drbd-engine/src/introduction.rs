@@ -145,9 +145,17 @@ impl Resource {
             || (os.conn == C::Connected && (word.disk() == D::Negotiating || os.disk == D::Negotiating))
             || (device.consider_resync && os.conn <= C::Connected)
             || (os.conn == C::Connected && word.conn() >= C::StartingSyncS && word.conn() <= C::WFBitMapT);
+        // Both attach at once. Until the peer hears of our disk it may go on with its own, in a new generation, and the two
+        // would compare different identifiers. It repeats them, and its state, when it hears.
+        let crossed = both(os.disk, word.disk(), D::Negotiating)
+            && os.pdsk <= D::Negotiating
+            && word.pdsk() == D::Diskless;
+        if crossed {
+            peer_disk = D::Negotiating;
+        }
         // Sent before the peer heard that we have another disk now: what it says of its own may be long past.
-        let premature =
-            os.disk == D::Negotiating && word.disk() >= D::Negotiating && !device.peer_uuids_answer;
+        let premature = crossed
+            || os.disk == D::Negotiating && word.disk() >= D::Negotiating && !device.peer_uuids_answer;
         let comparable = !premature
             && device.peer_uuids.is_some()
             && word.disk() >= D::Negotiating

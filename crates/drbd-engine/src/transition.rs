@@ -232,7 +232,9 @@ impl Resource {
         let peer_promoted_diskless =
             ns.pdsk < D::Inconsistent && os.peer != Role::Primary && ns.peer == Role::Primary;
         // A disk comes back where the other is lost, and a primary on either node has gone on or goes on with this one alone.
-        let got_disk_alone = os.disk == D::Negotiating && has_primary && ns.pdsk < D::Inconsistent;
+        // The same holds if the connection is lost first, and the peer's disk is unknown.
+        let is_only_disk = ns.pdsk < D::Inconsistent || ns.conn < C::Connected;
+        let got_disk_alone = os.disk == D::Negotiating && has_primary && is_only_disk;
         if alone && lost && self.suspended.fencing {
             if let Some(device) = self.devices.get_mut(&volume) {
                 device.new_generation_due = true;

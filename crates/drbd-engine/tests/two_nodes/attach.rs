@@ -53,3 +53,51 @@ fn a_disk_that_failed_with_a_generation_just_begun_may_come_back() {
     pair.attach_generation(0, begun);
     assert_ne!(pair.state(0).1, D::Diskless, "{:?}", pair.answers);
 }
+
+/// Both disks have failed under Primary 0, and all messages have arrived. Returns the generation that its front has seen.
+fn without_disks(seed: u64) -> (Pair, u64) {
+    let mut pair = Pair::in_sync(seed);
+    let is_quiet = |pair: &Pair| pair.nodes.iter().all(|node| node.due.is_empty());
+    pair.ordered(1, Order::ForceDetach { volume: 0 });
+    pair.until_holds(is_quiet);
+    let seen = pair.nodes[0].engine.status().devices[0].uuids[0] & !1;
+    pair.ordered(0, Order::ForceDetach { volume: 0 });
+    pair.until((C::Connected, D::Diskless, D::Diskless));
+    pair.until_holds(is_quiet);
+    (pair, seen)
+}
+
+/// Otherwise a peer that has begun a generation would overwrite what the Primary acknowledges from now on.
+#[test]
+fn a_primary_that_loses_its_peer_while_it_attaches_begins_a_generation() {
+    let (mut pair, seen) = without_disks(1);
+    pair.attach_generation(0, [seen, 0, 0, 0]);
+    assert_eq!(pair.state(0), (C::Connected, D::Negotiating, D::Diskless));
+    let socket = pair.nodes[0].data.expect("connected");
+    pair.happens(0, Event::Closed { socket });
+    assert_eq!(pair.state(0).1, D::UpToDate);
+    let [current, bitmap, ..] = pair.nodes[0].engine.status().devices[0].uuids;
+    assert_ne!(current & !1, seen);
+    assert_eq!(bitmap & !1, seen);
+}
+
+/// Node 1 takes an earlier state for the answer to its attach, and begins a generation for what it still believes a Primary.
+#[test]
+fn two_disks_that_are_attached_at_once_agree_on_the_source() {
+    for seed in 0..20 {
+        let (mut pair, seen) = without_disks(seed);
+        pair.order(0, Order::PauseSync { volume: 0, paused: true });
+        pair.order(0, Order::PauseSync { volume: 0, paused: false });
+        pair.order(0, Order::Secondary { volume: 0 });
+        pair.attach_generation(1, [seen, 0, 0, 0]);
+        let mut crashed = fresh_disk(DISK_BYTES);
+        crashed.superblock.uuids = [seen, 0, 0, 0];
+        crashed.superblock.flags =
+            MetaFlags::CONSISTENT.with(MetaFlags::WAS_UP_TO_DATE).with(MetaFlags::PRIMARY_IND);
+        pair.log.clear();
+        pair.attach_disk(0, crashed);
+        pair.until_said("Resync done");
+        pair.until((C::Connected, D::UpToDate, D::UpToDate));
+        assert!(!pair.log.iter().any(|line| line.contains("Connection closed")), "{:#?}", pair.log);
+    }
+}
