@@ -25,6 +25,7 @@ mod space;
 mod split_brain;
 #[cfg(test)]
 mod tests;
+mod xattrs;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;

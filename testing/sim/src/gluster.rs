@@ -17,6 +17,7 @@ mod stage;
 mod story;
 mod workload;
 mod world;
+mod xattrs;
 
 use crate::{Outcome, caught};
 

@@ -1,12 +1,10 @@
-//! What stat(2) shows, what chmod(2) and its kin change, extended attributes, and room.
+//! What stat(2) shows, what chmod(2) and its kin change, and room.
 
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    Attributes, FSetAttr, FStat, GetXattr, PrePost, RemoveXattr, Reply, Request, SetAttr, SetXattr, Stat,
-    StatFs, StatFsOf, Truncate, Values,
+    Attributes, FSetAttr, FStat, PrePost, Reply, Request, SetAttr, Stat, StatFs, StatFsOf, Truncate,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -24,11 +22,6 @@ const SET_UID: i32 = 0x2;
 const SET_GID: i32 = 0x4;
 const SET_ATIME: i32 = 0x10;
 const SET_MTIME: i32 = 0x20;
-
-const DISTRIBUTION: &str = "trusted.glusterfs.";
-
-/// Attributes that tell GlusterFS itself something: programs neither see nor set them.
-const OWN: [&str; 5] = [DISTRIBUTION, "trusted.afr.", "trusted.gfid", "trusted.pgfid.", "trusted.ec."];
 
 /// What is to change of an inode; times in seconds and nanoseconds.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -196,9 +189,21 @@ impl Volume {
             Ok(done.post)
         };
         if inode.is_directory() && self.is_distributed() {
-            let said = join_all((0..self.subvolumes.len()).map(&set_all)).await;
-            // The metadata subvolume would undo what only the others have. If it is not known, it may be any that has failed.
-            let owner = inode.layout().and_then(|layout| layout.metadata);
+            let layout = inode.layout().filter(|_| has_owner);
+            // First on the subvolume whose owner and mode count, as `follow_model` needs it.
+            let first = match layout.as_ref().and_then(|layout| layout.model()) {
+                Some(model) => Some((model, Box::pin(set_all(model)).await)),
+                None => None,
+            };
+            let set_once = async |at: usize| match &first {
+                Some((model, said)) if *model == at => said.clone(),
+                _ => set_all(at).await,
+            };
+            let said = join_all((0..self.subvolumes.len()).map(&set_once)).await;
+            // The metadata subvolume would undo what only the others have. If it is not known, it may be any that has failed. If it
+            // is being removed, it may have handed its attributes over already.
+            let is_leaving: &[bool] = &self.distribution.is_decommissioned;
+            let owner = layout.and_then(|layout| layout.metadata).filter(|owner| !is_leaving[*owner]);
             for (at, said) in
                 said.iter().enumerate().filter(|_| has_owner && inode.gfid != gluster_format::ROOT)
             {
@@ -220,109 +225,6 @@ impl Volume {
         let request =
             |_, _| Request::Truncate(Truncate { gfid: inode.gfid, offset: size, ..Truncate::default() });
         self.change_contents(caller, (inode, None), &[], request).await
-    }
-
-    /// All extended attributes that programs may see, with their values; or one.
-    ///
-    /// # Errors
-    /// NODATA if there is none of that name; from the bricks.
-    pub async fn xattrs(
-        &self,
-        caller: &Caller<'_>,
-        inode: &Inode,
-        name: &[u8],
-    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
-        if is_own(name) {
-            return Err(Errno::NODATA);
-        }
-        if let Some(value) = self.replica_xattr(inode, name).await? {
-            return Ok(vec![(name.to_vec(), value)]);
-        }
-        let owner = inode.layout().and_then(|layout| layout.model());
-        let request = |_| {
-            let name_bytes = name.len() as u32;
-            Request::GetXattr(GetXattr {
-                gfid: inode.gfid,
-                name_bytes,
-                name: name.into(),
-                ..GetXattr::default()
-            })
-        };
-        let ask = async |at: usize| {
-            let at = owner.filter(|_| inode.is_directory()).unwrap_or(at);
-            Ok((self.subvolumes[at].read(inode, caller, Counter::Metadata, request).await?, None))
-        };
-        let answer = self.at_its_place(inode, ask).await?;
-        let values = answer.read::<Reply<'_, Values<'_>>>()?.0.body.values;
-        let visible = values.pairs.iter().filter(|(key, _)| !is_own(key));
-        Ok(visible.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect())
-    }
-
-    /// Sets an extended attribute, or removes it; `flags` as setxattr(2) has them.
-    ///
-    /// # Errors
-    /// PERM for one that is GlusterFS's own; EXIST, NODATA; from the bricks.
-    pub async fn set_xattr(
-        &self,
-        caller: &Caller<'_>,
-        inode: &Inode,
-        name: &[u8],
-        value: Option<&[u8]>,
-        flags: u32,
-    ) -> Result<(), Errno> {
-        if let Some(value) = value.filter(|_| Self::is_split_brain_command(name)) {
-            return Box::pin(self.split_brain_command(inode, name, value)).await;
-        }
-        let is_of_distribution = name.starts_with(DISTRIBUTION.as_bytes());
-        if is_own(name) && (self.is_distributed() || !is_of_distribution) {
-            return Err(Errno::PERM);
-        }
-        let caller = &self.at_this_time(caller, CTIME);
-        let set = async |at: usize| {
-            self.subvolumes[at].refuse_split_brain(inode).await?;
-            let gfid = inode.gfid;
-            let request = |_| match value {
-                Some(value) => {
-                    let values = Dict::from_iter([(name, Value::Binary(value.into()))]);
-                    Request::SetXattr(SetXattr { gfid, flags, values, xdata: self.wish_for_attributes() })
-                }
-                None => Request::RemoveXattr(RemoveXattr {
-                    gfid,
-                    name: name.into(),
-                    xdata: self.wish_for_attributes(),
-                }),
-            };
-            let (replicate, mut change) = (&self.subvolumes[at], self.metadata_change(at, gfid, None));
-            let done = if self.is_distributed() && !inode.is_directory() {
-                // Also on a single brick: a mover copies the attributes and switches under this lock.
-                let held = replicate.lock(std::mem::take(&mut change.locks)).await?;
-                let done = replicate.change_under(&held, caller, &change, request).await;
-                replicate.unlock(held);
-                done
-            } else {
-                replicate.change(caller, change, request).await
-            };
-            Ok(((), super::moving::attributes_in(&done?)))
-        };
-        if inode.is_directory() {
-            let all = join_all((0..self.subvolumes.len()).map(&set)).await;
-            return all.into_iter().try_for_each(|done| done.map(drop));
-        }
-        let mirrored = async |at: usize| {
-            let ((), seen) = set(at).await?;
-            // A mover that has died while it switched has copied the attributes already. An access list would set the copy's mode,
-            // and what fails the second time cannot be repeated if the file has moved meanwhile.
-            if let Some(seen) =
-                seen.as_ref().filter(|_| flags == 0 && value.is_some() && !name.starts_with(b"system."))
-                && let Some(copy) =
-                    super::instance::optional(Box::pin(self.copied_to(inode, at, seen)).await)?.flatten()
-                && let Err(Errno::NOTCONN) = Box::pin(set(copy)).await
-            {
-                return Err(Errno::NOTCONN);
-            }
-            Ok(((), seen))
-        };
-        self.at_its_place(inode, mirrored).await
     }
 
     /// The room of all subvolumes together.
@@ -358,8 +260,4 @@ impl Volume {
         }
         total.ok_or(error)
     }
-}
-
-pub(super) fn is_own(name: &[u8]) -> bool {
-    OWN.iter().any(|own| name.starts_with(own.as_bytes()))
 }

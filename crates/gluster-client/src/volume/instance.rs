@@ -12,8 +12,9 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, brick};
 
 use super::Volume;
-use super::attributes::{SetAttributes, is_own};
+use super::attributes::SetAttributes;
 use super::names::{INTERNAL, LINK_MODE, new_gfid};
+use super::xattrs::is_own;
 use crate::Errno;
 use crate::inode::FILE;
 use crate::layout::LINK;
@@ -114,10 +115,23 @@ impl<'a> Instance<'a> {
 
     /// What each brick that has the inode says, with the extended attributes that match `patterns`. Every brick has to answer.
     pub async fn replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
+        self.replicas_on(self.members(), patterns).await
+    }
+
+    /// The same of the bricks that are connected, which have to be a quorum.
+    pub async fn reachable_replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
+        let members: Members = self.subvolume().connected().lasting();
+        if !self.subvolume().has_quorum(members) {
+            return Err(Errno::NOTCONN);
+        }
+        self.replicas_on(members, patterns).await
+    }
+
+    async fn replicas_on(self, members: Members, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
         let xdata: Dict<'_> = patterns.iter().map(|key| (key.as_bytes(), Value::Uint(0))).collect();
         let request =
             |_| Request::Lookup(Lookup { gfid: self.gfid, xdata: xdata.clone(), ..Lookup::default() });
-        let answers = self.subvolume().ask(self.members(), &maintainer(), &[], request).await;
+        let answers = self.subvolume().ask(members, &maintainer(), &[], request).await;
         for errno in answers.errors() {
             optional::<()>(Err(errno))?;
         }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use gluster_format::brick::MDATA;
 use gluster_format::dict::Value;
 use gluster_format::fop::{MkDir, Request};
+use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
 use super::directory_renames::Intent;
-use super::instance::{Instance, optional};
+use super::instance::{Instance, Xattrs, optional};
 use super::lookup::ATTEMPTS_MAX;
 use super::names::new_gfid;
 use super::{SetAttributes, Volume};
@@ -99,20 +100,15 @@ impl Volume {
 
     /// Gives the metadata subvolume's owner and mode to subvolumes that have missed a change of them (`dht_dir_attr_heal`).
     pub(super) async fn heal_owner(&self, found: &[Result<Found, Errno>], layout: &Layout) {
-        let Some(Ok(Found { attributes: model, .. })) = layout.metadata.map(|at| &found[at]) else { return };
-        let differs = |Found { attributes: own, .. }: &Found| {
-            (own.mode, own.uid, own.gid) != (model.mode, model.uid, model.gid)
+        let Some((model, Ok(Found { attributes, .. }))) = layout.metadata.map(|at| (at, &found[at])) else {
+            return;
         };
+        let differs = |own: &Found| ownership(&own.attributes) != ownership(attributes);
         for at in (0..found.len()).filter(|at| found[*at].as_ref().is_ok_and(differs)) {
-            let (mode, uid, gid) = (Some(model.mode & 0o7777), Some(model.uid), Some(model.gid));
-            // The next lookup tries again; it also corrects a heal that has overtaken a chmod.
-            let _ = Box::pin(self.instance(at, model.gfid).set(SetAttributes {
-                mode,
-                uid,
-                gid,
-                ..SetAttributes::default()
-            }))
-            .await;
+            let copy: Instance<'_> = self.instance(at, attributes.gfid);
+            let apply = async |attributes: &Iatt, _: &Xattrs| copy.set(ownership(attributes)).await;
+            // The next lookup tries again.
+            let _ = Box::pin(follow_model(self.instance(model, attributes.gfid), apply)).await;
         }
     }
 
@@ -172,22 +168,40 @@ impl Volume {
     }
 }
 
-/// Clients change all copies at once, and this may overwrite such a change. So it goes on until the model has stayed the same.
-pub(super) async fn copy_directory_metadata(model: Instance<'_>, copy: Instance<'_>) -> Result<(), Errno> {
-    let mut copied = None;
+/// Has `apply` give a directory's attributes on the `model` to other subvolumes. That may overwrite a client's change there. Clients change
+/// the model first, so it is repeated until the model has stayed the same. Returns whether it has.
+pub(super) async fn follow_model(
+    model: Instance<'_>,
+    apply: impl AsyncFn(&Iatt, &Xattrs) -> Result<(), Errno>,
+) -> Result<bool, Errno> {
+    let mut applied = None;
     for _ in 0..ATTEMPTS_MAX {
         let (attributes, xattrs) = (model.lookup().await?.attributes, model.xattrs().await?);
         let mut timeless = xattrs.clone();
         timeless.remove(MDATA.as_bytes());
-        let state = Some((attributes.mode, attributes.uid, attributes.gid, timeless));
-        if copied == state {
-            break;
+        let state = Some((ownership(&attributes), timeless));
+        if applied == state {
+            return Ok(true);
         }
-        copy.chown(&attributes).await?;
-        copy.replace_xattrs(&xattrs).await?;
-        copy.chmod(attributes.mode).await?;
-        copy.set_times(&attributes).await?;
-        copied = state;
+        apply(&attributes, &xattrs).await?;
+        applied = state;
     }
-    Ok(())
+    Ok(false)
+}
+
+/// The change that gives an inode this owner and mode.
+pub(super) fn ownership(like: &Iatt) -> SetAttributes {
+    let (mode, uid, gid) = (Some(like.mode & 0o7777), Some(like.uid), Some(like.gid));
+    SetAttributes { mode, uid, gid, ..SetAttributes::default() }
+}
+
+/// If clients keep changing the directory, their changes reach the copy too.
+pub(super) async fn copy_directory_metadata(model: Instance<'_>, copy: Instance<'_>) -> Result<(), Errno> {
+    let apply = async |attributes: &Iatt, xattrs: &Xattrs| {
+        copy.chown(attributes).await?;
+        copy.replace_xattrs(xattrs).await?;
+        copy.chmod(attributes.mode).await?;
+        copy.set_times(attributes).await
+    };
+    follow_model(model, apply).await.map(drop)
 }

@@ -165,11 +165,13 @@ impl Volume {
         if !is_plain && self.has_moved(inode, at).await? { Err(Errno::STALE) } else { Ok(()) }
     }
 
+    pub(super) fn can_move(&self, inode: &Inode) -> bool {
+        self.is_distributed() && !inode.is_directory() && !inode.is_nameless()
+    }
+
     /// Fails if that cannot be known: what was done may have been done to a copy that does not count any more.
     async fn has_moved(&self, inode: &Inode, from: usize) -> Result<bool, Errno> {
-        Ok(self.is_distributed()
-            && !inode.is_directory()
-            && !inode.is_nameless()
+        Ok(self.can_move(inode)
             && optional(self.search(&Caller::default(), Place::Inode(inode.gfid)).await)?.is_some()
             && inode.subvolume() != from)
     }

@@ -12,6 +12,7 @@ mod migrate;
 mod record;
 mod recover;
 mod special;
+mod switch;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 

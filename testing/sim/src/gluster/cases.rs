@@ -6,6 +6,7 @@
 //! | step | |
 //! |---|---|
 //! | `c0 Rename d/a b` | an [`Action`] on a path, which is created instead if it is missing; with a final `&` the next step does not wait, with `!` it has to succeed |
+//! | `c0 GetXattr #1` | an action on the inode that operation 1 has created, without a lookup |
 //! | `c0 Write a w0 t1 r s` | writes block 0, truncates to one block, reads, syncs |
 //! | `c2 heal b0`, `c2 heal b0 full` | a sweep |
 //! | `remount`, `c3 rebalance` | the volfile of the shape's rebalance, and the mover |
@@ -17,6 +18,7 @@
 //! | `within 9: kill c0` | the same for any of the next 9 calls that change a disk |
 
 mod distribution;
+mod migrating_xattrs;
 mod replication;
 
 use std::ops::Range;
@@ -187,6 +189,10 @@ impl Mount {
             }
             [action, path, ref second @ ..] => {
                 let action = Action::ALL.into_iter().find(|known| format!("{known:?}") == action);
+                if path.starts_with('#') {
+                    let kept = self.kept(number(path) as u32).expect("an inode that was looked up");
+                    return self.act_on_inode(action.expect("an action"), &kept).await;
+                }
                 let entry = self.entry_at(path).await?;
                 let second = match second {
                     [path] => Some(self.entry_at(path).await?),

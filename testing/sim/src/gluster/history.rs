@@ -8,6 +8,8 @@ use std::ops::Range;
 
 use gluster_format::Gfid;
 
+use super::xattrs::Attribute;
+
 /// An operation's number, from 1. It also stands for the inode that the operation creates (the root is 0) and for the data that it writes.
 pub type Id = u32;
 
@@ -30,13 +32,16 @@ pub enum Key {
     /// 1 if the file is long enough to have this block.
     Covers(Id, u32),
     Mode(Id),
-    Xattr(Id),
+    Xattr(Id, Attribute),
 }
 
 impl Key {
     pub const fn inode(self) -> Id {
-        let (Self::Name(id, _) | Self::Block(id, _) | Self::Covers(id, _) | Self::Mode(id) | Self::Xattr(id)) =
-            self;
+        let (Self::Name(id, _)
+        | Self::Block(id, _)
+        | Self::Covers(id, _)
+        | Self::Mode(id)
+        | Self::Xattr(id, _)) = self;
         id
     }
 

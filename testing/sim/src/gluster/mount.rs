@@ -24,7 +24,6 @@ pub const DIRECTORIES: [char; 2] = ['d', 'e'];
 
 /// The permissions of a new inode. chmod flips the bits of its operation's number.
 pub const MODE: u32 = 0o700;
-pub const XATTR: &str = "user.tag";
 
 /// Errors that programs cause each other, without any fault.
 const REFUSALS: [Errno; 6] =
@@ -86,11 +85,12 @@ impl Mount {
     }
 
     /// What a read that begins now has to see. AFR learns by a lookup that another client has left a brick behind; before the first fault
-    /// none has.
-    fn view(&self, found: &Found) -> impl Fn() -> View {
+    /// none has, and without replicas none can.
+    pub fn view(&self, found: &Found) -> impl Fn() -> View {
         let now = self.now();
+        let is_replicated: bool = self.world().shape.replicas() > 1;
         move || View {
-            since: if self.world().had_fault { found.at } else { now },
+            since: if is_replicated && self.world().had_fault { found.at } else { now },
             own: Some((self.line.client, now)),
         }
     }
@@ -151,6 +151,11 @@ impl Mount {
         Found { inode, at }
     }
 
+    /// An inode that the kernel still knows, and uses without another lookup.
+    pub fn kept(&self, id: Id) -> Option<Found> {
+        self.inodes.borrow().get(&id).map(|inode| Found { inode: Arc::clone(inode), at: 0 })
+    }
+
     pub async fn look_up_root(&self) -> Result<Found, Errno> {
         let at = self.now();
         Ok(self.keep(self.volume.root(&self.caller).await?.0, at))
@@ -158,9 +163,8 @@ impl Mount {
 
     /// The root, which the kernel does not look up for every path.
     pub async fn root(&self) -> Result<Found, Errno> {
-        let known = self.inodes.borrow().get(&0).cloned();
-        match known {
-            Some(inode) => Ok(Found { inode, at: 0 }),
+        match self.kept(0) {
+            Some(root) => Ok(root),
             None => self.look_up_root().await,
         }
     }
@@ -186,7 +190,7 @@ impl Mount {
     }
 
     /// One subvolume has a directory's permissions and extended attributes. While it is away, any other one answers.
-    fn has_current_metadata(&self, inode: &Inode) -> bool {
+    pub fn has_current_metadata(&self, inode: &Inode) -> bool {
         let world = self.world();
         !(inode.is_directory() && world.shape.subvolumes > 1 && world.had_fault && world.is_stormy)
     }
@@ -210,14 +214,7 @@ impl Mount {
         let view = self.view(found);
         let attributes = self.volume.attributes(&self.caller, &found.inode).await?;
         self.observe_attributes("stat", &found.inode, view(), &attributes);
-        let value = match self.volume.xattrs(&self.caller, &found.inode, XATTR.as_bytes()).await {
-            Err(Errno::NODATA) => NOTHING,
-            values => block(&values?[0].1, 0),
-        };
-        if self.has_current_metadata(&found.inode) {
-            self.observe("getxattr", Key::Xattr(found.id()), view(), value);
-        }
-        Ok(())
+        self.get_xattrs(found).await
     }
 
     pub async fn read(&self, found: &Found, handle: &Handle) -> Result<(), Errno> {

@@ -6,9 +6,10 @@ use gluster_format::brick;
 
 use super::disk::{Image, Ino, Node, ROOT};
 use super::history::{Id, Key, NOTHING, id};
-use super::mount::{BLOCK_BYTES, BLOCKS, MODE, XATTR, block};
+use super::mount::{BLOCK_BYTES, BLOCKS, MODE, block};
 use super::shape::VOLUME_ID;
 use super::world::World;
+use super::xattrs::Attribute;
 
 /// One brick's inodes that have a name.
 #[derive(Default)]
@@ -44,7 +45,10 @@ impl Replica {
             return;
         }
         self.registers.insert(Key::Mode(own), (node.mode ^ MODE) & 0o777);
-        self.registers.insert(Key::Xattr(own), block(node.xattr(XATTR).unwrap_or_default(), 0));
+        for attribute in Attribute::ALL {
+            let value: &[u8] = node.xattr(attribute.name()).unwrap_or_default();
+            self.registers.insert(Key::Xattr(own, attribute), block(value, 0));
+        }
         if node.kind().is_dir() {
             for name in super::mount::FILES.into_iter().chain(super::mount::DIRECTORIES) {
                 let below = node.entry(&[name as u8]);
@@ -87,6 +91,12 @@ impl World {
             .filter(|(key, value)| matches!(key, Key::Name(..)) && *value == file)
             .map(|(key, _)| key)
             .collect()
+    }
+
+    /// Whether a subvolume has nothing but directories and link files, as `remove-brick commit` demands.
+    pub fn is_drained(&self, subvolume: usize) -> bool {
+        let mut replicas = self.shape.bricks_of(subvolume).map(|brick| Replica::of(self, brick));
+        replicas.all(|replica| !replica.registers.keys().any(|key| matches!(key, Key::Block(..))))
     }
 
     /// Whether a brick keeps an inode, with its contents, in the folder for those that have lost their names.

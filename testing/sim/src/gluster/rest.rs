@@ -7,7 +7,7 @@ use gluster_client::{BrickPlace, Errno};
 use super::MS;
 use super::history::{Id, Key, NOTHING, View};
 use super::mount::{DIRECTORIES, FILES, Mount};
-use super::shape::Phase;
+use super::shape::{Phase, Rebalance};
 use super::stage::{Stage, rebalance};
 
 /// Rounds of the self-heal daemon that must be enough. A directory is healed in one round, and what is in it in the next.
@@ -50,6 +50,15 @@ impl Stage {
 
     /// The mover continues and succeeds. Then a subvolume that was to be removed is: nothing may be missing without it.
     fn finish_rebalance(&mut self) {
+        let world = self.world.lock();
+        let may_commit: bool = self.shape.rebalance == Some(Rebalance::RemoveBrick)
+            && world.is_rebalanced
+            && world.is_drained(self.shape.subvolumes - 1);
+        drop(world);
+        // An administrator commits then, and another run would hide what the first one has missed.
+        if may_commit {
+            return self.remount(Phase::After);
+        }
         let failures = self.on(self.shape.mover(), "the rebalance", rebalance);
         if failures == Ok(0) {
             return self.remount(Phase::After);

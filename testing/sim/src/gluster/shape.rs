@@ -71,7 +71,10 @@ impl Shape {
         let replication =
             rng.pick(&[Single, TwoAuto, TwoAuto, TwoFixed, Three, Three, Three, Arbiter, Arbiter]);
         let mut actions = vec![Action::Write];
-        actions.extend(Action::ALL.into_iter().filter(|_| rng.chance(40)));
+        // Removals need something to remove, so actions on extended attributes come together.
+        let xattrs_percent = rng.pick(&[0, 0, 70]);
+        let percent = |action: &Action| if action.is_on_xattrs() { xattrs_percent } else { 40 };
+        actions.extend(Action::ALL.into_iter().filter(|action| rng.chance(percent(action))));
         let subvolumes = if replication == Single { rng.pick(&[2, 3]) } else { rng.pick(&[1, 1, 1, 1, 2]) };
         let rebalance = (subvolumes > 1 && rng.chance(35))
             .then(|| rng.pick(&[Rebalance::AddBrick, Rebalance::RemoveBrick]));

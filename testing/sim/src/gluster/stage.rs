@@ -221,7 +221,10 @@ pub async fn rebalance(mount: &Mount) -> Result<u64, Errno> {
         parallelism,
     };
     let progress = RebalanceProgress::default();
-    mount.volume.rebalance(&plan, &progress).await.map(|()| progress.failures.into_inner())
+    mount.world().is_rebalanced = false;
+    let failures = mount.volume.rebalance(&plan, &progress).await.map(|()| progress.failures.into_inner());
+    mount.world().is_rebalanced = failures == Ok(0);
+    failures
 }
 
 async fn rebalance_meanwhile(mount: &Mount) {

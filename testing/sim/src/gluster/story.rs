@@ -61,6 +61,8 @@ pub fn show(request: &Request<'_>, payload: &[u8], reply: Option<&[u8]>) -> Stri
             r.values.pairs.iter().fold(short(&r.gfid), |text, (key, _)| text + " " + &word(key))
         }
         Request::Fsync(r) | Request::FsyncDir(r) => short(&r.gfid),
+        Request::GetXattr(r) => format!("{} {}", short(&r.gfid), word(&r.name)),
+        Request::RemoveXattr(r) => format!("{} {}", short(&r.gfid), word(&r.name)),
         Request::Stat(r) => short(&r.gfid),
         Request::ReadDirP(r) => short(&r.gfid),
         Request::Truncate(r) => format!("{} to {}", short(&r.gfid), r.offset),

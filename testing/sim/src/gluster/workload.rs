@@ -6,7 +6,8 @@ use gluster_client::{Errno, Handle, SetAttributes};
 use rustix::fs::OFlags;
 
 use super::history::{Key, NOTHING, Value, View, id};
-use super::mount::{BLOCK_BYTES, BLOCKS, DIRECTORIES, FILES, Found, MODE, Mount, XATTR};
+use super::mount::{BLOCK_BYTES, BLOCKS, DIRECTORIES, FILES, Found, MODE, Mount};
+use super::xattrs::Attribute;
 use super::{MS, S};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -20,6 +21,10 @@ pub enum Action {
     Link,
     Chmod,
     SetXattr,
+    RemoveXattr,
+    SetAcl,
+    RemoveAcl,
+    GetXattr,
     Stat,
     List,
     Mkdir,
@@ -28,7 +33,7 @@ pub enum Action {
 }
 
 impl Action {
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 17] = [
         Self::Write,
         Self::Read,
         Self::Truncate,
@@ -37,12 +42,20 @@ impl Action {
         Self::Link,
         Self::Chmod,
         Self::SetXattr,
+        Self::RemoveXattr,
+        Self::SetAcl,
+        Self::RemoveAcl,
+        Self::GetXattr,
         Self::Stat,
         Self::List,
         Self::Mkdir,
         Self::Rmdir,
         Self::RenameDirectory,
     ];
+
+    pub const fn is_on_xattrs(self) -> bool {
+        matches!(self, Self::SetXattr | Self::RemoveXattr | Self::SetAcl | Self::RemoveAcl | Self::GetXattr)
+    }
 }
 
 /// A name in a directory, just looked up.
@@ -59,7 +72,11 @@ pub enum Use {
     Read,
     Write(u32),
     Truncate(u32),
-    Sync { data_only: bool },
+    Sync {
+        data_only: bool,
+    },
+    /// An action on its attributes, long after the lookup.
+    Metadata(Action),
 }
 
 fn truncation(file: &Found, blocks: u32) -> Vec<(Key, Value)> {
@@ -126,8 +143,8 @@ impl Mount {
             }
             Action::List => return self.list(&self.directory().await?).await.map(drop),
             Action::Mkdir | Action::Rmdir | Action::RenameDirectory => true,
-            Action::Chmod | Action::SetXattr | Action::Stat => self.random(4) == 0,
-            _ => false,
+            Action::Chmod | Action::Stat => self.random(4) == 0,
+            _ => action.is_on_xattrs() && self.random(4) == 0,
         };
         self.act_on(action, &self.entry(is_directory).await?, None, None).await
     }
@@ -174,9 +191,20 @@ impl Mount {
                 .map(drop),
             Action::Rename | Action::RenameDirectory => self.rename(entry, found, second.await?).await,
             Action::Link => self.link(found, second.await?).await,
+            _ => self.act_on_inode(action, found).await,
+        }
+    }
+
+    /// An action that needs no name; any other one is a stat.
+    pub async fn act_on_inode(&self, action: Action, found: &Found) -> Result<(), Errno> {
+        match action {
             Action::Chmod => self.chmod(found).await,
-            Action::SetXattr => self.set_xattr(found).await,
-            Action::Stat | Action::Mkdir | Action::List => self.stat(found).await,
+            Action::SetXattr => self.set_xattr(found, Attribute::User).await,
+            Action::RemoveXattr => self.remove_xattr(found, Attribute::User).await,
+            Action::SetAcl => self.set_xattr(found, Attribute::Acl).await,
+            Action::RemoveAcl => self.remove_xattr(found, Attribute::Acl).await,
+            Action::GetXattr => self.get_xattrs(found).await,
+            _ => self.stat(found).await,
         }
     }
 
@@ -239,19 +267,14 @@ impl Mount {
         self.record(vec![(Key::Mode(found.id()), Value::Own)], run).await.map(drop)
     }
 
-    async fn set_xattr(&self, found: &Found) -> Result<(), Errno> {
-        let value = self.world().rng.pick(&[Value::Own, Value::Own, Value::Is(NOTHING)]);
-        let run = async |own: u32| {
-            let bytes = own.to_be_bytes();
-            let bytes = (value == Value::Own).then_some(&bytes[..]);
-            self.volume.set_xattr(&self.caller, &found.inode, XATTR.as_bytes(), bytes, 0).await
-        };
-        self.record(vec![(Key::Xattr(found.id()), value)], run).await.map(drop)
-    }
-
     fn random_use(&self) -> Use {
         let at = self.random(BLOCKS.into()) as u32;
+        let action: Action = {
+            let world = &mut *self.world();
+            world.rng.pick(&world.shape.actions)
+        };
         match self.random(10) {
+            5.. if action.is_on_xattrs() => Use::Metadata(action),
             0 | 1 => Use::Read,
             2 => Use::Truncate(at),
             3 | 4 => Use::Sync { data_only: at == 0 },
@@ -278,6 +301,7 @@ impl Mount {
         let offset = |at| u64::from(at * BLOCK_BYTES);
         match how {
             Use::Read => self.read(file, handle).await,
+            Use::Metadata(action) => self.act_on_inode(action, file).await,
             Use::Truncate(at) => self
                 .record(truncation(file, at), async |_| {
                     volume.truncate_open(caller, handle, offset(at)).await

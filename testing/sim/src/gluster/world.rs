@@ -118,6 +118,8 @@ pub struct World {
     pub creator: Option<Id>,
     /// The end of the mover's latest pause.
     pub mover_wakes: u64,
+    /// The mover's latest run has ended without failures.
+    pub is_rebalanced: bool,
     /// The source of xids and lock owners.
     pub serial: u32,
     /// Steps that programs have yet to begin.
@@ -158,6 +160,7 @@ impl Shared {
             history: History::new(shape.subvolumes > 1),
             creator: None,
             mover_wakes: 0,
+            is_rebalanced: false,
             serial: 0,
             steps_left: shape.steps,
             is_stormy: false,

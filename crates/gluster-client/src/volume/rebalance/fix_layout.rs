@@ -2,11 +2,12 @@
 
 use gluster_format::Gfid;
 use gluster_format::brick::{MDATA, decode_mdata};
+use gluster_format::iatt::Iatt;
 
 use crate::layout::{Layout, Part};
 use crate::replicate::Place;
-use crate::volume::instance::maintainer;
-use crate::volume::layouts::copy_directory_metadata;
+use crate::volume::instance::{Xattrs, maintainer};
+use crate::volume::layouts::{copy_directory_metadata, follow_model, ownership};
 use crate::{Errno, Volume};
 
 impl Volume {
@@ -69,23 +70,33 @@ impl Volume {
     }
 
     /// Saves what only a decommissioned subvolume may know of a directory: the time of its last change, and, if it is the metadata
-    /// subvolume, extended attributes that were set while another one was offline.
+    /// subvolume, the owner, mode and extended attributes that were set while another one was offline.
+    ///
+    /// # Errors
+    /// BUSY if clients keep changing those.
     pub(super) async fn hand_over(&self, gfid: Gfid, layout: &Layout, from: usize) -> Result<(), Errno> {
         let is_leaving = &self.distribution.is_decommissioned;
         if !is_leaving[from] {
             return Ok(());
         }
-        let mut xattrs = self.instance(from, gfid).xattrs().await?;
-        let times = xattrs.remove(MDATA.as_bytes()).and_then(|bytes| decode_mdata(&bytes).ok());
-        for heir in (0..is_leaving.len()).filter(|at| !is_leaving[*at]).map(|at| self.instance(at, gfid)) {
-            if let Some(times) = &times {
-                heir.advance_times(times).await?;
+        let is_model: bool = layout.metadata == Some(from);
+        let apply = async |attributes: &Iatt, xattrs: &Xattrs| {
+            let mut xattrs: Xattrs = xattrs.clone();
+            let times = xattrs.remove(MDATA.as_bytes()).and_then(|bytes| decode_mdata(&bytes).ok());
+            for at in (0..is_leaving.len()).filter(|at| !is_leaving[*at]) {
+                let heir = self.instance(at, gfid).strict();
+                if let Some(times) = &times {
+                    heir.advance_times(times).await?;
+                }
+                if is_model {
+                    heir.replace_xattrs(&xattrs).await?;
+                    heir.set(ownership(attributes)).await?;
+                    heir.sync_directory(gfid).await?;
+                }
             }
-            if layout.metadata == Some(from) {
-                heir.replace_xattrs(&xattrs).await?;
-            }
-        }
-        Ok(())
+            Ok(())
+        };
+        if follow_model(self.instance(from, gfid), apply).await? { Ok(()) } else { Err(Errno::BUSY) }
     }
 
     /// Fixes the ranges. Parts get the commit hash `mark`, except those that this rebalance has `committed` already.

@@ -15,12 +15,11 @@ use crate::replicate::{Place, is_link};
 use crate::volume::instance::{Instance, ONLY_CLOSED, ONLY_LINK_FILE, Xattrs, maintainer, optional};
 use crate::volume::moving::{COPIED, is_phase_one};
 use crate::volume::names::LINK_MODE;
+use crate::volume::xattrs::ACCESS_ACL;
 
 /// How long the switch waits for clients to repeat appends and truncations on the destination.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
 const CATCH_UP_ROUNDS: usize = 50;
-
-const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 
 /// A file that is open on its source and its destination. The mover holds the source's `dht.file.migrate` lock.
 pub(super) struct Migration<'a> {

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use crate::Errno;
 use crate::layout::LINK;
 use crate::replicate::is_link;
-use crate::volume::instance::Instance;
+use crate::volume::instance::{Instance, Xattrs};
 use crate::volume::moving::is_phase_one;
 
 /// Upstream's clients hide it, and its healers copy it.
@@ -27,8 +27,8 @@ pub(super) enum Record {
 }
 
 impl Record {
-    fn parse(bytes: &[u8]) -> Option<Self> {
-        match std::str::from_utf8(bytes).ok()? {
+    pub fn among(xattrs: &Xattrs) -> Option<Self> {
+        match std::str::from_utf8(xattrs.get(RECORD.as_bytes())?).ok()? {
             "partial" => Some(Self::Partial),
             "verified" => Some(Self::Verified),
             text => Some(Self::Source { mode: u32::from_str_radix(text.strip_prefix("source ")?, 8).ok()? }),
@@ -77,7 +77,7 @@ impl Instance<'_> {
             let link = xattrs.get(LINK.as_bytes()).map(|name| String::from_utf8_lossy(name));
             Replica {
                 attributes,
-                record: xattrs.get(RECORD.as_bytes()).and_then(|bytes| Record::parse(bytes)),
+                record: Record::among(&xattrs),
                 has_link_to: link.is_some(),
                 link_to: link.and_then(|name| self.volume.linked(name.trim_end_matches('\0'))),
             }

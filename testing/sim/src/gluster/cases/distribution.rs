@@ -5,7 +5,7 @@ use super::{Shape, check, volume};
 use crate::gluster::shape::Rebalance;
 
 /// A second subvolume is added, to which `a` moves.
-fn growing(replication: Replication) -> Shape {
+pub fn growing(replication: Replication) -> Shape {
     Shape { rebalance: Some(Rebalance::AddBrick), ..volume(2, replication) }
 }
 

@@ -1,0 +1,72 @@
+//! Keeps clients' changes of extended attributes out of a switch.
+//!
+//! The mover copies the attributes and publishes the destination under the source's metadata lock. If it dies in between, replicas disagree
+//! on which copy is the file, and a recovery could not tell which copy's attributes are the newer ones. So a client ends the switch first.
+
+use gluster_format::rpc::Caller;
+
+use super::record::{RECORD, Record};
+use crate::inode::Inode;
+use crate::replicate::{Found, Held, Place};
+use crate::volume::instance::optional;
+use crate::{Errno, Volume};
+
+/// Switches that one operation ends at most. Marks that outlast these are those of two diverged copies, which must stay usable.
+const ATTEMPTS_MAX: usize = 4;
+
+impl Volume {
+    /// Takes the metadata lock of a file that is not being switched, also on a single brick. Fails with STALE if it has left `at`.
+    pub(in crate::volume) async fn lock_outside_switch(
+        &self,
+        inode: &Inode,
+        at: usize,
+    ) -> Result<Held<'_>, Errno> {
+        let mut attempts: usize = 0;
+        loop {
+            let held = self.subvolumes[at].lock(self.metadata_change(at, inode.gfid, None).locks).await?;
+            let is_switching = async {
+                let found: Found = self.instance(at, inode.gfid).lookup().await?;
+                if found.link.is_some() {
+                    self.confirm_place(inode, at).await?;
+                }
+                Ok(attempts < ATTEMPTS_MAX && self.is_switching(inode, at, &found).await?)
+            };
+            let is_switching: Result<bool, Errno> = is_switching.await;
+            if is_switching == Ok(false) {
+                return Ok(held);
+            }
+            self.subvolumes[at].unlock(held);
+            is_switching?;
+            self.end_switch(inode, at).await?;
+            attempts += 1;
+        }
+    }
+
+    /// Whether what was `found` on a subvolume is either end of a migration whose copy is verified. A quorum decides: the mover records that
+    /// on every brick before it goes on.
+    pub(in crate::volume) async fn is_switching(
+        &self,
+        inode: &Inode,
+        at: usize,
+        found: &Found,
+    ) -> Result<bool, Errno> {
+        let Some(other) = found.link.as_ref().and_then(|link| self.linked(link)) else { return Ok(false) };
+        for at in [at, other] {
+            let replicas = self.instance(at, inode.gfid).reachable_replicas(&[RECORD]).await?;
+            if replicas.iter().any(|(_, xattrs)| Record::among(xattrs) == Some(Record::Verified)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Waits for a switch, or ends an abandoned one. Fails with STALE if the file is elsewhere then.
+    pub(in crate::volume) async fn end_switch(&self, inode: &Inode, at: usize) -> Result<(), Errno> {
+        match self.end_migration(at, inode.gfid, &[]).await {
+            Ok(()) | Err(Errno::EXIST) => {}
+            Err(errno) => return Err(errno),
+        }
+        optional(self.search(&Caller::default(), Place::Inode(inode.gfid)).await)?;
+        if inode.subvolume() == at { Ok(()) } else { Err(Errno::STALE) }
+    }
+}

@@ -1,0 +1,225 @@
+//! Extended attributes that programs read, set and remove, also while files move and subvolumes leave.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures_util::future::{join, join_all};
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Attributes, GetXattr, RemoveXattr, Reply, Request, SetXattr, Stat, Values};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::instance::optional;
+use super::moving::attributes_in;
+use super::{CTIME, Volume};
+use crate::Errno;
+use crate::inode::Inode;
+use crate::port::Answer;
+use crate::replicate::{Answers, Counter, Held};
+
+pub(super) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
+
+const DISTRIBUTION: &str = "trusted.glusterfs.";
+
+/// Attributes that tell GlusterFS itself something: programs neither see nor set them.
+const OWN: [&str; 5] = [DISTRIBUTION, "trusted.afr.", "trusted.gfid", "trusted.pgfid.", "trusted.ec."];
+
+/// A setxattr(2), or without a value a removexattr(2).
+#[derive(Clone, Copy)]
+struct XattrChange<'a> {
+    name: &'a [u8],
+    value: Option<&'a [u8]>,
+    flags: u32,
+    /// Another copy of the inode has accepted it, so what this one had before is no reason to fail.
+    is_repeated: bool,
+}
+
+impl XattrChange<'_> {
+    const fn repeated(self) -> Self {
+        Self { flags: 0, is_repeated: true, ..self }
+    }
+}
+
+impl Volume {
+    /// All extended attributes that programs may see, with their values; or one.
+    ///
+    /// # Errors
+    /// NODATA if there is none of that name; from the bricks.
+    pub async fn xattrs(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        name: &[u8],
+    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
+        if is_own(name) {
+            return Err(Errno::NODATA);
+        }
+        if let Some(value) = self.replica_xattr(inode, name).await? {
+            return Ok(vec![(name.to_vec(), value)]);
+        }
+        let model: Option<usize> = inode.layout().and_then(|layout| layout.model());
+        let ask = async |at: usize| {
+            if self.can_move(inode) {
+                return self.read_movable_xattrs(caller, inode, at, name).await;
+            }
+            let at: usize = model.filter(|_| inode.is_directory()).unwrap_or(at);
+            Ok((Some(self.read_xattrs(caller, inode, at, name).await?), None))
+        };
+        let answer: Answer = self.at_its_place(inode, ask).await?.ok_or(Errno::NODATA)?;
+        let values = answer.read::<Reply<'_, Values<'_>>>()?.0.body.values;
+        let visible = values.pairs.iter().filter(|(key, _)| !is_own(key));
+        Ok(visible.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect())
+    }
+
+    async fn read_xattrs(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        at: usize,
+        name: &[u8],
+    ) -> Result<Answer, Errno> {
+        let (gfid, name_bytes) = (inode.gfid, name.len() as u32);
+        let request =
+            |_| Request::GetXattr(GetXattr { gfid, name_bytes, name: name.into(), ..GetXattr::default() });
+        self.subvolumes[at].read(inode, caller, Counter::Metadata, request).await
+    }
+
+    /// `None` for NODATA. The reply to GETXATTR does not show that a file has moved, so its mode is read too.
+    async fn read_movable_xattrs(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        at: usize,
+        name: &[u8],
+    ) -> Result<(Option<Answer>, Option<Iatt>), Errno> {
+        let read = self.read_xattrs(caller, inode, at, name);
+        let (answer, seen) = if name.is_empty() || name == ACCESS_ACL {
+            // A destination gets its ACL after it has become the file.
+            let found = self.instance(at, inode.gfid).lookup().await?;
+            if Box::pin(self.is_switching(inode, at, &found)).await? {
+                Box::pin(self.end_switch(inode, at)).await?;
+            }
+            (read.await, found.attributes)
+        } else {
+            // Either order will do: a source keeps the attributes that it had when it was last the file.
+            let request = |_| Request::Stat(Stat { gfid: inode.gfid, ..Stat::default() });
+            let stat = self.subvolumes[at].read(inode, caller, Counter::Metadata, request);
+            let (answer, stat) = join(read, stat).await;
+            (answer, stat?.read::<Reply<'_, Attributes>>()?.0.body.attributes)
+        };
+        match answer {
+            Err(Errno::NODATA) => Ok((None, Some(seen))),
+            answer => Ok((Some(answer?), Some(seen))),
+        }
+    }
+
+    /// Sets an extended attribute, or removes it; `flags` as setxattr(2) has them.
+    ///
+    /// # Errors
+    /// PERM for one that is GlusterFS's own; EXIST, NODATA; from the bricks.
+    pub async fn set_xattr(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        name: &[u8],
+        value: Option<&[u8]>,
+        flags: u32,
+    ) -> Result<(), Errno> {
+        if let Some(value) = value.filter(|_| Self::is_split_brain_command(name)) {
+            return Box::pin(self.split_brain_command(inode, name, value)).await;
+        }
+        let is_of_distribution = name.starts_with(DISTRIBUTION.as_bytes());
+        if is_own(name) && (self.is_distributed() || !is_of_distribution) {
+            return Err(Errno::PERM);
+        }
+        let caller = &self.at_this_time(caller, CTIME);
+        let change = XattrChange { name, value, flags, is_repeated: false };
+        if inode.is_directory() {
+            return self.change_directory_xattr(caller, inode, change).await;
+        }
+        if self.can_move(inode) {
+            return self.change_movable_xattr(caller, inode, change).await;
+        }
+        self.change_xattr(caller, inode, inode.subvolume(), change, None).await.map(drop)
+    }
+
+    /// First on the subvolume whose attributes count, as [`super::layouts::follow_model`] needs it.
+    async fn change_directory_xattr(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        change: XattrChange<'_>,
+    ) -> Result<(), Errno> {
+        let model: usize = inode.layout().and_then(|layout| layout.model()).unwrap_or(inode.subvolume());
+        self.change_xattr(caller, inode, model, change, None).await?;
+        let others = (0..self.subvolumes.len()).filter(|at| *at != model);
+        let done = join_all(others.map(|at| self.change_xattr(caller, inode, at, change.repeated(), None)));
+        // A subvolume that lacks the directory gets the attribute with it.
+        done.await.into_iter().try_for_each(|done| optional(done).map(drop))
+    }
+
+    async fn change_movable_xattr(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        change: XattrChange<'_>,
+    ) -> Result<(), Errno> {
+        let is_made = AtomicBool::new(false);
+        let make = async |at: usize| {
+            let change = if is_made.load(Relaxed) { change.repeated() } else { change };
+            self.subvolumes[at].refuse_split_brain(inode).await?;
+            let held: Held<'_> = Box::pin(self.lock_outside_switch(inode, at)).await?;
+            let done = self.change_xattr(caller, inode, at, change, Some(&held)).await;
+            self.subvolumes[at].unlock(held);
+            let Some(seen) = done? else { return Ok(((), None)) };
+            is_made.store(true, Relaxed);
+            // Upstream's mover takes no lock, and relies on clients to repeat changes on the destination.
+            if let Some(copy) = optional(Box::pin(self.copied_to(inode, at, &seen)).await)?.flatten()
+                && let Err(Errno::NOTCONN) =
+                    Box::pin(self.change_xattr(caller, inode, copy, change.repeated(), None)).await
+            {
+                return Err(Errno::NOTCONN);
+            }
+            Ok(((), Some(seen)))
+        };
+        self.at_its_place(inode, make).await
+    }
+
+    /// Changes one subvolume's copy, and returns its attributes if the bricks tell them.
+    async fn change_xattr(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        at: usize,
+        XattrChange { name, value, flags, is_repeated }: XattrChange<'_>,
+        held: Option<&Held<'_>>,
+    ) -> Result<Option<Iatt>, Errno> {
+        let (gfid, replicate) = (inode.gfid, &self.subvolumes[at]);
+        let request = |_| {
+            let xdata: Dict<'_> = self.wish_for_attributes();
+            match value {
+                Some(value) => {
+                    let values = Dict::from_iter([(name, Value::Binary(value.into()))]);
+                    Request::SetXattr(SetXattr { gfid, flags, values, xdata })
+                }
+                None => Request::RemoveXattr(RemoveXattr { gfid, name: name.into(), xdata }),
+            }
+        };
+        let mut change = self.metadata_change(at, gfid, None);
+        let done: Result<Answers, Errno> = if let Some(held) = held {
+            change.locks.clear();
+            replicate.change_under(held, caller, &change, request).await
+        } else {
+            replicate.refuse_split_brain(inode).await?;
+            replicate.change(caller, change, request).await
+        };
+        match done {
+            Err(Errno::NODATA) if is_repeated && value.is_none() => Ok(None),
+            done => Ok(attributes_in(&done?)),
+        }
+    }
+}
+
+pub(super) fn is_own(name: &[u8]) -> bool {
+    OWN.iter().any(|own| name.starts_with(own.as_bytes()))
+}

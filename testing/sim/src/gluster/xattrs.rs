@@ -1,0 +1,66 @@
+//! Extended attributes that programs set, remove and read.
+
+use gluster_client::Errno;
+
+use super::history::{Id, Key, NOTHING, Value};
+use super::mount::{Found, Mount, block};
+
+/// An attribute holds the number of the operation that set it.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Attribute {
+    User,
+    /// Bricks refuse it to link files, so a migration copies it last. Simulated disks do not derive a mode from it.
+    Acl,
+}
+
+impl Attribute {
+    pub const ALL: [Self; 2] = [Self::User, Self::Acl];
+
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::User => "user.tag",
+            Self::Acl => "system.posix_acl_access",
+        }
+    }
+}
+
+impl Mount {
+    pub async fn set_xattr(&self, found: &Found, attribute: Attribute) -> Result<(), Errno> {
+        let name: &[u8] = attribute.name().as_bytes();
+        let run = async |own: Id| {
+            self.volume.set_xattr(&self.caller, &found.inode, name, Some(&own.to_be_bytes()), 0).await
+        };
+        self.record(vec![(Key::Xattr(found.id(), attribute), Value::Own)], run).await.map(drop)
+    }
+
+    pub async fn remove_xattr(&self, found: &Found, attribute: Attribute) -> Result<(), Errno> {
+        let (key, name) = (Key::Xattr(found.id(), attribute), attribute.name().as_bytes());
+        let view = self.view(found);
+        let run = async |_| self.volume.set_xattr(&self.caller, &found.inode, name, None, 0).await;
+        let removed = self.record(vec![(key, Value::Is(NOTHING))], run).await;
+        if matches!(removed, Err(Errno::NODATA)) {
+            self.observe("removexattr", key, view(), NOTHING);
+        }
+        removed.map(drop)
+    }
+
+    /// Reads each attribute that any operation has written.
+    pub async fn get_xattrs(&self, found: &Found) -> Result<(), Errno> {
+        for attribute in Attribute::ALL {
+            let key = Key::Xattr(found.id(), attribute);
+            if attribute != Attribute::User && !self.world().history.is_written(key) {
+                continue;
+            }
+            let view = self.view(found);
+            let value: Id =
+                match self.volume.xattrs(&self.caller, &found.inode, attribute.name().as_bytes()).await {
+                    Err(Errno::NODATA) => NOTHING,
+                    values => block(&values?[0].1, 0),
+                };
+            if self.has_current_metadata(&found.inode) {
+                self.observe("getxattr", key, view(), value);
+            }
+        }
+        Ok(())
+    }
+}
