@@ -230,22 +230,20 @@ fn daemon(has_corosync: bool) -> Result<(), String> {
             if told.next().is_some() {
                 scope.spawn(|| {
                     member.leave();
-                    if locks.is_used() {
-                        tracing::error!(
-                            "somebody here has locks: the others are not told that this node has left"
-                        );
-                        node.be_silent();
-                    }
                     ends.store(true, Relaxed);
                 });
-                // Who says it twice does not wait for what is still to be stopped.
-                if told.next().is_some() {
+                // A second signal does not wait for what is still to be stopped, so the node counts as lost. Under a
+                // GFS2 mount that would get it fenced, and systemd sends one by itself.
+                if told.any(|_| locks.used_lockspaces().is_empty()) && !ends.load(Relaxed) {
+                    node.be_silent();
                     ends.store(true, Relaxed);
                 }
             }
         });
         let ran = node.run(ends);
-        // Also where it has failed.
+        if ran.is_err() {
+            node.be_silent();
+        }
         ends.store(true, Relaxed);
         signalled.close();
         [&questions, &orders, &locking].into_iter().for_each(|server| server.stopper().stop());

@@ -15,6 +15,7 @@ mod locks;
 mod memory;
 mod mirrors;
 mod node;
+mod orphans;
 mod party;
 mod program;
 mod resources;

@@ -76,6 +76,8 @@ struct State {
     /// Nodes that are being called.
     called: BTreeSet<NodeId>,
     programs: BTreeMap<ProgramId, Outgoing>,
+    /// The process behind each program.
+    pids: BTreeMap<ProgramId, u32>,
     /// Lockspaces that are kept without a program, and by whom instead.
     kept: BTreeMap<String, ProgramId>,
     /// Of all connections.
@@ -109,6 +111,7 @@ impl Locks {
             connections: BTreeMap::new(),
             called: BTreeSet::new(),
             programs: BTreeMap::new(),
+            pids: BTreeMap::new(),
             kept: BTreeMap::new(),
             latest: 0,
             events: VecDeque::new(),
@@ -233,9 +236,14 @@ impl Locks {
         self.look(&mut state);
     }
 
-    /// Whether anybody here relies on locks.
-    pub fn is_used(&self) -> bool {
-        self.state().parts.values().any(|part| part.is_wanted)
+    /// The lockspaces that something on this node relies on.
+    pub fn used_lockspaces(&self) -> Vec<String> {
+        self.state().parts.iter().filter(|(_, part)| part.is_wanted).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// The processes that are connected to the lock manager.
+    pub fn program_pids(&self) -> Vec<u32> {
+        self.state().pids.values().copied().collect()
     }
 
     /// Answers a tool.
@@ -287,7 +295,7 @@ impl Locks {
             std::thread::spawn(move || locks.listen(&listener));
         }
         let locks = Arc::clone(self);
-        std::thread::spawn(move || programs.talk(|_, stream| locks.serve(stream)));
+        std::thread::spawn(move || programs.talk(|peer, stream| locks.serve(peer.pid, stream)));
         let locks = Arc::clone(self);
         std::thread::spawn(move || locks.tend(number));
 
@@ -358,12 +366,13 @@ impl Locks {
     }
 
     /// Hears a program to its end.
-    fn serve(self: &Arc<Self>, stream: UnixStream) {
+    fn serve(self: &Arc<Self>, pid: u32, stream: UnixStream) {
         let Ok(own) = stream.try_clone() else { return };
         let outgoing = Outgoing::new(Arc::new(OwnedFd::from(own)));
         let mut state = self.state();
         let number = state.new_number();
         state.programs.insert(number, outgoing.clone());
+        state.pids.insert(number, pid);
         drop(state);
         let mut incoming = BufReader::new(stream);
         while let Ok(bytes) = frame::receive(&mut incoming, "order", None) {
@@ -389,6 +398,7 @@ impl Locks {
         }
         let mut state = self.state();
         state.programs.remove(&number);
+        state.pids.remove(&number);
         self.act(&mut state, |manager, out| manager.end(number, out));
         self.look(&mut state);
     }

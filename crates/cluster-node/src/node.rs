@@ -1,5 +1,6 @@
 //! A node: who is in the cluster, what that means for this server, and who asks.
 
+mod absences;
 mod corosync;
 mod fencing;
 mod report;
@@ -14,7 +15,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub use fencing::NO_WAY;
+pub use absences::{Fate, Fates};
+pub use fencing::{NO_WAY, STARTUP_PATIENCE};
 
 use cluster_conf::{FenceDevice, Settings};
 use cluster_engine::admin::{NodeStatus, Reply, Request, Seen, Status};
@@ -22,6 +24,7 @@ use cluster_engine::{Action, Event, Lease, Membership, Permit, View, corosync as
 use cluster_format::{Beat, Member, ViewId};
 use units::Instant;
 
+use self::absences::Absences;
 use crate::clock::now;
 use crate::links::{Links, StartError};
 use crate::memory::Memory;
@@ -65,6 +68,12 @@ pub struct Standing {
     pub is_cut_off: bool,
     /// Of how many views the others went on without it.
     pub times_lost: u64,
+    /// It has quorum, or is one of a pair.
+    pub may_fence: bool,
+    /// After a loss there is no permit until the lost node is off.
+    pub waits_for_fencing: bool,
+    /// What it knows of the nodes outside the view.
+    pub fates: Fates,
 }
 
 struct State {
@@ -85,6 +94,15 @@ struct State {
     unfenced: BTreeSet<u32>,
     /// How often this node has turned one off.
     fenced_count: u64,
+    absences: Absences,
+    /// The lives that a thread of `fence_lost` is dealing with.
+    to_fence: BTreeSet<Member>,
+    /// The unclean nodes that something waits for, as the coordinator says.
+    awaited: BTreeSet<u32>,
+    /// `maintenance-mode`.
+    is_in_maintenance: bool,
+    /// `startup-fencing=false`.
+    trusts_unseen_nodes: bool,
 }
 
 impl Node {
@@ -118,6 +136,11 @@ impl Node {
             unsaid: Vec::new(),
             unfenced: BTreeSet::new(),
             fenced_count: 0,
+            absences: Absences::new(settings.nodes.iter().map(|node| node.id).filter(|node| *node != id)),
+            to_fence: BTreeSet::new(),
+            awaited: BTreeSet::new(),
+            is_in_maintenance: false,
+            trusts_unseen_nodes: false,
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
         let (is_silent, devices) = (AtomicBool::new(false), Mutex::default());
@@ -153,7 +176,7 @@ impl Node {
             let beat = self.links.receive(wait.max(Duration::from_millis(1)))?;
             self.handle(beat.map_or(Event::Timeout, Event::Beat));
         }
-        for _ in 0..if self.is_silent.load(Relaxed) { 0 } else { FAREWELLS } {
+        for _ in 0..if self.is_silent() { 0 } else { FAREWELLS } {
             self.handle(Event::Leave);
             std::thread::sleep(FAREWELL_PAUSE);
         }
@@ -173,7 +196,9 @@ impl Node {
         let mut actions = Vec::new();
         let mut state = self.state();
         let before = state.party.view().members.clone();
-        let stood = |state: &State| (state.party.view().id, state.permit.view, state.party.is_agreed());
+        let stood = |state: &State| {
+            (state.party.view().id, state.permit.view, state.party.is_agreed(), state.absences.fates())
+        };
         let stood_before = stood(&state);
         happens(&mut state.party, now(), &mut actions);
         for action in actions {
@@ -187,7 +212,10 @@ impl Node {
                         number = state.party.ring(),
                         "the cluster is now"
                     );
+                    state.absences.install(&before, &view.members);
+                    state.awaited.retain(|node| view.members.iter().all(|member| member.node != *node));
                     if was_lost {
+                        state.absences.forget();
                         // One that has just started may have left something behind in its earlier life.
                         state.times_lost += 1;
                         if state.permit != Permit::default() {
@@ -199,9 +227,7 @@ impl Node {
                             && !state.party.is_gone(**member)
                     };
                     let lost: Vec<Member> = before.iter().filter(is_lost).copied().collect();
-                    for member in &lost {
-                        let _ = state.lost.as_ref().map(|lost| lost.send(*member));
-                    }
+                    lost.iter().for_each(|member| state.have_fenced(member.node));
                     let now_s = now().0 / 1_000_000_000;
                     for member in view.members.iter().filter(|member| !before.contains(member)) {
                         state.seen.entry(member.node).or_default().joined_s = now_s;
@@ -220,6 +246,8 @@ impl Node {
                 }
             }
         }
+        let State { absences, party, .. } = &mut *state;
+        absences.refresh(|member| party.is_gone(member));
         observe::publish(self.describe(&state));
         let is_new = state.party.permitted().is_some_and(|permitted| permitted != state.remembered);
         if is_new || stood_before != stood(&state) {
@@ -269,6 +297,9 @@ impl Node {
             is_agreed: state.party.is_agreed(),
             is_cut_off: state.party.is_cut_off(now, &state.permit),
             times_lost: state.times_lost,
+            may_fence: state.party.may_fence(),
+            waits_for_fencing: state.party.waits_for_fencing(),
+            fates: state.absences.fates(),
         }
     }
 
@@ -330,6 +361,11 @@ impl Node {
         self.is_silent.store(true, Relaxed);
     }
 
+    /// Whether it ends without telling the others.
+    pub fn is_silent(&self) -> bool {
+        self.is_silent.load(Relaxed)
+    }
+
     /// Its number.
     pub fn id(&self) -> u32 {
         self.id
@@ -372,28 +408,11 @@ impl Node {
         node.map_or_else(|| member.node.to_string(), |node| node.name.clone())
     }
 
-    /// A node is off for sure.
-    fn know_off(&self, member: Member) {
-        self.state().seen.entry(member.node).or_default().fenced_s = now().0 / 1_000_000_000;
-        self.change(|party, now, out| party.fenced(now, member, out));
-    }
-
     /// Answers a tool.
     pub fn answer(&self, request: Request) -> Reply {
         match request {
             Request::Status => Reply::Status(self.status(&self.state())),
-            Request::Fenced(node) => {
-                let state = self.state();
-                if state.party.view().members.iter().any(|member| member.node == node) {
-                    return Reply::Refused(format!("node {node} is here, and not off"));
-                }
-                let Some(member) = state.party.last_life(node) else {
-                    return Reply::Refused(format!("node {node} was never here"));
-                };
-                drop(state);
-                self.know_off(member);
-                Reply::Done
-            }
+            Request::Fenced(node) => self.confirm_off(node).map_or_else(Reply::Refused, |()| Reply::Done),
         }
     }
 

@@ -11,6 +11,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 
+use crate::orphans::{self, Record};
+
 /// Of what it said the end is kept.
 const SAID_BYTES_MAX: usize = 4096;
 
@@ -42,7 +44,9 @@ pub fn finish(command: &mut Command, told: &str, patience: Duration) -> std::io:
     // Whoever it leaves behind may hold a pipe open for ever; a file has no end to wait for.
     let mut output = File::from(memfd_create("output", MemfdFlags::CLOEXEC)?);
     command.stdin(Stdio::piped()).stdout(output.try_clone()?).stderr(output.try_clone()?);
-    let mut child = command.process_group(0).spawn()?;
+    // A service that it starts must not report to systemd in this daemon's name.
+    let mut child = command.env_remove("NOTIFY_SOCKET").process_group(0).spawn()?;
+    let _record = Record::new(&orphans::directory(), Pid::from_child(&child), patience);
     // One that does not read has its own idea of what to do, and its status counts.
     let _ = child.stdin.take().expect("it is piped").write_all(told.as_bytes());
     let status = if ends_within(&child, patience)? {

@@ -9,6 +9,7 @@ mod lead;
 mod member;
 mod message;
 mod store;
+mod unclean;
 
 pub use lead::Leader;
 pub use member::Member;

@@ -1,6 +1,6 @@
 //! What tools and agents ask a node's resource manager.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -87,4 +87,10 @@ pub struct Status {
     pub reports: BTreeMap<String, Report>,
     /// All that are configured.
     pub nodes: Vec<String>,
+    /// Absent nodes that have to be fenced, with what was last seen there and has not been taken over.
+    #[serde(default)]
+    pub unclean: BTreeMap<String, Report>,
+    /// The primitives whose start or promotion waits for that.
+    #[serde(default)]
+    pub awaiting_fencing: BTreeSet<String>,
 }

@@ -6,11 +6,13 @@
 
 pub mod admin;
 mod configuration;
+mod lease;
 mod policy;
 mod report;
 
 pub use configuration::{
     Colocation, Configuration, Copies, INFINITY, Kind, Location, Order, Primitive, Recurring, Side, Unit,
 };
+pub use lease::Takeover;
 pub use policy::{Command, Decision, decide};
 pub use report::{Attempt, Condition, Instance, Operation, Report, Role, status};

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use cluster_engine::corosync::News;
 use cluster_format::{Beat, Member};
 
-use super::Node;
+use super::absences::UNKNOWN_LIFE;
+use super::{Fate, Node, STARTUP_PATIENCE};
 use crate::party::Party;
 use library::{Group, Process, Told};
 
@@ -18,9 +19,6 @@ const GROUP: &str = "lockstep";
 
 /// A Corosync that is gone is looked for so often.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Whoever has not been seen by then after the start is taken for lost, as Pacemaker does (`dc-deadtime`, `startup-fencing`).
-const PATIENCE: Duration = Duration::from_secs(20);
 
 fn member((node, process): Process) -> Member {
     Member { node, life: process.into() }
@@ -84,7 +82,7 @@ impl Node {
         if known != self.id {
             return Err(format!("it knows this server as node {known}, and corosync.conf as {}", self.id));
         }
-        let (mut roll, mut waits_until) = (Roll::default(), Some(Instant::now() + PATIENCE));
+        let (mut roll, mut waits_until) = (Roll::default(), Some(Instant::now() + STARTUP_PATIENCE));
         while !leaves.load(Relaxed) {
             for told in group.wait(self.settings.config().beat_interval)? {
                 match told {
@@ -115,7 +113,7 @@ impl Node {
                 self.miss_absent();
             }
         }
-        if !self.is_silent.load(Relaxed) {
+        if !self.is_silent() {
             group.leave();
         }
         Ok(())
@@ -134,10 +132,13 @@ impl Node {
 
     /// Has nodes turned off that nobody has ever seen.
     fn miss_absent(&self) {
-        let state = self.state();
-        let absent = self.settings.nodes.iter().filter(|node| !state.party.hears(node.id));
-        for node in absent {
-            let _ = state.lost.as_ref().map(|lost| lost.send(Member { node: node.id, life: 0 }));
+        let is_trusting: bool = self.state().trusts_unseen_nodes;
+        for (node, fate) in self.standing().fates {
+            match fate {
+                Fate::Unseen if is_trusting => self.know_off(Member { node, life: UNKNOWN_LIFE }),
+                Fate::Unseen | Fate::Lost => self.have_fenced(node),
+                _ => {}
+            }
         }
     }
 }

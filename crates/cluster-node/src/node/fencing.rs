@@ -1,6 +1,7 @@
 //! Turning off nodes that are lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::PoisonError;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,15 +9,22 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use cluster_conf::{FenceDevice, Methods};
-use cluster_format::Member;
+use cluster_format::{Member, NodeId};
+use cluster_resources::Configuration;
 
-use super::Node;
+use super::absences::UNKNOWN_LIFE;
+use super::{Fates, Node, State};
 use crate::agent;
+use crate::clock::now;
+use crate::party::Party;
 
 /// Between two attempts to turn a node off.
 const FENCE_INTERVAL: Duration = Duration::from_millis(500);
 /// How often it is looked whether this node has a say.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A node that has not been seen for so long is fenced, as in Pacemaker (`dc-deadtime`, `startup-fencing`).
+pub const STARTUP_PATIENCE: Duration = Duration::from_secs(20);
 
 /// Of a node that cannot be fenced.
 pub const NO_WAY: &str =
@@ -35,38 +43,100 @@ impl Node {
         });
     }
 
+    /// Goes on until the node is off or back: a device may be added or repaired, and maintenance may end.
     fn fence(&self, member: Member, leaves: &AtomicBool) {
         let name = self.name(member);
-        if self.methods(&name).is_empty() {
-            if self.state().party.waits_for_fencing() {
-                tracing::warn!(
-                    node = name,
-                    "lost; nobody writes before `lockstep cluster confirm-off`, or it is back"
-                );
-            }
-            return;
+        if !self.can_turn_off(&name) && self.state().party.waits_for_fencing() {
+            tracing::warn!(
+                node = name,
+                "lost; nobody writes before `lockstep cluster confirm-off`, or it is back"
+            );
         }
         // Two that shoot at once are both dead: the one with the smaller number is quicker.
-        let is_duel = self.settings.config().is_pair() && self.id > member.node;
-        std::thread::sleep(if is_duel { self.settings.token * 2 } else { Duration::ZERO });
-        while !leaves.load(Relaxed) && self.is_lost(member) {
-            // Who is cut off itself has no say; it may get one.
-            if !self.state().party.may_fence() {
+        let mut yields: bool = self.settings.config().is_pair() && self.id > member.node;
+        while !leaves.load(Relaxed) && self.keeps_fencing(member) {
+            if !self.can_turn_off(&name) || self.state().postpones_fencing() {
+                std::thread::sleep(FENCE_INTERVAL);
+            } else if std::mem::take(&mut yields) {
+                std::thread::sleep(self.settings.token * 2);
+            } else if !self.state().party.may_fence() {
                 std::thread::sleep(LOOK_INTERVAL);
-                continue;
+            } else if let Err(why) = self.turn_off(&name) {
+                tracing::error!(node = name, why, "not fenced");
+                self.state().unfenced.insert(member.node);
+                std::thread::sleep(FENCE_INTERVAL);
+            } else {
+                tracing::info!(node = name, "fenced");
+                self.know_off(member);
             }
-            match self.turn_off(&name) {
-                Ok(()) => {
-                    tracing::info!(node = name, "fenced");
-                    return self.know_off(member);
-                }
-                Err(why) => {
-                    tracing::error!(node = name, why, "not fenced");
-                    self.state().unfenced.insert(member.node);
-                }
-            }
-            std::thread::sleep(FENCE_INTERVAL);
         }
+    }
+
+    /// Checks and gives up under one lock, so that another loss of the same life gets a thread of its own.
+    fn keeps_fencing(&self, member: Member) -> bool {
+        let mut state = self.state();
+        let may_be_active: bool = state.absences.may_be_active(member);
+        if !may_be_active {
+            state.to_fence.remove(&member);
+        }
+        may_be_active
+    }
+
+    /// Starts to fence an absent node, unless that is under way.
+    pub fn have_fenced(&self, node: NodeId) {
+        self.state().have_fenced(node);
+    }
+
+    /// This life of a node is over for sure.
+    pub(super) fn know_off(&self, member: Member) {
+        let mut state = self.state();
+        state.seen.entry(member.node).or_default().fenced_s = now().0 / 1_000_000_000;
+        state.absences.set_off(member);
+        drop(state);
+        self.change(|party, now, out| {
+            // Our own membership would pass an unknown life on, and it would replace a known one elsewhere.
+            if member.life != UNKNOWN_LIFE || matches!(party, Party::Corosync(_)) {
+                party.fenced(now, member, out);
+            }
+        });
+        self.changed.notify_all();
+    }
+
+    /// An administrator says that a node is off.
+    pub(super) fn confirm_off(&self, node: NodeId) -> Result<(), String> {
+        let state = self.state();
+        if state.party.view().members.iter().any(|member| member.node == node) {
+            return Err(format!("node {node} is here, and not off"));
+        }
+        let heard: Option<Member> = state.party.last_life(node);
+        // One of a pair that has never met the other gets no permit either way.
+        let absent =
+            state.absences.life(node).filter(|_| heard.is_some() || !state.party.waits_for_fencing());
+        let absent: Member = absent.ok_or_else(|| format!("node {node} was never here"))?;
+        drop(state);
+        self.know_off(absent);
+        heard.into_iter().for_each(|member| self.know_off(member));
+        Ok(())
+    }
+
+    /// Takes the cluster properties that concern fencing.
+    pub fn learn_properties(&self, configuration: &Configuration) {
+        let mut state = self.state();
+        state.is_in_maintenance = configuration.is_in_maintenance;
+        state.trusts_unseen_nodes = configuration.trusts_unseen_nodes;
+    }
+
+    /// Takes what the coordinator says of absent nodes, and of what members would leave running.
+    pub fn learn_absent(
+        &self,
+        fates: Fates,
+        unmanaged: BTreeMap<NodeId, BTreeSet<String>>,
+        awaited: BTreeSet<NodeId>,
+    ) {
+        let mut state = self.state();
+        state.absences.adopt(fates, unmanaged);
+        state.awaited = awaited;
+        self.changed.notify_all();
     }
 
     /// Whether there is a way to turn every node off.
@@ -89,6 +159,7 @@ impl Node {
         let mut methods = node.map(|node| node.fencing.clone()).unwrap_or_default();
         // cman's way to say that Pacemaker's devices are meant.
         methods.retain(|method| method.iter().all(|device| device.agent != "fence_pcmk"));
+        methods.retain(|method| !method.is_empty());
         let devices = self.devices.lock().unwrap_or_else(PoisonError::into_inner);
         methods.extend(devices.get(name).into_iter().flatten().map(|device| vec![device.clone()]));
         methods
@@ -111,11 +182,20 @@ impl Node {
         }
         Err(why)
     }
+}
 
-    /// It has not come back, and is not known to be off.
-    fn is_lost(&self, member: Member) -> bool {
-        let party = &self.state().party;
-        let is_back = party.view().members.iter().any(|other| other.node == member.node);
-        !is_back && !party.is_gone(member)
+impl State {
+    /// Starts to fence an absent node, unless that is under way.
+    pub(super) fn have_fenced(&mut self, node: NodeId) {
+        if let Some(member) = self.absences.life(node).filter(|member| self.to_fence.insert(*member)) {
+            let _ = self.lost.as_ref().map(|lost| lost.send(member));
+        }
+    }
+
+    /// In maintenance a node is fenced only if this one's mirrors or locks are frozen until then.
+    fn postpones_fencing(&self) -> bool {
+        let mirrors: PathBuf = control::run_directory().join(drbd_engine::admin::SOCKET);
+        let uses_permit = || mirrors.exists() || cluster_conf::programs_socket().exists();
+        self.is_in_maintenance && !(self.party.waits_for_fencing() && uses_permit())
     }
 }

@@ -69,6 +69,10 @@ fn check_node(subject: &mut Subject, node: &NodeStatus, state: &State) {
             _ => "has left",
         };
         subject.raise_for(&condition::CLUSTER_NODE_DOWN, name, format!("{name} (nodeid {id}) {fate}"));
+        if state.awaited.contains(id) {
+            let reason = format!("{name} (nodeid {id}) may still run resources, and has not been fenced");
+            subject.raise_for(&condition::CLUSTER_NODE_UNCLEAN, name, reason);
+        }
     } else if node.links.iter().any(|(_, is_heard)| *is_heard) {
         for (address, _) in node.links.iter().filter(|(_, is_heard)| !is_heard) {
             subject.raise_for(

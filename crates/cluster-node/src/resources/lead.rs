@@ -1,5 +1,7 @@
 //! The part of a view's representative: it knows what there is on each member, and orders what is to be done.
 
+mod absent;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -7,16 +9,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use cluster_cib::{Element, meaning};
+use cluster_cib::{Element, Told, meaning};
 use cluster_engine::dlm::Sharing;
 use cluster_resources::admin::{Adjustment, Reply, Request, Status};
 use cluster_resources::{Command, Condition, Instance, Report, Role, decide};
 use jiff::Zoned;
 
 use super::fencing;
-use super::message::{Order, View, Word, named};
+use super::message::{Absent, Order, View, Word, named};
 use crate::link::{self, Half};
-use crate::node::{NO_WAY, Node, Standing};
+use crate::node::{Fate, Fates, NO_WAY, Node, Standing};
 use crate::wire::Envelope;
 
 /// Between two calls of a member that does not answer.
@@ -58,6 +60,10 @@ struct Follower {
     ordered: u64,
     /// Those that its report does not take into account.
     underway: Vec<(u64, Command)>,
+    /// What it knows of absent nodes.
+    fates: Option<Fates>,
+    /// What it was told of them since.
+    told_absent: Option<Absent>,
 }
 
 /// Whoever has changed the configuration waits until all have it.
@@ -82,6 +88,7 @@ struct Lead<'a> {
     stuck: BTreeSet<String>,
     /// Members have been told that what runs on them runs nowhere else.
     has_told_of_absent: bool,
+    verdict: absent::Verdict,
 }
 
 impl Leader {
@@ -131,6 +138,7 @@ impl Leader {
             warned: String::new(),
             stuck: BTreeSet::new(),
             has_told_of_absent: false,
+            verdict: absent::Verdict::default(),
         };
         lead.until_over(&events, ends);
         is_over.store(true, Relaxed);
@@ -242,7 +250,10 @@ impl Lead<'_> {
                 let Some(follower) = self.followers.get_mut(&name) else { return };
                 match word {
                     Word::Has { cib, is_stale } => (follower.cib, follower.is_stale) = (Some(cib), is_stale),
-                    Word::Report { number, report, leaves, is_left_over } => {
+                    Word::Report { number, report, leaves, is_left_over, fates } => {
+                        if follower.fates != fates {
+                            (follower.fates, follower.told_absent) = (fates, None);
+                        }
                         (follower.report, follower.leaves) = (Some(report), leaves);
                         follower.is_left_over = is_left_over;
                         self.sharing.is_left_over(self.leader.id_of(&name), is_left_over);
@@ -353,7 +364,10 @@ impl Lead<'_> {
         let Some(current) = &self.cib else {
             return Err("the cluster is just forming: try again".to_owned());
         };
-        if !self.standing.has_permit {
+        // Where the permit waits for fencing, the fence devices must remain repairable.
+        let is_repair: bool =
+            self.awaits_fencing() && self.standing.fates.values().any(|fate| *fate == Fate::Lost);
+        if !self.standing.has_permit && !is_repair {
             return Err(
                 "nothing can be changed now: there is no majority, or somebody who is lost may still write"
                     .to_owned(),
@@ -399,7 +413,15 @@ impl Lead<'_> {
             has_quorum: self.standing.has_permit,
             reports: reports.collect(),
             nodes: self.leader.node.names().map(|(_, name)| name.to_owned()).collect(),
+            unclean: self.unclean(),
+            awaiting_fencing: self.verdict.holds().resources(),
         }
+    }
+
+    /// The view has quorum, but gets no permit until the absent nodes are off.
+    fn awaits_fencing(&self) -> bool {
+        let Standing { has_permit, may_fence, waits_for_fencing, fates, .. } = &self.standing;
+        !has_permit && *may_fence && *waits_for_fencing && fates.values().any(|fate| *fate < Fate::Left)
     }
 
     /// Whatever can be done now.
@@ -413,6 +435,13 @@ impl Lead<'_> {
             self.share_lockspaces();
         }
         let Some(text) = self.agree() else { return };
+        let Some(told) = self.cib.as_ref().map(meaning) else { return };
+        let may_act: bool = may_decide || told.configuration.is_fencing_disabled && self.awaits_fencing();
+        let members = self.followers.iter().filter(|(_, follower)| !follower.is_left_over);
+        let members: BTreeMap<String, Report> =
+            members.filter_map(|(name, follower)| Some((name.clone(), follower.state()?))).collect();
+        // Before the replies: a node may be stopped as soon as `crm` has turned maintenance on.
+        self.judge_absent(&told.configuration, &members, may_act);
         let (has_it, waits): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.waiting).into_iter().partition(|waiting| waiting.cib == text);
         self.waiting = waits;
@@ -420,7 +449,10 @@ impl Lead<'_> {
             self.reply(&member, question, Reply::Done);
         }
         if may_decide {
-            self.order(&text);
+            self.tell_of_absent();
+        }
+        if may_act {
+            self.order(&text, told, &members);
         }
     }
 
@@ -491,10 +523,7 @@ impl Lead<'_> {
         }
     }
 
-    fn order(&mut self, text: &str) {
-        self.tell_of_absent();
-        let Some(cib) = &self.cib else { return };
-        let mut told = meaning(cib);
+    fn order(&mut self, text: &str, mut told: Told, members: &BTreeMap<String, Report>) {
         if self.warned != text {
             told.warnings.iter().chain(&told.errors).for_each(|said| tracing::warn!("{said}"));
             self.warned = text.to_owned();
@@ -502,9 +531,8 @@ impl Lead<'_> {
         let leaving =
             self.followers.iter().filter(|(_, follower)| follower.leaves).map(|(name, _)| name.clone());
         told.configuration.standby.extend(leaving);
-        let nodes = self.followers.iter().filter(|(_, follower)| !follower.is_left_over);
-        let nodes = nodes.filter_map(|(name, follower)| Some((name.clone(), follower.state()?)));
-        let decision = decide(&told.configuration, &nodes.collect());
+        let mut decision = decide(&told.configuration, members);
+        decision.commands.retain(|command| self.verdict.holds().allows(command));
         for node in decision.to_fence.difference(&std::mem::take(&mut self.stuck)) {
             tracing::error!(
                 node,

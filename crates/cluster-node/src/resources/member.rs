@@ -1,29 +1,33 @@
 //! A node's part: it runs agents, watches what they have started, and says what is.
 
+mod halting;
+mod leaving;
 mod report;
+mod unmounting;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use cluster_cib::{Element, meaning};
 use cluster_resources::admin::{Reply, Request, Status};
 use cluster_resources::{
-    Command, Condition, Configuration, Instance, Operation, Primitive, Recurring, Report, Role, decide,
+    Command, Condition, Configuration, Instance, Operation, Primitive, Recurring, Report, Role,
 };
 
 use super::agent::{self, Notice};
 use super::fencing;
-use super::message::{Order, View, Word, named};
+use super::message::{Absent, Order, View, Word, named};
 use super::store::{CIB, Store};
 use crate::link::{self, Half};
 use crate::locks::Locks;
-use crate::node::{Node, Standing};
+use crate::node::Node;
+use crate::orphans::{self, Orphans};
 use crate::wire::Envelope;
 
 /// Who decides and a member may learn of a view one after the other.
@@ -35,9 +39,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often it is looked whether the daemon ends.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What is not stopped by then stays as it is when the node leaves.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(120);
-
 /// Of what would have to move, whatever is promoted counts for so many others.
 const PROMOTED_WEIGHT: u32 = 100;
 
@@ -47,12 +48,15 @@ pub struct Member {
     envelope: Arc<Envelope>,
     locks: Arc<Locks>,
     store: Store,
+    orphans: Orphans,
+    unmounter: Mutex<unmounting::Unmounter>,
     state: Mutex<State>,
     /// Anything in the state.
     changed: Condvar,
 }
 
 struct State {
+    node: Arc<Node>,
     cib: String,
     configuration: Configuration,
     is_stale: bool,
@@ -75,7 +79,14 @@ struct State {
     sessions: u64,
     questions: BTreeMap<u64, Sender<Reply>>,
     asked: u64,
+    /// Nothing is to be started here.
     leaves: bool,
+    /// The daemon was told to end.
+    is_stopping: bool,
+    /// It has asked for its resources to be moved away for that.
+    is_evacuating: bool,
+    /// What was last logged as keeping it from ending.
+    reported_busy: String,
     /// Everything has to be stopped, and is not yet.
     is_halting: bool,
     /// What runs here ran while the others went on without this node.
@@ -101,7 +112,11 @@ impl Member {
         let cib = store.read()?;
         let configuration = meaning(&cib).configuration;
         node.learn_devices(fencing::devices(&configuration, node.names().map(|(_, name)| name)));
+        node.learn_properties(&configuration);
+        let directory = orphans::directory();
+        let orphans = Orphans::find(&directory).map_err(|why| format!("{}: {why}", directory.display()))?;
         let state = State {
+            node: Arc::clone(&node),
             cib: cib.to_string(),
             configuration,
             is_stale: false,
@@ -118,11 +133,15 @@ impl Member {
             questions: BTreeMap::new(),
             asked: 0,
             leaves: false,
+            is_stopping: false,
+            is_evacuating: false,
+            reported_busy: String::new(),
             is_halting: false,
             is_left_over: false,
             times_lost: 0,
         };
-        Ok(Arc::new(Self { node, envelope, locks, store, state: Mutex::new(state), changed: Condvar::new() }))
+        let (unmounter, state, changed) = (Mutex::default(), Mutex::new(state), Condvar::new());
+        Ok(Arc::new(Self { node, envelope, locks, store, orphans, unmounter, state, changed }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -275,6 +294,9 @@ impl Member {
                 self.locks.change(told);
                 state.say_lockspaces(&self.locks);
             }
+            Order::Absent(Absent { fates, unmanaged, awaited }) => {
+                self.node.learn_absent(fates, unmanaged, awaited)
+            }
             Order::Answer(question, reply) => {
                 let asker = state.questions.remove(&question);
                 // He may have given up.
@@ -291,6 +313,7 @@ impl Member {
         state.configuration = meaning(&element).configuration;
         let nodes = self.node.names().map(|(_, name)| name);
         self.node.learn_devices(fencing::devices(&state.configuration, nodes));
+        self.node.learn_properties(&state.configuration);
         state.is_stale = false;
         state.cib.clone_from(&cib);
         state.outbox.push_back(Word::Has { cib, is_stale: false });
@@ -319,6 +342,8 @@ impl Member {
 
     fn perform(self: &Arc<Self>, primitive: &Primitive, operation: Operation) {
         let id = &primitive.id;
+        self.orphans.await_all();
+        self.release_before(primitive, operation);
         let agent = Arc::clone(self.state().agents.entry(id.clone()).or_default());
         let turn = agent.lock().unwrap_or_else(PoisonError::into_inner);
         let timeout = primitive.timeouts[&operation];
@@ -374,10 +399,13 @@ impl Member {
     fn repeat(self: &Arc<Self>, primitive: &Primitive, monitor: Recurring, turn: u64) {
         let id = &primitive.id;
         let is_over = |state: &State| state.turns.get(id) != Some(&turn);
+        let is_paused = |state: &State| state.configuration.is_paused(id, self.node.own_name());
         loop {
-            let waited =
-                self.changed.wait_timeout_while(self.state(), monitor.interval, |state| !is_over(state));
-            let mut state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            let is_running = |state: &mut State| !is_over(state) && !is_paused(state);
+            let waited = self.changed.wait_timeout_while(self.state(), monitor.interval, is_running);
+            let state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            let waited = self.changed.wait_while(state, |state| !is_over(state) && is_paused(state));
+            let mut state = waited.unwrap_or_else(PoisonError::into_inner);
             if is_over(&state) {
                 return;
             }
@@ -391,6 +419,10 @@ impl Member {
                 agent::run(primitive, Operation::Monitor, Some(monitor.interval), monitor.timeout, &[]);
             drop(held);
             let mut state = self.state();
+            // It may have seen the beginning of an administrator's work.
+            if is_paused(&state) {
+                continue;
+            }
             // What has been done with it meanwhile counts, and not what was seen before.
             let Some(instance) = state.report.get_mut(id).filter(|instance| instance.running.is_none())
             else {
@@ -435,6 +467,7 @@ impl Member {
                     has_quorum: false,
                     reports: BTreeMap::from([(self.node.own_name().to_owned(), state.report.clone())]),
                     nodes: self.node.names().map(|(_, name)| name.to_owned()).collect(),
+                    ..Status::default()
                 }),
                 _ => Reply::Refused("the cluster is just forming: try again".to_owned()),
             };
@@ -446,11 +479,15 @@ impl Member {
         state.outbox.push_back(Word::Ask(question, request));
         self.changed.notify_all();
         drop(state);
-        answer.recv_timeout(ANSWER_TIMEOUT).unwrap_or_else(|_| {
+        let mut reply = answer.recv_timeout(ANSWER_TIMEOUT).unwrap_or_else(|_| {
             Reply::Refused(
                 "whoever decides is gone, or waits for a node: look what has become of it".to_owned(),
             )
-        })
+        });
+        if let Reply::Status(status) = &mut reply {
+            self.state().survey.complete(status);
+        }
+        reply
     }
 
     /// Says when there are other lockspaces here, or they are used otherwise.
@@ -465,147 +502,6 @@ impl Member {
             before = now;
         }
     }
-
-    /// Stops what runs here when the others may go on without this node, and forgets who decided before.
-    pub fn guard(self: &Arc<Self>, ends: &AtomicBool) {
-        let mut standing = self.node.standing();
-        while !ends.load(Relaxed) {
-            // A new view takes less than that to be permitted, also by a witness that has to wait for those who are lost.
-            let now = self.node.stands_otherwise(&standing, self.node.token() * 2);
-            if now.view != standing.view {
-                let state = self.state();
-                // One of the new view may have begun already.
-                let old = state.session.as_ref().filter(|session| session.view != named(now.view));
-                let old = old.map(|session| session.number);
-                drop(state);
-                old.into_iter().for_each(|session| self.end(session));
-            }
-            if now.times_lost != self.state().times_lost {
-                let mut state = self.state();
-                (state.is_stale, state.is_left_over) = (true, true);
-                drop(state);
-                self.locks.abandon();
-                self.halt("the others have gone on without this node", &|_| true, &|_| false);
-                let mut state = self.state();
-                (state.is_left_over, state.times_lost) = (false, now.times_lost);
-                state.say();
-                self.changed.notify_all();
-            }
-            if now == standing && now.is_cut_off {
-                let is_right = |standing: &Standing| standing.is_cut_off;
-                self.halt("there is no majority", &is_right, &Primitive::waits_for_majority);
-            }
-            if !now.is_cut_off {
-                self.state().is_halting = false;
-            }
-            self.forgive();
-            standing = now;
-        }
-    }
-
-    /// Forgets failures whose time is over.
-    fn forgive(&self) {
-        let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let mut state = self.state();
-        let State { configuration, report, .. } = &mut *state;
-        let timeouts = configuration.primitives.iter().filter_map(|p| Some((&p.id, p.failure_timeout?)));
-        let mut is_changed = false;
-        for (id, timeout) in timeouts {
-            is_changed |= report.get_mut(id).is_some_and(|instance| instance.forgive(now_s, timeout));
-        }
-        if is_changed {
-            state.say();
-            self.changed.notify_all();
-        }
-    }
-
-    /// Looks for everything that may run here and stops it in its order, but for what `stays`. As long as nothing that is promoted has been told to let go
-    /// it ends when it is no longer right.
-    fn halt(
-        self: &Arc<Self>,
-        why: &str,
-        is_right: &dyn Fn(&Standing) -> bool,
-        stays: &dyn Fn(&Primitive) -> bool,
-    ) {
-        let own = self.node.own_name();
-        let mut told = BTreeSet::new();
-        let mut state = self.state();
-        let leaves = state.leaves;
-        state.is_halting = true;
-        while !told.is_empty() || is_right(&self.node.standing()) {
-            let promoted = state.report.iter().filter(|(_, instance)| instance.role == Role::Promoted);
-            let promoted = promoted.filter_map(|(id, _)| state.started.get(id));
-            if let Some(primitive) =
-                promoted.into_iter().find(|primitive| !told.contains(&primitive.id)).cloned()
-            {
-                // Whoever decides meanwhile is to start nothing here.
-                state.leaves = true;
-                state.say();
-                drop(state);
-                // A disk that waits for a peer that is lost keeps everybody who uses it from ending.
-                agent::notify(&primitive, Notice::BeforeDemotion(own));
-                told.insert(primitive.id);
-                state = self.state();
-                continue;
-            }
-            let mut report = state.report.clone();
-            report.retain(|id, _| !state.configuration.primitive(id).is_some_and(stays));
-            let is_over = report.values().all(|instance| instance.running.is_none());
-            let here = BTreeMap::from([(own.to_owned(), report)]);
-            let commands = decide(&state.configuration.halted(stays), &here).commands;
-            if commands.is_empty() && is_over {
-                break;
-            }
-            for command in commands {
-                if command.operation != Operation::Monitor {
-                    tracing::warn!(resource = command.resource, why, "{}", command.operation.name());
-                }
-                self.start(&mut state, &command);
-            }
-            state = self.wait(state, self.node.token());
-        }
-        // What cannot be stopped goes on, and with it the need to stop it.
-        state.is_halting = state.report.values().any(is_up) && is_right(&self.node.standing());
-        state.leaves = leaves;
-        state.say();
-        self.changed.notify_all();
-    }
-
-    /// Whether something runs here that has to be stopped.
-    pub fn is_halting(&self) -> bool {
-        self.state().is_halting
-    }
-
-    /// Has everything moved away, or stopped, before the node leaves. In maintenance all stays as it is: another cluster manager may take
-    /// it over.
-    pub fn leave(self: &Arc<Self>) {
-        let mut state = self.state();
-        if state.configuration.is_in_maintenance {
-            return;
-        }
-        state.leaves = true;
-        state.say();
-        self.changed.notify_all();
-        let moves = |state: &mut State| {
-            let mut instances = state.report.values();
-            state.session.is_some()
-                && instances
-                    .any(|i| i.running.is_some() || i.role > Role::Stopped && i.condition == Condition::Good)
-        };
-        drop(self.changed.wait_timeout_while(state, LEAVE_TIMEOUT, moves));
-        self.halt("the node leaves", &|_| true, &|_| false);
-        if self.is_halting() {
-            tracing::error!(
-                "something that runs here cannot be stopped: the others are not told that this node has left"
-            );
-            self.node.be_silent();
-        }
-    }
-}
-
-/// Also what was to be stopped and was not: it may write.
-fn is_up(instance: &Instance) -> bool {
-    instance.role > Role::Stopped || instance.condition == Condition::Stuck
 }
 
 impl State {
@@ -626,6 +522,7 @@ impl State {
             report: self.report.clone(),
             leaves: self.leaves,
             is_left_over: self.is_left_over,
+            fates: Some(self.node.standing().fates),
         };
         // Only the latest counts.
         self.outbox.retain(|word| !matches!(word, Word::Report { .. }));

@@ -1,12 +1,15 @@
 //! What who decides and members say to each other.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use cluster_engine::dlm::Told;
-use cluster_format::ViewId;
+use cluster_format::{NodeId, ViewId};
 use cluster_resources::admin::{Reply, Request};
 use cluster_resources::{Command, Report};
 use serde::{Deserialize, Serialize};
 
 use crate::locks::Parts;
+use crate::node::Fates;
 
 /// A view's name: node and life of its representative, and its number.
 pub type View = (u32, u64, u64);
@@ -46,6 +49,19 @@ pub enum Order {
     Answer(u64, Reply),
     /// Of lockspaces; whatever is done, it is answered.
     Lockspaces(Told),
+    /// Only for members whose reports have `fates`.
+    Absent(Absent),
+}
+
+/// What every member has to know of absent nodes, in case it is the next coordinator.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Absent {
+    /// The best that any member knows.
+    pub fates: Fates,
+    /// What each member would leave running if it left now.
+    pub unmanaged: BTreeMap<NodeId, BTreeSet<String>>,
+    /// The unclean nodes that something waits for.
+    pub awaited: BTreeSet<NodeId>,
 }
 
 /// From a member.
@@ -61,6 +77,9 @@ pub enum Word {
         leaves: bool,
         /// It was lost, and stops what it had run: the others have gone on without it.
         is_left_over: bool,
+        /// What it knows of absent nodes; none from an older release.
+        #[serde(default)]
+        fates: Option<Fates>,
     },
     /// The configuration that it has; said first, and whenever it has kept another.
     Has {

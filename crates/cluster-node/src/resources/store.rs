@@ -24,8 +24,8 @@ impl Store {
     /// # Errors
     /// It cannot be read: with what is in it, something may be running.
     pub fn read(&self) -> Result<Element, String> {
-        match fs::read_to_string(&self.0) {
-            Ok(text) => Element::parse(&text).map_err(|why| format!("{}: {why}", self.0.display())),
+        match fs::read(&self.0) {
+            Ok(bytes) => parse(&bytes).map_err(|why| format!("{}: {why}", self.0.display())),
             Err(why) if why.kind() == std::io::ErrorKind::NotFound => Ok(cluster_cib::empty()),
             Err(why) => Err(format!("{}: {why}", self.0.display())),
         }
@@ -52,5 +52,42 @@ impl Store {
         }
         fs::rename(&new, &self.0)?;
         File::open(folder)?.sync_all()
+    }
+}
+
+fn parse(bytes: &[u8]) -> Result<Element, String> {
+    let cib = Element::parse(&conf::decode(bytes)).map_err(|why| why.to_string())?;
+    // The next change would save the replacement character, and the original bytes would be gone.
+    let is_damaged =
+        |element: &&Element| element.attributes.iter().any(|(_, value)| value.contains(conf::NOT_UTF8));
+    if std::str::from_utf8(bytes).is_err()
+        && let Some(element) = [&cib].into_iter().chain(cib.descendants()).find(is_damaged)
+    {
+        return Err(format!(
+            "<{} id=\"{}\"> has a value that is not UTF-8: convert the file",
+            element.name,
+            element.id()
+        ));
+    }
+    if cib.name != "cib" {
+        return Err(format!("the document is <{}>, and should be <cib>", cib.name));
+    }
+    Ok(cib)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_saved_file_is_read_and_a_damaged_one_is_refused() {
+        let clean = parse(b"<cib><configuration id='a'/></cib>\n");
+        assert!(clean.is_ok());
+        assert_eq!(parse(b"\xef\xbb\xbf<cib>\r\n<!-- gr\xfc\xdf --><configuration id='a'/></cib>"), clean);
+        let why = parse(b"<cib><nvpair id='pw' value='gr\xfc\xdf'/></cib>").unwrap_err();
+        assert!(why.starts_with("<nvpair id=\"pw\"> has a value that is not UTF-8"), "{why}");
+        for damaged in [&b""[..], b"<cib><configuration>", b"<resources/>"] {
+            assert!(parse(damaged).is_err());
+        }
     }
 }

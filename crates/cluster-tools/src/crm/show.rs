@@ -394,6 +394,7 @@ mod tests {
             has_quorum: true,
             reports: nodes.iter().map(|(node, told)| ((*node).to_owned(), report(told))).collect(),
             nodes: ["a", "b", "c"].map(str::to_owned).into(),
+            ..Status::default()
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_resources::admin::{Reply, Request};
+use cluster_resources::admin::{Reply, Request, Status};
 use cluster_resources::{Condition, Copies, Instance, Report, Role, Unit};
 use observe::{Kind, Subject, condition, metric};
 
@@ -19,13 +19,28 @@ const MISSES_MIN: u32 = 2;
 pub struct Survey {
     own_name: String,
     others: BTreeMap<String, Report>,
+    /// The same, and the last report of each node that has gone since.
+    last_seen: BTreeMap<String, Report>,
     /// By resource: how many surveys in a row have found it below its target role.
     misses: BTreeMap<String, u32>,
 }
 
 impl Survey {
     pub fn new(own_name: &str) -> Self {
-        Self { own_name: own_name.to_owned(), others: BTreeMap::new(), misses: BTreeMap::new() }
+        let (others, last_seen) = (BTreeMap::new(), BTreeMap::new());
+        Self { own_name: own_name.to_owned(), others, last_seen, misses: BTreeMap::new() }
+    }
+
+    /// Remembers a status, and adds to it what was last seen on its unclean nodes and has not been taken over.
+    pub fn complete(&mut self, status: &mut Status) {
+        self.last_seen.extend(status.reports.clone());
+        for (node, shown) in &mut status.unclean {
+            for (id, instance) in self.last_seen.get(node).into_iter().flatten() {
+                if instance.role > Role::Stopped && status.awaiting_fencing.contains(id) {
+                    shown.insert(id.clone(), Instance { role: instance.role, ..Instance::default() });
+                }
+            }
+        }
     }
 }
 

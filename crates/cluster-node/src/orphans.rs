@@ -1,0 +1,104 @@
+//! Agents that outlive a crashed daemon. Until they end, a probe could miss a resource that they are starting.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::clock::now;
+
+const POLL: Duration = Duration::from_millis(50);
+
+/// It has an empty file `PID-START-DEADLINE` for each running agent.
+pub fn directory() -> PathBuf {
+    control::run_directory().join("agents")
+}
+
+/// When a live process was started, in ticks since boot (proc_pid_stat(5), field 22).
+fn start_ticks(pid: Pid) -> Option<u64> {
+    let stat: String = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+    fields.next().filter(|state| *state != "Z")?;
+    fields.nth(18)?.parse().ok()
+}
+
+/// Tells the next daemon of a running agent, until it is dropped.
+pub struct Record(PathBuf);
+
+impl Record {
+    /// None if the agent has ended already, or the directory takes no file: the agent runs all the same.
+    pub fn new(directory: &Path, pid: Pid, timeout: Duration) -> Option<Self> {
+        let deadline_ns: u64 = now().0.saturating_add(timeout.as_nanos().try_into().unwrap_or(u64::MAX));
+        let path: PathBuf =
+            directory.join(format!("{}-{}-{deadline_ns}", pid.as_raw_nonzero(), start_ticks(pid)?));
+        fs::write(&path, "").ok().map(|()| Self(path))
+    }
+
+    /// Waits for the agent to end, and kills it at its timeout as its own daemon would have.
+    fn await_end(&self) -> Option<()> {
+        let mut fields = self.0.file_name()?.to_str()?.split('-');
+        let pid: Pid = Pid::from_raw(fields.next()?.parse().ok()?)?;
+        let (started, deadline_ns): (u64, u64) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        while start_ticks(pid) == Some(started) {
+            if now().0 >= deadline_ns {
+                let _ = kill_process_group(pid, Signal::KILL);
+            }
+            std::thread::sleep(POLL);
+        }
+        Some(())
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0);
+    }
+}
+
+/// The agents that an earlier daemon has left.
+pub struct Orphans(Mutex<Vec<PathBuf>>);
+
+impl Orphans {
+    /// Must be called before this daemon runs an agent.
+    ///
+    /// # Errors
+    /// From the file system.
+    pub fn find(directory: &Path) -> io::Result<Self> {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        let paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
+        Ok(Self(Mutex::new(paths.collect::<io::Result<_>>()?)))
+    }
+
+    /// Returns when all have ended.
+    pub fn await_all(&self) {
+        for path in self.0.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+            Record(path).await_end();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::CommandExt;
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn an_orphan_is_awaited_until_its_timeout() {
+        let directory = tempfile::tempdir().unwrap();
+        for (seconds, timeout_ms, succeeds) in [("0.5", 60_000, true), ("60", 100, false)] {
+            let mut agent = Command::new("sleep").arg(seconds).process_group(0).spawn().unwrap();
+            let timeout = Duration::from_millis(timeout_ms);
+            std::mem::forget(Record::new(directory.path(), Pid::from_child(&agent), timeout));
+            Orphans::find(directory.path()).unwrap().await_all();
+            assert_eq!(start_ticks(Pid::from_child(&agent)), None);
+            assert_eq!(agent.wait().unwrap().success(), succeeds);
+            assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+        }
+    }
+}

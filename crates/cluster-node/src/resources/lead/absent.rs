@@ -1,0 +1,96 @@
+//! The coordinator's dealings with absent nodes: it pools what the members know, and has unclean ones fenced.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use cluster_format::NodeId;
+use cluster_resources::{Configuration, Report};
+
+use super::Lead;
+use crate::node::{Fate, Fates, STARTUP_PATIENCE};
+use crate::resources::message::{Absent, Order};
+use crate::resources::unclean::{Accounted, Holds, Situation, left_running};
+
+/// What the coordinator has concluded in its view.
+#[derive(Default)]
+pub struct Verdict {
+    accounted: Accounted,
+    holds: Holds,
+    /// When it could first act.
+    acts_since: Option<Instant>,
+    logged: BTreeSet<NodeId>,
+}
+
+impl Verdict {
+    pub fn holds(&self) -> &Holds {
+        &self.holds
+    }
+}
+
+impl Lead<'_> {
+    /// Finds the unclean nodes and tells the members. `members` leaves out those that are left over.
+    pub(super) fn judge_absent(
+        &mut self,
+        configuration: &Configuration,
+        members: &BTreeMap<String, Report>,
+        may_act: bool,
+    ) {
+        let names: BTreeMap<NodeId, &str> = self.leader.node.names().collect();
+        let fates: Fates = self.pooled_fates(&names);
+        if may_act && !fates.is_empty() {
+            self.verdict.accounted.observe(configuration, members);
+        }
+        let situation = Situation {
+            configuration,
+            fates: &fates,
+            names: &names,
+            has_left_over: self.followers.values().any(|follower| follower.is_left_over),
+            has_permit: self.standing.has_permit,
+        };
+        let holds = Holds::new(&situation, &self.verdict.accounted);
+        let is_awaited: bool =
+            self.standing.may_fence && (holds.affects_resources() || self.standing.waits_for_fencing);
+        let mut absent = Absent::default();
+        absent.awaited.extend(holds.unclean().iter().filter(|_| is_awaited));
+        for node in absent.awaited.difference(&self.verdict.logged).filter(|node| fates[node] != Fate::Unseen)
+        {
+            tracing::warn!(node = names[node], "unclean: its resources start nowhere until it is fenced");
+        }
+        self.verdict.logged.clone_from(&absent.awaited);
+        // Before that, a member may not yet know that the others went on without it, and that its knowledge is stale.
+        if may_act {
+            let has_waited: bool =
+                self.verdict.acts_since.get_or_insert_with(Instant::now).elapsed() >= STARTUP_PATIENCE;
+            let due = holds.unclean().iter().filter(|node| has_waited || fates[node] != Fate::Unseen);
+            due.for_each(|node| self.leader.node.have_fenced(*node));
+            let running = |(name, report): (&String, &Report)| {
+                (self.leader.id_of(name), left_running(configuration, name, report))
+            };
+            absent.unmanaged = members.iter().map(running).collect();
+            absent.fates = fates;
+        }
+        self.verdict.holds = holds;
+        // A member of an older release sends no fates, and would drop the connection over this order.
+        for follower in self.followers.values_mut().filter(|follower| follower.fates.is_some()) {
+            if follower.told_absent.as_ref() != Some(&absent) {
+                follower.send(&Order::Absent(absent.clone()));
+                follower.told_absent = Some(absent.clone());
+            }
+        }
+    }
+
+    fn pooled_fates(&self, names: &BTreeMap<NodeId, &str>) -> Fates {
+        let best = |node: &NodeId| {
+            let known = self.followers.values().filter_map(|follower| follower.fates.as_ref()?.get(node));
+            known.max().cloned().unwrap_or(Fate::Unseen)
+        };
+        let absent = names.iter().filter(|(_, name)| !self.followers.contains_key(**name));
+        absent.map(|(node, _)| (*node, best(node))).collect()
+    }
+
+    /// The unclean nodes by name. The member that is asked adds what it last saw there.
+    pub(super) fn unclean(&self) -> BTreeMap<String, Report> {
+        let names = self.leader.node.names().filter(|(id, _)| self.verdict.holds.unclean().contains(id));
+        names.map(|(_, name)| (name.to_owned(), Report::new())).collect()
+    }
+}

@@ -1,0 +1,131 @@
+//! corosync.service ends: the services that agents have started survive, and GFS2 is unmounted before the node leaves.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use testing_lab::{TestLab, can_run, cluster};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+const NODES: [(&str, &str); 2] = [("a", "10.1.0.2"), ("b", "10.1.0.3")];
+
+const SERVICE: &str = "ocf:lockstep:anything params binfile=/bin/sleep cmdline_options=600";
+
+const MOUNT: &str = "mount -t gfs2 /dev/shared /shared";
+
+fn can_run_systemd(test: &str) -> bool {
+    if !Path::new("/lib/systemd/systemd").exists() {
+        eprintln!("skip {test}: no /lib/systemd/systemd");
+        return false;
+    }
+    can_run(test)
+}
+
+fn start(name: &str, nodes: &[(&str, &str)]) -> TestLab {
+    let lab = TestLab::new(name);
+    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    nodes.iter().for_each(|(server, _)| lab.boot_with("This system", "systemd", server, &["net"]));
+    cluster::configure_with_witness(&lab, nodes, None);
+    for (server, _) in nodes {
+        lab.inside(
+            server,
+            "rm -rf /var/lib/pacemaker; sed -i 's/token: .*/token: 1500/' /etc/corosync/corosync.conf",
+        );
+        lab.inside(server, "systemctl start corosync");
+    }
+    lab
+}
+
+#[test]
+fn services_outlive_the_daemon() {
+    if !can_run_systemd("services_outlive_the_daemon") {
+        return;
+    }
+    let lab = start("outlive", &NODES[..1]);
+    let found = "crm status | grep -q 'service.*Started a'";
+    lab.within(PATIENCE, "a", &format!("crm configure primitive service {SERVICE}"));
+    lab.within(PATIENCE, "a", found);
+    let pid = lab.inside("a", "pgrep -x sleep");
+
+    lab.inside("a", "kill -KILL $(systemctl show --value -p MainPID corosync)");
+    lab.within(
+        PATIENCE,
+        "a",
+        &format!("test $(systemctl show --value -p NRestarts corosync) = 1 && {found}"),
+    );
+    lab.within(PATIENCE, "a", "crm configure property maintenance-mode=true");
+    lab.inside("a", "systemctl restart corosync");
+    lab.within(PATIENCE, "a", "crm -w configure property maintenance-mode=false");
+    lab.inside("a", found);
+    assert_eq!(lab.inside("a", "pgrep -x sleep"), pid);
+
+    lab.inside("a", "systemctl stop corosync && ! pgrep -x sleep");
+}
+
+/// A loop device of the host.
+struct Disk(String);
+
+impl Disk {
+    /// Makes `file` /dev/shared of a server.
+    fn attach(lab: &TestLab, server: &str, file: &Path) -> Self {
+        let output = Command::new("losetup").args(["--find", "--show"]).arg(file).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let disk = Self(String::from_utf8_lossy(&output.stdout).trim().to_owned());
+        let minor = disk.0.trim_start_matches("/dev/loop");
+        lab.inside(server, &format!("mknod /dev/shared b 7 {minor} && mkdir /shared"));
+        disk
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        let _ = Command::new("losetup").args(["--detach", &self.0]).status();
+    }
+}
+
+/// The pair has no fence device: after an unclean leave, the other node could not write.
+#[test]
+fn gfs2_is_unmounted_before_the_node_leaves() {
+    if !can_run_systemd("gfs2_is_unmounted_before_the_node_leaves") {
+        return;
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(100 << 20).unwrap();
+    let lab = start("stop-gfs2", &NODES);
+    let _disks = NODES.map(|(server, _)| Disk::attach(&lab, server, file.path()));
+    lab.inside("a", "mkfs.gfs2 -O -K -J 8 -j 2 -p lock_dlm -t lab:g /dev/shared");
+    lab.within(PATIENCE, "a", "crm configure primitive dlm ocf:pacemaker:controld");
+    lab.inside("a", "crm -w configure clone dlms dlm");
+    lab.within(PATIENCE, "a", MOUNT);
+    let has_left = |text: &str| {
+        let writes = format!("grep -qx {text} /shared/file && echo a >> /shared/file && sync /shared/file");
+        lab.inside_within(PATIENCE, "a", &writes);
+        lab.within(PATIENCE, "a", "lockstep status | grep -q 'b (nodeid 2) has left'");
+    };
+    let occupy = "(cd /shared; setsid sleep 600 > /dev/null 2>&1 < /dev/null &)";
+
+    // While the mount is busy the node stays a member, however often it is told to end.
+    lab.within(PATIENCE, "b", MOUNT);
+    lab.inside("b", &format!("{occupy}; systemctl stop --no-block corosync"));
+    lab.within(PATIENCE, "b", "systemctl status corosync | grep -q 'Not stopping while in use: /shared'");
+    lab.inside(
+        "b",
+        "kill $(systemctl show --value -p MainPID corosync); sleep 0.5; echo busy >> /shared/file",
+    );
+    lab.inside_within(PATIENCE, "b", "pkill -x sleep; systemctl stop corosync; ! mountpoint -q /shared");
+    has_left("busy");
+
+    lab.inside("b", "systemctl start corosync");
+    lab.within(PATIENCE, "b", MOUNT);
+    lab.inside("b", "crm configure property maintenance-mode=true; echo maintenance >> /shared/file");
+    lab.inside_within(PATIENCE, "b", "systemctl stop corosync; ! mountpoint -q /shared");
+    has_left("maintenance");
+    lab.inside("a", "crm configure property maintenance-mode=false");
+
+    // At shutdown a process that no unit has stopped is terminated.
+    lab.inside("b", "systemctl start corosync");
+    lab.within(PATIENCE, "b", MOUNT);
+    lab.inside("b", &format!("{occupy}; echo shutdown >> /shared/file; poweroff"));
+    has_left("shutdown");
+}

@@ -1,0 +1,160 @@
+//! A resource that obeys no lease starts nowhere while a node that may run it is neither fenced nor known to have left.
+
+use std::time::Duration;
+
+use testing_lab::{TestLab, can_run, cluster};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
+
+/// Active while /run/db exists. A start waits while /run/slow exists. Every call is logged.
+const AGENT: &str = r#"#!/bin/sh
+echo $1 >> /run/calls
+case $1 in
+    start) while test -e /run/slow; do sleep 0.05; done; touch /run/db;;
+    stop) rm -f /run/db;;
+    monitor) test -e /run/db || exit 7;;
+esac"#;
+
+/// It turns nothing off, and says that it has once /run/works exists.
+const FENCE_AGENT: &str = "#!/bin/sh\ngrep -q action=reboot || exit 0\ntouch /run/asked\ntest -e /run/works";
+
+const DEVICE: &str = "crm configure primitive power stonith:fence_test params pcmk_host_list='a b c'";
+
+const DAEMON: &str = "-f '[c]luster daemon'";
+
+/// Three servers, of which the first `running` have a daemon. `db` prefers a, then b.
+fn cluster(name: &str, running: usize) -> TestLab {
+    let lab = TestLab::pair(name);
+    lab.boot("c", &["net"]);
+    cluster::configure_with_witness(&lab, &NODES, None);
+    for (server, _) in NODES {
+        lab.inside(
+            server,
+            &format!(
+                "set -e; rm -rf /var/lib/pacemaker; sed -i 's/token: .*/token: 1000/' /etc/corosync/corosync.conf
+                 mkdir -p /usr/lib/ocf/resource.d/test; cd /usr/lib/ocf/resource.d/test
+                 echo '{AGENT}' > db; echo '{FENCE_AGENT}' > /usr/sbin/fence_test; chmod +x db /usr/sbin/fence_test"
+            ),
+        );
+    }
+    NODES[..running].iter().for_each(|(server, _)| cluster::daemon(&lab, server, "cluster daemon"));
+    lab.within(PATIENCE, "a", &format!("test $(corosync-quorumtool -l | grep -c '1 [abc]') = {running}"));
+    lab.within(
+        PATIENCE,
+        "a",
+        "crm configure <<END
+         primitive db ocf:test:db op monitor interval=200ms
+         location first db 200: a
+         location second db 100: b\nEND",
+    );
+    lab
+}
+
+/// Waits until `server` finds `node` unclean and has nothing left to do, and checks that it has not started `db`.
+#[track_caller]
+fn waits_for(lab: &TestLab, server: &str, node: &str) {
+    let reported = format!("lockstep status | grep -q '{node} (nodeid .) may still.*cluster-node-unclean'");
+    lab.within(PATIENCE, server, &format!("{reported} && crm -w resource cleanup db"));
+    lab.inside(server, "sleep 0.5; test ! -e /run/db");
+}
+
+fn stop_daemon(lab: &TestLab, server: &str, signal: &str) {
+    lab.inside(server, &format!("pkill -{signal} {DAEMON}"));
+    lab.within(PATIENCE, server, &format!("! pgrep {DAEMON}"));
+}
+
+#[test]
+fn a_lost_coordinator_is_unclean_until_it_is_fenced() {
+    if !can_run("a_lost_coordinator_is_unclean_until_it_is_fenced") {
+        return;
+    }
+    let lab = cluster("unclean", 3);
+    lab.within(PATIENCE, "a", "test -e /run/db");
+    lab.fault(&["pause", "a"]);
+    waits_for(&lab, "b", "a");
+
+    // The next coordinator has never seen that node.
+    stop_daemon(&lab, "b", "TERM");
+    cluster::daemon(&lab, "b", "cluster daemon");
+    waits_for(&lab, "b", "a");
+
+    lab.inside("b", DEVICE);
+    lab.within(PATIENCE, "c", "test -e /run/asked");
+    waits_for(&lab, "b", "a");
+    lab.inside("c", "touch /run/works");
+    lab.within(PATIENCE, "b", "test -e /run/db && ! lockstep status | grep cluster-node-unclean");
+
+    // The device has lied: the node returns, and only its own copy is stopped.
+    lab.inside("b", "crm -w resource move db b; : > /run/calls");
+    lab.fault(&["resume", "a"]);
+    lab.within(PATIENCE, "a", "test ! -e /run/db && crm status | grep -q 'Online: . a b c'");
+    lab.inside("b", "test -e /run/db && ! grep stop /run/calls");
+}
+
+#[test]
+fn a_node_is_clean_when_it_has_left_or_an_administrator_says_so() {
+    if !can_run("a_node_is_clean_when_it_has_left_or_an_administrator_says_so") {
+        return;
+    }
+    let lab = cluster("clean", 2);
+    waits_for(&lab, "a", "c");
+    lab.inside("b", "lockstep cluster confirm-off 3");
+    lab.within(PATIENCE, "a", "test -e /run/db");
+    cluster::daemon(&lab, "c", "cluster daemon");
+    lab.within(PATIENCE, "a", "crm status | grep -q 'Online: . a b c'");
+
+    stop_daemon(&lab, "a", "TERM");
+    lab.within(PATIENCE, "b", "test -e /run/db");
+    // A node that starts learns from the others who has left.
+    stop_daemon(&lab, "c", "TERM");
+    cluster::daemon(&lab, "a", "cluster daemon");
+    lab.within(PATIENCE, "a", "test -e /run/db");
+    cluster::daemon(&lab, "c", "cluster daemon");
+    lab.within(PATIENCE, "a", "crm status | grep -q 'Online: . a b c'");
+
+    // In maintenance monitors pause, and a node leaves its resources running.
+    lab.inside("a", "crm -w configure property maintenance-mode=true; sleep 0.3; : > /run/calls");
+    lab.inside("a", "sleep 1; test ! -s /run/calls");
+    stop_daemon(&lab, "a", "TERM");
+    lab.within(PATIENCE, "b", "crm configure property maintenance-mode=false");
+    waits_for(&lab, "b", "a");
+    lab.inside("b", "crm configure property stonith-enabled=false");
+    lab.within(PATIENCE, "b", "test -e /run/db");
+}
+
+#[test]
+fn a_crashed_daemon_finds_what_it_was_starting() {
+    if !can_run("a_crashed_daemon_finds_what_it_was_starting") {
+        return;
+    }
+    let lab = cluster("crash", 3);
+    lab.within(PATIENCE, "a", "test -e /run/db");
+    lab.inside("a", "crm -w resource stop db && touch /run/slow && : > /run/calls && crm resource start db");
+    lab.within(PATIENCE, "a", "grep -q start /run/calls");
+    stop_daemon(&lab, "a", "KILL");
+    waits_for(&lab, "b", "a");
+    cluster::daemon(&lab, "a", "cluster daemon");
+    lab.within(PATIENCE, "b", "crm status | grep -q 'Online: . a b c'");
+    lab.inside("a", "sleep 0.5; rm /run/slow");
+    lab.within(PATIENCE, "b", "crm status | grep -q 'db.*Started a'");
+    assert_eq!(lab.inside("a", "grep -v monitor /run/calls"), "start\n");
+    lab.inside("b", "! grep start /run/calls");
+}
+
+#[test]
+fn one_of_two_takes_over_when_fencing_is_disabled() {
+    if !can_run("one_of_two_takes_over_when_fencing_is_disabled") {
+        return;
+    }
+    let lab = TestLab::pair("unfenced-pair");
+    cluster::start(&lab, &NODES[..2], None);
+    let resource = "ocf:lockstep:anything params binfile=/bin/sleep cmdline_options=600";
+    lab.within(PATIENCE, "a", &format!("crm configure primitive db {resource}"));
+    lab.within(PATIENCE, "a", "crm -w resource move db a && pgrep -x sleep");
+    lab.fault(&["power-cut", "a"]);
+    lab.within(PATIENCE, "b", "lockstep status | grep -q cluster-node-unclean");
+    lab.inside("b", "! pgrep -x sleep && crm configure property stonith-enabled=false");
+    lab.within(PATIENCE, "b", "pgrep -x sleep");
+}
