@@ -5,7 +5,6 @@
 
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use block::Buffer;
@@ -175,8 +174,7 @@ pub fn serve(
             let message = message(&taken, payload, agreed);
             let unique = message.unique().map_or(0, |unique| unique.0);
             match Call::new(message, Way::Ring(slot.clone())) {
-                // What a handler shares is its own to keep whole: its locks are poisoned by a panic.
-                Ok(call) => drop(catch_unwind(AssertUnwindSafe(|| handler(call)))),
+                Ok(call) => handler(call),
                 Err(why) => tracing::error!(%why, "the kernel sent no FUSE request"),
             }
             let reply = slot.wait();

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -112,8 +111,7 @@ impl Server {
         })
     }
 
-    /// Gives every request to `handler`, from several threads, until the file system is unmounted. A handler that panics
-    /// fails its request and gets the next one; who wants the process to end instead has a panic hook for it.
+    /// Gives every request to `handler`, from several threads, until the file system is unmounted.
     ///
     /// # Errors
     /// From the device, and from starting threads.
@@ -136,7 +134,9 @@ impl Server {
                 threads
                     .push(thread.spawn_scoped(scope, move || serve(scope, session, idle, handler, false))?);
             }
-            threads.into_iter().try_for_each(|thread| thread.join().expect("a handler's panic is caught"))
+            threads
+                .into_iter()
+                .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
         })
     }
 }
@@ -171,8 +171,7 @@ fn serve<'scope>(
                     let _ = thread.spawn_scoped(scope, move || serve(scope, another, idle, handler, true));
                 }
                 if let Some(call) = call(&session, message) {
-                    // What a handler shares is its own to keep whole: its locks are poisoned by a panic.
-                    drop(catch_unwind(AssertUnwindSafe(|| handler(call))));
+                    handler(call);
                 }
             }
             Received::Nothing => {}

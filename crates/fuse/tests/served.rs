@@ -142,26 +142,3 @@ fn an_answer_can_wait() {
     drop((first, second));
     finish(directory.path(), server);
 }
-
-/// A handler that panics fails its request, and the next one is served.
-#[test]
-fn a_panic_is_one_requests_matter() {
-    if !can_mount("a_panic_is_one_requests_matter") {
-        return;
-    }
-    let directory = tempfile::tempdir().unwrap();
-    let server = mount_on(directory.path());
-    let server = std::thread::spawn(move || {
-        server.run(|call| {
-            let request = call.request();
-            assert!(!matches!(request.operation, Operation::Lookup(name) if name == "mine"), "as intended");
-            plain(call);
-        })
-    });
-    for _ in 0..20 {
-        let failed = directory.path().join("mine").metadata().unwrap_err();
-        assert_eq!(failed.raw_os_error(), Some(libc::EIO));
-        assert_eq!(directory.path().join("yours").metadata().unwrap().len(), 10);
-    }
-    finish(directory.path(), server);
-}

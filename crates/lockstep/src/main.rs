@@ -73,6 +73,7 @@ fn end_if_output_fails() {
 }
 
 fn main() -> ExitCode {
+    logging::end_process_on_panic();
     end_if_output_fails();
     let mut args = std::env::args_os();
     let called_as = args.next().unwrap_or_default();
