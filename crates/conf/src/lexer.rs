@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use crate::NOT_UTF8;
 use crate::sources::{FileId, Sources, Span};
 
 /// Longest word, as drbdadm's scanner has it.
@@ -30,7 +31,7 @@ pub enum TokenKind {
     StringTooLong,
     /// A word beyond [`WORD_BYTES_MAX`].
     WordTooLong,
-    /// A character that begins nothing.
+    /// A character that begins nothing, or a string with [`NOT_UTF8`] in it.
     Stray(char),
 }
 
@@ -145,8 +146,11 @@ fn scan_string(text: &str) -> (TokenKind, usize) {
         match c {
             '\n' => return (TokenKind::UnterminatedString, offset),
             '"' if !escaped => {
-                let too_long = offset - 1 > STRING_BYTES_MAX;
-                let kind = if too_long { TokenKind::StringTooLong } else { TokenKind::String };
+                let kind = match &text[1..offset] {
+                    inner if inner.contains(NOT_UTF8) => TokenKind::Stray(NOT_UTF8),
+                    inner if inner.len() > STRING_BYTES_MAX => TokenKind::StringTooLong,
+                    _ => TokenKind::String,
+                };
                 return (kind, offset + 1);
             }
             _ => escaped = c == '\\' && !escaped,
@@ -215,6 +219,7 @@ mod tests {
         assert_eq!(tokens("\"open\\\"")[0].0, TokenKind::UnterminatedString);
         assert_eq!(tokens(&format!("\"{}\"", "x".repeat(256)))[0].0, TokenKind::StringTooLong);
         assert_eq!(tokens(&"x".repeat(129))[0].0, TokenKind::WordTooLong);
+        assert_eq!(tokens("# \u{fffd}\n\"a\u{fffd}\"")[0].0, TokenKind::Stray(crate::NOT_UTF8));
         assert_eq!(tokens("é=")[0].0, TokenKind::Stray('é'));
     }
 

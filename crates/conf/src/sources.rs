@@ -50,8 +50,8 @@ pub enum ReadFault {
         /// The file.
         path: PathBuf,
     },
-    /// Not UTF-8.
-    #[error("{} is not text: byte {offset} is not UTF-8", path.display())]
+    /// It has a NUL byte.
+    #[error("{} is not text: byte {offset} is NUL", path.display())]
     NotText {
         /// The file.
         path: PathBuf,
@@ -67,6 +67,8 @@ pub enum ReadFault {
 struct Source {
     path: PathBuf,
     text: String,
+    /// The offset of each line but the first.
+    line_starts: Vec<usize>,
 }
 
 /// The files of a configuration, in the order in which they were read.
@@ -92,10 +94,10 @@ impl Sources {
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(ReadFault::TooLong { path: path.into() });
         }
-        let text = String::from_utf8(bytes).map_err(|error| ReadFault::NotText {
-            path: path.into(),
-            offset: error.utf8_error().valid_up_to(),
-        })?;
+        let text = crate::decode(&bytes);
+        if let Some(offset) = text.find('\0') {
+            return Err(ReadFault::NotText { path: path.into(), offset });
+        }
         self.add(path, text)
     }
 
@@ -130,7 +132,8 @@ impl Sources {
             return Err(ReadFault::TooManyFiles);
         }
         let id = FileId(self.files.len() as u32);
-        self.files.push(Source { path: path.into(), text });
+        let line_starts = text.match_indices('\n').map(|(newline, _)| newline + 1).collect();
+        self.files.push(Source { path: path.into(), text, line_starts });
         Ok(id)
     }
 
@@ -151,9 +154,11 @@ impl Sources {
 
     /// Line and column of the span's beginning, both from 1; columns count characters.
     pub fn line_column(&self, span: Span) -> (usize, usize) {
-        let before = self.text(span.file).get(..span.start).unwrap_or("");
-        let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-        (before.matches('\n').count() + 1, before[line_start..].chars().count() + 1)
+        let Source { text, line_starts, .. } = &self.files[span.file.0 as usize];
+        let before = text.get(..span.start).unwrap_or("");
+        let earlier_lines = line_starts.partition_point(|&start| start <= before.len());
+        let line_start = earlier_lines.checked_sub(1).map_or(0, |line| line_starts[line]);
+        (earlier_lines + 1, before[line_start..].chars().count() + 1)
     }
 }
 

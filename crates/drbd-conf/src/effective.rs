@@ -6,6 +6,7 @@ use drbd_engine::admin::{
 use drbd_format::meta::AlSize;
 
 use conf::Diagnostic;
+use support::Support;
 
 use super::model::{Config, Host, MetaDisk, Setting, Word};
 use super::options::{Kind, OptionDef, Section};
@@ -289,9 +290,9 @@ pub fn meta_index(meta_disk: Option<&MetaDisk>) -> MetaIndex {
 
 /// Settings that ask for something the daemon does not do: not its default, and without effect.
 pub fn without_effect(settings: &[Setting]) -> impl Iterator<Item = &Setting> {
-    settings
-        .iter()
-        .filter(|setting| !setting.option.has_effect && !is_default(setting.option, &setting.value))
+    settings.iter().filter(|setting| {
+        setting.option.support != Support::Implemented && !is_default(setting.option, &setting.value)
+    })
 }
 
 fn is_default(option: &OptionDef, text: &str) -> bool {

@@ -3,6 +3,8 @@
 //! Upstream: drbd.conf(5) of 8.3 and 8.4, `drbd_limits.h`, the enums of `linux/drbd.h`. Whatever parses, dumps or
 //! looks up an option does it from here.
 
+use support::Support;
+
 use super::value::Scale;
 
 /// A section that holds options.
@@ -90,17 +92,17 @@ pub struct OptionDef {
     pub syncer_83: bool,
     /// Its name in 8.3, if another.
     pub name_83: Option<&'static str>,
-    /// Whether the daemon acts on it; else it is read, shown and has no effect.
-    pub has_effect: bool,
+    /// Whether Lockstep acts on it, or why that is not needed.
+    pub support: Support,
 }
 
 impl OptionDef {
     const fn new(section: Section, name: &'static str, kind: Kind) -> Self {
-        Self { name, section, kind, syncer_83: false, name_83: None, has_effect: false }
+        Self { name, section, kind, syncer_83: false, name_83: None, support: Support::Implemented }
     }
 
-    const fn effective(self) -> Self {
-        Self { has_effect: true, ..self }
+    const fn no_effect(self, reason: &'static str) -> Self {
+        Self { support: Support::NoEffect(reason), ..self }
     }
 
     const fn syncer(self) -> Self {
@@ -225,6 +227,8 @@ const fn handler(name: &'static str) -> OptionDef {
     OptionDef::new(Section::Handlers, name, text(255))
 }
 
+const OBSOLETE: &str = "the kernel's DRBD 8.4 ignores it, too";
+
 /// `SHARED_SECRET_MAX`: bytes of a secret or of a digest's name.
 const SECRET_BYTES_MAX: usize = 64;
 
@@ -272,102 +276,95 @@ const READ_BALANCING: &[(&str, u32)] = &[
 ];
 
 const fn al_stripes(section: Section) -> OptionDef {
-    OptionDef::new(section, "al-stripes", count(1, 1024, 1)).effective()
+    OptionDef::new(section, "al-stripes", count(1, 1024, 1))
 }
 
 const fn al_stripe_size(section: Section) -> OptionDef {
-    OptionDef::new(section, "al-stripe-size-kB", number(4, 16_777_216, 32, Scale::Kib, "KiB")).effective()
+    OptionDef::new(section, "al-stripe-size-kB", number(4, 16_777_216, 32, Scale::Kib, "KiB"))
 }
 
 /// The options of commands that no configuration has.
 pub static COMMAND_OPTIONS: &[OptionDef] = &[
-    OptionDef::new(Section::Resize, "size", number(0, 2 << 40, 0, Scale::Sectors, "sectors")).effective(),
-    OptionDef::new(Section::Resize, "assume-peer-has-space", flag(false)).effective(),
-    OptionDef::new(Section::Resize, "assume-clean", flag(false)).effective(),
+    OptionDef::new(Section::Resize, "size", number(0, 2 << 40, 0, Scale::Sectors, "sectors")),
+    OptionDef::new(Section::Resize, "assume-peer-has-space", flag(false)),
+    OptionDef::new(Section::Resize, "assume-clean", flag(false)),
     al_stripes(Section::Resize),
     al_stripe_size(Section::Resize),
-    OptionDef::new(Section::MetaData, "peer-max-bio-size", number(0, 1 << 20, 0, Scale::One, "bytes"))
-        .effective(),
+    OptionDef::new(Section::MetaData, "peer-max-bio-size", number(0, 1 << 20, 0, Scale::One, "bytes")),
     al_stripes(Section::MetaData),
     al_stripe_size(Section::MetaData),
 ];
 
 /// Every option of drbd.conf, in the order in which the original tells of them.
 pub static OPTIONS: &[OptionDef] = &[
-    net("protocol", Kind::Protocol).effective(),
-    net("timeout", tenths(1, 600, 60)).effective(),
-    net("max-epoch-size", count(1, 20_000, 2048)).effective(),
-    net("max-buffers", count(32, 131_072, 2048)).effective(),
-    net("unplug-watermark", count(1, 131_072, 128)),
-    net("connect-int", seconds(1, 120, 10)).effective(),
-    net("ping-int", seconds(1, 120, 10)).effective(),
-    net("sndbuf-size", number(0, SOCKET_BUFFER_BYTES_MAX, 0, Scale::One, "bytes")).effective(),
-    net("rcvbuf-size", number(0, SOCKET_BUFFER_BYTES_MAX, 0, Scale::One, "bytes")).effective(),
-    net("ko-count", count(0, 200, 7)).effective(),
-    net("allow-two-primaries", flag(false)).effective(),
-    net("cram-hmac-alg", text(SECRET_BYTES_MAX)).effective(),
-    net("shared-secret", text(SECRET_BYTES_MAX)).effective(),
-    net("after-sb-0pri", Kind::Choice(AFTER_SB_0PRI)).effective(),
-    net("after-sb-1pri", Kind::Choice(AFTER_SB_1PRI)).effective(),
-    net("after-sb-2pri", Kind::Choice(AFTER_SB_2PRI)).effective(),
-    net("always-asbp", flag(false)).effective(),
-    net("rr-conflict", Kind::Choice(&[("disconnect", 0), ("call-pri-lost", 9), ("violently", 10)]))
-        .effective(),
-    net("ping-timeout", tenths(1, 300, 5)).effective(),
-    net("data-integrity-alg", text(SECRET_BYTES_MAX)).effective(),
-    net("tcp-cork", flag_negated_83(true)).effective(),
-    net("on-congestion", Kind::Choice(&[("block", 0), ("pull-ahead", 1), ("disconnect", 2)])).effective(),
-    net("congestion-fill", number(0, 10 << 21, 0, Scale::Sectors, "sectors")).effective(),
-    net("congestion-extents", count(AL_EXTENTS_MIN, AL_EXTENTS_MAX, AL_EXTENTS_DEFAULT)).effective(),
-    net("csums-alg", text(SECRET_BYTES_MAX)).syncer().effective(),
-    net("csums-after-crash-only", flag(false)).effective(),
-    net("verify-alg", text(SECRET_BYTES_MAX)).syncer().effective(),
-    net("use-rle", flag(true)).syncer().effective(),
-    net("socket-check-timeout", tenths(0, 300, 0)).effective(),
-    disk("size", number(0, 2 << 40, 0, Scale::Sectors, "sectors")).effective(),
-    disk("max-bio-bvecs", count(0, 128, 0)),
-    disk("on-io-error", Kind::Choice(&[("detach", 2), ("pass_on", 0), ("call-local-io-error", 1)]))
-        .effective(),
-    disk("fencing", Kind::Choice(&[("dont-care", 0), ("resource-only", 1), ("resource-and-stonith", 2)]))
-        .effective(),
-    disk("disk-barrier", flag_negated_83(false)),
-    disk("disk-flushes", flag_negated_83(true)).effective(),
-    disk("disk-drain", flag_negated_83(true)).effective(),
-    disk("md-flushes", flag_negated_83(true)).effective(),
-    disk("resync-rate", number(1, RATE_MAX_KIB_PER_S, 250, Scale::Kib, "KiB/s"))
-        .syncer()
-        .once("rate")
-        .effective(),
-    disk("resync-after", Kind::Device).syncer().once("after").effective(),
-    disk("al-extents", count(AL_EXTENTS_MIN, AL_EXTENTS_MAX, AL_EXTENTS_DEFAULT)).syncer().effective(),
-    disk("al-updates", flag(true)).effective(),
-    disk("discard-zeroes-if-aligned", flag(true)).effective(),
-    disk("disable-write-same", flag(false)),
-    disk("c-plan-ahead", tenths(0, 300, 20)).syncer().effective(),
-    disk("c-delay-target", tenths(1, 100, 10)).syncer().effective(),
-    disk("c-fill-target", number(0, 1 << 20, 100, Scale::Sectors, "sectors")).syncer().effective(),
-    disk("c-max-rate", number(250, RATE_MAX_KIB_PER_S, 102_400, Scale::Kib, "KiB/s")).syncer().effective(),
-    disk("c-min-rate", number(0, RATE_MAX_KIB_PER_S, 250, Scale::Kib, "KiB/s")).syncer().effective(),
-    disk("disk-timeout", tenths(0, 6000, 0)).effective(),
-    disk("read-balancing", Kind::Choice(READ_BALANCING)).effective(),
-    disk("rs-discard-granularity", number(0, 1 << 20, 0, Scale::One, "bytes")).effective(),
-    disk("use-bmbv", flag(false)),
-    disk("delay-probe-volume", Kind::Forgotten).syncer(),
-    disk("delay-probe-interval", Kind::Forgotten).syncer(),
-    disk("throttle-threshold", Kind::Forgotten).syncer(),
-    disk("hold-off-threshold", Kind::Forgotten).syncer(),
-    OptionDef::new(Section::Options, "cpu-mask", text(64)).syncer().effective(),
+    net("protocol", Kind::Protocol),
+    net("timeout", tenths(1, 600, 60)),
+    net("max-epoch-size", count(1, 20_000, 2048)),
+    net("max-buffers", count(32, 131_072, 2048)),
+    net("unplug-watermark", count(1, 131_072, 128)).no_effect(OBSOLETE),
+    net("connect-int", seconds(1, 120, 10)),
+    net("ping-int", seconds(1, 120, 10)),
+    net("sndbuf-size", number(0, SOCKET_BUFFER_BYTES_MAX, 0, Scale::One, "bytes")),
+    net("rcvbuf-size", number(0, SOCKET_BUFFER_BYTES_MAX, 0, Scale::One, "bytes")),
+    net("ko-count", count(0, 200, 7)),
+    net("allow-two-primaries", flag(false)),
+    net("cram-hmac-alg", text(SECRET_BYTES_MAX)),
+    net("shared-secret", text(SECRET_BYTES_MAX)),
+    net("after-sb-0pri", Kind::Choice(AFTER_SB_0PRI)),
+    net("after-sb-1pri", Kind::Choice(AFTER_SB_1PRI)),
+    net("after-sb-2pri", Kind::Choice(AFTER_SB_2PRI)),
+    net("always-asbp", flag(false)),
+    net("rr-conflict", Kind::Choice(&[("disconnect", 0), ("call-pri-lost", 9), ("violently", 10)])),
+    net("ping-timeout", tenths(1, 300, 5)),
+    net("data-integrity-alg", text(SECRET_BYTES_MAX)),
+    net("tcp-cork", flag_negated_83(true)),
+    net("on-congestion", Kind::Choice(&[("block", 0), ("pull-ahead", 1), ("disconnect", 2)])),
+    net("congestion-fill", number(0, 10 << 21, 0, Scale::Sectors, "sectors")),
+    net("congestion-extents", count(AL_EXTENTS_MIN, AL_EXTENTS_MAX, AL_EXTENTS_DEFAULT)),
+    net("csums-alg", text(SECRET_BYTES_MAX)).syncer(),
+    net("csums-after-crash-only", flag(false)),
+    net("verify-alg", text(SECRET_BYTES_MAX)).syncer(),
+    net("use-rle", flag(true)).syncer(),
+    net("socket-check-timeout", tenths(0, 300, 0)),
+    disk("size", number(0, 2 << 40, 0, Scale::Sectors, "sectors")),
+    disk("max-bio-bvecs", count(0, 128, 0)).no_effect(OBSOLETE),
+    disk("on-io-error", Kind::Choice(&[("detach", 2), ("pass_on", 0), ("call-local-io-error", 1)])),
+    disk("fencing", Kind::Choice(&[("dont-care", 0), ("resource-only", 1), ("resource-and-stonith", 2)])),
+    disk("disk-barrier", flag_negated_83(false))
+        .no_effect("Linux has no barriers any more; flushes order writes"),
+    disk("disk-flushes", flag_negated_83(true)),
+    disk("disk-drain", flag_negated_83(true)),
+    disk("md-flushes", flag_negated_83(true)),
+    disk("resync-rate", number(1, RATE_MAX_KIB_PER_S, 250, Scale::Kib, "KiB/s")).syncer().once("rate"),
+    disk("resync-after", Kind::Device).syncer().once("after"),
+    disk("al-extents", count(AL_EXTENTS_MIN, AL_EXTENTS_MAX, AL_EXTENTS_DEFAULT)).syncer(),
+    disk("al-updates", flag(true)),
+    disk("discard-zeroes-if-aligned", flag(true)),
+    disk("disable-write-same", flag(false)).no_effect("the device never offers WRITE SAME"),
+    disk("c-plan-ahead", tenths(0, 300, 20)).syncer(),
+    disk("c-delay-target", tenths(1, 100, 10)).syncer(),
+    disk("c-fill-target", number(0, 1 << 20, 100, Scale::Sectors, "sectors")).syncer(),
+    disk("c-max-rate", number(250, RATE_MAX_KIB_PER_S, 102_400, Scale::Kib, "KiB/s")).syncer(),
+    disk("c-min-rate", number(0, RATE_MAX_KIB_PER_S, 250, Scale::Kib, "KiB/s")).syncer(),
+    disk("disk-timeout", tenths(0, 6000, 0)),
+    disk("read-balancing", Kind::Choice(READ_BALANCING)),
+    disk("rs-discard-granularity", number(0, 1 << 20, 0, Scale::One, "bytes")),
+    disk("use-bmbv", flag(false)).no_effect(OBSOLETE),
+    disk("delay-probe-volume", Kind::Forgotten).syncer().no_effect(OBSOLETE),
+    disk("delay-probe-interval", Kind::Forgotten).syncer().no_effect(OBSOLETE),
+    disk("throttle-threshold", Kind::Forgotten).syncer().no_effect(OBSOLETE),
+    disk("hold-off-threshold", Kind::Forgotten).syncer().no_effect(OBSOLETE),
+    OptionDef::new(Section::Options, "cpu-mask", text(64)).syncer(),
     OptionDef::new(
         Section::Options,
         "on-no-data-accessible",
         Kind::Choice(&[("io-error", 0), ("suspend-io", 1)]),
     )
-    .syncer()
-    .effective(),
-    OptionDef::new(Section::Startup, "wfc-timeout", seconds(0, WFC_TIMEOUT_S_MAX, 0)).effective(),
-    OptionDef::new(Section::Startup, "degr-wfc-timeout", seconds(0, WFC_TIMEOUT_S_MAX, 0)).effective(),
-    OptionDef::new(Section::Startup, "outdated-wfc-timeout", seconds(0, WFC_TIMEOUT_S_MAX, 0)).effective(),
-    OptionDef::new(Section::Startup, "wait-after-sb", flag(false)).effective(),
+    .syncer(),
+    OptionDef::new(Section::Startup, "wfc-timeout", seconds(0, WFC_TIMEOUT_S_MAX, 0)),
+    OptionDef::new(Section::Startup, "degr-wfc-timeout", seconds(0, WFC_TIMEOUT_S_MAX, 0)),
+    OptionDef::new(Section::Startup, "outdated-wfc-timeout", seconds(0, WFC_TIMEOUT_S_MAX, 0)),
+    OptionDef::new(Section::Startup, "wait-after-sb", flag(false)),
     handler("pri-on-incon-degr"),
     handler("pri-lost-after-sb"),
     handler("pri-lost"),
@@ -394,7 +391,10 @@ mod tests {
         let disk = serde_json::to_value(DiskOptions::default()).unwrap();
         let net = serde_json::to_value(NetOptions::default()).unwrap();
         let resource = serde_json::to_value(ResourceOptions::default()).unwrap();
-        for option in OPTIONS.iter().filter(|o| o.has_effect && o.section != Section::Startup) {
+        let is_the_engines = |section| !matches!(section, Section::Startup | Section::Handlers);
+        for option in
+            OPTIONS.iter().filter(|o| o.support == Support::Implemented && is_the_engines(o.section))
+        {
             let fields = match option.section {
                 Section::Net => &net,
                 Section::Options => &resource,

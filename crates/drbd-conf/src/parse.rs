@@ -10,6 +10,7 @@ use conf::{
 
 use super::model::{Config, Global, Resource, Sections, Word};
 use super::options::Section;
+use super::statements;
 use super::survey::Tolerance;
 use super::unique::Unique;
 
@@ -46,12 +47,15 @@ pub fn load(path: &Path) -> Result<Config, Invalid> {
 /// As [`load`].
 pub fn load_also(path: &Path, also: Option<&Path>) -> Result<Config, Invalid> {
     if path == Path::new("-") {
-        let text = std::io::read_to_string(std::io::stdin().lock().take(FILE_BYTES_MAX));
-        return match text {
-            Ok(text) => {
+        let mut bytes = Vec::new();
+        return match std::io::stdin().lock().take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes) {
+            Ok(length) => load_with(&FileSystem, also, |sources| {
                 let path = Path::new("STDIN");
-                load_with(&FileSystem, also, |sources| sources.add(path, text))
-            }
+                if length as u64 > FILE_BYTES_MAX {
+                    return Err(conf::ReadFault::TooLong { path: path.into() });
+                }
+                sources.add(path, conf::decode(&bytes))
+            }),
             Err(error) => Err(Invalid {
                 sources: Sources::new(),
                 findings: vec![Diagnostic::error_without_place(format!("stdin: {error}"))],
@@ -210,6 +214,10 @@ impl<'a> Parser<'a> {
                 .help(format!("a string has at most {} bytes", conf::STRING_BYTES_MAX)),
             TokenKind::WordTooLong => Diagnostic::error("word is too long", token.span, "")
                 .help(format!("a word has at most {} bytes", conf::WORD_BYTES_MAX)),
+            TokenKind::Stray(conf::NOT_UTF8) => {
+                Diagnostic::error("bytes that are not UTF-8 outside a comment", token.span, "")
+                    .help("save the file as UTF-8")
+            }
             TokenKind::Stray(c) => Diagnostic::error(
                 format!("unexpected character `{c}`"),
                 token.span,
@@ -239,6 +247,9 @@ impl<'a> Parser<'a> {
             return self.unexpected(token, &known_text(known));
         }
         let text = self.sources.slice(token.span);
+        if let Some(found) = statements::class(text).and_then(|class| class.check(format_args!("`{text}`"))) {
+            return Diagnostic::error(found.to_string(), token.span, "").help("remove it");
+        }
         let help = match nearest(text, known.iter().copied()) {
             Some(near) => format!("did you mean `{near}`?"),
             None => format!("one of {}", known_text(known)),

@@ -5,24 +5,13 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use conf::{Diagnostic, Files, ReadFault, Sources, Span, Token, TokenKind};
+use support::Support;
 
 use super::model::{Config, Resource};
-use super::options::{ONLY_IN_9, OptionDef};
+use super::options::OptionDef;
 use super::parse::{Parser, default_includes};
+use super::statements;
 use super::value::{Scale, number};
-
-/// Statements and handlers of DRBD 9 and DRBD Proxy other than options.
-const STATEMENTS: &[&str] = &[
-    "alternate-link-address",
-    "connection",
-    "connection-mesh",
-    "disconnected",
-    "outside-address",
-    "peer-device-options",
-    "proxy",
-    "quorum-lost",
-    "template-file",
-];
 
 /// The result of [`survey`].
 #[derive(Debug)]
@@ -103,9 +92,8 @@ impl Parser<'_> {
         loop {
             let token = self.next();
             let word = self.sources.slice(token.span);
-            let is_unsupported = STATEMENTS.contains(&word)
-                || ONLY_IN_9.contains(&word)
-                || word.starts_with("require-drbd-module-version");
+            let is_unsupported =
+                self.tolerance.is_some() && matches!(statements::class(word), Some(Support::Unsupported(..)));
             if self.tolerance.is_none() || !(is_unsupported || word == "skip") {
                 return Ok(token);
             }

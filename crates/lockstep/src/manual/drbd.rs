@@ -2,6 +2,8 @@
 
 use drbd_conf::option_help;
 use drbd_conf::options::{Kind, Section, of_section};
+use drbd_conf::statements::STATEMENTS;
+use support::Support;
 
 use super::page::{Block, Page};
 
@@ -24,11 +26,7 @@ pub fn write(page: &mut Page) {
             } + ".";
             text.extend(option.name_83.map(|name| format!(" Called `{name}` in 8.3.")));
             text.extend(option.syncer_83.then_some(" Also accepted in a `syncer` section."));
-            // `has_effect` is about the daemon; handlers are run by drbdadm.
-            text.extend(
-                (!option.has_effect && section != Section::Handlers)
-                    .then_some(" Accepted, but has no effect."),
-            );
+            text.extend((option.support != Support::Implemented).then(|| format!(" {}", option.support)));
             let values = if option.kind == Kind::Device {
                 "RESOURCE[/VOLUME]".to_owned()
             } else {
@@ -36,5 +34,10 @@ pub fn write(page: &mut Page) {
             };
             page.define(format!("{} {values}", option.name), text);
         }
+    }
+    page.heading("Other keywords");
+    page.text("A file with an unknown or unsupported keyword is refused. `options` in a host section is ignored, as by drbdadm 8.4.");
+    for (keywords, support) in STATEMENTS {
+        page.define(keywords.join(", "), support.to_string());
     }
 }
