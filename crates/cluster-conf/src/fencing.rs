@@ -43,9 +43,9 @@ pub fn read(node: Element<'_, '_>, span: impl Fn(Element<'_, '_>) -> Span) -> Re
         Ok(FenceDevice { agent: agent.to_owned(), options: options.collect() })
     };
     let methods = node.descendants().filter(|element| element.has_tag_name("method"));
-    methods
-        .map(|method| {
-            method.children().filter(|element| element.has_tag_name("device")).map(device).collect()
-        })
-        .collect()
+    let devices = |method: Element<'_, '_>| -> Result<Vec<FenceDevice>, Diagnostic> {
+        method.children().filter(|element| element.has_tag_name("device")).map(device).collect()
+    };
+    // A method without devices would succeed without turning anything off.
+    methods.map(devices).filter(|method| !method.as_ref().is_ok_and(Vec::is_empty)).collect()
 }

@@ -3,24 +3,29 @@
 //! Two generations are read: corosync 3 has its nodes in corosync.conf (`nodelist`), corosync 1 finds them by multicast, so that
 //! they are taken from cluster.conf, and their addresses from where the system looks up names.
 
+mod address;
 mod cluster;
+mod cman_keys;
+mod corosync_keys;
 mod fencing;
-mod known;
 mod section;
 mod settings;
+mod table;
 
 use std::path::PathBuf;
 
 use control::run_directory;
 
+pub use address::IpVersion;
+pub use cman_keys::CMAN_KEYS;
+pub use corosync_keys::{COROSYNC_KEYS, Review, review};
 pub use fencing::{FenceDevice, Methods};
-pub use known::known_keys;
-pub use known::remarks;
 pub use section::{Section, parse};
 pub use settings::{
-    CLUSTER_CONF, COROSYNC_CONF, LINKS_MAX, Node, PORT, Settings, TOKEN_COEFFICIENT_MS, TOKEN_MS, Witness,
-    WitnessPlace,
+    AUTHKEY, CLUSTER_CONF, COROSYNC_CONF, LINKS_MAX, Node, PORT, Settings, TOKEN_COEFFICIENT_MS, TOKEN_MS,
+    Witness, WitnessPlace,
 };
+pub use table::{Finding, Keys};
 
 /// Where a node's daemon takes [`cluster_engine::admin`]'s requests.
 pub fn socket() -> PathBuf {

@@ -1,12 +1,12 @@
 //! corosync.conf's form: a line opens a section (`name {`), ends one (`}`), sets something (`key: value`) or is a comment.
 
-use conf::{Diagnostic, FileId, Sources, Span};
+use conf::{Diagnostic, FileId, NOT_UTF8, Sources, Span};
 
 /// Nesting of sections: dropping them is recursive.
 const DEPTH_MAX: usize = 32;
 
 /// A section with everything in it.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Section {
     /// Empty for the file itself.
     pub name: String,
@@ -17,7 +17,7 @@ pub struct Section {
 }
 
 /// `key: value`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Setting {
     key: String,
     value: String,
@@ -31,14 +31,27 @@ impl Section {
         self.sections.iter().filter(move |section| section.name == name)
     }
 
+    /// The sections of this name as one, as Corosync reads a section that is repeated. Empty if there is none.
+    pub fn merged(&self, name: &str) -> Self {
+        let mut merged = Self { name: name.to_owned(), ..Self::default() };
+        for (index, section) in self.all(name).enumerate() {
+            if index == 0 {
+                merged.span = section.span;
+            }
+            merged.settings.extend_from_slice(&section.settings);
+            merged.sections.extend_from_slice(&section.sections);
+        }
+        merged
+    }
+
     /// All sections, in order.
     pub fn sections(&self) -> &[Self] {
         &self.sections
     }
 
-    /// Whatever is set here, and where its value stands.
-    pub fn keys(&self) -> impl Iterator<Item = (&str, Span)> {
-        self.settings.iter().map(|setting| (setting.key.as_str(), setting.span))
+    /// Each key with its value, and where the value stands.
+    pub fn settings(&self) -> impl Iterator<Item = (&str, &str, Span)> {
+        self.settings.iter().map(|setting| (setting.key.as_str(), setting.value.as_str(), setting.span))
     }
 
     /// What was said last of a key: the value, and where it stands.
@@ -53,7 +66,7 @@ impl Section {
     /// If it is not `expected`.
     pub fn read<T: std::str::FromStr>(&self, key: &str, expected: &str) -> Result<Option<T>, Diagnostic> {
         let Some((value, span)) = self.value(key) else { return Ok(None) };
-        let read = value.parse().map_err(|_| {
+        let read = without_comment(value).parse().map_err(|_| {
             Diagnostic::error(format!("`{key}: {value}` cannot be"), span, format!("{expected} is expected"))
         })?;
         Ok(Some(read))
@@ -64,7 +77,7 @@ impl Section {
     /// # Errors
     /// If it is neither.
     pub fn switch(&self, key: &str) -> Result<Option<bool>, Diagnostic> {
-        match self.value(key) {
+        match self.value(key).map(|(value, span)| (without_comment(value), span)) {
             None => Ok(None),
             Some(("yes" | "on" | "1", _)) => Ok(Some(true)),
             Some(("no" | "off" | "0", _)) => Ok(Some(false)),
@@ -73,6 +86,11 @@ impl Section {
             }
         }
     }
+}
+
+/// Corosync 1 ignores what follows a number, so its files have comments there.
+fn without_comment(text: &str) -> &str {
+    text.split('#').next().unwrap_or(text).trim()
 }
 
 /// Reads a whole file, as a section without a name.
@@ -90,19 +108,35 @@ pub fn parse(sources: &Sources, file: FileId) -> Result<Section, Diagnostic> {
         if text.is_empty() || text.starts_with('#') {
             continue;
         }
-        if let Some((name, _)) = text.split_once('{') {
+        let code = without_comment(text);
+        if code.contains(NOT_UTF8) {
+            return Err(Diagnostic::error(
+                "bytes that are not UTF-8 outside a comment",
+                span,
+                "save the file as UTF-8",
+            ));
+        }
+        let is_alone = |rest: &str| {
+            let expected = "put each `name {`, `key: value` and `}` on a line of its own";
+            rest.is_empty()
+                .then_some(())
+                .ok_or_else(|| Diagnostic::error("text after a brace", span, expected))
+        };
+        if let Some((name, rest)) = code.split_once('{').filter(|(name, _)| !name.contains(':')) {
+            is_alone(rest)?;
             if open.len() > DEPTH_MAX {
                 return Err(Diagnostic::error("sections are nested too deeply", span, "a `}` is missing"));
             }
             open.push(Section { name: name.trim().to_owned(), span, ..Section::default() });
-        } else if let Some((key, value)) = text.split_once(':') {
+        } else if let Some(rest) = code.strip_prefix('}').filter(|_| open.len() > 1) {
+            is_alone(rest)?;
+            let section = open.pop().expect("more than one");
+            open.last_mut().expect("the file itself stays open").sections.push(section);
+        } else if let Some((key, value)) = text.split_once(':').filter(|_| !code.ends_with('{')) {
             let value = value.trim();
             let span = Span { start: span.end - value.len(), ..span };
             let setting = Setting { key: key.trim().to_owned(), value: value.to_owned(), span };
             open.last_mut().expect("the file itself stays open").settings.push(setting);
-        } else if text.starts_with('}') && open.len() > 1 {
-            let section = open.pop().expect("more than one");
-            open.last_mut().expect("the file itself stays open").sections.push(section);
         } else {
             let expected = "`name {`, `key: value` or `}` is expected";
             return Err(Diagnostic::error("a line that says nothing", span, expected));

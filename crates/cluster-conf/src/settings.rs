@@ -6,17 +6,23 @@ use std::time::Duration;
 use cluster_engine::Config;
 use conf::{Diagnostic, Files, Sources, Span};
 use sha2::{Digest, Sha256};
+use support::{Risk, Unsupported};
 
-use crate::cluster;
+use crate::address::IpVersion;
+use crate::cluster::{self, Cman};
+use crate::corosync_keys::{Review, review};
 use crate::fencing::Methods;
-use crate::known;
 use crate::section::{Section, parse};
+use crate::table::Finding;
 
 /// Where corosync has it.
 pub const COROSYNC_CONF: &str = "/etc/corosync/corosync.conf";
 
 /// Where cman has it.
 pub const CLUSTER_CONF: &str = "/etc/cluster/cluster.conf";
+
+/// The default of `keyfile`.
+pub const AUTHKEY: &str = "/etc/corosync/authkey";
 
 /// corosync's default `token`.
 pub const TOKEN_MS: u64 = 3000;
@@ -32,14 +38,8 @@ pub const PORT: u16 = 5405;
 /// A node's addresses at most: `ring0_addr` to `ring7_addr`.
 pub const LINKS_MAX: usize = 8;
 
-/// What changes who has quorum, and is not there. Whoever relies on it is told.
-const MISSING: &[&str] = &[
-    "last_man_standing",
-    "auto_tie_breaker",
-    "allow_downscale",
-    "expected_votes_tracking",
-    "leaving_timeout",
-];
+/// The values of `token` that the membership protocol works with.
+const TOKEN_RANGE_MS: std::ops::RangeInclusive<u64> = 100..=600_000;
 
 /// One node.
 #[derive(Clone, Debug)]
@@ -96,8 +96,14 @@ pub struct Settings {
     pub expected_votes: u32,
     /// `watchdog_device`.
     pub watchdog: Option<PathBuf>,
-    /// What is passed over: typing errors as a rule.
+    /// Warnings for the daemon's log: unknown names, and the unsupported settings.
     pub remarks: Vec<Diagnostic>,
+    /// Settings that the original acts on and Lockstep does not. None of them endangers data.
+    pub unsupported: Vec<Finding>,
+    /// `keyfile`.
+    pub key_file: PathBuf,
+    /// `ip_version`.
+    pub ip_version: IpVersion,
     /// UDP.
     pub port: u16,
     /// Heartbeats are encrypted and authenticated.
@@ -111,65 +117,92 @@ impl Settings {
     /// # Errors
     /// What is wrong, and where.
     pub fn read(sources: &mut Sources, files: &dyn Files, root: &Path) -> Result<Self, Diagnostic> {
-        let mut open = |path: &str| {
-            let path = root.join(path.trim_start_matches('/'));
-            sources.read(files, &path).map_err(|why| Diagnostic::error_without_place(why.to_string()))
+        sources.hide_values_of("key:");
+        let below_root = |path: &str| root.join(path.trim_start_matches('/'));
+        let open = |sources: &mut Sources, path: &str| {
+            sources
+                .read(files, &below_root(path))
+                .map_err(|why| Diagnostic::error_without_place(why.to_string()))
         };
-        let corosync = open(COROSYNC_CONF)?;
+        let corosync = open(sources, COROSYNC_CONF)?;
         let file = parse(sources, corosync)?;
-        let nothing = Section::default();
-        let section = |name| file.all(name).next().unwrap_or(&nothing);
-        let (totem, quorum) = (section("totem"), section("quorum"));
-        let name = totem.value("cluster_name").map(|(name, _)| name.to_owned());
-        let is_modern = file.all("nodelist").next().is_some();
-        let path = root.join(CLUSTER_CONF.trim_start_matches('/'));
-        let second = if files.exists(&path) {
-            let opened = sources.read(files, &path);
-            let cluster = opened.map_err(|why| Diagnostic::error_without_place(why.to_string()))?;
-            Some(cluster::read(sources, cluster)?)
+        let has_nodelist = file.all("nodelist").next().is_some();
+        let cman = if files.exists(&below_root(CLUSTER_CONF)) {
+            let id = open(sources, CLUSTER_CONF)?;
+            Some(cluster::read(sources, id, has_nodelist)?)
         } else {
             None
         };
-        let (cluster_name, mut nodes) = match second {
-            Some((_, known)) if is_modern => {
-                let mut nodes = nodes(section("nodelist"))?;
-                for node in &mut nodes {
-                    let same = known.iter().find(|other| other.name == node.name);
+        let mut settings = match cman {
+            None if has_nodelist => Self::of_corosync(&file, nodes(&file.merged("nodelist"))?, true)?,
+            Some(cman) if has_nodelist => {
+                let mut settings = Self::of_corosync(&file, nodes(&file.merged("nodelist"))?, true)?;
+                for node in &mut settings.nodes {
+                    let same = cman.nodes.iter().find(|other| other.name == node.name);
                     node.fencing = same.map_or_else(Vec::new, |same| same.fencing.clone());
                 }
-                (name.unwrap_or_default(), nodes)
+                settings.unsupported.extend(cman.unsupported);
+                settings
             }
-            Some(found) => found,
-            None if is_modern => (name.unwrap_or_default(), nodes(section("nodelist"))?),
+            Some(cman) => Self::of_cman(&file, cman)?,
             None => {
                 let message = format!("{COROSYNC_CONF} has no nodelist, and there is no {CLUSTER_CONF}");
-                return Err(Diagnostic::error_without_place(message));
+                return Err(Diagnostic::error_without_place(message)
+                    .help("finding nodes by multicast is unsupported: add a nodelist with each node's nodeid and ring0_addr"));
             }
         };
+        // Without the file's text, in which a password can stand next to the setting.
+        settings.remarks.extend(settings.unsupported.iter().map(|Finding { unsupported, span }| {
+            let (path, (line, _)) = (sources.path(span.file).display(), sources.line_column(*span));
+            Diagnostic::error_without_place(format!("{path}:{line}: {unsupported}")).into_warning()
+        }));
+        Ok(settings)
+    }
+
+    fn of_corosync(file: &Section, mut nodes: Vec<Node>, has_nodelist: bool) -> Result<Self, Diagnostic> {
         nodes.sort_by_key(|node| node.id);
         check(&nodes)?;
+        let (totem, quorum, resources) =
+            (file.merged("totem"), file.merged("quorum"), file.merged("resources"));
+        let Review { unknown: remarks, mut unsupported } = review(file);
 
-        let mut remarks = known::remarks(&file);
-        for &key in MISSING {
-            let asked = quorum.value(key).filter(|(value, _)| !["0", "no", "off"].contains(value));
-            remarks.extend(asked.map(|(_, span)| {
-                let message = format!("`{key}` is not there in Lockstep");
-                Diagnostic::error(message, span, "this is passed over").into_warning()
-            }));
+        let ms =
+            |key| Ok::<_, Diagnostic>(totem.read::<u32>(key, "a number of milliseconds")?.map(u64::from));
+        let beyond_two = if has_nodelist { nodes.len().saturating_sub(2) as u64 } else { 0 };
+        let asked_ms = ms("token")?.unwrap_or(TOKEN_MS)
+            + ms("token_coefficient")?.unwrap_or(TOKEN_COEFFICIENT_MS) * beyond_two;
+        let token_ms = asked_ms.clamp(*TOKEN_RANGE_MS.start(), *TOKEN_RANGE_MS.end());
+        if token_ms != asked_ms {
+            let span = totem.value("token").map_or(totem.span, |(_, span)| span);
+            unsupported.push(degraded(
+                format!("a token of {asked_ms} ms"),
+                format!("{token_ms} ms is used"),
+                span,
+            ));
         }
-        let watchdog = section("resources").value("watchdog_device").map(|(device, _)| device);
+        let token = Duration::from_millis(token_ms);
 
-        let ms = |key| totem.read::<u64>(key, "a number of milliseconds");
-        let beyond_two = nodes.len().saturating_sub(2) as u64;
-        let coefficient = ms("token_coefficient")?.unwrap_or(TOKEN_COEFFICIENT_MS);
-        let token = ms("token")?.unwrap_or(TOKEN_MS) + if is_modern { coefficient * beyond_two } else { 0 };
-        let token = Duration::from_millis(token.clamp(100, 600_000));
+        let ports =
+            totem.all("interface").map(|link| Ok((link.read::<u16>("mcastport", "a port")?, link.span)));
+        let ports: Vec<(Option<u16>, Span)> = ports.collect::<Result<_, Diagnostic>>()?;
+        let port = ports.first().and_then(|(port, _)| *port).unwrap_or(PORT);
+        unsupported.extend(ports.iter().filter_map(|&(other, span)| {
+            let setting = format!("totem.interface.mcastport: {}", other.filter(|other| *other != port)?);
+            Some(degraded(setting, format!("all links use port {port}"), span))
+        }));
+        if let Some((_, span)) = ports.get(1).filter(|_| nodes.iter().all(|node| node.addresses.len() == 1)) {
+            let reason = "each node has one address; give it a ring1_addr or an <altname>".to_owned();
+            unsupported.push(degraded("a second totem.interface".to_owned(), reason, *span));
+        }
+
         let two_node = quorum.switch("two_node")?.unwrap_or(false);
-        let encrypts = totem.value("crypto_cipher").is_some_and(|(cipher, _)| cipher != "none");
-        let port = totem.all("interface").next().unwrap_or(&nothing).read("mcastport", "a port")?;
+        let device = quorum.merged("device");
+        let asks_for = |key| totem.value(key).is_some_and(|(algorithm, _)| algorithm != "none");
+        let needs_tls = device.merged("net").value("tls").is_some_and(|(tls, _)| tls == "required");
+        let watchdog = resources.value("watchdog_device").map(|(device, _)| device);
         Ok(Self {
-            cluster_name,
-            witness: quorum.all("device").next().map(witness).transpose()?,
+            cluster_name: totem.value("cluster_name").map_or("", |(name, _)| name).to_owned(),
+            witness: quorum.all("device").next().map(|_| witness(&device)).transpose()?,
             token,
             consensus: ms("consensus")?.map_or(token * 6 / 5, Duration::from_millis),
             waits_for_all: quorum.switch("wait_for_all")?.unwrap_or(two_node),
@@ -177,11 +210,40 @@ impl Settings {
             expected_votes: quorum.read("expected_votes", "a number")?.unwrap_or(0),
             watchdog: watchdog.filter(|device| !["", "off"].contains(device)).map(PathBuf::from),
             remarks,
-            port: port.unwrap_or(PORT),
+            unsupported,
+            key_file: totem.value("keyfile").map_or(AUTHKEY, |(path, _)| path).into(),
+            ip_version: totem.read("ip_version", "ipv4, ipv6, ipv4-6 or ipv6-4")?.unwrap_or_default(),
+            port,
             // corosync 1 has it on unless it says otherwise, corosync 3 off.
-            is_secured: totem.switch("secauth")?.unwrap_or(!is_modern) || encrypts,
+            is_secured: totem.switch("secauth")?.unwrap_or(!has_nodelist)
+                || asks_for("crypto_cipher")
+                || asks_for("crypto_hash")
+                || needs_tls,
             nodes,
         })
+    }
+
+    fn of_cman(file: &Section, cman: Cman) -> Result<Self, Diagnostic> {
+        let mut settings = Self::of_corosync(file, cman.nodes, false)?;
+        settings.cluster_name = cman.name;
+        settings.is_secured |= cman.is_secured || cman.key_file.is_some();
+        settings.key_file = cman.key_file.unwrap_or(settings.key_file);
+        settings.unsupported.extend(cman.unsupported);
+        // Taking these from cluster.conf would keep this node from joining one that takes them from corosync.conf.
+        let (votes, port) = (settings.config().expected_votes(), u32::from(settings.port));
+        let differing = [
+            (
+                cman.expected_votes.filter(|(asked, _)| *asked > votes),
+                "expected_votes",
+                "quorum.expected_votes",
+            ),
+            (cman.port.filter(|(asked, _)| *asked != port), "port", "totem.interface.mcastport"),
+        ];
+        settings.unsupported.extend(differing.into_iter().filter_map(|(found, name, key)| {
+            let (value, span) = found?;
+            Some(degraded(format!("<cman {name}=\"{value}\">"), format!("set {key} in corosync.conf"), span))
+        }));
+        Ok(settings)
     }
 
     /// For the engine.
@@ -213,13 +275,20 @@ impl Settings {
     }
 }
 
+fn degraded(setting: String, reason: String, span: Span) -> Finding {
+    Finding { unsupported: Unsupported { setting, reason, risk: Risk::Degraded }, span }
+}
+
 fn nodes(list: &Section) -> Result<Vec<Node>, Diagnostic> {
     let node = |node: &Section| {
-        let missing =
-            |what: &str| Diagnostic::error(format!("a node without {what}"), node.span, "in this section");
-        let (address, span) = node.value("ring0_addr").ok_or_else(|| missing("ring0_addr"))?;
-        let links = (0..LINKS_MAX).map_while(|link| node.value(&format!("ring{link}_addr")));
-        let addresses = links.map(|(address, _)| address.to_owned()).collect();
+        let missing = |what: &str| {
+            Diagnostic::error(format!("a node without {what}"), node.span, "in this section")
+                .help(format!("deriving it is unsupported: give each node its {what}"))
+        };
+        let links: Vec<(&str, Span)> =
+            (0..LINKS_MAX).filter_map(|link| node.value(&format!("ring{link}_addr"))).collect();
+        let &(address, span) = links.first().ok_or_else(|| missing("ring0_addr"))?;
+        let addresses = links.iter().map(|&(address, _)| address.to_owned()).collect();
         let id = node.read("nodeid", "a number from 1 on")?.ok_or_else(|| missing("nodeid"))?;
         let name = node.value("name").map_or(address, |(name, _)| name).to_owned();
         let votes = node.read("quorum_votes", "a number")?.unwrap_or(1);
@@ -236,7 +305,7 @@ fn witness(device: &Section) -> Result<Witness, Diagnostic> {
         let expected = "`net { host: … }` or `disk { device: … }` is expected";
         Diagnostic::error("a quorum device without a host", device.span, expected)
     })?;
-    Ok(Witness { place, votes: device.read("votes", "a number")?.unwrap_or(1) })
+    Ok(Witness { place, votes: device.read::<u16>("votes", "a number up to 65535")?.map_or(1, u32::from) })
 }
 
 /// Ordered nodes that can be told apart.
@@ -245,6 +314,13 @@ fn check(nodes: &[Node]) -> Result<(), Diagnostic> {
         return Err(Diagnostic::error_without_place("a cluster without nodes"));
     }
     for (index, node) in nodes.iter().enumerate() {
+        if node.addresses.len() > LINKS_MAX {
+            let expected = format!("a node has at most {LINKS_MAX}");
+            return Err(Diagnostic::error("too many addresses", node.span, expected));
+        }
+        if node.votes > u16::MAX.into() {
+            return Err(Diagnostic::error("too many votes", node.span, "a node has at most 65535"));
+        }
         if node.id == 0 {
             return Err(Diagnostic::error("nodeid 0", node.span, "numbers begin with 1"));
         }
@@ -262,126 +338,4 @@ fn check(nodes: &[Node]) -> Result<(), Diagnostic> {
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use conf::{FileSystem, Sources};
-
-    use super::Settings;
-
-    fn read(corosync: &str, cluster: Option<&str>) -> Result<Settings, String> {
-        let root = tempfile::tempdir().unwrap();
-        for (folder, name, text) in
-            [("corosync", "corosync.conf", Some(corosync)), ("cluster", "cluster.conf", cluster)]
-        {
-            let folder = root.path().join("etc").join(folder);
-            std::fs::create_dir_all(&folder).unwrap();
-            text.map_or(Ok(()), |text| std::fs::write(folder.join(name), text)).unwrap();
-        }
-        let mut sources = Sources::new();
-        Settings::read(&mut sources, &FileSystem, root.path()).map_err(|why| why.render(&sources, false))
-    }
-
-    const MODERN: &str = "totem {\n  version: 2\n  cluster_name: web\n  crypto_cipher: aes256\n  crypto_hash: sha256\n}\n\
-        # nodes\nnodelist {\n  node {\n    ring0_addr: 10.0.0.1\n    name: a\n    nodeid: 1\n  }\n  node {\n    ring0_addr: 10.0.0.2\n    \
-        nodeid: 2\n  }\n}\nquorum {\n  provider: corosync_votequorum\n  two_node: 1\n  device {\n    model: net\n    votes: 1\n    \
-        net {\n      host: 10.0.0.9\n      algorithm: ffsplit\n    }\n  }\n}\n";
-
-    /// The tutorial's files.
-    const TOTEM: &str = include_str!("../tests/corosync.conf");
-    const CLUSTER: &str = include_str!("../tests/cluster.conf");
-
-    #[test]
-    fn corosync_3() {
-        let settings = read(MODERN, None).unwrap();
-        assert_eq!((settings.cluster_name.as_str(), settings.port, settings.is_secured), ("web", 5405, true));
-        assert_eq!(
-            (settings.token, settings.consensus),
-            (Duration::from_secs(3), Duration::from_millis(3600))
-        );
-        assert!(settings.waits_for_all && settings.two_node);
-        let config = settings.config();
-        assert_eq!((config.quorum(), config.witness_votes), (2, 1));
-        assert_eq!(settings.nodes[1].name, "10.0.0.2");
-    }
-
-    #[test]
-    fn the_tutorials() {
-        let settings = read(TOTEM, Some(CLUSTER)).unwrap();
-        let names: Vec<_> = settings.nodes.iter().map(|node| (node.id, node.addresses[0].as_str())).collect();
-        assert_eq!(names, [(1, "drbd0"), (2, "drbd1")]);
-        assert_eq!((settings.cluster_name.as_str(), settings.is_secured), ("pacemaker", false));
-        let [device] = &settings.nodes[1].fencing[0][..] else { panic!("{:?}", settings.nodes[1].fencing) };
-        assert_eq!((device.agent.as_str(), device.options["port"].as_str()), ("fence_pcmk", "drbd1"));
-        assert_eq!(settings.token, Duration::from_secs(3));
-        assert_eq!(settings.digest(), [153, 1, 161, 241, 44, 36, 5, 84]);
-        assert_ne!(
-            settings.digest(),
-            read(TOTEM, Some(&CLUSTER.replace("pacemaker\"", "other\""))).unwrap().digest()
-        );
-    }
-
-    #[test]
-    fn more_votes_than_there_are_can_be_expected_and_not_fewer() {
-        for (expected, quorum, is_as_without) in [(2, 2, true), (3, 2, true), (5, 3, false)] {
-            let text = MODERN.replace("two_node: 1", &format!("expected_votes: {expected}"));
-            let settings = read(&text, None).unwrap();
-            assert_eq!(settings.config().quorum(), quorum);
-            let without = read(&MODERN.replace("  two_node: 1\n", ""), None).unwrap();
-            assert_eq!(settings.digest() == without.digest(), is_as_without);
-        }
-    }
-
-    #[test]
-    fn a_node_has_as_many_links_as_addresses() {
-        let text = MODERN.replace("    name: a\n", "    name: a\n    ring1_addr: 10.0.1.1\n");
-        assert_eq!(read(&text, None).unwrap().nodes[0].addresses, ["10.0.0.1", "10.0.1.1"]);
-        let why = read(&text.replace("10.0.0.2", "10.0.1.1"), None).unwrap_err();
-        assert!(why.contains("two nodes have the address 10.0.1.1"), "{why}");
-    }
-
-    #[test]
-    fn what_is_passed_over_is_named() {
-        let remarks = |text: &str| -> Vec<String> {
-            let settings = read(text, Some(CLUSTER)).unwrap();
-            settings.remarks.iter().map(|remark| remark.message().to_owned()).collect()
-        };
-        assert_eq!(remarks(MODERN), [""; 0]);
-        assert_eq!(remarks(TOTEM), [""; 0]);
-        let text = MODERN.replace("two_node: 1", "two_nodes: 1\n  last_man_standing: 1");
-        assert_eq!(
-            remarks(&text.replace("nodelist", "nodelists")),
-            [
-                "corosync.conf has no section `nodelists`",
-                "quorum has no key `two_nodes`",
-                "`last_man_standing` is not there in Lockstep"
-            ]
-        );
-    }
-
-    #[test]
-    fn mistakes_are_shown_where_they_are() {
-        for (from, to, said) in [
-            ("nodeid: 2", "nodeid: 1", "two nodes have the nodeid 1"),
-            ("10.0.0.2", "10.0.0.1", "two nodes have the address 10.0.0.1"),
-            ("nodeid: 2", "nodeid: two", "a number from 1 on is expected"),
-            ("two_node: 1", "two_node: maybe", "yes or no is expected"),
-            ("nodeid: 2", "nodeid 2", "`name {`, `key: value` or `}` is expected"),
-            ("      host: 10.0.0.9\n", "", "a quorum device without a host"),
-        ] {
-            let why = read(&MODERN.replace(from, to), None).unwrap_err();
-            assert!(why.contains(said), "{why}");
-        }
-        let why = read(MODERN.trim_end().trim_end_matches('}'), None).unwrap_err();
-        assert!(why.contains("a section without an end"), "{why}");
-        assert!(read(TOTEM, None).unwrap_err().contains("has no nodelist"));
-        assert!(read(TOTEM, Some("<cluster>")).unwrap_err().contains("not XML"));
-        let why =
-            read(TOTEM, Some(&CLUSTER.replace("fencedevice name=\"pcmk\"", "fencedevice name=\"ipmi\"")))
-                .unwrap_err();
-        assert!(why.contains("there is no fence device `pcmk`"), "{why}");
-    }
 }

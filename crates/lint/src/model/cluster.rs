@@ -112,8 +112,7 @@ pub fn read_corosync(root: &Root, report: &mut Report) -> Option<Cluster> {
     let totem = file.all("totem").next()?;
     let mut settings = BTreeMap::new();
     for section in file.all("totem").chain(totem.all("interface").take(1)).chain(file.all("quorum")) {
-        for (key, span) in section.keys().filter(|(key, _)| *key != "key") {
-            let mut text = &document.text[span.start..span.end];
+        for (key, mut text, span) in section.settings().filter(|(key, ..)| *key != "key") {
             // Corosync 1 has no node list, and ignores what follows a number.
             if file.all("nodelist").next().is_none() {
                 text = text.split('#').next().unwrap_or(text).trim();
@@ -147,7 +146,7 @@ fn parse_corosync(document: &Document, report: &mut Report) -> Option<Section> {
         report.add(Code::Syntax, &at(error), reason).mend(mend);
     });
     let file = parsed.ok()?;
-    for remark in cluster_conf::remarks(&file) {
+    for remark in cluster_conf::review(&file).unknown {
         let reason = format!("{} as far as lint knows; corosync ignores unknown names", remark.message());
         let finding = report.add(Code::CorosyncUnknownKey, &at(&remark), reason);
         if let Some(advice) = remark.advice() {
