@@ -86,16 +86,35 @@ impl Host {
             return;
         }
         // The parser's messages quote lines of the file, which may hold a secret.
-        let Ok(config) = drbd_conf::load_default(None) else {
+        let Ok(mut config) = drbd_conf::load_default(None) else {
             let is_viewer = is_up.is_some() && !rustix::process::geteuid().is_root();
             let code = if is_viewer { &condition::UNCHECKED } else { &condition::UNREADABLE };
             return self.not_checked(code, DRBD_CONF, "it or an included file is unreadable or invalid");
         };
+        drbd_conf::effective::expand(&mut config);
         for resource in &config.resources {
             // A stacked resource is up only where the one below it is Primary.
             let Some(host) = resource.host(&self.name).filter(|host| !host.is_stacked()) else { continue };
+            let scripts =
+                resource.sections.handlers.iter().map(|handler| (handler.option.name, &handler.value));
+            let missing: Vec<(&str, &str)> = scripts
+                .flat_map(|(handler, script)| {
+                    drbd_conf::handlers::programs(script).map(move |program| (handler, program))
+                })
+                .filter(|(_, program)| Path::new(program).try_exists().is_ok_and(|exists| !exists))
+                .collect();
             for volume in &host.volumes {
                 let name = format!("{}/{}", resource.name.text, volume.number);
+                for subject in self
+                    .subjects
+                    .iter_mut()
+                    .filter(|subject| subject.kind == Kind::Mirror && subject.name == name)
+                {
+                    for (handler, program) in &missing {
+                        let reason = format!("the {handler} handler runs {program}, which does not exist");
+                        subject.raise_for(&condition::MIRROR_HANDLER_MISSING, *program, reason);
+                    }
+                }
                 if !self.subjects.iter().any(|subject| subject.kind == Kind::Mirror && subject.name == name) {
                     let mut subject = Subject::new(Kind::Mirror, name, "down");
                     subject.set("resource", &resource.name.text);
