@@ -1,5 +1,6 @@
 //! `gluster adopt` and `gluster hand-back`: commands of our own, by which a pool or a brick changes hands.
 
+use gluster_engine::Refusal;
 use gluster_engine::admin::{Maker, Request};
 
 use crate::conversation::{Failure, Gluster, misused};
@@ -29,7 +30,11 @@ pub fn command(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
         }
         _ => return Err(misused()),
     };
-    match (gluster.order(&request)?, gluster.options.is_xml) {
+    let outcome = match obstacle(&request) {
+        Some(refusal) => Err(refusal),
+        None => gluster.order(&request)?,
+    };
+    match (outcome, gluster.options.is_xml) {
         (Ok(remark), true) => {
             Ok(xml::done(vec![xml::text("output", remark.unwrap_or_else(|| "success".into()))]))
         }
@@ -37,4 +42,12 @@ pub fn command(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
         (Ok(remark), false) => Ok(format!("{verb}: success: {}\n", remark.as_deref().unwrap_or(done))),
         (Err(refusal), false) => Err(Failure::Refused(format!("{verb}: failed: {refusal}"))),
     }
+}
+
+/// The verdict of `lockstep lint --takeover`. An administrator other than root cannot read the store files, which
+/// glusterd checks in any case.
+fn obstacle(request: &Request) -> Option<Refusal> {
+    let Request::Adopt { .. } = request else { return None };
+    let refusal = lint::takeover::require(lint::Product::Gluster).err()?.without_unreadable()?;
+    Some(Refusal(refusal.to_string()))
 }

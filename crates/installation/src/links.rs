@@ -44,7 +44,15 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Put Lockstep's names before the originals'
-    Enable(Selection),
+    ///
+    /// A product that `lockstep lint --takeover` rejects is refused, and nothing is changed.
+    Enable {
+        #[command(flatten)]
+        selection: Selection,
+        /// Skip the takeover check
+        #[arg(long)]
+        force: bool,
+    },
     /// Give the names back
     Disable(Selection),
     /// Bring the enabled products' files up to date; the package does this when it is upgraded
@@ -90,7 +98,15 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     let mut record = Record::load()?;
     let before = &record.products & &known;
     let after = match command {
-        Command::Enable(selection) => &before | &selection.resolve(&known)?,
+        Command::Enable { selection, force } => {
+            let added = &selection.resolve(&known)? - &before;
+            let checked = added.iter().filter(|_| !force).filter_map(|name| lint::Product::named(name));
+            let refusals = Vec::from_iter(
+                checked.filter_map(|product| Some(lint::takeover::require(product).err()?.to_string())),
+            );
+            ensure!(refusals.is_empty(), "{}", refusals.join("\n"));
+            &before | &added
+        }
         Command::Disable(selection) => &before - &selection.resolve(&known)?,
         Command::Refresh => before.clone(),
     };

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use clap::builder::styling::{AnsiColor, Style};
 use clap::{CommandFactory, Parser};
 
-use crate::{Code, Finding, Report, Severity};
+use crate::{Code, Finding, Host, Report, Severity};
 
 /// `EX_USAGE` of sysexits(3): clap's usual 2 would read as "errors found".
 const EXIT_USAGE: u8 = 64;
@@ -34,6 +34,9 @@ struct Arguments {
     /// A copy of a server's root (PATH/etc/...), one configuration file, or a runbook (Markdown, shell, transcript)
     #[arg(default_value = "/")]
     path: PathBuf,
+    /// Also check this host, treat what Lockstep would not serve as an error, and end with a verdict for each product
+    #[arg(long)]
+    takeover: bool,
     /// Print the findings as JSON
     #[arg(long)]
     json: bool,
@@ -86,7 +89,11 @@ pub fn run(args: Vec<OsString>, is_terminal: bool) -> (u8, String) {
         };
         return (0, Code::ALL.iter().map(row).collect());
     }
-    let report = crate::check(&arguments.path);
+    let report = if arguments.takeover {
+        crate::check_takeover(&arguments.path, &Host::local())
+    } else {
+        crate::check(&arguments.path)
+    };
     if report.files.is_empty() && report.findings.is_empty() {
         eprintln!("lockstep lint: no configuration files found in {}", arguments.path.display());
     }
@@ -98,6 +105,7 @@ pub fn run(args: Vec<OsString>, is_terminal: bool) -> (u8, String) {
         findings
             .chain(files.map(|file| format!("read {}\n", printable(file))))
             .chain([summary(&report)])
+            .chain(report.products.iter().map(|verdict| printable(&verdict.to_string()) + "\n"))
             .collect()
     };
     (report.exit_status(), output)
@@ -112,7 +120,7 @@ fn wrapping() -> textwrap::Options<'static> {
 }
 
 /// Names from somebody else's files must not control the terminal.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.replace(char::is_control, "?")
 }
 

@@ -1,7 +1,8 @@
 //! `lockstep lint`: reads a server's storage and cluster configuration together and says what will go wrong.
 //!
 //! `input` finds the files, `model` parses them into facts with locations, and `checks` compares the facts. `runbook`
-//! checks the commands of a script or document and hands the files that it writes to the same checks.
+//! checks the commands of a script or document and hands the files that it writes to the same checks. `takeover`
+//! adds the host's requirements, and turns the findings into a verdict for each product.
 
 /// A regular expression that is compiled on first use.
 macro_rules! regex {
@@ -15,33 +16,76 @@ macro_rules! regex {
 mod catalogue;
 mod checks;
 mod command;
+mod host;
 mod input;
 mod model;
+mod product;
 mod report;
 mod runbook;
+pub mod takeover;
 mod text;
 
 use std::path::Path;
 
 pub use catalogue::Code;
 pub use command::{command_line, lint, run};
+pub use host::Host;
+pub use product::Product;
 pub use report::{Finding, Report, Severity};
 
-use input::{Input, Location};
+use conf::Files;
+use input::{Input, Location, Root};
 use model::System;
 
 /// Checks a root directory, a configuration file or a runbook. What cannot be read is a finding, too.
 pub fn check(path: &Path) -> Report {
     let mut report = Report::default();
-    match Input::open(path) {
-        Ok(Input::Root(root)) => {
-            checks::all(&System::read(&root, &mut report), &mut report);
-            runbook::check_history(&root, &mut report);
-            root.finish(&mut report);
-        }
-        Ok(Input::Runbook(document)) => runbook::check(&document, &mut report),
-        Err(error) => report.unreadable(&Location::of_file(path), &error),
-    }
+    examine(path, None, &mut report);
     report.sort();
     report
+}
+
+/// Checks the same, and whether Lockstep could take each product over on `host`.
+pub fn check_takeover(path: &Path, host: &Host) -> Report {
+    let mut report = Report::default();
+    if let Some(system) = examine(path, Some(host), &mut report) {
+        takeover::check_host(&system, host, &mut report);
+        takeover::judge(&takeover::configured(&system), &mut report);
+    }
+    report
+}
+
+/// What the files say; none if `path` cannot be opened.
+fn examine(path: &Path, takeover_on: Option<&Host>, report: &mut Report) -> Option<System> {
+    match Input::open(path) {
+        Ok(Input::Root(root)) => {
+            let system = examine_root(&root, path == Path::new("/"), takeover_on, report);
+            root.finish(report);
+            Some(system)
+        }
+        Ok(Input::Runbook(document)) => Some(runbook::check(&document, report)),
+        Err(error) => {
+            report.unreadable(&Location::of_file(path), &error);
+            None
+        }
+    }
+}
+
+fn examine_root(root: &Root, is_local: bool, takeover_on: Option<&Host>, report: &mut Report) -> System {
+    let system = System::read(root, report);
+    checks::all(&system, report);
+    runbook::check_history(root, report);
+    let copy = (!is_local).then_some(root);
+    report.about(Product::Cluster, |report| {
+        if let Some((settings, host)) = checks::daemon::check(&system, root, report).zip(takeover_on) {
+            let lacks = |file: &Path| host.lacks(file) && copy.is_none_or(|root| !root.exists(file));
+            takeover::check_cluster_files(&system, &settings, lacks, report);
+        }
+    });
+    // Without a takeover, a copy of another server's files says nothing about this host's programs.
+    let local = Host::local();
+    if let Some(host) = takeover_on.or(is_local.then_some(&local)) {
+        checks::programs::check(&system, copy, host, report);
+    }
+    system
 }

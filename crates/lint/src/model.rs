@@ -10,7 +10,7 @@ pub mod network;
 pub mod sshd;
 
 use crate::input::{Location, Root};
-use crate::{Code, Report};
+use crate::{Code, Product, Report};
 
 /// Items of one kind that are compared with each other; many checks are quadratic.
 const ITEMS_MAX: usize = 1024;
@@ -32,12 +32,12 @@ pub struct System {
 
 impl System {
     pub fn read(root: &Root, report: &mut Report) -> Self {
-        let cib = cib::read(root, report);
+        let cib = report.about(Product::Cluster, |report| cib::read(root, report));
         Self {
-            drbd: drbd::read(root, report),
-            corosync: cluster::read_corosync(root, report),
-            cman: cluster::read_cman(root, report),
-            gluster: gluster::read(root, report),
+            drbd: report.about(Product::Drbd, |report| drbd::read(root, report)),
+            corosync: report.about(Product::Cluster, |report| cluster::read_corosync(root, report)),
+            cman: report.about(Product::Cluster, |report| cluster::read_cman(root, report)),
+            gluster: report.about(Product::Gluster, |report| gluster::read(root, report)),
             mounts: mounts::read(root, cib.as_ref(), report),
             network: network::read(root, report),
             firewalls: firewall::read(root, report),

@@ -5,8 +5,9 @@ use std::{fmt, io};
 
 use serde::Serialize;
 
-use crate::Code;
 use crate::input::Location;
+use crate::takeover::Verdict;
+use crate::{Code, Product};
 
 /// Findings of one code and severity that are kept. Only garbage produces more.
 const SIMILAR_MAX: usize = 1000;
@@ -48,6 +49,9 @@ pub struct Finding {
     pub reason: String,
     /// What to change.
     pub mend: String,
+    /// The product whose configuration it is about.
+    #[serde(skip)]
+    pub(crate) product: Option<Product>,
 }
 
 impl Finding {
@@ -70,15 +74,29 @@ impl Finding {
 pub struct Report {
     /// Worst first, then by file and line.
     pub findings: Vec<Finding>,
+    /// The verdicts of `--takeover`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub products: Vec<Verdict>,
     /// The files that were read.
     #[serde(skip)]
     pub files: Vec<String>,
     /// How many findings there are of each kind, except for the last one.
     #[serde(skip)]
     counts: std::collections::BTreeMap<(Code, Severity), usize>,
+    /// What new findings are about.
+    #[serde(skip)]
+    product: Option<Product>,
 }
 
 impl Report {
+    /// Attributes the findings of `check` to a product.
+    pub(crate) fn about<T>(&mut self, product: Product, check: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = self.product.replace(product);
+        let result = check(self);
+        self.product = outer;
+        result
+    }
+
     pub(crate) fn add(&mut self, code: Code, at: &Location, reason: impl Into<String>) -> &mut Finding {
         // The caller may still lower a finding, so it is counted when the next one arrives.
         self.findings.pop_if(|last| {
@@ -94,15 +112,17 @@ impl Report {
             line: at.line,
             reason: reason.into(),
             mend: entry.mend.to_owned(),
+            product: self.product,
         });
         self.findings.last_mut().expect("just pushed")
     }
 
-    pub(crate) fn unreadable(&mut self, at: &Location, error: &io::Error) {
+    pub(crate) fn unreadable(&mut self, at: &Location, error: &io::Error) -> &mut Finding {
         let finding = self.add(Code::Unreadable, at, format!("cannot be read, and was not checked: {error}"));
         if error.kind() == io::ErrorKind::PermissionDenied {
             finding.mend("run as root, or on a copy that you can read");
         }
+        finding
     }
 
     pub(crate) fn sort(&mut self) {

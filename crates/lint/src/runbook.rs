@@ -11,7 +11,7 @@ use crate::model::System;
 use crate::{Code, Report, checks};
 
 /// Checks the commands, the configuration that they leave behind, and what the text says about it.
-pub fn check(document: &Document, report: &mut Report) {
+pub fn check(document: &Document, report: &mut Report) -> System {
     let commands = shell::commands(document);
     let root = files::extract(document, &commands, report);
     let mut system = System { is_excerpt: true, ..System::read(&root, report) };
@@ -26,6 +26,7 @@ pub fn check(document: &Document, report: &mut Report) {
     commands::mkfs(&commands, &system, report);
     claims::check(document, &commands, &system, report);
     report.files.push(document.file.to_string());
+    system
 }
 
 /// What root has typed is in the past and cannot be mended, so it yields notes only.

@@ -14,9 +14,17 @@ codes! {
          that must be unique."
         "correct or remove the setting";
     Unsupported "unsupported" Note "Lockstep does not implement this"
-        "DRBD 9 syntax, DRBD Proxy, dispersed volumes and some crm statements are for the original programs only. Lint \
-         does not validate them, and checks the rest."
-        "nothing, unless you plan to run this configuration on Lockstep";
+        "The original programs act on this setting, and Lockstep does not. With `--takeover` it is an error, and `lockstep \
+         links enable` and `gluster adopt` refuse. Each format's manual page lists what is unsupported."
+        "to run this configuration on Lockstep, remove the setting first";
+    ProgramMissing "program-missing" Warning "A handler or an agent is not installed"
+        "A DRBD handler, a resource agent or a fence agent that the configuration names does not exist on this host, or is \
+         not executable. This usually shows only at the first failover. With `--takeover` it is an error."
+        "install the program, or correct its name";
+    HostUnfit "host-unfit" Error "This host lacks something that Lockstep needs"
+        "Reported with `--takeover`: the kernel is too old, FUSE or loop devices are missing, or the cluster's key or \
+         watchdog is."
+        "provide what the finding names";
     FailoverTime "failover-time" Note "How long writes stop when a node dies"
         "Corosync waits `token` ms before it suspects a node, then `consensus` ms (by default 1.2 times as long) before \
          it forms a membership without it. Each listed node beyond two adds `token_coefficient` (650 ms) to the token. \

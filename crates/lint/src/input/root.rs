@@ -10,7 +10,7 @@ use std::{fs, io};
 use conf::{FileSystem, Files};
 
 use super::{Document, Location, read_text};
-use crate::Report;
+use crate::{Product, Report};
 
 /// Symbolic links in one path, as in Linux.
 const LINKS_MAX: usize = 40;
@@ -82,7 +82,8 @@ impl Root {
     /// Tells the report what was read, and what could not be.
     pub fn finish(self, report: &mut Report) {
         for (path, error) in self.failed.take() {
-            report.unreadable(&self.location(&path), &error);
+            report.unreadable(&self.location(&path), &error).product =
+                Product::of_path(&path.to_string_lossy());
         }
         let documents = self.loaded.take().into_values().chain(self.overlay.into_values());
         report.files.extend(documents.map(|document| document.file.to_string()).collect::<BTreeSet<_>>());

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use conf::{Diagnostic, Files, Span};
 use drbd_conf::model::{self, Place};
+use drbd_conf::options::{self, Section};
 use drbd_conf::{Survey, consistency, effective};
 
 use super::{Value, is_within_limit};
@@ -37,6 +38,11 @@ pub struct Host {
 impl Resource {
     pub fn get(&self, option: &str) -> Option<&Value> {
         self.options.get(option)
+    }
+
+    /// Each handler's name and shell command.
+    pub fn handlers(&self) -> impl Iterator<Item = (&str, &Value)> {
+        options::names(Section::Handlers).filter_map(|name| Some((name, self.get(name)?)))
     }
 
     /// `allow-two-primaries`, if it is on.

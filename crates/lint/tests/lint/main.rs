@@ -6,4 +6,5 @@ mod mistakes;
 mod predictions;
 mod right;
 mod scratch;
+mod takeover;
 mod tutorial;

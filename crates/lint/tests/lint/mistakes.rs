@@ -141,6 +141,7 @@ fn every_code_has_a_test() {
         include_str!("predictions.rs"),
         include_str!("inputs.rs"),
         include_str!("right.rs"),
+        include_str!("takeover.rs"),
     ]
     .concat();
     let words: Vec<_> = tests.split(|c: char| !c.is_alphanumeric()).collect();

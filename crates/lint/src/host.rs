@@ -1,0 +1,48 @@
+//! What the host that lint runs on offers: kernel, devices and programs.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+/// A Linux version: major and minor.
+pub type Kernel = (u32, u32);
+
+/// A host, seen through its file system.
+#[derive(Debug)]
+pub struct Host {
+    root: PathBuf,
+}
+
+impl Host {
+    /// The host that this process runs on.
+    pub fn local() -> Self {
+        Self::at(Path::new("/"))
+    }
+
+    /// The host whose /proc, /dev and programs are below `root`.
+    pub fn at(root: &Path) -> Self {
+        Self { root: root.to_owned() }
+    }
+
+    fn path(&self, path: impl AsRef<Path>) -> PathBuf {
+        self.root.join(path.as_ref().strip_prefix("/").unwrap_or(path.as_ref()))
+    }
+
+    /// None without /proc.
+    pub(crate) fn kernel(&self) -> Option<Kernel> {
+        let release = fs::read_to_string(self.path("/proc/sys/kernel/osrelease")).ok()?;
+        let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse);
+        Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+    }
+
+    /// Whether a path is known not to exist. One that the caller may not examine is not.
+    pub(crate) fn lacks(&self, path: impl AsRef<Path>) -> bool {
+        self.path(path).try_exists().is_ok_and(|exists| !exists)
+    }
+
+    /// Whether a path is known not to be an executable file.
+    pub(crate) fn lacks_program(&self, path: &str) -> bool {
+        let is_unusable = |file: fs::Metadata| file.is_dir() || file.permissions().mode() & 0o111 == 0;
+        self.lacks(path) || fs::metadata(self.path(path)).is_ok_and(is_unusable)
+    }
+}

@@ -1,0 +1,61 @@
+//! The products that are taken over one by one.
+
+use std::fmt;
+
+use serde::Serialize;
+
+/// A product, by the name that `lockstep links` has for it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Product {
+    /// Mirrors.
+    Drbd,
+    /// GFS2 mounts.
+    Gfs2,
+    /// GlusterFS servers and mounts.
+    Gluster,
+    /// Corosync, cman and Pacemaker.
+    Cluster,
+}
+
+impl Product {
+    /// In the order of the verdicts.
+    pub const ALL: [Self; 4] = [Self::Drbd, Self::Gfs2, Self::Gluster, Self::Cluster];
+
+    /// The product with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|product| product.to_string() == name)
+    }
+
+    /// The product that serves a type of file system.
+    pub(crate) fn of_file_system(kind: &str) -> Option<Self> {
+        match kind.trim_start_matches("fuse.") {
+            "gfs2" => Some(Self::Gfs2),
+            "glusterfs" => Some(Self::Gluster),
+            _ => None,
+        }
+    }
+
+    /// The product that reads a path.
+    pub(crate) fn of_path(path: &str) -> Option<Self> {
+        let owners: [(&[&str], Self); 3] = [
+            (&["/etc/drbd"], Self::Drbd),
+            (&["/etc/gluster", "/var/lib/gluster"], Self::Gluster),
+            (&["/etc/corosync", "/etc/cluster", "/var/lib/pacemaker", "/var/lib/heartbeat"], Self::Cluster),
+        ];
+        let owner =
+            owners.iter().find(|(prefixes, _)| prefixes.iter().any(|prefix| path.starts_with(prefix)));
+        owner.map(|(_, product)| *product)
+    }
+}
+
+impl fmt::Display for Product {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Drbd => "drbd",
+            Self::Gfs2 => "gfs2",
+            Self::Gluster => "gluster",
+            Self::Cluster => "cluster",
+        })
+    }
+}

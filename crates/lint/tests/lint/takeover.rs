@@ -1,0 +1,129 @@
+//! `--takeover`: what stands in the way, and of which product.
+
+use std::os::unix::fs::PermissionsExt;
+
+use lint::{Code, Host, Product, Severity};
+
+use crate::scratch::Scratch;
+
+const MIRROR: &str = "resource r0 {\n device /dev/drbd0; disk /dev/vdb; meta-disk internal;\n \
+    handlers { fence-peer \"/opt/fence r0; echo done\"; }\n \
+    on a { address 10.0.0.1:7788; }\n on b { address 10.0.0.2:7788; }\n}\n";
+
+const CLUSTER: &str = "totem {\n version: 2\n secauth: on\n}\nquorum {\n two_node: 1\n}\nnodelist {\n \
+    node {\n nodeid: 1\n ring0_addr: 10.0.0.1\n }\n node {\n nodeid: 2\n ring0_addr: 10.0.0.2\n }\n}\n";
+
+const RESOURCES: &str = "primitive web systemd:web@site\nprimitive db ocf:heartbeat:pgsql\n\
+    primitive power stonith:fence_ipmilan params pcmk_host_list=\"a b\"\n";
+
+const HOST_FILES: [&str; 7] = [
+    "dev/fuse",
+    "dev/loop-control",
+    "opt/fence",
+    "etc/corosync/authkey",
+    "usr/lib/systemd/system/web@.service",
+    "usr/lib/ocf/resource.d/heartbeat/pgsql",
+    "usr/sbin/fence_ipmilan",
+];
+
+fn site() -> (Scratch, Scratch) {
+    let (mut root, mut host) = (Scratch::empty(), Scratch::empty());
+    root.write("etc/drbd.conf", MIRROR);
+    root.write("etc/corosync/corosync.conf", CLUSTER);
+    root.write("etc/crm.conf", RESOURCES);
+    root.write("etc/fstab", "s1:/v /mnt glusterfs _netdev 0 0\n");
+    host.write("proc/sys/kernel/osrelease", "5.14.0-427.el9.x86_64\n");
+    for file in HOST_FILES {
+        host.write(file, "");
+        std::fs::set_permissions(host.path(file), PermissionsExt::from_mode(0o755)).unwrap();
+    }
+    (root, host)
+}
+
+/// The verdicts that are refusals.
+fn refused(root: &Scratch, host: &Scratch) -> Vec<String> {
+    let report = lint::check_takeover(&root.path(""), &Host::at(&host.path("")));
+    assert_eq!(Vec::from_iter(report.products.iter().map(|verdict| verdict.product)), Product::ALL);
+    report.products.iter().filter(|verdict| !verdict.can_be_taken_over).map(ToString::to_string).collect()
+}
+
+#[test]
+fn each_missing_requirement_refuses_its_products() {
+    let (root, host) = site();
+    assert_eq!(refused(&root, &host), [""; 0]);
+    let expected: [(&[&str], &str); 7] = [
+        (&["drbd", "gluster"], "/dev/fuse"),
+        (&["drbd"], "/dev/loop-control"),
+        (&["drbd"], "/opt/fence, which the fence-peer handler runs"),
+        (&["cluster"], "/etc/corosync/authkey"),
+        (&["cluster"], "systemd:web@site"),
+        (&["cluster"], "ocf:heartbeat:pgsql"),
+        (&["cluster"], "stonith:fence_ipmilan"),
+    ];
+    for (file, (products, reason)) in HOST_FILES.into_iter().zip(expected) {
+        let (root, host) = site();
+        std::fs::remove_file(host.path(file)).unwrap();
+        let report = lint::check_takeover(&root.path(""), &Host::at(&host.path("")));
+        let is_device_or_key = ["dev/", "etc/"].iter().any(|directory| file.starts_with(directory));
+        let code = if is_device_or_key { Code::HostUnfit } else { Code::ProgramMissing };
+        assert!(report.findings.iter().any(|found| (found.code, found.severity) == (code, Severity::Error)));
+        let verdicts = refused(&root, &host);
+        assert_eq!(Vec::from_iter(verdicts.iter().map(|line| line.split(':').next().unwrap())), products);
+        assert!(verdicts.iter().all(|line| line.contains(reason)), "{verdicts:?}");
+    }
+    host.replace("osrelease", "5.14.0", "4.18.0");
+    let verdicts = refused(&root, &host);
+    assert!(verdicts.len() == 3 && verdicts.iter().all(|line| line.contains("Linux 4.18")), "{verdicts:?}");
+}
+
+#[test]
+fn what_is_not_served_is_a_note_and_refuses_a_takeover() {
+    for (file, old, new, product, reason) in [
+        ("drbd.conf", "handlers", "options { quorum majority; } handlers", "drbd", "quorum"),
+        ("drbd.conf", "handlers", "net { rr-conflict retry-connect; } handlers", "drbd", "rr-conflict"),
+        ("corosync.conf", "two_node: 1", "auto_tie_breaker: 1", "cluster", "auto_tie_breaker"),
+        ("corosync.conf", " nodeid: 2\n", "", "cluster", "without nodeid"),
+        ("corosync.conf", "nodelist", "nodes", "cluster", "no nodelist"),
+    ] {
+        let (root, host) = site();
+        root.replace(file, old, new);
+        assert_eq!(
+            root.find(Code::Unsupported).map(|finding| finding.severity),
+            Some(Severity::Note),
+            "{new}"
+        );
+        let [verdict] = &refused(&root, &host)[..] else { panic!("{new}: {:?}", refused(&root, &host)) };
+        assert!(verdict.starts_with(product) && verdict.contains(reason), "{verdict}");
+    }
+}
+
+#[test]
+fn a_file_that_was_not_checked_refuses_its_product() {
+    let (mut root, host) = site();
+    root.replace("drbd.conf", "}\n on b", "\n on b");
+    root.write("var/lib/glusterd/vols/v/info", b"\0");
+    let verdicts = refused(&root, &host);
+    assert_eq!(
+        Vec::from_iter(verdicts.iter().map(|line| line.split(':').next().unwrap())),
+        ["drbd", "gluster"]
+    );
+}
+
+#[test]
+fn the_output_ends_with_one_line_for_each_product() {
+    let mut root = Scratch::empty();
+    root.write("etc/corosync/corosync.conf", CLUSTER.replace("secauth: on", "transport: iba"));
+    let run = |options: &[&str]| {
+        lint::run(options.iter().map(Into::into).chain([root.path("").into()]).collect(), false)
+    };
+    let (status, output) = run(&["--takeover"]);
+    let lines: Vec<_> = output.lines().rev().take(4).collect();
+    assert_eq!((status, lines[3]), (2, "drbd: can be taken over (not configured)"));
+    assert!(
+        lines[0].starts_with("cluster: cannot be taken over: totem.transport: iba is unsupported"),
+        "{output}"
+    );
+    let json: serde_json::Value = serde_json::from_str(&run(&["--takeover", "--json"]).1).unwrap();
+    assert_eq!(json["products"][3]["can_be_taken_over"], false);
+    assert!(run(&[]).0 < 2);
+}
