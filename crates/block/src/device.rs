@@ -64,8 +64,8 @@ pub struct FileDevice {
     direct: Option<File>,
     size_bytes: AtomicU64,
     is_block_device: bool,
-    /// Others write to it, too, and nobody tells the page cache.
-    is_shared: bool,
+    /// Its logical sector size, if other servers write to it too: all transfers then bypass the page cache.
+    shared_sector_bytes: Option<usize>,
 }
 
 /// From so many bytes on a copy costs more than waiting for the disk.
@@ -92,34 +92,32 @@ impl FileDevice {
         }
         let is_block_device = kind == rustix::fs::FileType::BlockDevice;
         let direct = if is_block_device { past_the_cache(&file) } else { None };
-        let device = Self { file, direct, size_bytes: AtomicU64::new(0), is_block_device, is_shared: false };
+        let device =
+            Self { file, direct, size_bytes: AtomicU64::new(0), is_block_device, shared_sector_bytes: None };
         device.measure()?;
         Ok(device)
     }
 
-    /// The same past the page cache: for a disk that other servers write to.
+    /// The same past the page cache, for a disk that other servers write to. A write touches only the logical sectors
+    /// that it covers; a sector that it covers in part is read and written back, so the caller must own all of that sector.
     ///
     /// # Errors
     /// Where that is not possible.
     pub fn shared(self) -> io::Result<Self> {
-        if self.direct.is_none() {
-            return Err(io::Error::new(io::ErrorKind::Unsupported, "it cannot be used past the page cache"));
+        let sector_bytes: Option<u64> = self.topology()?.map(|topology| topology.logical_sector_bytes);
+        match sector_bytes.filter(|bytes| *bytes > 0 && self.direct.is_some()) {
+            Some(bytes) => Ok(Self { shared_sector_bytes: Some(bytes as usize), ..self }),
+            None => Err(io::Error::new(io::ErrorKind::Unsupported, "it cannot be used past the page cache")),
         }
-        Ok(Self { is_shared: true, ..self })
     }
 
-    /// Whole blocks around some bytes: what they are in, and where these bytes are there.
-    fn around(&self, offset: u64, len: usize) -> io::Result<(Buffer, u64, usize)> {
-        let within = (offset % ALIGNMENT_BYTES as u64) as usize;
-        let start = offset - within as u64;
-        let wanted = (within + len).next_multiple_of(ALIGNMENT_BYTES);
-        // The last one may be a part of a block.
-        let until_end = |size_bytes: u64| wanted.min(size_bytes.saturating_sub(start) as usize);
-        let all = match until_end(self.size_bytes()) {
-            all if within + len > all => until_end(self.measure()?),
-            all => all,
-        };
-        if within + len > all {
+    /// An aligned buffer for the sectors that hold these bytes, its offset on the disk, and where the bytes are in it.
+    fn around(&self, offset: u64, len: usize, sector_bytes: usize) -> io::Result<(Buffer, u64, usize)> {
+        let within = (offset % sector_bytes as u64) as usize;
+        let start: u64 = offset - within as u64;
+        let all: usize = (within + len).next_multiple_of(sector_bytes);
+        let end: u64 = start.saturating_add(all as u64);
+        if end > self.size_bytes() && end > self.measure()? {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         Ok((Buffer::new(all), start, within))
@@ -194,24 +192,23 @@ impl Device for FileDevice {
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
-        if let Some(direct) = self.direct.as_ref().filter(|_| self.is_shared) {
-            let (mut blocks, start, within) = self.around(offset, into.len())?;
-            direct.read_exact_at(&mut blocks, start)?;
-            into.copy_from_slice(&blocks[within..within + into.len()]);
+        if let Some((direct, sector_bytes)) = self.direct.as_ref().zip(self.shared_sector_bytes) {
+            let (mut sectors, start, within) = self.around(offset, into.len(), sector_bytes)?;
+            direct.read_exact_at(&mut sectors, start)?;
+            into.copy_from_slice(&sectors[within..within + into.len()]);
             return Ok(());
         }
         self.way(into, offset).read_exact_at(into, offset)
     }
 
     fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()> {
-        if let Some(direct) = self.direct.as_ref().filter(|_| self.is_shared) {
-            let (mut blocks, start, within) = self.around(offset, from.len())?;
-            if blocks.len() != from.len() {
-                // Whoever writes a part of a block is the only one who writes there.
-                direct.read_exact_at(&mut blocks, start)?;
+        if let Some((direct, sector_bytes)) = self.direct.as_ref().zip(self.shared_sector_bytes) {
+            let (mut sectors, start, within) = self.around(offset, from.len(), sector_bytes)?;
+            if sectors.len() != from.len() {
+                direct.read_exact_at(&mut sectors, start)?;
             }
-            blocks[within..within + from.len()].copy_from_slice(from);
-            return direct.write_all_at(&blocks, start);
+            sectors[within..within + from.len()].copy_from_slice(from);
+            return direct.write_all_at(&sectors, start);
         }
         self.way(from, offset).write_all_at(from, offset)
     }
@@ -229,6 +226,9 @@ impl Device for FileDevice {
     }
 
     fn will_read(&self, offset: u64, len: u64) {
+        if self.shared_sector_bytes.is_some() {
+            return;
+        }
         // Only a hint.
         let _ = rustix::fs::fadvise(&self.file, offset, std::num::NonZeroU64::new(len), Advice::WillNeed);
     }

@@ -39,7 +39,7 @@ pub use gfs2_format::group_plan::Stripe;
 pub use gfs2_format::quota::QuotaId;
 pub use grow::Growth;
 pub use inode::{Attributes, Changes, NewInode, Renaming};
-pub use open::{OpenError, Options, lock_table};
+pub use open::{OpenError, Options, check_sector_size, lock_table};
 pub use operations::Totals;
 pub use quota::{QuotaMode, QuotaUse, beyond_limits};
 pub use redo::{Redo, for_request};

@@ -83,6 +83,17 @@ pub enum OpenError {
     /// What needs one node at a time.
     #[error("`{0}` is not possible where several nodes have it mounted")]
     Alone(&'static str),
+    /// A write of one block would also rewrite its neighbours, which other nodes may have locked.
+    #[error(
+        "its block size ({block_bytes}) is smaller than the device's logical sector size ({sector_bytes}), which is unsupported \
+         where several nodes mount it: make it anew with `mkfs.gfs2 -b {sector_bytes}`, or copy it to a device with smaller sectors"
+    )]
+    BlockSize {
+        /// Of the file system.
+        block_bytes: u64,
+        /// Of the device.
+        sector_bytes: u64,
+    },
     /// Nobody else can have it mounted then.
     #[error("another node has it mounted with lock_nolock, for itself alone")]
     Exclusive,
@@ -163,6 +174,15 @@ impl Transaction<'_> {
 pub fn lock_table(device: &dyn Device) -> Result<Option<String>, OpenError> {
     let superblock = read_superblock(device)?;
     Ok((superblock.lock_proto() != "lock_nolock").then(|| superblock.lock_table()))
+}
+
+/// Checks that a node can write one block alone on a device with this logical sector size (`init_sb`).
+///
+/// # Errors
+/// If it cannot, or there is no GFS2.
+pub fn check_sector_size(device: &dyn Device, sector_bytes: u64) -> Result<(), OpenError> {
+    let block_bytes = read_superblock(device)?.block().bytes() as u64;
+    if block_bytes < sector_bytes { Err(OpenError::BlockSize { block_bytes, sector_bytes }) } else { Ok(()) }
 }
 
 fn read_superblock(device: &dyn Device) -> Result<Superblock, OpenError> {

@@ -141,6 +141,12 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
     if session.is_none() {
         device.empty_cache().map_err(system("empty the kernel's cache of it"))?;
     }
+    // A mirror's device has the sector size of its NBD export, so this covers both ways to the disk.
+    if shared.is_some()
+        && let Some(topology) = device.topology().map_err(system("open"))?
+    {
+        gfs2_fs::check_sector_size(&device, topology.logical_sector_bytes)?;
+    }
     if let Some(table) = table.filter(|_| request.options.is_alone) {
         let excluded = Cluster::exclude_others(&table);
         // A successor goes on with what is mounted, whoever has come meanwhile.

@@ -131,3 +131,55 @@ fn three_servers_share_a_file_system_and_survive_one() {
     let said = lab.refused("b", &format!("timeout 1 {mount}"), 124);
     assert!(said.contains("waiting until the cluster has a majority"), "{said}");
 }
+
+#[test]
+fn small_blocks_are_shared_unless_a_sector_holds_several() {
+    if !can_run("small_blocks_are_shared_unless_a_sector_holds_several") {
+        return;
+    }
+    let file = tempfile::NamedTempFile::new().expect("there is room for a disk");
+    file.as_file().set_len(150 << 20).expect("there is room for a disk");
+    let lab = TestLab::pair("small-blocks");
+    lab.boot("c", &["net"]);
+    let disk = Disk::new(&lab, file.path());
+    let mount = "mount -t gfs2 -o noatime /dev/shared /clustered";
+    lab.inside("a", "mkfs.gfs2 -O -b 512 -J 8 -j 2 -p lock_dlm -t lab:g /dev/shared");
+    let set_sector = |bytes: &str| {
+        let status = Command::new("losetup").args(["--sector-size", bytes, &disk.0[0]]).status();
+        assert!(status.expect("losetup runs").success());
+    };
+    set_sector("4096");
+    let said = lab.refused("a", mount, 32);
+    assert!(
+        said.contains("block size (512) is smaller than the device's logical sector size (4096)"),
+        "{said}"
+    );
+    set_sector("512");
+
+    cluster::start(&lab, &NODES, None);
+    lab.within(PATIENCE, "a", "crm configure primitive dlm ocf:pacemaker:controld");
+    lab.inside("a", "crm -w configure clone dlms dlm");
+    for server in ["a", "b"] {
+        lab.within(PATIENCE, server, mount);
+    }
+    // Files that are made in turn are neighbours on the disk.
+    lab.inside(
+        "a",
+        "cd /clustered; for f in a.1 b.1 a.2 b.2 a.3 b.3; do head -c 512 /dev/zero > $f; sync $f; done",
+    );
+    let rewrite = "cd /clustered; for i in $(seq 15); do for f in $(hostname).?; do \
+        printf %512d $i | dd of=$f bs=512 iflag=fullblock oflag=direct conv=notrunc,fsync status=none || exit 1; done; \
+        for f in $(hostname).?; do [ $(dd if=$f bs=512 iflag=direct status=none) = $i ] || exit 2; done; done";
+    std::thread::scope(|scope| {
+        for server in ["a", "b"] {
+            let lab = &lab;
+            scope.spawn(move || lab.inside_within(PATIENCE * 2, server, rewrite));
+        }
+    });
+    for server in ["a", "b"] {
+        assert_eq!(lab.inside(server, "echo $(cat /clustered/?.?)"), "15 15 15 15 15 15\n");
+        lab.inside(server, "umount /clustered");
+    }
+    lab.within(PATIENCE, "a", "dlm_tool ls && ! dlm_tool ls g");
+    lab.inside("a", "fsck.gfs2 -n /dev/shared");
+}

@@ -1,0 +1,78 @@
+//! A disk that two servers write to, each through a block device of its own.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use block::{Device, FileDevice};
+
+const DISK_BYTES: u64 = 1 << 20;
+
+/// A loop device, detached when dropped.
+struct Loop(PathBuf);
+
+impl Loop {
+    fn attach(file: &Path, sector_bytes: usize) -> Self {
+        let mut losetup = Command::new("losetup");
+        losetup.args(["--find", "--show", "--sector-size", &sector_bytes.to_string()]).arg(file);
+        let output = losetup.output().expect("losetup runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Self(String::from_utf8_lossy(&output.stdout).trim().into())
+    }
+
+    fn open(&self) -> FileDevice {
+        FileDevice::open(&self.0, true).and_then(FileDevice::shared).expect("a shared disk")
+    }
+}
+
+impl Drop for Loop {
+    fn drop(&mut self) {
+        let _ = Command::new("losetup").arg("--detach").arg(&self.0).status();
+    }
+}
+
+fn disk(test: &str) -> Option<tempfile::NamedTempFile> {
+    if std::fs::File::options().write(true).open("/dev/loop-control").is_err() {
+        eprintln!("skip {test}: no access to /dev/loop-control");
+        return None;
+    }
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    file.as_file().set_len(DISK_BYTES).expect("room");
+    Some(file)
+}
+
+/// Sectors written so far, in units of 512 bytes.
+fn written(device: &Loop) -> usize {
+    let stat = Path::new("/sys/block").join(device.0.file_name().expect("a name")).join("stat");
+    let stat = std::fs::read_to_string(stat).expect("statistics");
+    stat.split_whitespace().nth(6).and_then(|count| count.parse().ok()).expect("a count")
+}
+
+#[test]
+fn a_write_touches_only_its_own_sectors() {
+    let Some(file) = disk("a_write_touches_only_its_own_sectors") else { return };
+    for sector in [512, 1024, 2048, 4096] {
+        let (one, other) = (Loop::attach(file.path(), sector), Loop::attach(file.path(), sector));
+        let (writer, reader) = (one.open(), other.open());
+        let mut expected = vec![0; 8 * sector];
+        reader.write_at(&expected, 0).expect("written");
+        // Offset, length, and the sectors that they touch.
+        let writes = [
+            (sector, sector, 1),
+            (2 * sector + 232, 24, 1),
+            (4 * sector - 1, 2, 2),
+            (5 * sector, sector + 1, 2),
+        ];
+        for (byte, (offset, len, sectors)) in (1..).zip(writes) {
+            let (before, bytes) = (written(&one), vec![byte; len + 1]);
+            // Not aligned in memory either.
+            writer.write_at(&bytes[1..], offset as u64).expect("written");
+            assert_eq!((written(&one) - before) * 512, sectors * sector, "{len} bytes at {offset}");
+            expected[offset..offset + len].fill(byte);
+            let mut found = vec![0; expected.len() - 3];
+            reader.read_at(&mut found, 3).expect("read");
+            assert!(found == expected[3..], "the other server, after {len} bytes at {offset}");
+        }
+        writer.write_at(&[7], DISK_BYTES - 1).expect("the last byte");
+        writer.write_at(&[7, 7], DISK_BYTES - 1).expect_err("beyond the end");
+    }
+}
