@@ -81,6 +81,15 @@ fn greatest<K: Ord>(copies: &Copies<'_>, key: impl Fn(&Seen) -> K) -> Members {
     copies.iter().filter(|(_, copy)| Some(key(copy)) == most).map(|(place, _)| *place).collect()
 }
 
+/// Whether a copy is the empty file that a healer has made on a new brick. One that a program has emptied blames the
+/// bricks that have missed that.
+fn is_placeholder(seen: &[Seen], place: usize) -> bool {
+    let mut others = (0..seen.len()).filter(|other| *other != place);
+    seen[place].attributes.size == 0
+        && seen.iter().any(|other| other.attributes.size > 0)
+        && others.all(|other| !seen[place].blames(other, Counter::Data))
+}
+
 fn only(members: Members) -> Option<usize> {
     members.iter().next().filter(|_| members.len() == 1)
 }
@@ -178,7 +187,9 @@ impl Replicate {
             if counter == Counter::Metadata && is_by_contents {
                 return Err(Unresolved::Metadata);
             }
-            let source = self.choose_copy(&seen.iter().enumerate().collect::<Vec<_>>(), resolution)?;
+            let mut copies: Vec<(usize, &Seen)> = seen.iter().enumerate().collect();
+            copies.retain(|(place, _)| counter != Counter::Data || !is_placeholder(&seen, *place));
+            let source = self.choose_copy(&copies, resolution)?;
             // In this order there is no moment at which another brick could pass for the source.
             self.blame_sinks(job, &mut seen, counter, self.all().minus(Members::one(source))).await?;
             for (member, seen) in seen.iter().enumerate() {
