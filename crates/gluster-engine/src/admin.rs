@@ -174,6 +174,15 @@ pub enum Request {
         /// Also if it is marked as a brick already.
         force: bool,
     },
+    /// `volume sync`.
+    Sync {
+        /// From which server.
+        host: String,
+        /// None: all.
+        volume: Option<String>,
+    },
+    /// `--accept-data-loss`: the request may take the only current copy of a file out of its volume.
+    AcceptingLoss(Box<Self>),
     /// `volume heal … enable` and `disable`.
     SetHealing {
         /// Which.

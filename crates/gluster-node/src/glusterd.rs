@@ -16,7 +16,9 @@ mod orders;
 mod peers;
 mod processes;
 mod rebalancing;
+mod rejoining;
 mod replacing;
+mod replicas;
 mod report;
 mod roles;
 mod server;
@@ -214,6 +216,9 @@ fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
             .with_context(|| path.display().to_string())?;
     }
     tracing::info!("server {id} listens at {address}");
+
+    let applicant = Arc::clone(&glusterd);
+    std::thread::Builder::new().name("rejoining".into()).spawn(move || rejoining::run(&applicant))?;
 
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let (stopper, stopped) = (control.stopper(), Arc::clone(&server));

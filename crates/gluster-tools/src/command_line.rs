@@ -18,6 +18,7 @@ enum Action {
     Mode,
     Xml,
     Force,
+    AcceptLoss,
     Timeout,
     Socket,
     Help,
@@ -31,6 +32,11 @@ const OPTIONS: &[Keyword<Action>] = &[
     Keyword::new("mode=script|interactive", "With `script`, do not ask for confirmation", Action::Mode),
     Keyword::new("xml", "Print XML", Action::Xml),
     Keyword::new("wignore", "Accept new bricks as if `force` were given", Action::Force),
+    Keyword::new(
+        "accept-data-loss",
+        "Change bricks even if the only current copy of a file is lost",
+        Action::AcceptLoss,
+    ),
     Keyword::new("timeout=SECONDS", "How long to wait for glusterd (default 120)", Action::Timeout),
     Keyword::new("glusterd-sock=PATH", "The socket of glusterd", Action::Socket),
     Keyword::new("print-logdir", "Print the log directory", Action::Print("/var/log/glusterfs")),
@@ -78,6 +84,8 @@ pub struct Options {
     pub is_xml: bool,
     /// `--wignore`: new bricks are taken also where it is unwise.
     pub is_forced: bool,
+    /// `--accept-data-loss`.
+    pub accepts_loss: bool,
     /// `--glusterd-sock`.
     pub socket: PathBuf,
     /// `--timeout`.
@@ -94,6 +102,7 @@ impl Options {
             is_script: false,
             is_xml: false,
             is_forced: false,
+            accepts_loss: false,
             socket: gluster_format::management::GLUSTERD_SOCKET.into(),
             timeout: TIMEOUT,
         };
@@ -113,6 +122,7 @@ impl Options {
                 }
                 Some(Action::Xml) => options.is_xml = true,
                 Some(Action::Force) => options.is_forced = true,
+                Some(Action::AcceptLoss) if value.is_empty() => options.accepts_loss = true,
                 Some(Action::Mode) if matches!(value, "script" | "interactive") => {
                     options.is_script = value == "script"
                 }
@@ -127,7 +137,7 @@ impl Options {
                     let text = "--remote-host: glusterd takes commands on its own server only";
                     return Err(Failure::Refused(text.into()));
                 }
-                Some(Action::Mode) | None => {
+                Some(Action::Mode | Action::AcceptLoss) | None => {
                     return Err(unrecognized(&format!("unrecognized option --{option}"), OPTION_UNKNOWN));
                 }
             }

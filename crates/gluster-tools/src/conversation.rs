@@ -64,6 +64,9 @@ impl Gluster {
         };
         let mut client = Client::connect(&path, Duration::from_secs(5)).map_err(failed)?;
         let _ = client.set_answer_timeout(Some(self.options.timeout));
+        if self.options.accepts_loss {
+            return client.call(&Request::AcceptingLoss(Box::new(request.clone()))).map_err(failed);
+        }
         client.call(request).map_err(failed)
     }
 

@@ -71,6 +71,10 @@ pub const VOLUME: &[(&str, &str)] = &[
     ),
     ("volume stop <VOLNAME> [force]", "stop a volume"),
     (
+        "volume sync <HOSTNAME> [all|<VOLNAME>]",
+        "fetch the configuration from a peer, as after a reinstallation",
+    ),
+    (
         "volume top <VOLNAME> {open|read|write|opendir|readdir|clear} [nfs|brick <brick>] [list-cnt <value>] | \
          {read-perf|write-perf} [bs <size> count <count>] [brick <brick>] [list-cnt <value>]",
         "list the busiest files",
@@ -115,7 +119,6 @@ const MISSING: &[(&str, &str)] = &[
     ("volume geo-replication", "a volume is not copied to another one"),
     ("volume barrier", "bricks do not hold back calls for snapshots"),
     ("volume clear-locks", "a lock goes with the client that holds it"),
-    ("volume sync", "the servers of a pool know the same by themselves"),
     ("snapshot", "volumes have no snapshots"),
     ("nfs-ganesha", "volumes are not exported by NFS"),
 ];

@@ -46,6 +46,8 @@ pub fn command(gluster: &Gluster, verb: &str, rest: &[&str]) -> Result<String, F
         ("rebalance", [name, rest @ ..]) => rebalancing::rebalance(gluster, name, rest),
         ("replace-brick", [name, old, new, rest @ ..]) => replace_brick(gluster, name, old, new, rest),
         ("reset-brick", [name, old, rest @ ..]) => reset_brick(gluster, name, old, rest),
+        ("sync", [host] | [host, "all"]) => sync(gluster, host, None),
+        ("sync", [host, name]) => sync(gluster, host, Some(name)),
         _ => Err(misused()),
     }
 }
@@ -226,6 +228,20 @@ fn add_brick(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Fa
         refused: None,
     };
     tell(gluster, &request, &words)
+}
+
+fn sync(gluster: &Gluster, host: &str, name: Option<&str>) -> Result<String, Failure> {
+    gluster.confirm(
+        "Sync volume may make data inaccessible while the sync is in progress. Do you want to continue?",
+    )?;
+    let words = Words {
+        command: "volume sync",
+        done: "volume sync: success\n",
+        element: Some("volSync"),
+        output: "volume sync: success",
+        refused: None,
+    };
+    tell(gluster, &Request::Sync { host: host.to_owned(), volume: name.map(str::to_owned) }, &words)
 }
 
 /// `replace-brick` and `reset-brick` answer alike.

@@ -108,6 +108,7 @@ impl Glusterd {
             secret: self.secret(),
             likeness: Some(likeness(&self.pool())),
             is_question,
+            roster: None,
         };
         let mut last = std::io::Error::new(std::io::ErrorKind::NotFound, "its name leads nowhere");
         for address in peer.names.iter().flat_map(|name| names::addresses(name)) {
@@ -207,6 +208,7 @@ impl Glusterd {
                 "{missed} files wait to be healed from {brick}: wait until 'gluster volume heal {name} info' has none, or use 'force'"
             ));
         }
+        self.check_blank(volume, brick).map_err(|error| Refusal(format!("{brick}: {error:#}")))?;
         let port = self.processes.brick(name, brick).map(|running| running.port);
         self.processes.stop_brick(name, brick);
         let started = self.start_brick(volume, brick, maker, port);

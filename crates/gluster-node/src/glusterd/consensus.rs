@@ -7,6 +7,7 @@
 mod agreement;
 mod kept;
 mod ready;
+mod recovery;
 #[cfg(test)]
 mod restarts;
 
@@ -19,12 +20,13 @@ use std::time::{Duration, Instant};
 use gluster_engine::Refusal;
 use gluster_engine::pool::{Change, Pool};
 use protobuf::Message as _;
-use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, Message};
+use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, Message, MessageType};
 use raft::{Config, RawNode, SnapshotStatus, StateRole};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use kept::{Kept, write_whole};
+pub use recovery::LogCopy;
 
 /// One tick of Raft's clock.
 const TICK: Duration = Duration::from_millis(200);
@@ -78,6 +80,8 @@ enum Event {
     Sent(u64, bool, bool),
     /// Another log replaces this one.
     Become(Box<Kept>, SyncSender<()>),
+    /// A copy of the log is wanted.
+    Copy(SyncSender<LogCopy>),
     End,
 }
 
@@ -165,6 +169,13 @@ impl Consensus {
         let (reply, done) = sync_channel(1);
         let _ = self.events.send(Event::Become(Box::new(kept), reply));
         let _ = done.recv();
+    }
+
+    /// This server's log; none while it is no member.
+    pub fn copy(&self) -> Option<LogCopy> {
+        let (reply, copy) = sync_channel(1);
+        let _ = self.events.send(Event::Copy(reply));
+        copy.recv().ok()
     }
 
     /// Whether somebody leads, as far as this server knows.
@@ -261,6 +272,10 @@ impl Member {
                 self.waiting.insert(id, Waiting { change, since: now, asked: now, reply });
                 self.ask(id, now);
             }
+            // The leader remembers a log that this server has lost. The library would panic.
+            Event::Message(message)
+                if message.get_msg_type() == MessageType::MsgHeartbeat
+                    && message.commit > self.node.raft.raft_log.last_index() => {}
             Event::Message(message) => {
                 let from = message.from;
                 if let Err(error) = self.node.step(*message) {
@@ -287,7 +302,10 @@ impl Member {
                 self.tell(Vec::new());
                 let _ = reply.send(());
             }
-            Event::End => {}
+            Event::Copy(reply) if self.node.store().is_member() => {
+                let _ = reply.send(self.copy());
+            }
+            Event::Copy(_) | Event::End => {}
         }
     }
 

@@ -106,6 +106,26 @@ pub fn forget(path: &str, volume_id: Uuid) {
     }
 }
 
+/// Whether a directory has the id of this volume.
+pub fn is_marked(path: &str, volume_id: Uuid) -> bool {
+    volume_id_of(path) == Ok(volume_id)
+}
+
+/// Refuses a brick's directory that has no volume id, unless `force` gives it one: it may be the mount point of a missing disk.
+///
+/// # Errors
+/// If it has none afterwards.
+pub fn require_mark(path: &str, volume_id: Uuid, force: bool) -> anyhow::Result<()> {
+    if volume_id_of(path) == Err(Errno::NODATA) {
+        anyhow::ensure!(
+            force,
+            "it has no {VOLUME_ID}. Mount its disk, or use 'gluster volume reset-brick' if the disk is new"
+        );
+        rustix::fs::lsetxattr(path, VOLUME_ID, volume_id.as_bytes(), XattrFlags::empty())?;
+    }
+    Ok(())
+}
+
 fn volume_id_of(path: &str) -> Result<Uuid, Errno> {
     let mut value = [0; 16];
     match rustix::fs::lgetxattr(path, VOLUME_ID, &mut value)? {

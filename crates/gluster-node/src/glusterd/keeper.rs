@@ -12,6 +12,7 @@ use gluster_engine::pool::{Brick, Change, Pool, State, Volume};
 use gluster_engine::store::{self, BrickFacts};
 
 use super::consensus::{News, write_whole};
+use super::newcomers::Blanks;
 use super::processes::Processes;
 use super::server::Glusterd;
 use super::{disks, settings};
@@ -19,7 +20,8 @@ use super::{disks, settings};
 /// Follows the configuration until the other end is gone.
 pub fn follow(glusterd: &Glusterd, news: &Receiver<News>) {
     let mut before = Arc::new(Pool::default());
-    while let Ok(News { pool, because, is_agreed }) = news.recv() {
+    let mut blanks = Blanks::default();
+    while let Some(News { pool, because, is_agreed }) = blanks.retry_until(glusterd, news) {
         glusterd
             .links
             .retain(|number| pool.peers.iter().any(|peer| super::consensus::number(peer.id) == number));
@@ -34,7 +36,7 @@ pub fn follow(glusterd: &Glusterd, news: &Receiver<News>) {
             let is_asked = because.is_empty() || because.iter().any(|change| starts(change, &volume.name));
             let old = before.volumes.iter().find(|old| old.id == volume.id);
             match old.map_or(Ok(()), |old| glusterd.introduce(old, volume, &because)) {
-                Ok(()) if is_asked => glusterd.start_bricks(volume),
+                Ok(()) if is_asked => blanks.start_bricks(glusterd, old, volume, &because),
                 Ok(()) => {}
                 Err(error) => tracing::error!("volume {}: not served: {error:#}", volume.name),
             }
@@ -95,17 +97,6 @@ impl Glusterd {
         }
         if new.is_none() {
             let _ = std::fs::remove_dir_all(self.settings.volume(&old.name));
-        }
-    }
-
-    fn start_bricks(&self, volume: &Volume) {
-        for brick in self.own_bricks(volume) {
-            if self.processes.brick(&volume.name, brick).is_some() {
-                continue;
-            }
-            if let Err(error) = self.start_brick(volume, brick, Maker::Lockstep, None) {
-                tracing::error!("brick {brick} cannot be started: {error}");
-            }
         }
     }
 

@@ -25,7 +25,10 @@ impl Glusterd {
         let known = || Some(format!("Host {host} port {} already in peer list", self.settings.port));
         let local = || Some("Probe on localhost not needed".to_owned());
         if let Some(peer) = pool.peer_named(host) {
-            return Ok(if peer.id == self.id { local() } else { known() });
+            if peer.id == self.id {
+                return Ok(local());
+            }
+            return Ok(if self.apply_at(host)? || self.bring_back(peer)? { None } else { known() });
         }
         let addresses = names::addresses(host);
         if addresses.iter().any(|address| self.settings.is_own(*address)) {
@@ -35,7 +38,7 @@ impl Glusterd {
             return Refusal::new("Probe returned with Transport endpoint is not connected");
         };
         let invitation =
-            Invitation { from: self.id, secret: self.secret(), likeness: None, is_question: false };
+            Invitation { roster: Some(self.roster(None)), ..Invitation::new(self.id, self.secret()) };
         let welcome = peers::join(self.route(*address), &invitation).map_err(|error| {
             tracing::info!("{host} does not answer a probe: {error}");
             Refusal(match error.kind() {
@@ -47,6 +50,8 @@ impl Glusterd {
         })?;
         match welcome {
             Welcome::Yourself => Ok(local()),
+            Welcome::Refused(refusal) => Err(refusal),
+            Welcome::Taken if self.apply_at(host)? => Ok(None),
             Welcome::Taken => Refusal::new(format!(
                 "{host} is either already part of another cluster or having volumes configured"
             )),
@@ -81,20 +86,31 @@ impl Glusterd {
         if invitation.from == self.id {
             return Welcome::Yourself;
         }
+        let _alone = self.joining.lock().unwrap_or_else(PoisonError::into_inner);
         let pool = self.pool();
         let is_same = self.secret() == invitation.secret;
-        if is_same && self.consensus().has_leader() {
+        let roster = invitation.roster.as_ref().filter(|roster| roster.members.contains(&self.id));
+        let is_voter: bool = roster.is_some_and(|roster| roster.voters.contains(&self.id));
+        if is_same && (self.consensus().has_leader() || is_voter && self.consensus().is_member()) {
             return Welcome::Member { id: self.id };
         }
         let is_free = pool.peers.len() == 1 && pool.volumes.is_empty();
         // Both have the same store of upstream's, which names the other one.
         let inviter = pool.peer(invitation.from).filter(|_| !self.consensus().is_member());
         let is_adopted = inviter.is_some() && invitation.likeness == Some(likeness(&pool));
-        if !is_same && !is_free && !is_adopted {
+        let is_returning: bool = roster.is_some_and(|roster| match &roster.token {
+            Some(token) => *token == self.secret().token() && self.may_rejoin(),
+            None => pool.volumes.is_empty() && !self.consensus().is_member(),
+        });
+        if !is_same && !is_free && !is_adopted && !is_returning {
             return Welcome::Taken;
         }
         if let Some(address) = from {
             self.has_seen(number(invitation.from), address.to_canonical());
+        }
+        if let Some(address) = from.filter(|_| is_voter && !invitation.is_question) {
+            let recovered = self.recover(&invitation.secret, address.to_canonical());
+            return recovered.map_or_else(Welcome::Refused, |()| Welcome::Member { id: self.id });
         }
         if !invitation.is_question {
             tracing::info!("joins the pool of {}", invitation.from);

@@ -10,12 +10,13 @@ use uuid::Uuid;
 
 use super::brick_ops;
 use super::peers::{Question, Reply};
+use super::replicas::Loss;
 use super::server::Glusterd;
 use super::signals::BrickSignal;
 use super::{disks, folders, names, volfiles};
 
 /// How long `volume start` and `volume stop` wait for the bricks.
-const PATIENCE: Duration = Duration::from_secs(20);
+pub const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Between two looks at them.
 const POLL: Duration = Duration::from_millis(50);
@@ -42,17 +43,19 @@ impl Glusterd {
         if super::roles::required(&request) > control::Role::View {
             tracing::info!("{request:?}");
         }
-        let outcome = self.carry_out(request);
+        let outcome = self.carry_out(request, Loss::Refused);
         outcome.unwrap_or_else(|refusal| {
             tracing::info!("refused: {refusal}");
             Answer::Refused(refusal)
         })
     }
 
-    fn carry_out(&self, request: Request) -> Result<Answer, Refusal> {
+    fn carry_out(&self, request: Request, loss: Loss) -> Result<Answer, Refusal> {
         let pool = self.pool();
         self.check_no_mover(&pool, &request)?;
         match request {
+            Request::AcceptingLoss(request) => return self.carry_out(*request, Loss::Accepted),
+            Request::Sync { host, volume } => self.sync(&host, volume.as_deref())?,
             Request::Probe { host } => return self.probe(&host).map(|remark| Answer::Done { remark }),
             Request::Detach { host, force } => self.detach(&host, force)?,
             Request::Adopt { force } => return self.adopt(force).map(|remark| Answer::Done { remark }),
@@ -111,12 +114,17 @@ impl Glusterd {
             }
             Request::Statedump { volume } => self.signal(&pool, &volume, None, BrickSignal::Statedump)?,
             Request::AddBricks { volume, replicas, has_arbiter, bricks, force } => {
-                let volume_id = pool.volume(&volume)?.id;
+                let before: &Volume = pool.volume(&volume)?;
                 let bricks = self.resolve(&pool, &bricks)?;
                 let name = volume.clone();
                 let change =
                     Change::AddBricks { volume, replicas, has_arbiter, bricks: bricks.clone(), force };
-                self.propose_with_folders(&pool, change, &bricks, volume_id, force)?;
+                if replicas.is_some_and(|replicas| replicas > before.replicas) {
+                    Pool::clone(&pool).apply(&change)?;
+                    self.check_unused(before, &bricks, loss)?;
+                    self.check_sources(before, loss)?;
+                }
+                self.propose_with_folders(&pool, change, &bricks, before.id, force)?;
                 self.wait_for_new(&name, &bricks);
             }
             Request::Heal { volume, is_full } => self.heal(&pool, &volume, is_full)?,
@@ -124,17 +132,17 @@ impl Glusterd {
                 self.propose(&pool, Change::SetHealing { volume, what, is_on })?;
             }
             Request::RemoveBricks { volume, bricks, replicas, step } => {
-                return self.remove_bricks(&pool, &volume, &bricks, replicas, step);
+                return self.remove_bricks(&pool, &volume, &bricks, replicas, step, loss);
             }
             Request::StartRebalance { volume, mode } => return self.start_rebalance(&pool, &volume, mode),
             Request::RebalanceStatus { volume, stops } => {
                 return self.rebalance_status(&pool, &volume, stops);
             }
             Request::Task { volume } => return self.task_report(&volume).map(Answer::Task),
-            Request::ReplaceBrick { volume, old, new } => self.replace(&pool, volume, &old, new)?,
-            Request::ResetBrick { volume, brick } => self.reset_brick(&pool, &volume, &brick)?,
+            Request::ReplaceBrick { volume, old, new } => self.replace(&pool, volume, &old, new, loss)?,
+            Request::ResetBrick { volume, brick } => self.reset_brick(&pool, &volume, &brick, loss)?,
             Request::CommitBrick { volume, old, new, force } => {
-                self.commit_brick(&pool, volume, &old, new, force)?;
+                self.commit_brick(&pool, volume, &old, new, force, loss)?;
             }
         }
         Ok(Answer::Done { remark: None })
@@ -147,7 +155,7 @@ impl Glusterd {
     }
 
     /// Changes the configuration. When that is done, this server's files say so, and its clients know.
-    fn commit(&self, change: Change) -> Result<(), Refusal> {
+    pub(super) fn commit(&self, change: Change) -> Result<(), Refusal> {
         self.consensus().propose(change)?;
         self.progress.wait(PATIENCE);
         Ok(())
@@ -221,6 +229,18 @@ impl Glusterd {
     ) -> Result<(), Refusal> {
         pool.clone().apply(&change)?;
         let step = if matches!(change, Change::Create(_)) { Step::Staging } else { Step::PreValidation };
+        self.with_folders(bricks, volume_id, force, step, || self.commit(change))
+    }
+
+    /// The same around any `commit`.
+    pub(super) fn with_folders(
+        &self,
+        bricks: &[NewBrick],
+        volume_id: Uuid,
+        force: bool,
+        step: Step,
+        commit: impl FnOnce() -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
         let mut prepared = 0;
         let outcome = bricks.iter().try_for_each(|brick| {
             let (path, host) = (brick.path.clone(), brick.host.clone());
@@ -229,7 +249,7 @@ impl Glusterd {
             prepared += 1;
             Ok(())
         });
-        let outcome = outcome.and_then(|()| self.commit(change));
+        let outcome = outcome.and_then(|()| commit());
         if outcome.is_err() {
             for brick in &bricks[..prepared] {
                 let _ = self.ask(brick.server, Question::ForgetBrick { path: brick.path.clone(), volume_id });
@@ -407,6 +427,15 @@ impl Glusterd {
                 .volume(&volume)
                 .map_or_else(Reply::Refused, |volume| Reply::NodeState(self.node_state(volume))),
             Question::CheckDrained { volume, path } => done(self.check_drained(&volume, &path)),
+            Question::InspectBrick { volume, volume_id, brick, set } => {
+                self.inspect_own(&volume, volume_id, &brick, &set)
+            }
+            Question::FenceBrick { volume, path } => done(self.set_fence(&volume, &path, true)),
+            Question::ResumeBrick { volume, path } => done(self.set_fence(&volume, &path, false)),
+            Question::Log => self
+                .consensus()
+                .copy()
+                .map_or_else(|| Reply::Refused(Refusal("it has no log".into())), Reply::Log),
             Question::StopBrick { volume, path } => {
                 let pool = self.pool();
                 let known = pool.volume(&volume).ok().and_then(|volume| {

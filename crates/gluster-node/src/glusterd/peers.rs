@@ -9,13 +9,16 @@ mod seal;
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::{BrickStatistics, Maker, ProcessStatus, Wanted};
+use gluster_engine::pool::Brick;
 use gluster_format::crawl::Crawl;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::consensus::LogCopy;
+use super::replicas::Inspection;
 use super::signals::BrickSignal;
 
-pub use call::{Link, Route, ask, join, read_parts, write_parts};
+pub use call::{Link, PRIVILEGED_PORTS, Route, apply, ask, join, read_parts, write_parts};
 pub use links::{Links, Ways};
 pub use seal::{Seal, Secret, random};
 
@@ -30,6 +33,8 @@ pub const JOIN: u32 = 2;
 pub const RAFT: u32 = 3;
 /// A `Question`, sealed.
 pub const ASK: u32 = 4;
+/// An `Application`, from anybody.
+pub const APPLY: u32 = 5;
 
 /// A pool wants this server.
 #[derive(Debug, Deserialize, Serialize)]
@@ -44,6 +49,49 @@ pub struct Invitation {
     /// Only asks whether it would come.
     #[serde(default)]
     pub is_question: bool,
+    /// By which a server of the pool recognises that it has lost its place.
+    #[serde(default)]
+    pub roster: Option<Roster>,
+}
+
+impl Invitation {
+    /// To the pool of the server `from`.
+    pub const fn new(from: Uuid, secret: Secret) -> Self {
+        Self { from, secret, likeness: None, is_question: false, roster: None }
+    }
+}
+
+/// The servers of the pool that invites.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Roster {
+    /// All of them.
+    pub members: Vec<Uuid>,
+    /// Those that vote.
+    pub voters: Vec<Uuid>,
+    /// Of the `Application` that this invitation answers.
+    pub token: Option<Vec<u8>>,
+}
+
+/// A server without the pool's secret asks to be invited again.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Application {
+    /// Who it claims to be.
+    pub id: Uuid,
+    /// By which it recognises the invitation.
+    pub token: Vec<u8>,
+    /// Names and ids of the volumes in its store.
+    pub volumes: Vec<(String, Uuid)>,
+}
+
+/// The answer to that.
+#[derive(Debug, Deserialize, Serialize)]
+pub enum Admission {
+    /// It was invited, and has its place again.
+    Granted,
+    /// The pool has no such server, or is in touch with it.
+    NotMissed,
+    /// Why it is not taken back.
+    Refused(Refusal),
 }
 
 /// What the server says to that.
@@ -65,6 +113,8 @@ pub enum Welcome {
     Taken,
     /// The one that asked is this very server.
     Yourself,
+    /// It is on the roster, and cannot take its place now.
+    Refused(Refusal),
 }
 
 /// What one server wants of another one.
@@ -153,6 +203,33 @@ pub enum Question {
         /// Which.
         path: String,
     },
+    /// A brick's process is to end while it is decided whether the brick leaves. Refused if none runs.
+    FenceBrick {
+        /// Of which volume.
+        volume: String,
+        /// Which.
+        path: String,
+    },
+    /// The brick stays after all.
+    ResumeBrick {
+        /// Of which volume.
+        volume: String,
+        /// Which.
+        path: String,
+    },
+    /// What a brick's disk says. The server may not know of the brick yet.
+    InspectBrick {
+        /// Of which volume.
+        volume: String,
+        /// That volume's id.
+        volume_id: Uuid,
+        /// Which.
+        brick: Brick,
+        /// The ids of its replica set.
+        set: Vec<String>,
+    },
+    /// Its log, for a server that has lost its own.
+    Log,
     /// Another program is to serve a brick.
     Exchange {
         /// Of which volume.
@@ -179,6 +256,10 @@ pub enum Reply {
     Refused(Refusal),
     /// Bricks, as `HOST:PATH`.
     Bricks(Vec<String>),
+    /// Of one brick.
+    Inspection(Inspection),
+    /// Its log.
+    Log(LogCopy),
     /// Processes.
     Status(Vec<ProcessStatus>),
     /// Progress.

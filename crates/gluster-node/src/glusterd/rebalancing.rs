@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::{Answer, Place, Request, Role};
-use gluster_engine::pool::{Change, Pool, Volume};
+use gluster_engine::pool::{Brick, Change, Pool, Volume};
 use gluster_engine::rebalance::{Mode, NodeReport, NodeState, RemovalStep, Status, aggregate};
 use gluster_format::brick::{LINK_TO, PRIVATE, RESCUED};
 use uuid::Uuid;
 
 use super::orders::Step;
 use super::peers::{Question, Reply};
+use super::replicas::Loss;
 use super::server::Glusterd;
 
 impl Glusterd {
@@ -97,6 +98,7 @@ impl Glusterd {
         bricks: &[Place],
         replicas: Option<u32>,
         step: RemovalStep,
+        loss: Loss,
     ) -> Result<Answer, Refusal> {
         let (volume, id) = (pool.volume(name)?, Uuid::new_v4());
         // A server has several names, and the volume knows its brick by one of them.
@@ -106,7 +108,9 @@ impl Glusterd {
                 volume.bricks.iter().find(|brick| Some(brick.server) == server && brick.path == place.path);
             brick.map_or_else(|| place.to_string(), ToString::to_string)
         };
-        let bricks = bricks.iter().map(canonical).collect();
+        let bricks: Vec<String> = bricks.iter().map(canonical).collect();
+        let leaving: Vec<&Brick> =
+            volume.bricks.iter().filter(|brick| bricks.contains(&brick.to_string())).collect();
         let change = Change::RemoveBricks { volume: name.to_owned(), bricks, replicas, step, id };
         pool.clone().apply(&change)?;
         let mut nodes = self.task_report(name)?;
@@ -129,17 +133,28 @@ impl Glusterd {
                 return Refusal::new("use 'force' option as migration is in progress");
             }
             RemovalStep::Commit => {
-                // The disks decide, not the movers' counters.
-                for brick in volume.bricks.iter().filter(|brick| volume.is_decommissioned(brick)) {
-                    let question =
-                        Question::CheckDrained { volume: name.to_owned(), path: brick.path.clone() };
-                    self.demand(brick.server, &brick.host, question, Step::Staging)?;
-                }
-                ended
+                let check = || self.check_all_drained(volume);
+                check().and_then(|()| self.check_majority(pool))?;
+                return self.fenced(volume, &leaving, check, || self.commit(change)).map(|()| ended);
             }
+            // `force` is the only way to lower the replica count, so it does not give up any data.
+            RemovalStep::Force if replicas.is_some_and(|replicas| replicas < volume.replicas) => {
+                self.check_copies(volume, &leaving, loss).and_then(|()| self.check_majority(pool))?;
+                let recheck = || self.recheck_copies(volume, &leaving, loss);
+                return self.fenced(volume, &leaving, recheck, || self.commit(change)).map(|()| ended);
+            }
+            // For whole subvolumes it is chosen instead of `start`, and means that their files are given up.
             RemovalStep::Force => ended,
         };
         self.propose(pool, change).map(|()| answer)
+    }
+
+    /// The disks decide, not the movers' counters.
+    fn check_all_drained(&self, volume: &Volume) -> Result<(), Refusal> {
+        volume.bricks.iter().filter(|brick| volume.is_decommissioned(brick)).try_for_each(|brick| {
+            let question = Question::CheckDrained { volume: volume.name.clone(), path: brick.path.clone() };
+            self.demand(brick.server, &brick.host, question, Step::Staging)
+        })
     }
 
     /// Refuses if a brick of this server holds anything but directories and link files.

@@ -2,10 +2,11 @@
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::{Place, Role};
-use gluster_engine::pool::{Brick, Change, NewBrick, Pool, State};
+use gluster_engine::pool::{Brick, Change, NewBrick, Pool, State, Volume};
 
 use super::orders::Step;
 use super::peers::Question;
+use super::replicas::Loss;
 use super::server::Glusterd;
 
 /// The brick of a started volume.
@@ -19,29 +20,52 @@ fn brick<'a>(pool: &'a Pool, name: &str, place: &Place) -> Result<&'a Brick, Ref
 }
 
 impl Glusterd {
-    pub(super) fn replace(&self, pool: &Pool, name: String, old: &Place, new: Place) -> Result<(), Refusal> {
+    pub(super) fn replace(
+        &self,
+        pool: &Pool,
+        name: String,
+        old: &Place,
+        new: Place,
+        loss: Loss,
+    ) -> Result<(), Refusal> {
         brick(pool, &name, old)?;
         if *old == new {
             return Refusal::new(format!(
                 "Brick: {new} not available. Brick may be containing or be contained by an existing brick."
             ));
         }
-        self.put_in_place(pool, name, old, new, true)
+        self.put_in_place(pool, name, old, new, true, loss)
     }
 
     fn put_in_place(
         &self,
         pool: &Pool,
-        volume: String,
+        name: String,
         old: &Place,
         new: Place,
         force: bool,
+        loss: Loss,
     ) -> Result<(), Refusal> {
-        let volume_id = pool.volume(&volume)?.id;
+        let (volume, leaving): (&Volume, _) = (pool.volume(&name)?, [brick(pool, &name, old)?]);
+        let is_reset: bool = *old == new;
         let bricks = self.resolve(pool, &[new])?;
-        let name = volume.clone();
-        let change = Change::ReplaceBrick { volume, old: old.to_string(), new: bricks[0].clone() };
-        self.propose_with_folders(pool, change, &bricks, volume_id, force)?;
+        let change =
+            Change::ReplaceBrick { volume: name.clone(), old: old.to_string(), new: bricks[0].clone() };
+        pool.clone().apply(&change)?;
+        if !is_reset {
+            self.check_unused(volume, &bricks, loss)?;
+        }
+        // A brick that is reset becomes a sink, so it too loses what only it has.
+        self.check_copies(volume, &leaving, loss)?;
+        self.check_majority(pool)?;
+        self.with_folders(&bricks, volume.id, force, Step::PreValidation, || {
+            self.fenced(
+                volume,
+                &leaving,
+                || self.recheck_copies(volume, &leaving, loss),
+                || self.commit(change),
+            )
+        })?;
         self.wait_for_new(&name, &bricks);
         Ok(())
     }
@@ -55,10 +79,18 @@ impl Glusterd {
     }
 
     /// The brick's process ends, so that its disk can be changed.
-    pub(super) fn reset_brick(&self, pool: &Pool, name: &str, place: &Place) -> Result<(), Refusal> {
-        let server = brick(pool, name, place)?.server;
+    pub(super) fn reset_brick(
+        &self,
+        pool: &Pool,
+        name: &str,
+        place: &Place,
+        loss: Loss,
+    ) -> Result<(), Refusal> {
+        let (volume, leaving): (&Volume, _) = (pool.volume(name)?, [brick(pool, name, place)?]);
+        self.check_copies(volume, &leaving, loss)?;
         let question = Question::StopBrick { volume: name.to_owned(), path: place.path.clone() };
-        self.demand(server, &place.host, question, Step::PreValidation)
+        let stop = || self.demand(leaving[0].server, &place.host, question, Step::PreValidation);
+        self.fenced(volume, &leaving, || self.recheck_copies(volume, &leaving, loss), stop)
     }
 
     /// The folder is the brick again. A disk that has the brick's mark still has its files, too, which may be old.
@@ -69,6 +101,7 @@ impl Glusterd {
         old: &Place,
         new: Place,
         force: bool,
+        loss: Loss,
     ) -> Result<(), Refusal> {
         brick(pool, &name, old)?;
         if *old != new {
@@ -87,7 +120,7 @@ impl Glusterd {
             );
         }
         let is_marked = |refusal: &Refusal| refusal.0.contains("is already part of a volume");
-        self.put_in_place(pool, name, old, new, force).map_err(|refusal| {
+        self.put_in_place(pool, name, old, new, force, loss).map_err(|refusal| {
             if !is_marked(&refusal) {
                 return refusal;
             }

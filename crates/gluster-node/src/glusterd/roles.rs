@@ -46,6 +46,8 @@ pub fn required(request: &Request) -> Role {
         | RemoveBricks { .. }
         | ReplaceBrick { .. }
         | ResetBrick { .. }
+        | Sync { .. }
+        | AcceptingLoss(_)
         | CommitBrick { .. } => Role::Admin,
     }
 }

@@ -64,6 +64,8 @@ pub struct Glusterd {
     pub(super) secret: RwLock<Secret>,
     /// Held while a mover is started or ended.
     pub(super) tending: Mutex<()>,
+    /// Held while an invitation is answered.
+    pub(super) joining: Mutex<()>,
     pool: RwLock<Arc<Pool>>,
     consensus: OnceLock<Consensus>,
     news: Mutex<Sender<News>>,
@@ -90,6 +92,7 @@ impl Glusterd {
             survey: Survey::default(),
             secret: RwLock::new(secret),
             tending: Mutex::default(),
+            joining: Mutex::default(),
             pool: RwLock::default(),
             consensus: OnceLock::new(),
             news: Mutex::new(news),

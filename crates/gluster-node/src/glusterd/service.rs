@@ -143,6 +143,11 @@ impl Programs {
                 let welcome = self.0.join(&invitation, connection.peer.map(|peer| peer.ip()));
                 reply(&[&serde_json::to_vec(&welcome).map_err(|error| error.to_string())?])
             }
+            (peers::APPLY, [application]) => {
+                let application = serde_json::from_slice(application).map_err(|error| error.to_string())?;
+                let admission = self.0.consider(application, connection.peer.ok_or("has no address")?);
+                reply(&[&serde_json::to_vec(&admission).map_err(|error| error.to_string())?])
+            }
             (peers::RAFT | peers::ASK, [mac, body]) => {
                 let seal = seal.as_mut().ok_or("wants something before it has said who it is")?;
                 if !seal.takes_call(procedure, body, mac) {

@@ -53,6 +53,8 @@ struct World {
     confirmed: Vec<String>,
     /// The pool at each place of the log.
     agreed: BTreeMap<u64, Arc<Pool>>,
+    /// Servers may lose their logs.
+    reinstalls: bool,
 }
 
 fn id(server: usize) -> Uuid {
@@ -72,6 +74,7 @@ impl World {
             asked: Vec::new(),
             confirmed: Vec::new(),
             agreed: BTreeMap::new(),
+            reinstalls: false,
         };
         world.start(0, Kept::alone(&world.path(0), id(0)));
         for server in 1..SERVERS {
@@ -157,6 +160,24 @@ impl World {
         }
     }
 
+    /// The log that a server would get from those that it reaches.
+    fn recovered(&self, server: usize) -> Result<Kept, Refusal> {
+        let others = (0..SERVERS).filter(|other| *other != server && !self.cut_off[*other]);
+        let members = others.filter_map(|other| self.members[other].as_ref());
+        let copies: Vec<_> =
+            members.filter(|member| member.node.store().is_member()).map(Member::copy).collect();
+        Kept::recovered(&self.path(server), id(server), &copies)
+    }
+
+    /// The server loses its log, if it can get another one. That takes longer than any message.
+    fn reinstall(&mut self, server: usize) {
+        self.members[server] = None;
+        self.tick();
+        if let Ok(kept) = self.recovered(server) {
+            self.start(server, kept);
+        }
+    }
+
     /// One thing that may happen.
     fn step(&mut self, step: usize) {
         let server = self.rng.usize(..SERVERS);
@@ -173,6 +194,7 @@ impl World {
                 let kept = Kept::read(&self.path(server), id(server)).expect("whole").expect("there");
                 self.start(server, kept);
             }
+            34 if self.reinstalls => self.reinstall(server),
             34..37 => self.cut_off[server] = true,
             37..44 => self.cut_off[server] = false,
             44..54 => self.tick(),
@@ -214,15 +236,54 @@ fn no_two_servers_disagree() {
     let memory = Path::new("/dev/shm");
     let folder =
         if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.expect("a folder");
-    for seed in 0..20 {
+    for seed in 0..30 {
         let folder = folder.path().join(seed.to_string());
         std::fs::create_dir(&folder).expect("a folder");
         let mut world = World::new(seed, &folder);
+        world.reinstalls = seed >= 20;
         for step in 0..STEPS {
             world.step(step);
         }
         world.settles();
     }
+}
+
+#[test]
+fn a_reinstalled_server_keeps_a_change_that_a_bare_majority_had() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut world = World::new(1, folder.path());
+    world.tick();
+    world.cut_off = [false, false, false, true, true];
+    let (reply, outcome) = sync_channel(1);
+    world.tell(0, Event::Propose(Change::NamePeer { peer: id(0), name: "kept".into() }, reply));
+    world.asked.push(("kept".into(), outcome));
+    world.tick();
+    assert_eq!(world.confirmed, ["kept"]);
+
+    // The two that lack it would be a majority with the reinstalled one.
+    (world.members[0], world.members[2]) = (None, None);
+    world.cut_off = [false, true, false, false, false];
+    (0..50).for_each(|_| world.tick());
+    let refusal = world.recovered(2).expect_err("two logs of five are too few");
+    assert!(refusal.0.contains("needs it from 3 of the pool's 5 servers, and gets it from 2"), "{refusal}");
+    world.cut_off[1] = false;
+    let kept = world.recovered(2).expect("three are enough");
+    world.cut_off[1] = true;
+    world.start(2, kept);
+    (0..CALM_TICKS).for_each(|_| world.tick());
+    let lacked = world.members[3].as_ref().expect("it runs");
+    assert!(lacked.node.store().pool.peer_named("kept").is_some());
+    world.settles();
+}
+
+#[test]
+fn a_heartbeat_for_a_lost_log_is_dropped() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut world = World::new(1, folder.path());
+    world.tick();
+    world.start(2, Kept::waiting(&world.path(2), id(2), Pool::default()));
+    (0..10).for_each(|_| world.tick());
+    assert_eq!(world.members[2].as_ref().expect("it runs").node.raft.raft_log.committed, 0);
 }
 
 /// RUSTSEC-2024-0437: some versions of protobuf recurse into unknown groups until the stack overflows. `deny.toml`

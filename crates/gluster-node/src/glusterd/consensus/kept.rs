@@ -120,11 +120,15 @@ impl Kept {
     /// # Errors
     /// If it cannot be read or is damaged.
     pub fn read(path: &Path, id: Uuid) -> io::Result<Option<Self>> {
-        let bytes = match std::fs::read(path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        match std::fs::read(path) {
+            Ok(bytes) => Self::decode(path, id, &bytes).map(Some),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The log in these bytes, to be kept at `path`.
+    pub(super) fn decode(path: &Path, id: Uuid, bytes: &[u8]) -> io::Result<Self> {
         let Some((rest, sum)) = bytes.split_last_chunk::<4>() else { return Err(damaged("it is too short")) };
         if crc32c::crc32c(rest) != u32::from_le_bytes(*sum) {
             return Err(damaged("its checksum is wrong"));
@@ -146,7 +150,7 @@ impl Kept {
         }
         let mut kept = Self { hard, entries, ..Self::empty(path, number(id)) };
         kept.stand_on(snapshot).map_err(damaged)?;
-        Ok(Some(kept))
+        Ok(kept)
     }
 
     /// Writes the file: afterwards it is the old one or the new one, whatever happens.
@@ -154,15 +158,30 @@ impl Kept {
     /// # Errors
     /// If it cannot be written.
     pub fn write(&self) -> io::Result<()> {
+        write_whole(&self.path, &self.encode(&self.snapshot), 0o600)
+    }
+
+    /// The file as it would be with all that is applied in its snapshot.
+    pub(super) fn compacted(&self) -> Vec<u8> {
+        self.encode(&self.current())
+    }
+
+    fn encode(&self, snapshot: &Snapshot) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         bytes.extend(VERSION.to_le_bytes());
-        let parts = [encoded(&self.hard), encoded(&self.snapshot)];
-        for part in parts.into_iter().chain(self.entries.iter().map(encoded)) {
+        let entries = self.entries.iter().filter(|entry| entry.index > snapshot.get_metadata().index);
+        for part in [encoded(&self.hard), encoded(snapshot)].into_iter().chain(entries.map(encoded)) {
             bytes.extend((part.len() as u32).to_le_bytes());
             bytes.extend(part);
         }
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
-        write_whole(&self.path, &bytes, 0o600)
+        bytes
+    }
+
+    /// Term and index of the last entry: Raft's order of logs.
+    pub(super) fn end(&self) -> (u64, u64) {
+        let (index, term) = self.entries.last().map_or(self.base(), |entry| (entry.index, entry.term));
+        (term, index)
     }
 
     /// Everything up to a snapshot is this; it is applied.

@@ -1,7 +1,8 @@
 //! Calls to another server.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::ops::Range;
 use std::time::Duration;
 
 use gluster_format::xdr::{Bytes, Reader, Xdr};
@@ -9,7 +10,10 @@ use socket2::{Domain, Socket, Type};
 use uuid::Uuid;
 
 use super::seal::random;
-use super::{ASK, HELLO, Invitation, JOIN, PROGRAM, Question, Reply, Seal, Secret, Welcome};
+use super::{
+    APPLY, ASK, Admission, Application, HELLO, Invitation, JOIN, PROGRAM, Question, Reply, Seal, Secret,
+    Welcome,
+};
 use gluster_rpc::caller::{self, broken};
 
 /// For a server that is there to take a connection.
@@ -17,6 +21,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// For it to answer: it may have to make folders or start processes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Source ports that only root can use, without those of well-known services.
+pub const PRIVILEGED_PORTS: Range<u16> = 665..1024;
 
 /// How another server is reached.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -35,9 +42,17 @@ pub struct Link {
 }
 
 fn connect(route: Route) -> io::Result<TcpStream> {
+    connect_from(route, 0)
+}
+
+/// From this port; 0 for any.
+fn connect_from(route: Route, port: u16) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(route.to), Type::STREAM, None)?;
-    if let Some(own) = route.from.filter(|own| own.is_ipv4() == route.to.is_ipv4()) {
-        socket.bind(&SocketAddr::new(own, 0).into())?;
+    let own: Option<IpAddr> = route.from.filter(|own| own.is_ipv4() == route.to.is_ipv4());
+    if own.is_some() || port != 0 {
+        let any: IpAddr =
+            if route.to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        socket.bind(&SocketAddr::new(own.unwrap_or(any), port).into())?;
     }
     socket.connect_timeout(&route.to.into(), CONNECT_TIMEOUT)?;
     let stream = TcpStream::from(socket);
@@ -124,6 +139,22 @@ pub fn ask(route: Route, own: Uuid, secret: &Secret, question: &Question) -> io:
 pub fn join(route: Route, invitation: &Invitation) -> io::Result<Welcome> {
     let mut stream = connect(route)?;
     let answer = exchange(&mut stream, 1, JOIN, &[&serde_json::to_vec(invitation)?])?;
+    let [body] = &answer[..] else { return Err(broken("an answer of another form")) };
+    Ok(serde_json::from_slice(body)?)
+}
+
+/// Asks a server of a pool to take this one back.
+///
+/// # Errors
+/// If there is no answer, or no privileged port is free.
+pub fn apply(route: Route, application: &Application) -> io::Result<Admission> {
+    let is_taken = |error: &io::Error| {
+        matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::AddrNotAvailable)
+    };
+    let mut attempts = PRIVILEGED_PORTS.map(|port| connect_from(route, port));
+    let mut stream =
+        attempts.find(|attempt| !attempt.as_ref().is_err_and(is_taken)).ok_or(io::ErrorKind::AddrInUse)??;
+    let answer = exchange(&mut stream, 1, APPLY, &[&serde_json::to_vec(application)?])?;
     let [body] = &answer[..] else { return Err(broken("an answer of another form")) };
     Ok(serde_json::from_slice(body)?)
 }

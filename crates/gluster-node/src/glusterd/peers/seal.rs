@@ -49,6 +49,11 @@ impl Secret {
         }
     }
 
+    /// A value that only a holder of the secret can make, and that does not reveal it.
+    pub fn token(&self) -> Vec<u8> {
+        mac(&self.0, &[b"lockstep gluster application 1"]).finalize().into_bytes().to_vec()
+    }
+
     /// Keeps it where only root reads it.
     ///
     /// # Errors

@@ -1,0 +1,277 @@
+//! No command takes the only current copy of a file out of a volume, unless `--accept-data-loss` is given.
+
+mod inspection;
+mod verdict;
+
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use gluster_engine::Refusal;
+use gluster_engine::admin::Role;
+use gluster_engine::pool::{Brick, Change, NewBrick, Pool, State, Volume};
+use uuid::Uuid;
+
+use super::folders;
+use super::peers::{Question, Reply};
+use super::server::Glusterd;
+use inspection::Pending;
+pub use inspection::{Inspection, blames, changelog_key, is_blank};
+pub use verdict::Replica;
+use verdict::{Danger, Presence, check_growth, check_removal};
+
+/// How long a command waits for a heal that is under way, and between two looks at it.
+const HEAL_PATIENCE: Duration = Duration::from_secs(10);
+const HEAL_POLL: Duration = Duration::from_millis(500);
+
+/// Whether the administrator has given up the data that a command would lose.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Loss {
+    /// Such a command is refused.
+    Refused,
+    /// `--accept-data-loss`.
+    Accepted,
+}
+
+/// The replica sets of a volume.
+pub fn sets(volume: &Volume) -> impl Iterator<Item = &[Brick]> {
+    volume.bricks.chunks(volume.replicas.max(1) as usize)
+}
+
+fn refusal(volume: &Volume, what: &str, danger: &Danger) -> Refusal {
+    Refusal(format!(
+        "{what}: {}. Nothing was changed. Bring all bricks up ('gluster volume start {name} force'), wait until 'gluster \
+         volume heal {name} info' lists nothing, and try again. If the data is lost for good, repeat the command with \
+         --accept-data-loss",
+        danger.reason,
+        name = volume.name,
+    ))
+}
+
+impl Glusterd {
+    /// Reads a brick of this server, or a directory that is to become one.
+    pub(super) fn inspect_own(&self, volume: &str, volume_id: Uuid, brick: &Brick, set: &[String]) -> Reply {
+        match Inspection::read(Path::new(&brick.path), &brick.id, set) {
+            Ok(found) => Reply::Inspection(Inspection {
+                is_running: self.processes.brick(volume, brick).is_some(),
+                is_marked: folders::is_marked(&brick.path, volume_id),
+                ..found
+            }),
+            Err(error) => Reply::Refused(Refusal(format!("{brick}: {error}"))),
+        }
+    }
+
+    fn ask_to_inspect(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> io::Result<Reply> {
+        let question = Question::InspectBrick {
+            volume: volume.name.clone(),
+            volume_id: volume.id,
+            brick: brick.clone(),
+            set: set.iter().map(|brick| brick.id.clone()).collect(),
+        };
+        self.ask(brick.server, question)
+    }
+
+    /// A server of an earlier release tells only the size of a brick's index, which then counts against all other bricks.
+    fn estimate(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> Option<Inspection> {
+        let question = Question::Status { volume: volume.name.clone(), in_depth: true };
+        let Ok(Reply::Status(processes)) = self.ask(brick.server, question) else { return None };
+        let process = processes.into_iter().find(|process| process.role == Role::Brick(brick.into()))?;
+        let pending = Pending { count: process.noted.unwrap_or_default() as u64, examples: Vec::new() };
+        let blamed = set.iter().filter(|other| *other != brick && pending.count > 0);
+        Some(Inspection {
+            is_running: process.pid.is_some(),
+            is_marked: process.noted.is_some(),
+            has_entries: process.noted.is_some(),
+            is_unfilled: false,
+            pending: blamed.map(|other| (other.id.clone(), pending.clone())).collect(),
+        })
+    }
+
+    fn presence(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> Presence {
+        use io::ErrorKind::{ConnectionRefused, ConnectionReset, InvalidData, UnexpectedEof, WouldBlock};
+        match self.ask_to_inspect(volume, brick, set).map_err(|error| error.kind()) {
+            Ok(Reply::Inspection(found)) => Presence::Inspected(found),
+            // An earlier release hangs up on a question that it does not know.
+            Err(UnexpectedEof | ConnectionReset) => {
+                self.estimate(volume, brick, set).map_or(Presence::Unmanaged, Presence::Inspected)
+            }
+            Err(ConnectionRefused | InvalidData | WouldBlock) => Presence::Unmanaged,
+            _ => Presence::Lost,
+        }
+    }
+
+    /// Asks the servers of a replica set, all at once.
+    pub(super) fn inspect<'a>(&self, volume: &Volume, set: &'a [Brick]) -> Vec<Replica<'a>> {
+        std::thread::scope(|scope| {
+            let asked: Vec<_> =
+                set.iter().map(|brick| scope.spawn(move || self.presence(volume, brick, set))).collect();
+            let replicas = set.iter().zip(asked).enumerate().map(|(index, (brick, thread))| Replica {
+                brick,
+                is_arbiter: volume.is_arbiter(index),
+                presence: thread.join().unwrap_or(Presence::Unmanaged),
+            });
+            replicas.collect()
+        })
+    }
+
+    /// Repeats a check while the self-heal daemons may still make it pass, for `patience` at most.
+    fn await_heal(
+        &self,
+        volume: &Volume,
+        patience: Duration,
+        check: impl Fn() -> Result<(), Danger>,
+    ) -> Result<(), Danger> {
+        let until: Instant = Instant::now() + patience;
+        loop {
+            match check() {
+                Err(danger) if danger.may_heal && volume.wants_self_heal() && Instant::now() < until => {
+                    // If no daemon takes the order, the check goes on failing.
+                    let _ = self.heal(&self.pool(), &volume.name, false);
+                    std::thread::sleep(HEAL_POLL);
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn check_copies_within(
+        &self,
+        patience: Duration,
+        volume: &Volume,
+        leaving: &[&Brick],
+    ) -> Result<(), Refusal> {
+        let is_started: bool = volume.state == State::Started;
+        for set in sets(volume) {
+            let names: Vec<String> =
+                set.iter().filter(|brick| leaving.contains(brick)).map(Brick::to_string).collect();
+            if !names.is_empty() {
+                let what = format!("{} may hold the only current copy of some files", names.join(" and "));
+                self.await_heal(volume, patience, || {
+                    check_removal(&self.inspect(volume, set), leaving, is_started)
+                })
+                .map_err(|danger| refusal(volume, &what, &danger))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses unless each replica set keeps a current copy without the `leaving` bricks.
+    pub(super) fn check_copies(
+        &self,
+        volume: &Volume,
+        leaving: &[&Brick],
+        loss: Loss,
+    ) -> Result<(), Refusal> {
+        if loss == Loss::Accepted { Ok(()) } else { self.check_copies_within(HEAL_PATIENCE, volume, leaving) }
+    }
+
+    /// The same once more, for bricks that [`Self::fenced`] has stopped: nothing can be healed from them now.
+    pub(super) fn recheck_copies(
+        &self,
+        volume: &Volume,
+        leaving: &[&Brick],
+        loss: Loss,
+    ) -> Result<(), Refusal> {
+        if loss == Loss::Accepted {
+            Ok(())
+        } else {
+            self.check_copies_within(Duration::ZERO, volume, leaving)
+        }
+    }
+
+    /// Refuses to raise the replica count while a stale brick would fill the new ones.
+    pub(super) fn check_sources(&self, volume: &Volume, loss: Loss) -> Result<(), Refusal> {
+        let is_started: bool = volume.state == State::Started;
+        for set in sets(volume).filter(|_| loss == Loss::Refused) {
+            self.await_heal(volume, HEAL_PATIENCE, || check_growth(&self.inspect(volume, set), is_started))
+                .map_err(|danger| {
+                refusal(volume, "New replicas need current bricks to be filled from", &danger)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Refuses new replicas that hold files. The heal would delete them, or take their old changelogs for current ones.
+    pub(super) fn check_unused(
+        &self,
+        volume: &Volume,
+        bricks: &[NewBrick],
+        loss: Loss,
+    ) -> Result<(), Refusal> {
+        for new in bricks.iter().filter(|_| loss == Loss::Refused) {
+            let brick = Brick {
+                server: new.server,
+                host: new.host.clone(),
+                path: new.path.clone(),
+                id: String::new(),
+            };
+            if matches!(self.ask_to_inspect(volume, &brick, &[]), Ok(Reply::Inspection(found)) if found.has_entries)
+            {
+                return Refusal::new(format!(
+                    "{new} is not empty: as a new replica it would lose its files, or pass old ones off as current. Nothing was \
+                     changed. Move the directory aside, or name an empty one"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails without a majority, so that no brick is stopped for a change that cannot be made.
+    pub(super) fn check_majority(&self, pool: &Pool) -> Result<(), Refusal> {
+        // Giving a server a name that it has changes nothing. A server without a name is alone.
+        let named = pool.peers.iter().find(|peer| !peer.names.is_empty());
+        named.map_or(Ok(()), |peer| {
+            self.consensus().propose(Change::NamePeer { peer: peer.id, name: peer.name().to_owned() })
+        })
+    }
+
+    /// Stops the `leaving` bricks, repeats their check, and commits: no write can fall between the check and the change.
+    /// If either fails, the bricks are started again.
+    pub(super) fn fenced(
+        &self,
+        volume: &Volume,
+        leaving: &[&Brick],
+        recheck: impl FnOnce() -> Result<(), Refusal>,
+        commit: impl FnOnce() -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let mut stopped: Vec<&Brick> = Vec::new();
+        for brick in leaving {
+            let question = Question::FenceBrick { volume: volume.name.clone(), path: brick.path.clone() };
+            if matches!(self.ask(brick.server, question), Ok(Reply::Done)) {
+                stopped.push(brick);
+            }
+        }
+        let checked = if stopped.is_empty() { Ok(()) } else { recheck() };
+        checked.and_then(|()| commit()).map_err(|Refusal(mut reason)| {
+            for brick in stopped {
+                let question =
+                    Question::ResumeBrick { volume: volume.name.clone(), path: brick.path.clone() };
+                if !matches!(self.ask(brick.server, question), Ok(Reply::Done)) {
+                    reason += &format!(". {brick} was stopped for the check, and has not started again");
+                }
+            }
+            Refusal(reason)
+        })
+    }
+
+    /// Stops a running brick of this server, or starts it again.
+    pub(super) fn set_fence(&self, name: &str, path: &str, is_fenced: bool) -> Result<(), Refusal> {
+        let pool = self.pool();
+        let volume: &Volume = pool.volume(name)?;
+        let brick =
+            self.own_bricks(volume).find(|brick| brick.path == path && volume.state == State::Started);
+        let brick: &Brick =
+            brick.ok_or_else(|| Refusal(format!("{path} is no brick of the started volume {name}")))?;
+        match (is_fenced, self.processes.brick(name, brick)) {
+            (true, Some(_)) => {
+                self.processes.stop_brick(name, brick);
+                Ok(())
+            }
+            (true, None) => Refusal::new(format!("{brick} is not running")),
+            (false, Some(_)) => Ok(()),
+            (false, None) => self
+                .start_brick(volume, brick, gluster_engine::admin::Maker::Lockstep, None)
+                .map_err(|error| Refusal(format!("{brick}: {error}"))),
+        }
+    }
+}

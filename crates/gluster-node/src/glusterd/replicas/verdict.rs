@@ -1,0 +1,255 @@
+//! Whether a replica set can lose or gain bricks without losing an acknowledged change.
+
+use gluster_engine::pool::Brick;
+use observe::text::count;
+
+use super::Inspection;
+
+/// What is known of a brick.
+#[derive(Clone, Debug)]
+pub enum Presence {
+    /// Its server has answered.
+    Inspected(Inspection),
+    /// Its server is up and `glusterd` is not: the brick may still be serving clients.
+    Unmanaged,
+    /// Its server or its disk does not answer.
+    Lost,
+}
+
+/// A brick of the set.
+#[derive(Clone, Debug)]
+pub struct Replica<'a> {
+    /// Which.
+    pub brick: &'a Brick,
+    /// It has no contents.
+    pub is_arbiter: bool,
+    /// What is known of it.
+    pub presence: Presence,
+}
+
+/// Why the set has to stay as it is.
+#[derive(Debug, Eq, PartialEq)]
+pub struct Danger {
+    /// For the administrator.
+    pub reason: String,
+    /// A heal can end it without another brick being started.
+    pub may_heal: bool,
+}
+
+impl Replica<'_> {
+    /// What its server has found.
+    pub const fn inspection(&self) -> Option<&Inspection> {
+        match &self.presence {
+            Presence::Inspected(inspection) => Some(inspection),
+            Presence::Unmanaged | Presence::Lost => None,
+        }
+    }
+
+    /// Whether it is known to hold nothing.
+    pub fn is_empty(&self) -> bool {
+        self.inspection().is_some_and(|found| found.is_marked && !found.has_entries)
+    }
+
+    /// Why it cannot serve; none if it can.
+    fn absence(&self, is_started: bool) -> Option<&'static str> {
+        match self.inspection() {
+            None => Some("cannot be reached"),
+            Some(found) if !found.is_marked => Some("has no volume id: its disk is missing or new"),
+            Some(found) if is_started && !found.is_running => Some("is not running"),
+            Some(_) => None,
+        }
+    }
+
+    /// What it lacks according to the set's bricks, and whether a brick that knows it runs.
+    fn lack(&self, set: &[Replica<'_>]) -> Option<(String, bool)> {
+        let witnesses = || set.iter().filter_map(|other| Some((other.brick, other.inspection()?)));
+        let blames =
+            witnesses().filter_map(|(by, found)| Some((by, found, found.pending.get(&self.brick.id)?)));
+        if let Some((by, found, pending)) = blames.max_by_key(|(.., pending)| pending.count) {
+            let files: String = count(pending.count, "file");
+            let more = if pending.count > pending.examples.len() as u64 { ", ..." } else { "" };
+            let examples: String = match &pending.examples[..] {
+                [] => String::new(),
+                paths => format!(" ({}{more})", paths.join(", ")),
+            };
+            return Some((format!("lacks changes to {files}{examples} according to {by}"), found.is_running));
+        }
+        // No changelog tells of a brick that was emptied by hand. One that clients have emptied blames those that are not.
+        let own: &Inspection = self.inspection().filter(|own| own.is_marked && !own.has_entries)?;
+        let (by, found) =
+            witnesses().find(|(by, found)| found.has_entries && !own.pending.contains_key(&by.id))?;
+        Some((format!("is empty while {by} is not"), found.is_running))
+    }
+
+    /// Why it is not a current copy that clients can use.
+    fn defect(&self, set: &[Replica<'_>], is_started: bool) -> Option<Danger> {
+        let (reason, may_heal) = match (self.absence(is_started), self.lack(set)) {
+            (None, None) => return None,
+            (None, Some(lack)) => lack,
+            (Some(absence), None) => (absence.to_owned(), false),
+            (Some(absence), Some((lack, _))) => (format!("{absence}, and {lack}"), false),
+        };
+        Some(Danger { reason: format!("{} {reason}", self.brick), may_heal })
+    }
+}
+
+/// Unless most bricks have answered, one that may still be serving can have changes that no other brick knows of.
+fn check_witnesses(set: &[Replica<'_>], matters: impl Fn(&Brick) -> bool) -> Result<(), Danger> {
+    let witnesses: usize = set.iter().filter_map(Replica::inspection).count();
+    let unmanaged = set.iter().find(|one| matches!(one.presence, Presence::Unmanaged) && matters(one.brick));
+    match unmanaged.filter(|_| 2 * witnesses <= set.len()) {
+        Some(Replica { brick, .. }) => Err(Danger {
+            reason: format!(
+                "{brick} cannot be checked, because its server is up and glusterd does not run there"
+            ),
+            may_heal: false,
+        }),
+        None => Ok(()),
+    }
+}
+
+fn together(dangers: &[Danger]) -> Danger {
+    let reasons: Vec<&str> = dangers.iter().map(|danger| danger.reason.as_str()).collect();
+    Danger { reason: reasons.join("; "), may_heal: dangers.iter().any(|danger| danger.may_heal) }
+}
+
+/// Bricks may leave if a data brick stays that is in service and that no brick blames.
+///
+/// # Errors
+/// What is wrong with each one that stays.
+pub fn check_removal(set: &[Replica<'_>], leaving: &[&Brick], is_started: bool) -> Result<(), Danger> {
+    if set.iter().all(Replica::is_empty) {
+        return Ok(());
+    }
+    check_witnesses(set, |brick| leaving.contains(&brick))?;
+    let staying = set.iter().filter(|one| !one.is_arbiter && !leaving.contains(&one.brick));
+    match staying.map(|one| one.defect(set, is_started)).collect::<Option<Vec<Danger>>>() {
+        None => Ok(()),
+        Some(dangers) if dangers.is_empty() => {
+            Err(Danger { reason: "its files have no replica".into(), may_heal: false })
+        }
+        Some(dangers) => Err(together(&dangers)),
+    }
+}
+
+/// Bricks may join if the data bricks in service are all current, and there is one. A stale brick and a new one would
+/// be a quorum that overrules the current one.
+///
+/// # Errors
+/// What is wrong with them.
+pub fn check_growth(set: &[Replica<'_>], is_started: bool) -> Result<(), Danger> {
+    if set.iter().all(Replica::is_empty) {
+        return Ok(());
+    }
+    check_witnesses(set, |_| true)?;
+    let is_any_serving: bool = set.iter().any(|one| one.absence(is_started).is_none());
+    let judged = set.iter().filter(|one| !is_any_serving || one.absence(is_started).is_none());
+    let dangers: Vec<Danger> = judged.filter_map(|one| one.defect(set, is_started)).collect();
+    if dangers.is_empty() { Ok(()) } else { Err(together(&dangers)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::inspection::Pending;
+    use super::*;
+
+    fn bricks() -> [Brick; 3] {
+        ["a", "b", "c"].map(|name| Brick {
+            server: uuid::Uuid::nil(),
+            host: name.into(),
+            path: "/b".into(),
+            id: name.into(),
+        })
+    }
+
+    /// A running brick with files, which blames these bricks.
+    fn up(blamed: &[&str]) -> Inspection {
+        let pending = |id: &&str| ((*id).to_owned(), Pending { count: 2, examples: vec!["/f".into()] });
+        let pending = blamed.iter().map(pending).collect();
+        Inspection { is_running: true, is_marked: true, has_entries: true, is_unfilled: false, pending }
+    }
+
+    fn stopped(blamed: &[&str]) -> Inspection {
+        Inspection { is_running: false, ..up(blamed) }
+    }
+
+    fn set<'a>(bricks: &'a [Brick], found: &[Option<Inspection>], has_arbiter: bool) -> Vec<Replica<'a>> {
+        let replica = |(brick, found): (&'a Brick, &Option<Inspection>)| Replica {
+            brick,
+            is_arbiter: has_arbiter && brick.id == "c",
+            presence: found.clone().map_or(Presence::Lost, Presence::Inspected),
+        };
+        bricks.iter().zip(found).map(replica).collect()
+    }
+
+    /// Why the first brick of a started volume cannot leave.
+    fn first_leaves(found: &[Option<Inspection>], has_arbiter: bool) -> Option<String> {
+        let bricks = bricks();
+        check_removal(&set(&bricks, found, has_arbiter), &[&bricks[0]], true)
+            .err()
+            .map(|danger| danger.reason)
+    }
+
+    #[test]
+    fn a_brick_leaves_while_a_current_one_stays() {
+        assert_eq!(first_leaves(&[Some(up(&[])), Some(up(&[]))], false), None);
+        assert_eq!(first_leaves(&[None, Some(up(&["a"]))], false), None, "a dead one");
+        assert_eq!(first_leaves(&[Some(Inspection::default()), Some(up(&["a"]))], false), None, "a new disk");
+        assert_eq!(first_leaves(&[Some(up(&["b"])), None, Some(up(&["b"]))], false), None);
+    }
+
+    #[test]
+    fn the_only_current_copy_stays() {
+        let lacks = "b:/b lacks changes to 2 files (/f, ...) according to";
+        assert_eq!(
+            first_leaves(&[Some(stopped(&["b"])), Some(up(&[]))], false),
+            Some(format!("{lacks} a:/b"))
+        );
+        assert_eq!(
+            first_leaves(&[None, Some(up(&[])), Some(up(&["b"]))], true),
+            Some(format!("{lacks} c:/b"))
+        );
+        assert_eq!(
+            first_leaves(&[None, Some(up(&["b"]))], false),
+            Some(format!("{lacks} b:/b")),
+            "half healed"
+        );
+        assert!(first_leaves(&[Some(up(&["b"])), Some(up(&["a"]))], false).is_some(), "a split brain");
+        let beside_an_arbiter = first_leaves(&[Some(up(&[])), None, Some(up(&[]))], true);
+        assert_eq!(beside_an_arbiter.as_deref(), Some("b:/b cannot be reached"));
+        let wiped = Inspection { has_entries: false, ..up(&[]) };
+        assert_eq!(
+            first_leaves(&[Some(up(&[])), Some(wiped)], false).as_deref(),
+            Some("b:/b is empty while a:/b is not")
+        );
+        assert_eq!(first_leaves(&[Some(up(&[]))], false).as_deref(), Some("its files have no replica"));
+    }
+
+    #[test]
+    fn a_stopped_brick_counts_only_in_a_stopped_volume() {
+        let bricks = bricks();
+        let set = set(&bricks, &[Some(stopped(&[])), Some(stopped(&[]))], false);
+        assert_eq!(check_removal(&set, &[&bricks[0]], false), Ok(()));
+        check_removal(&set, &[&bricks[0]], true).expect_err("clients could not use what stays");
+    }
+
+    #[test]
+    fn a_brick_without_glusterd_needs_a_majority_of_witnesses() {
+        let bricks = bricks();
+        let mut set = set(&bricks, &[None, Some(up(&[])), Some(up(&[]))], false);
+        set[0].presence = Presence::Unmanaged;
+        assert_eq!(check_removal(&set, &[&bricks[0]], true), Ok(()));
+        check_removal(&set[..2], &[&bricks[0]], true).expect_err("only that brick would know");
+    }
+
+    #[test]
+    fn a_set_grows_only_from_current_bricks() {
+        let bricks = bricks();
+        let grows = |found: &[Option<Inspection>]| check_growth(&set(&bricks, found, false), true).is_ok();
+        assert!(grows(&[Some(up(&[])), Some(up(&[]))]) && grows(&[None, Some(up(&["a"]))]));
+        assert!(
+            !grows(&[Some(up(&["b"])), Some(up(&[]))]) && !grows(&[Some(stopped(&["b"])), Some(up(&[]))])
+        );
+        assert!(!grows(&[Some(stopped(&[]))]));
+    }
+}

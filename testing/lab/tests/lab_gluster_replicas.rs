@@ -1,0 +1,270 @@
+//! Bricks and servers of a GlusterFS volume come and go, and the only current copy of a file stays.
+
+use std::time::Duration;
+
+use testing_lab::{TestLab, can_run};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+const GLUSTER: &str = "gluster --mode=script";
+
+const STOP_GLUSTERD: &str = "pid=$(cat /run/glusterd.pid) && kill $pid && while [ -n \"$(tr -d '\\0' < /proc/$pid/cmdline)\" ]; do sleep 0.05; done";
+const START_GLUSTERD: &str = "glusterd -p /run/glusterd.pid";
+
+/// Servers that know each other's names, each with a disk at /bricks and a `glusterd`.
+fn servers(test: &str, names: &[&str]) -> TestLab {
+    let lab = TestLab::new(test);
+    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    let hosts: String = (2..).zip(names).map(|(number, name)| format!("10.1.0.{number} {name}\\n")).collect();
+    for name in names {
+        lab.boot(name, &["net"]);
+        lab.nova(&["volume-create", "--display-name", name, "1"]);
+        lab.nova(&["volume-attach", name, name, "/dev/xvdb"]);
+        lab.inside(name, &format!("printf '127.0.0.1 localhost\\n{hosts}' > /etc/hosts"));
+        lab.inside(
+            name,
+            &format!(
+                "mkfs.ext4 -q /dev/xvdb && mkdir /bricks /v && mount /dev/xvdb /bricks && {START_GLUSTERD}"
+            ),
+        );
+    }
+    lab
+}
+
+#[track_caller]
+fn gluster(lab: &TestLab, server: &str, words: &str) -> String {
+    lab.inside(server, &format!("{GLUSTER} {words}"))
+}
+
+/// The command fails with these words, and leaves the volume and its processes as they were.
+#[track_caller]
+fn refuses(lab: &TestLab, words: &str, reason: &str) {
+    let state = || lab.inside("a", "gluster volume info v; cat /var/run/gluster/vols/v/*.pid; true");
+    let before = state();
+    let said = lab.refused("a", &format!("{GLUSTER} {words}"), 1);
+    assert!(said.contains(reason), "{words}: {said}");
+    assert_eq!(state(), before, "{words}");
+}
+
+fn kill_brick(lab: &TestLab, server: &str, brick: &str) {
+    lab.inside(server, &format!("kill -9 $(cat /var/run/gluster/vols/v/{server}-bricks-{brick}.pid)"));
+    lab.within(PATIENCE, server, &format!("gluster volume status v | grep '{server}:/bricks/{brick} .* N '"));
+}
+
+#[track_caller]
+fn await_healed(lab: &TestLab, server: &str, bricks: usize) {
+    let count = "gluster volume heal v info | grep -c '^Number of entries: 0$'";
+    lab.within(PATIENCE, server, &format!("gluster volume heal v; test $({count}) = {bricks}"));
+}
+
+#[test]
+fn the_only_current_copy_stays() {
+    if !can_run("the_only_current_copy_stays") {
+        return;
+    }
+    let lab = servers("copies", &["a"]);
+    gluster(&lab, "a", "volume create v replica 2 a:/bricks/1 a:/bricks/2 force");
+    gluster(&lab, "a", "volume heal v disable");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && mkdir /v/d && echo old > /v/d/f");
+    kill_brick(&lab, "a", "2");
+    lab.inside("a", "echo new > /v/d/f && sync /v/d/f && umount /v");
+
+    let lacks = "lacks changes to 1 file (/d/f) according to a:/bricks/1";
+    let all_refuse = || {
+        refuses(&lab, "volume replace-brick v a:/bricks/1 a:/bricks/3 commit force", lacks);
+        refuses(&lab, "volume reset-brick v a:/bricks/1 start", lacks);
+        refuses(&lab, "volume remove-brick v replica 1 a:/bricks/1 force", lacks);
+    };
+    all_refuse();
+    gluster(&lab, "a", "volume start v force");
+    all_refuse();
+    refuses(&lab, "volume add-brick v replica 3 a:/bricks/3 force", lacks);
+    kill_brick(&lab, "a", "1");
+    refuses(&lab, "volume reset-brick v a:/bricks/1 a:/bricks/1 commit force", lacks);
+    gluster(&lab, "a", "volume stop v");
+    refuses(&lab, "volume remove-brick v replica 1 a:/bricks/1 force", lacks);
+    lab.inside("a", "test ! -e /bricks/3");
+
+    // A command waits for a heal that is under way.
+    gluster(&lab, "a", "volume start v");
+    gluster(&lab, "a", "volume heal v enable");
+    gluster(&lab, "a", "volume replace-brick v a:/bricks/1 a:/bricks/3 commit force");
+    await_healed(&lab, "a", 2);
+    assert_eq!(lab.inside("a", "cat /bricks/2/d/f /bricks/3/d/f"), "new\nnew\n");
+    refuses(&lab, "volume add-brick v replica 3 a:/bricks/1 force", "a:/bricks/1 is not empty");
+    refuses(&lab, "volume replace-brick v a:/bricks/3 a:/bricks/1 commit force", "a:/bricks/1 is not empty");
+
+    // The last data brick beside an arbiter.
+    gluster(&lab, "a", "volume add-brick v replica 3 arbiter 1 a:/bricks/4 force");
+    await_healed(&lab, "a", 3);
+    kill_brick(&lab, "a", "3");
+    refuses(
+        &lab,
+        "volume replace-brick v a:/bricks/2 a:/bricks/5 commit force",
+        "a:/bricks/3 is not running",
+    );
+    refuses(&lab, "volume remove-brick v replica 1 a:/bricks/2 a:/bricks/3 force", "must contain arbiter");
+    let lossy = "volume remove-brick v replica 1 a:/bricks/2 a:/bricks/4 force";
+    refuses(&lab, lossy, "--accept-data-loss");
+    gluster(&lab, "a", &format!("--accept-data-loss {lossy}"));
+    gluster(&lab, "a", "volume start v force");
+    refuses(&lab, "volume reset-brick v a:/bricks/3 start", "its files have no replica");
+}
+
+#[test]
+fn an_empty_replica_resolves_no_split_brain() {
+    if !can_run("an_empty_replica_resolves_no_split_brain") {
+        return;
+    }
+    let lab = servers("placeholder", &["a"]);
+    gluster(&lab, "a", "volume create v replica 3 a:/bricks/0 a:/bricks/1 a:/bricks/2 force");
+    gluster(&lab, "a", "volume heal v disable");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && echo old > /v/f && umount /v");
+    lab.inside("a", "cd /bricks && echo first > 0/f && echo second > 1/f && : > 2/f");
+    for (on, blamed) in [(0, 1), (0, 2), (1, 0), (1, 2)] {
+        let value = "0x000000010000000000000000";
+        lab.inside("a", &format!("setfattr -n trusted.afr.v-client-{blamed} -v {value} /bricks/{on}/f"));
+    }
+    // Without a majority quorum no brick is forgiven.
+    gluster(&lab, "a", "volume set v cluster.quorum-type none");
+    let said = lab.ssh("a", "gluster volume heal v split-brain source-brick a:/bricks/2 /f");
+    assert_ne!(said.status, 0, "{}", said.text());
+    assert_eq!(lab.inside("a", "cat /bricks/?/f"), "first\nsecond\n");
+    gluster(&lab, "a", "volume heal v split-brain source-brick a:/bricks/1 /f");
+    assert_eq!(lab.inside("a", "cat /bricks/?/f"), "second\n".repeat(3));
+}
+
+fn uuid(lab: &TestLab, server: &str) -> String {
+    lab.inside(server, "sed -n 's/^UUID=//p' /var/lib/glusterd/glusterd.info").trim().to_owned()
+}
+
+/// Ends the server's GlusterFS processes, and leaves it with an empty brick directory and its UUID.
+fn reinstall(lab: &TestLab, server: &str) {
+    let id = uuid(lab, server);
+    lab.inside(server, STOP_GLUSTERD);
+    lab.inside(
+        server,
+        "kill -9 $(cat /var/run/gluster/*/v/*.pid); rm -rf /var/lib/glusterd/* /var/run/gluster/* /bricks/v",
+    );
+    lab.inside(server, &format!("mkdir /bricks/v && echo UUID={id} > /var/lib/glusterd/glusterd.info"));
+}
+
+#[track_caller]
+fn is_whole(lab: &TestLab, server: &str) {
+    lab.within(PATIENCE, server, "test $(gluster peer status | grep -c 'Peer in Cluster (Connected)') = 2");
+    lab.within(PATIENCE, server, "gluster volume info v | grep -x 'network.ping-timeout: 5'");
+    await_healed(lab, server, 3);
+    assert_eq!(lab.inside(server, "cat /bricks/v/d/f"), "kept\n");
+}
+
+#[test]
+fn a_reinstalled_server_rejoins() {
+    if !can_run("a_reinstalled_server_rejoins") {
+        return;
+    }
+    let lab = servers("rejoin", &["a", "b", "c", "d"]);
+    lab.inside("a", "gluster peer probe b && gluster peer probe c");
+    gluster(&lab, "a", "volume create v replica 3 a:/bricks/v b:/bricks/v c:/bricks/v");
+    gluster(&lab, "a", "volume set v network.ping-timeout 5");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && mkdir /v/d && echo kept > /v/d/f && umount /v");
+    let volume_id = lab.inside("a", "sed -n 's/^volume-id=//p' /var/lib/glusterd/vols/v/info | tr -d '\\n-'");
+
+    // Knowing a server's UUID is not enough.
+    let (own, borrowed) = (uuid(&lab, "d"), uuid(&lab, "c"));
+    let restart_d_as = |id: &str| {
+        lab.inside(
+            "d",
+            &format!("{STOP_GLUSTERD}; echo UUID={id} > /var/lib/glusterd/glusterd.info && {START_GLUSTERD}"),
+        )
+    };
+    reinstall(&lab, "c");
+    restart_d_as(&borrowed);
+    let said = lab.refused("d", "gluster peer probe a", 1);
+    assert!(said.contains("this server has the UUID of c, but"), "{said}");
+    restart_d_as(&own);
+
+    // With the files of its peers and the volume id it needs no command.
+    for peer in ["a", "b"] {
+        let file = format!("/var/lib/glusterd/peers/{}", uuid(&lab, peer));
+        let text = lab.inside(if peer == "a" { "b" } else { "a" }, &format!("cat {file}"));
+        lab.inside("c", &format!("mkdir -p /var/lib/glusterd/peers && printf '{text}' > {file}"));
+    }
+    lab.inside(
+        "c",
+        &format!("setfattr -n trusted.glusterfs.volume-id -v 0x{volume_id} /bricks/v && {START_GLUSTERD}"),
+    );
+    is_whole(&lab, "c");
+
+    // With its UUID alone it probes, but not while a change could be on the missing server only.
+    reinstall(&lab, "a");
+    lab.inside("a", START_GLUSTERD);
+    lab.inside("c", STOP_GLUSTERD);
+    let said = lab.refused("a", "gluster peer probe b", 1);
+    assert!(said.contains("needs it from 2 of the pool's 3 servers"), "{said}");
+    lab.inside("c", START_GLUSTERD);
+    assert_eq!(gluster(&lab, "a", "peer probe b"), "peer probe: success\n");
+    assert_eq!(gluster(&lab, "a", "volume sync b all"), "volume sync: success\n");
+    lab.inside("a", "gluster volume status v | grep 'a:/bricks/v .* N '");
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/v start");
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/v a:/bricks/v commit");
+    is_whole(&lab, "a");
+
+    // The cure for a rejected peer keeps the brick. Here the pool probes.
+    lab.inside("b", STOP_GLUSTERD);
+    lab.inside(
+        "b",
+        &format!("cd /var/lib/glusterd && rm -r $(ls | grep -vx glusterd.info) && {START_GLUSTERD}"),
+    );
+    assert_eq!(gluster(&lab, "c", "peer probe b"), "peer probe: success\n");
+    is_whole(&lab, "b");
+
+    // A server with another name takes the place of a dead one.
+    lab.fault(&["power-cut", "c"]);
+    lab.within(PATIENCE, "a", "gluster peer probe d");
+    gluster(&lab, "a", "volume replace-brick v c:/bricks/v d:/bricks/v commit force");
+    gluster(&lab, "a", "peer detach c force");
+    is_whole(&lab, "d");
+}
+
+#[test]
+fn an_empty_brick_waits_for_its_replica() {
+    if !can_run("an_empty_brick_waits_for_its_replica") {
+        return;
+    }
+    let lab = servers("blank", &["a", "b"]);
+    gluster(&lab, "a", "peer probe b");
+    gluster(&lab, "a", "volume create v replica 2 a:/bricks/v b:/bricks/v");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && mkdir /v/d && echo kept > /v/d/f && umount /v");
+    let volume_id = lab.inside("a", "sed -n 's/^volume-id=//p' /var/lib/glusterd/vols/v/info | tr -d '\\n-'");
+    reinstall(&lab, "b");
+    kill_brick(&lab, "a", "v");
+    lab.inside(
+        "b",
+        &format!("setfattr -n trusted.glusterfs.volume-id -v 0x{volume_id} /bricks/v && {START_GLUSTERD}"),
+    );
+    gluster(&lab, "b", "volume sync a all");
+    lab.within(PATIENCE, "b", "grep 'is empty, and waits for a replica' /var/log/glusterfs/glusterd.log");
+    lab.inside("b", "test ! -e /bricks/v/.glusterfs");
+    refuses(
+        &lab,
+        "volume replace-brick v a:/bricks/v a:/bricks/w commit force",
+        "b:/bricks/v is not running",
+    );
+    gluster(&lab, "a", "volume start v force");
+    await_healed(&lab, "b", 2);
+    assert_eq!(lab.inside("b", "cat /bricks/v/d/f"), "kept\n");
+
+    // After `--force-new-pool` the other server is no voter any more, and a probe makes it one.
+    reinstall(&lab, "b");
+    lab.inside("a", &format!("{STOP_GLUSTERD}; {START_GLUSTERD} --force-new-pool"));
+    lab.inside("b", START_GLUSTERD);
+    assert_eq!(gluster(&lab, "a", "peer probe b"), "peer probe: success\n");
+    lab.within(PATIENCE, "b", "gluster volume info v");
+    gluster(&lab, "b", "volume start v force");
+    await_healed(&lab, "b", 2);
+    assert_eq!(lab.inside("b", "cat /bricks/v/d/f"), "kept\n");
+}
