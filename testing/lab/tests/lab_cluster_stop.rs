@@ -46,7 +46,7 @@ fn services_outlive_the_daemon() {
     let found = "crm status | grep -q 'service.*Started a'";
     lab.within(PATIENCE, "a", &format!("crm configure primitive service {SERVICE}"));
     lab.within(PATIENCE, "a", found);
-    let pid = lab.inside("a", "pgrep -x sleep");
+    let pid = lab.inside("a", "pgrep -fx '/bin/sleep 600'");
 
     lab.inside("a", "kill -KILL $(systemctl show --value -p MainPID corosync)");
     lab.within(
@@ -58,9 +58,9 @@ fn services_outlive_the_daemon() {
     lab.inside("a", "systemctl restart corosync");
     lab.within(PATIENCE, "a", "crm -w configure property maintenance-mode=false");
     lab.inside("a", found);
-    assert_eq!(lab.inside("a", "pgrep -x sleep"), pid);
+    assert_eq!(lab.inside("a", "pgrep -fx '/bin/sleep 600'"), pid);
 
-    lab.inside("a", "systemctl stop corosync && ! pgrep -x sleep");
+    lab.inside("a", "systemctl stop corosync && ! pgrep -fx '/bin/sleep 600'");
 }
 
 /// A loop device of the host.
@@ -113,7 +113,11 @@ fn gfs2_is_unmounted_before_the_node_leaves() {
         "b",
         "kill $(systemctl show --value -p MainPID corosync); sleep 0.5; echo busy >> /shared/file",
     );
-    lab.inside_within(PATIENCE, "b", "pkill -x sleep; systemctl stop corosync; ! mountpoint -q /shared");
+    lab.inside_within(
+        PATIENCE,
+        "b",
+        "pkill -fx 'sleep 600'; systemctl stop corosync; ! mountpoint -q /shared",
+    );
     has_left("busy");
 
     lab.inside("b", "systemctl start corosync");

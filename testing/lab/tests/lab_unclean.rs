@@ -152,9 +152,9 @@ fn one_of_two_takes_over_when_fencing_is_disabled() {
     cluster::start(&lab, &NODES[..2], None);
     let resource = "ocf:lockstep:anything params binfile=/bin/sleep cmdline_options=600";
     lab.within(PATIENCE, "a", &format!("crm configure primitive db {resource}"));
-    lab.within(PATIENCE, "a", "crm -w resource move db a && pgrep -x sleep");
+    lab.within(PATIENCE, "a", "crm -w resource move db a && pgrep -fx '/bin/sleep 600'");
     lab.fault(&["power-cut", "a"]);
     lab.within(PATIENCE, "b", "lockstep status | grep -q cluster-node-unclean");
-    lab.inside("b", "! pgrep -x sleep && crm configure property stonith-enabled=false");
-    lab.within(PATIENCE, "b", "pgrep -x sleep");
+    lab.inside("b", "! pgrep -fx '/bin/sleep 600' && crm configure property stonith-enabled=false");
+    lab.within(PATIENCE, "b", "pgrep -fx '/bin/sleep 600'");
 }
