@@ -5,16 +5,31 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use cluster_cib::{Element, meaning};
-use cluster_engine::admin::{Reply, Request, Status};
+use cluster_engine::admin::{NodeStatus, Reply, Request, Status};
 use cluster_resources::{Primitive, Role, admin as manager};
 use control::Client;
+use drbd_engine::status::ResourceStatus;
 
 use crate::command::{CONNECT_TIMEOUT, ask};
+use crate::mirrors;
 
 /// "The peer got stonithed": with `fencing resource-and-stonith` requests go on.
 const FENCED: u8 = 7;
 
-/// Whoever is not answered by then is frozen until the peer is back.
+/// None of the verdicts that DRBD knows, so it can never outdate the peer.
+const NO_VERDICT: u8 = 1;
+
+/// A peer that stays in the cluster has this long to reconnect to a suspended Primary, and is fenced then.
+const RECONNECT_PATIENCE: Duration = Duration::from_secs(30);
+
+/// The node with the higher id waits this much longer, so that two primaries do not turn each other off.
+const DUEL_DELAY: Duration = Duration::from_secs(15);
+
+/// Pauses after a fence request that was accepted without effect, and after one that was refused.
+const FENCE_AGAIN: Duration = Duration::from_secs(120);
+const ASK_AGAIN: Duration = Duration::from_secs(1);
+
+/// Without a verdict by then, the mirror stays suspended until the peer is back.
 const PATIENCE: Duration = Duration::from_secs(600);
 
 /// How long a mirror's requests may wait more than they must.
@@ -24,6 +39,7 @@ const INTERVAL: Duration = Duration::from_millis(20);
 const PACEMAKERS_CIBADMIN: &str = "/usr/sbin/cibadmin";
 
 /// Waits until the peer, which DRBD names in the environment, is outside the cluster, and this node may write: then the peer may not.
+/// Ends without a verdict when the mirror has reconnected.
 ///
 /// # Errors
 /// Why that is not known.
@@ -33,12 +49,25 @@ pub fn peer() -> Result<ExitCode, String> {
     if name.is_none() && address.is_none() {
         return Err("no DRBD_PEER in the environment: drbd.conf's fence-peer handler runs this".to_owned());
     }
-    let began = Instant::now();
+    let resource: Option<String> = variable("DRBD_RESOURCE");
+    let (began, mut daemon) = (Instant::now(), None);
+    let mut next_request: Instant = began;
     loop {
+        let mirror = resource.as_deref().and_then(|resource| mirrors::status(&mut daemon, resource));
+        if mirror.as_ref().is_some_and(is_connected) {
+            return Ok(ExitCode::from(NO_VERDICT));
+        }
         let is_off = match (ask(&Request::Status), &name) {
             (Ok(Reply::Status(status)), _) => {
                 let (peer, is_out) = is_out(&status, name.as_deref(), address.as_deref())?;
-                is_out || variable("DRBD_RESOURCE").is_some_and(|resource| is_down(peer, &resource))
+                let is_off =
+                    is_out || resource.as_deref().is_some_and(|resource| is_down(&peer.name, resource));
+                let is_due = is_overdue(&status, peer, began.elapsed()) && Instant::now() >= next_request;
+                if !is_off && is_due && mirror.as_ref().is_some_and(waits_for_fencing) {
+                    next_request =
+                        Instant::now() + if request_fencing(&peer.name) { FENCE_AGAIN } else { ASK_AGAIN };
+                }
+                is_off
             }
             (Ok(_), _) => return Err("an answer to something else".to_owned()),
             (Err(_), Some(peer)) if Path::new(PACEMAKERS_CIBADMIN).exists() => {
@@ -55,6 +84,31 @@ pub fn peer() -> Result<ExitCode, String> {
         }
         std::thread::sleep(INTERVAL);
     }
+}
+
+/// Whether every volume has completed its handshake.
+fn is_connected(mirror: &ResourceStatus) -> bool {
+    mirror.connection.is_connected() && mirror.devices.iter().all(|device| device.connection.is_connected())
+}
+
+/// Only a Primary is suspended: a node that merely wants to be promoted must not turn off a healthy peer.
+fn waits_for_fencing(mirror: &ResourceStatus) -> bool {
+    mirror.devices.iter().any(|device| device.flags.suspended_fencing)
+}
+
+/// Whether `peer` is a member that has had its time to reconnect. The cluster fences a lost node by itself.
+fn is_overdue(status: &Status, peer: &NodeStatus, waited: Duration) -> bool {
+    let delay: Duration = if status.node > peer.id { DUEL_DELAY } else { Duration::ZERO };
+    peer.is_member && status.permit_ms.is_some() && waited >= RECONNECT_PATIENCE + delay
+}
+
+/// Whether the resource manager has begun to turn `peer` off.
+fn request_fencing(peer: &str) -> bool {
+    matches!(ask_manager(&manager::Request::Fence { node: peer.to_owned() }), Some(manager::Reply::Done))
+}
+
+fn ask_manager(request: &manager::Request) -> Option<manager::Reply> {
+    Client::connect(&cluster_conf::resources_socket(), CONNECT_TIMEOUT).ok()?.call(request).ok()
 }
 
 /// All that Pacemaker knows now.
@@ -78,10 +132,7 @@ fn is_clean_down(cib: &Element, node: &str) -> bool {
 
 /// The resource manager says that the peer is here, and that its mirror is not up. When it is again, it needs us before it is promoted.
 fn is_down(peer: &str, resource: &str) -> bool {
-    let asked = Client::connect(&cluster_conf::resources_socket(), CONNECT_TIMEOUT)
-        .ok()
-        .and_then(|mut manager| manager.call(&manager::Request::Status).ok());
-    let Some(manager::Reply::Status(status)) = asked else { return false };
+    let Some(manager::Reply::Status(status)) = ask_manager(&manager::Request::Status) else { return false };
     let Ok(cib) = Element::parse(&status.cib) else { return false };
     let configuration = meaning(&cib).configuration;
     let is_it =
@@ -91,18 +142,18 @@ fn is_down(peer: &str, resource: &str) -> bool {
     there.is_some_and(|instance| instance.at_most() == Role::Stopped && instance.running.is_none())
 }
 
-/// The peer's name, and whether it is outside.
+/// The peer, and whether it is outside.
 fn is_out<'a>(
     status: &'a Status,
     name: Option<&str>,
     address: Option<&str>,
-) -> Result<(&'a str, bool), String> {
+) -> Result<(&'a NodeStatus, bool), String> {
     let is = |what: &str| Some(what) == name || Some(what) == address;
     let peer =
         status.nodes.iter().find(|node| is(&node.name) || node.links.iter().any(|(address, _)| is(address)));
     let peer =
         peer.ok_or_else(|| format!("{} is no node of the cluster", name.or(address).unwrap_or_default()))?;
-    Ok((&peer.name, !peer.is_member && status.permit_ms.is_some()))
+    Ok((peer, !peer.is_member && status.permit_ms.is_some()))
 }
 
 #[cfg(test)]
@@ -111,7 +162,7 @@ mod tests {
 
     use cluster_cib::Element;
 
-    use super::{is_clean_down, is_out};
+    use super::{is_clean_down, is_out, is_overdue};
 
     #[test]
     fn pacemaker_expects_whoever_is_only_lost() {
@@ -158,5 +209,17 @@ mod tests {
         assert_eq!(is_out(&status(false, None), Some("drbd1"), None), Ok(false));
         assert_eq!(is_out(&status(true, Some(1)), Some("drbd1"), None), Ok(false));
         assert!(is_out(&status(false, Some(1)), Some("web"), None).is_err());
+
+        let is_overdue = |status: &Status, waited_s| {
+            is_overdue(
+                status,
+                &status.nodes[1 - status.node as usize],
+                std::time::Duration::from_secs(waited_s),
+            )
+        };
+        let (lower, higher) = (status(true, Some(1)), Status { node: 1, ..status(true, Some(1)) });
+        assert_eq!([29, 30].map(|waited_s| is_overdue(&lower, waited_s)), [false, true]);
+        assert_eq!([44, 45].map(|waited_s| is_overdue(&higher, waited_s)), [false, true]);
+        assert!(!is_overdue(&status(true, None), 60) && !is_overdue(&status(false, Some(1)), 60));
     }
 }

@@ -153,6 +153,11 @@ impl Resource {
                 }
                 ("peer was stonithed", outdate)
             }
+            // A handler may end without a verdict because the peer is back.
+            _ if self.link.met != met => {
+                self.turn.info("Ignoring fence-peer exit code");
+                return false;
+            }
             _ => {
                 let text = format!("fence-peer helper broken, returned {status}");
                 self.turn.log(Level::Error, text);
