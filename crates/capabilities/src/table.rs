@@ -38,6 +38,7 @@ impl Daemon {
                 FILES,
                 (Set::SYS_ADMIN, "FUSE mounts and loop devices"),
                 (Set::MKNOD, "/dev/drbdN"),
+                (Set::CHOWN, "giving /dev/drbdN to the group disk"),
                 (Set::IPC_LOCK, "mlockall and io_uring"),
                 (Set::SYS_RESOURCE, "PR_SET_IO_FLUSHER and oom_score_adj"),
                 (Set::NET_ADMIN, "sndbuf-size and rcvbuf-size above the system's limit"),

@@ -49,9 +49,12 @@ pub enum Command {
         minor: u32,
         /// Number of the volume within the resource.
         volume: u16,
-        /// The configuration has no volume sections: the resource's name is the device's.
+        /// The link below /dev/drbd/by-res has no volume number.
         #[serde(default)]
         is_implicit: bool,
+        /// The file name from `device /dev/drbd_NAME minor N`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        alias: Option<String>,
     },
     /// Take a backing device into use.
     Attach {

@@ -64,6 +64,9 @@ pub struct DeviceStatus {
     /// fills it in.
     #[serde(default)]
     pub was_degraded: bool,
+    /// It was Primary under the daemon's previous worker, and its users wait until it is again; the shell fills it in.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_recovering: bool,
 }
 
 /// Why IO or resync does not run, as /proc/drbd shows it.
@@ -200,6 +203,7 @@ impl crate::device::Device {
             },
             counters,
             was_degraded: false,
+            is_recovering: false,
             sync: self.verify_progress(now).or_else(|| {
                 self.resync.as_ref().map(|resync| {
                     let is_target = self.state.conn == ConnectionState::SyncTarget;

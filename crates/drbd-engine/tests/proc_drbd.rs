@@ -74,6 +74,7 @@ fn parse(text: &str) -> ResourceStatus {
             },
             block_bytes: 512,
             was_degraded: false,
+            is_recovering: false,
             sync: text.contains("finish:").then(|| parse_progress(text)),
         }],
     }

@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -13,6 +13,7 @@ use drbd_format::meta::DiskSizes;
 
 use crate::attach::{self, AttachError};
 use crate::worker::OpenDisk;
+use crate::zeroing::Granules;
 
 /// `ERR_OPEN_DISK` and its neighbours.
 mod code {
@@ -97,7 +98,9 @@ pub fn open_disk(disk: &Path, meta_disk: &Path, index: MetaIndex) -> Result<(Ope
     let (superblock, layout) =
         attach::superblock(&mut read, index.into(), meta_bytes, data.bytes).map_err(failed)?;
     let sizes = DiskSizes { data_bytes: data.bytes, meta_bytes };
-    let (block_bytes, discarded) = (data.block_bytes, discard_granularity_bytes(&data.file));
+    let block_bytes: u32 = data.block_bytes;
+    let discarded: u32 =
+        Granules::of(&data.file).map_or(0, |granules| granules.bytes().try_into().unwrap_or(u32::MAX));
     let found =
         attach::found_disk(&mut read, superblock, index.into(), sizes, &layout, block_bytes, discarded)
             .map_err(failed)?;
@@ -105,22 +108,7 @@ pub fn open_disk(disk: &Path, meta_disk: &Path, index: MetaIndex) -> Result<(Ope
     Ok((open, found))
 }
 
-/// What a file system gives back of a file.
-const FILE_BLOCK_BYTES: u32 = 4096;
-
-/// How much a disk gives back at once; 0: nothing.
-fn discard_granularity_bytes(file: &File) -> u32 {
-    let Ok(stat) = rustix::fs::fstat(file.as_fd()) else { return 0 };
-    if rustix::fs::FileType::from_raw_mode(stat.st_mode) != rustix::fs::FileType::BlockDevice {
-        return FILE_BLOCK_BYTES;
-    }
-    let (major, minor) = (rustix::fs::major(stat.st_rdev), rustix::fs::minor(stat.st_rdev));
-    // A partition has the queue of its disk.
-    let queue = ["queue", "../queue"].map(|queue| format!("/sys/dev/block/{major}:{minor}/{queue}"));
-    let limit = |name: &str| -> u64 {
-        let texts = queue.iter().filter_map(|queue| std::fs::read_to_string(format!("{queue}/{name}")).ok());
-        texts.filter_map(|text| text.trim().parse().ok()).max().unwrap_or(0)
-    };
-    let least = if limit("discard_max_bytes") == 0 { 0 } else { limit("discard_granularity").max(512) };
-    least.try_into().unwrap_or(u32::MAX)
+/// Whether [`open_disk`] was refused because something else has the device open.
+pub fn is_claimed(refusal: &Refusal) -> bool {
+    matches!(refusal.code, code::CLAIM_DISK | code::CLAIM_MD_DISK)
 }

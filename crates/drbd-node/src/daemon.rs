@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use clap::{CommandFactory, Parser};
 use control::{Server, readiness, run_directory};
 use drbd_engine::admin::{Command, Response, SOCKET};
-use front::holder::{Holder, make_way, supervise};
+use front::holder::{Holder, Stuck, make_way, supervise};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -53,6 +53,10 @@ const PROC_INTERVAL: Duration = Duration::from_millis(500);
 /// How long devices that are in use are waited for when the daemon is asked to stop: less than the unit's
 /// `TimeoutStopSec`.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long a dead worker's thread may be stuck in the kernel before the next worker starts. It may wait for a hung disk or
+/// for the mirror itself. It keeps its exclusive claim on the disks, so the successor uses the peer's.
+const STUCK_PATIENCE: Duration = Duration::from_secs(9);
 
 /// Pause between tries to take them down.
 const RELEASE_POLL: Duration = Duration::from_millis(250);
@@ -101,7 +105,7 @@ fn hold() -> ExitCode {
     };
     start_log();
     leave_limits(&run_directory());
-    match supervise(&program, &["drbd".into(), "worker".into()], &|_| front::holder::Stuck::Wait) {
+    match supervise(&program, &["drbd".into(), "worker".into()], &|_| Stuck::GoOnAfter(STUCK_PATIENCE)) {
         Ok(front::holder::Ended::Exited(0) | front::holder::Ended::Stopped) => ExitCode::SUCCESS,
         Ok(front::holder::Ended::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(1)),
         Err(lost) => {
@@ -185,7 +189,7 @@ fn serve() -> io::Result<()> {
     .map_err(io::Error::other)?;
     keeper.store("control", &[], &[server.as_fd()]);
     let registry = Arc::new(Registry::new(own, keeper));
-    registry.take_over(inheritance);
+    registry.take_over(inheritance)?;
     let observed = Arc::clone(&registry);
     let _registration = observe::serve(observe::Program::Drbd, "", move || observed.report());
     let stopper = server.stopper();

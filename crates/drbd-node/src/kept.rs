@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use drbd_engine::admin::{
@@ -11,7 +11,7 @@ use drbd_engine::admin::{
 use front::holder::{Holder, Kept};
 use serde::{Deserialize, Serialize};
 
-use crate::links::Links;
+use crate::names::{DEV, Names};
 
 /// Format of [`KeptResource`].
 const VERSION: u32 = 2;
@@ -39,6 +39,12 @@ pub struct KeptResource {
     /// Minors that are named as their resource.
     #[serde(default)]
     pub implicit: BTreeSet<u32>,
+    /// File names from `device /dev/drbd_NAME`, by minor.
+    #[serde(default)]
+    pub aliases: BTreeMap<u32, String>,
+    /// The disk that each minor had last: its link outlasts a detach.
+    #[serde(default)]
+    pub last_disks: BTreeMap<u32, PathBuf>,
     /// A `Connect`, if connected.
     pub connect: Option<Command>,
     /// Minors that are Primary.
@@ -57,6 +63,8 @@ impl KeptResource {
             options: ResourceOptions::default(),
             minors: BTreeMap::new(),
             implicit: BTreeSet::new(),
+            aliases: BTreeMap::new(),
+            last_disks: BTreeMap::new(),
             connect: None,
             primaries: BTreeSet::new(),
         }
@@ -92,15 +100,21 @@ impl KeptResource {
         }
     }
 
-    /// The names of a minor's device below /dev/drbd.
-    pub fn links(&self, minor: u32) -> Links {
-        let (volume, disk) = match self.minors.get(&minor) {
-            Some((volume, Some(Command::Attach { disk, .. }))) => (*volume, Some(disk.as_path())),
-            Some((volume, _)) => (*volume, None),
-            None => (0, None),
-        };
-        let volume = (!self.implicit.contains(&minor)).then_some(volume);
-        Links::new(Path::new("/dev/drbd"), &self.name, volume, disk)
+    /// The names of a minor below /dev.
+    pub fn names(&self, minor: u32) -> Names {
+        let volume: Option<u16> = self.minors.get(&minor).map(|&(volume, _)| volume);
+        Names::new(Path::new(DEV), minor)
+            .by_resource(&self.name, volume.filter(|_| !self.implicit.contains(&minor)))
+            .by_disk(self.last_disks.get(&minor).map(PathBuf::as_path))
+            .by_alias(self.aliases.get(&minor).map(String::as_str))
+    }
+
+    /// Forgets all about a minor.
+    pub fn remove_minor(&mut self, minor: u32) {
+        self.minors.remove(&minor);
+        self.implicit.remove(&minor);
+        self.aliases.remove(&minor);
+        self.last_disks.remove(&minor);
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, String> {
@@ -123,6 +137,14 @@ pub struct KeptFronts {
     pub nbd: Option<(Vec<u8>, OwnedFd)>,
 }
 
+impl KeptFronts {
+    /// Closes them. `forget` has the holder close its copies: the FUSE session must end before the loop device is closed.
+    pub fn abandon(self, forget: impl FnOnce()) {
+        drop(self.fuse);
+        forget();
+    }
+}
+
 /// All that was kept.
 #[derive(Debug, Default)]
 pub struct Inheritance {
@@ -130,6 +152,8 @@ pub struct Inheritance {
     pub resources: Vec<KeptResource>,
     /// By minor.
     pub fronts: BTreeMap<u32, KeptFronts>,
+    /// Names of the resources that write only with the cluster's permit.
+    pub permits: BTreeSet<String>,
     /// The listening control socket.
     pub control: Option<OwnedFd>,
 }
@@ -172,6 +196,12 @@ impl Keeper {
         }
     }
 
+    /// Keeps whether the cluster limits until when a resource may write.
+    pub fn store_permit(&self, resource: &str, is_limited: bool) {
+        let name = format!("permit/{resource}");
+        if is_limited { self.store(&name, &[], &[]) } else { self.forget(&name) }
+    }
+
     /// What a former worker has left.
     pub fn inherit(&self) -> Inheritance {
         let mut all = Vec::new();
@@ -187,6 +217,7 @@ impl Keeper {
                     Ok(resource) => inheritance.resources.push(resource),
                     Err(why) => tracing::error!(name, why, "a kept configuration is lost"),
                 },
+                Some(("permit", resource)) => drop(inheritance.permits.insert(resource.to_owned())),
                 Some((kind, minor)) => {
                     if let (Ok(minor), Some(fd)) = (minor.parse(), fds.pop()) {
                         parts.entry(minor).or_default().insert(kind.to_owned(), (data, fd));

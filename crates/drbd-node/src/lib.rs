@@ -13,7 +13,7 @@ mod handlers;
 mod incoming;
 mod journal;
 mod kept;
-mod links;
+mod names;
 mod peer_socket;
 mod registry;
 mod report;
@@ -22,6 +22,7 @@ mod ring;
 mod roles;
 pub mod shell;
 pub mod worker;
+mod zeroing;
 
 pub use daemon::{command_line, daemon};
 pub use incoming::{Incoming, Received};

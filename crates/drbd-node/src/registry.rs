@@ -1,18 +1,22 @@
 //! The daemon's resources, and what the tools' commands do to them.
 
+mod creation;
+mod recovery;
 mod removal;
 mod roles;
 mod take_over;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use drbd_engine::admin::{
     Command, Configuration, DiskOptions, Meeting, NetOptions, Refusal, ResourceOptions, Response, SizeWish,
 };
 use drbd_engine::event::Order;
-use drbd_engine::status::ResourceStatus;
+use drbd_engine::status::{DeviceStatus, ResourceStatus};
 use drbd_format::meta::MetaFlags;
 use drbd_format::names::{DiskState, Role};
 
@@ -21,13 +25,15 @@ use crate::fronts::Fronts;
 use crate::journal::Journal;
 use crate::kept::{Keeper, KeptResource};
 use crate::resync_groups::ResyncGroups;
-use crate::worker::{self, Handle, OpenDisk, Outcome, Worker};
+use crate::worker::{self, Handle, OpenDisk, Outcome};
+use recovery::Recovery;
 
 /// `enum drbd_ret_code`, as far as the daemon itself refuses.
 mod code {
     pub const DEVICE_IN_USE: i32 = -12;
     pub const LOCAL_ADDRESS: i32 = 102;
     pub const PEER_ADDRESS: i32 = 103;
+    pub const NO_MEMORY: i32 = 122;
     pub const DISK_CONFIGURED: i32 = 124;
     pub const MINOR_INVALID: i32 = 127;
     pub const INTERRUPTED: i32 = 129;
@@ -49,12 +55,33 @@ struct Configured {
     fronts: BTreeMap<u32, Fronts>,
     /// Minors whose meta-data said, when they were attached, that this node was Primary without a peer.
     degraded: BTreeSet<u32>,
+    /// Minors whose last disk takes no discards.
+    without_discard: BTreeSet<u32>,
+}
+
+impl Configured {
+    fn new(kept: KeptResource) -> Self {
+        Self { kept, fronts: BTreeMap::new(), degraded: BTreeSet::new(), without_discard: BTreeSet::new() }
+    }
+
+    /// As drbd.conf(5) has it: not where discards would have to be written as zeroes here.
+    fn offers_discard(&self, minor: u32) -> bool {
+        match self.kept.minors.get(&minor) {
+            Some((_, Some(Command::Attach { options, .. }))) => {
+                options.discard_zeroes_if_aligned && !self.without_discard.contains(&minor)
+            }
+            _ => true,
+        }
+    }
 }
 
 #[derive(Clone)]
 struct Entry {
     worker: Handle,
     configured: Arc<Mutex<Configured>>,
+    recovery: Arc<Recovery>,
+    /// The cluster limits until when it may write.
+    has_permit: Arc<AtomicBool>,
 }
 
 /// All resources of this server.
@@ -109,8 +136,8 @@ impl Registry {
             }
             Command::NewResource { resource, options } => self.new_resource(&resource, options),
             Command::ResourceOptions { resource, options } => self.resource_options(&resource, options),
-            Command::NewMinor { resource, minor, volume, is_implicit } => {
-                self.new_minor(&resource, minor, volume, is_implicit)
+            Command::NewMinor { resource, minor, volume, is_implicit, alias } => {
+                self.new_minor(&resource, minor, volume, is_implicit, alias)
             }
             Command::Attach { minor, .. } => self.attach(minor, command),
             Command::Detach { minor, force } => self.detach(minor, force),
@@ -128,13 +155,7 @@ impl Registry {
             }
             Command::SuspendIo { minor } => self.order_of_minor(minor, |_| Order::SuspendIo),
             Command::GiveUp { minor } => self.give_up(minor),
-            Command::Permit { until_ns } => {
-                // Not the configuration's locks: a command that waits for a disk holds them.
-                lock(&self.resources).values().for_each(|entry| {
-                    entry.worker.send(worker::Command::Permit(until_ns));
-                });
-                Ok(Vec::new())
-            }
+            Command::Permit { until_ns } => self.permit(until_ns),
             Command::ResumeIo { minor } => self.order_of_minor(minor, |volume| Order::ResumeIo { volume }),
             Command::Outdate { minor } => self.order_of_minor(minor, |volume| Order::Outdate { volume }),
             Command::Invalidate { minor } => {
@@ -165,7 +186,23 @@ impl Registry {
     /// All mirrors, for `lockstep status`.
     pub fn report(&self) -> Vec<observe::Subject> {
         let entries: Vec<Entry> = lock(&self.resources).values().cloned().collect();
-        entries.iter().filter_map(|entry| entry.worker.ask(worker::Command::Report)).flatten().collect()
+        let subjects = |entry: &Entry| {
+            let mut subjects = entry.worker.ask(worker::Command::Report).unwrap_or_default();
+            subjects.iter_mut().for_each(|subject| entry.recovery.describe(subject));
+            subjects
+        };
+        entries.iter().flat_map(subjects).collect()
+    }
+
+    /// Takes none of the configurations' locks: a command that waits for a disk holds them.
+    fn permit(&self, until_ns: Option<u64>) -> Outcome {
+        for (name, entry) in lock(&self.resources).iter() {
+            if entry.has_permit.swap(until_ns.is_some(), Relaxed) != until_ns.is_some() {
+                self.keeper.store_permit(name, until_ns.is_some());
+            }
+            entry.worker.send(worker::Command::Permit(until_ns));
+        }
+        Ok(Vec::new())
     }
 
     /// The state of everything, sorted by name.
@@ -174,7 +211,13 @@ impl Registry {
         entries
             .into_iter()
             .filter_map(|entry| {
+                // Before the roles are read, so that a minor never seems to be a plain Secondary in between.
+                let recovering: BTreeSet<u32> = entry.recovery.waiting();
                 let mut status = entry.worker.ask(worker::Command::Status)?;
+                status
+                    .devices
+                    .iter_mut()
+                    .for_each(|device| device.is_recovering = recovering.contains(&device.minor));
                 // A command under way holds the configuration: then the paths are left out.
                 if let Ok(configured) = entry.configured.try_lock() {
                     for device in &mut status.devices {
@@ -280,54 +323,6 @@ impl Registry {
         Ok(outcome)
     }
 
-    fn new_resource(&self, name: &str, options: ResourceOptions) -> Outcome {
-        // `drbd_check_resource_name`; and it becomes part of a path.
-        if name.is_empty() || name.contains('/') || [".", ".."].contains(&name) {
-            return Err(refused(code::INVALID_REQUEST, "invalid resource name"));
-        }
-        let mut resources = lock(&self.resources);
-        if resources.contains_key(name) {
-            return Ok(Vec::new());
-        }
-        let worker = Worker::spawn(name, Arc::clone(&self.resync_groups))
-            .map_err(|error| refused(code::INTERRUPTED, error))?;
-        order(&worker, Order::ResourceOptions(options.clone()), None)?;
-        worker.send(worker::Command::Tell(Arc::clone(&self.journal)));
-        let kept = KeptResource { options, ..KeptResource::new(name) };
-        self.keeper.store_resource(&kept);
-        let configured =
-            Arc::new(Mutex::new(Configured { kept, fronts: BTreeMap::new(), degraded: BTreeSet::new() }));
-        resources.insert(name.to_owned(), Entry { worker, configured });
-        Ok(Vec::new())
-    }
-
-    fn new_minor(&self, resource: &str, minor: u32, volume: u16, is_implicit: bool) -> Outcome {
-        let entry = self.of(resource)?;
-        let taken = lock(&self.minors).get(&minor).cloned();
-        match taken {
-            Some((owner, owned)) if owner == resource && owned == volume => return Ok(Vec::new()),
-            Some((owner, _)) => {
-                let is_ours = owner == resource;
-                let other = if is_ours { "as different volume" } else { "in different resource" };
-                return Err(refused(code::INVALID_REQUEST, format_args!("minor exists {other}")));
-            }
-            None => {}
-        }
-        let mut configured = lock(&entry.configured);
-        let added = entry.worker.ask(|reply| worker::Command::AddVolume { volume, minor, reply });
-        if added != Some(true) {
-            return Err(refused(code::MINOR_OR_VOLUME_EXISTS, ""));
-        }
-        lock(&self.minors).insert(minor, (resource.to_owned(), volume));
-        self.resync_groups.join(minor, &entry.worker, volume);
-        configured.kept.minors.insert(minor, (volume, None));
-        if is_implicit {
-            configured.kept.implicit.insert(minor);
-        }
-        self.keeper.store_resource(&configured.kept);
-        Ok(Vec::new())
-    }
-
     fn attach(&self, minor: u32, command: Command) -> Outcome {
         let (entry, volume) = self.of_minor(minor)?;
         let mut configured = lock(&entry.configured);
@@ -340,19 +335,29 @@ impl Registry {
             return Err(refused(code::DISK_CONFIGURED, ""));
         }
         let (open, found) = backing::open_disk(disk, meta_disk, *meta_index)?;
-        let flags = found.superblock.flags;
+        let (flags, discards) = (found.superblock.flags, found.discard_granularity_bytes != 0);
         let attach = Order::Attach { volume, disk: Box::new(found), options: options.clone() };
         self.resync_groups.depend(minor, options.resync_after)?;
-        let outcome = order(&entry.worker, attach, Some((volume, open)))
+        let mut warnings = order(&entry.worker, attach, Some((volume, open)))
             .inspect_err(|_| drop(self.resync_groups.depend(minor, None)))?;
         if flags.has(MetaFlags::PRIMARY_IND) && !flags.has(MetaFlags::CONNECTED_IND) {
             configured.degraded.insert(minor);
         } else {
             configured.degraded.remove(&minor);
         }
+        if discards {
+            configured.without_discard.remove(&minor);
+        } else {
+            configured.without_discard.insert(minor);
+        }
+        let former_names = configured.kept.names(minor);
+        configured.kept.last_disks.insert(minor, disk.clone());
         configured.kept.minors.insert(minor, (volume, Some(command)));
         self.keeper.store_resource(&configured.kept);
-        Ok(outcome)
+        let names = configured.kept.names(minor);
+        former_names.unlink(&names);
+        warnings.extend(names.link());
+        Ok(warnings)
     }
 
     fn detach(&self, minor: u32, force: bool) -> Outcome {
@@ -438,11 +443,8 @@ impl Registry {
     }
 }
 
-/// The logical block size of a volume.
-fn block_bytes(worker: &Handle, volume: u16) -> u32 {
-    let status = worker.ask(worker::Command::Status);
-    let device = status.and_then(|status| status.devices.into_iter().find(|d| d.volume == volume));
-    device.map_or(512, |device| device.block_bytes)
+fn device_status(worker: &Handle, minor: u32) -> Option<DeviceStatus> {
+    worker.ask(worker::Command::Status)?.devices.into_iter().find(|device| device.minor == minor)
 }
 
 fn has_disk(worker: &Handle, volume: u16) -> bool {

@@ -1,28 +1,41 @@
-//! The resource's io_uring: operations at disks, and readiness of everything else, in one wait.
+//! The one place where a resource waits: for operations at disks, and for the readiness of everything else.
 //!
-//! Descriptors are watched by an epoll instance that the ring polls as one: closing a descriptor ends its watch, whereas a
-//! poll in the ring would keep it open.
+//! Descriptors are watched by an epoll instance: closing a descriptor ends its watch, whereas a poll in an io_uring would keep
+//! it open. Reads, writes and flushes go through io_uring where the kernel grants it, and to threads otherwise. Zeroing and
+//! discards always go to threads.
+
+mod disk;
+#[cfg(test)]
+mod tests;
+mod threads;
+mod uring;
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use block::Buffer;
 use drbd_engine::event::IoFault;
-use io_uring::{IoUring, opcode, types};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use rustix::event::{EventfdFlags, Timespec, eventfd};
+use rustix::io::Errno;
 
-use crate::shell::{Chunk, DiskOp, DiskToken};
-
-/// Entries of the submission queue; more operations wait in the backlog.
-const ENTRIES: u32 = 256;
+use crate::shell::{DiskOp, DiskToken};
+pub use disk::Disk;
+use disk::Transfer;
+use uring::Uring;
 
 /// Descriptors reported in one turn at most; the others come in the next.
 const EVENTS_PER_TURN: usize = 64;
 
-/// Zeroes are written in pieces of this size where the disk cannot zero by itself.
-const ZERO_PIECE_BYTES: u64 = 1 << 20;
+/// Key of the eventfd by which threads say that a call has ended.
+const THREADS: u64 = u64::MAX;
+
+/// A longer timeout would need epoll_pwait2(2) of Linux 5.11.
+const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
 /// What of a descriptor is watched.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -61,85 +74,76 @@ pub enum Completion {
     Ready(u64),
 }
 
-#[derive(Debug)]
-enum Work {
-    Read {
-        offset: u64,
-        buffer: Buffer,
-        done: usize,
-    },
-    Write {
-        offset: u64,
-        data: Chunk,
-        fua: bool,
-        done: usize,
-    },
-    Flush,
-    Zero {
-        offset: u64,
-        len: u64,
-        may_unmap: bool,
-    },
-    /// The disk cannot zero: bytes are written. The first field is where to go on.
-    WriteZeroes {
-        at: u64,
-        end: u64,
-        zeroes: Rc<Buffer>,
-    },
-}
+/// The index of an entry, and how many bytes its call has transferred.
+type Ended = (usize, io::Result<usize>);
 
-#[derive(Debug)]
 enum Entry {
     Free { next: Option<usize> },
-    Disk { token: DiskToken, file: Rc<OwnedFd>, work: Work },
-    Watch,
+    Disk { token: DiskToken, disk: Rc<Disk>, op: DiskOp, done_bytes: usize },
+}
+
+/// The way from the disks' threads to the ring.
+#[derive(Clone)]
+struct Results {
+    sender: Sender<Ended>,
+    wake: Arc<OwnedFd>,
+}
+
+impl Results {
+    fn send(&self, ended: Ended) {
+        // The ring may be gone before a call that hung ends.
+        if self.sender.send(ended).is_ok() {
+            let _ = rustix::io::write(&*self.wake, &1_u64.to_ne_bytes());
+        }
+    }
 }
 
 /// The ring and what is under way on it.
 pub struct Ring {
-    uring: IoUring,
+    uring: Option<Uring>,
     epoll: OwnedFd,
-    watched: bool,
+    results: Results,
+    from_threads: Receiver<Ended>,
     entries: Vec<Entry>,
     free: Option<usize>,
-    backlog: std::collections::VecDeque<io_uring::squeue::Entry>,
-    /// Room for what epoll reports, used again and again.
+    /// Room for what a wait brings, used again and again.
     events: Vec<epoll::Event>,
+    ended: Vec<Ended>,
 }
 
 /// What hangs in a disk outlives the ring: the kernel may still write to its bytes, or read them.
 impl Drop for Ring {
     fn drop(&mut self) {
         for entry in self.entries.drain(..) {
-            if let Entry::Disk { work, .. } = entry {
-                std::mem::forget(work);
+            if let Entry::Disk { op, .. } = entry {
+                std::mem::forget(op);
             }
         }
     }
 }
 
-impl std::fmt::Debug for Ring {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Ring({} entries)", self.entries.len())
-    }
-}
-
 impl Ring {
-    /// A ring of its own.
+    /// A ring for the calling thread.
     ///
     /// # Errors
-    /// If the kernel has no io_uring or grants none.
+    /// If the kernel grants no more descriptors.
     pub fn new() -> io::Result<Self> {
-        let uring = IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(ENTRIES)?;
-        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
+        let uring: Option<Uring> = Uring::new()
+            .inspect_err(|error| tracing::info!(%error, "io_uring is not available; threads do the disk I/O"))
+            .ok();
+        let epoll: OwnedFd = epoll::create(CreateFlags::CLOEXEC)?;
+        let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
+        epoll::add(&epoll, &*wake, EventData::new_u64(THREADS), EventFlags::IN)?;
+        let (sender, from_threads) = channel();
         Ok(Self {
             uring,
             epoll,
-            watched: false,
+            results: Results { sender, wake },
+            from_threads,
             entries: Vec::new(),
             free: None,
-            backlog: std::collections::VecDeque::new(),
             events: Vec::with_capacity(EVENTS_PER_TURN),
+            ended: Vec::new(),
         })
     }
 
@@ -167,52 +171,44 @@ impl Ring {
     }
 
     /// Gives an operation to a disk.
-    pub fn disk(&mut self, token: DiskToken, file: Rc<OwnedFd>, op: DiskOp) {
-        let work = match op {
-            DiskOp::Read { offset, buffer } => Work::Read { offset, buffer, done: 0 },
-            DiskOp::Write { offset, data, fua } => Work::Write { offset, data, fua, done: 0 },
-            DiskOp::Flush => Work::Flush,
-            DiskOp::Zero { offset, len, may_unmap } => Work::Zero { offset, len, may_unmap },
-        };
-        let index = self.insert(Entry::Disk { token, file, work });
+    pub fn disk(&mut self, token: DiskToken, disk: Rc<Disk>, op: DiskOp) {
+        let index = self.insert(Entry::Disk { token, disk, op, done_bytes: 0 });
         self.issue(index);
     }
 
     fn issue(&mut self, index: usize) {
-        let Entry::Disk { file, work, .. } = &mut self.entries[index] else { return };
-        let fd = types::Fd(file.as_raw_fd());
-        let sqe = match work {
-            Work::Read { offset, buffer, done } => {
-                let rest = &mut buffer[*done..];
-                opcode::Read::new(fd, rest.as_mut_ptr(), rest.len() as u32)
-                    .offset(*offset + *done as u64)
-                    .build()
+        let Entry::Disk { disk, op, done_bytes, .. } = &mut self.entries[index] else { return };
+        let ended = || {
+            let results: Results = self.results.clone();
+            move |result| results.send((index, result))
+        };
+        let mut transfer = |call: Transfer| match &mut self.uring {
+            Some(uring) => {
+                uring.transfer(index, disk.as_fd(), call);
+                Ok(())
             }
-            Work::Write { offset, data, fua, done } => {
-                let rest = &data.bytes()[*done..];
+            None => disk.transfer(call, ended()),
+        };
+        let queued: io::Result<()> = match op {
+            DiskOp::Read { offset, buffer } => {
+                let (rest, offset) = (&mut buffer[*done_bytes..], *offset + *done_bytes as u64);
+                transfer(Transfer::Read { into: rest.as_mut_ptr(), len: rest.len(), offset })
+            }
+            DiskOp::Write { offset, data, fua } => {
+                let (rest, offset) = (&data.bytes()[*done_bytes..], *offset + *done_bytes as u64);
                 let flags = if *fua { libc::RWF_DSYNC } else { 0 };
-                opcode::Write::new(fd, rest.as_ptr(), rest.len() as u32)
-                    .offset(*offset + *done as u64)
-                    .rw_flags(flags)
-                    .build()
+                transfer(Transfer::Write { from: rest.as_ptr(), len: rest.len(), offset, flags })
             }
-            Work::Flush => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
-            Work::Zero { offset, len, may_unmap } => {
-                let how = if *may_unmap { libc::FALLOC_FL_PUNCH_HOLE } else { libc::FALLOC_FL_ZERO_RANGE };
-                opcode::Fallocate::new(fd, *len).offset(*offset).mode(how | libc::FALLOC_FL_KEEP_SIZE).build()
-            }
-            Work::WriteZeroes { at, end, zeroes } => {
-                let len = (*end - *at).min(ZERO_PIECE_BYTES) as u32;
-                opcode::Write::new(fd, zeroes.as_ptr(), len).offset(*at).build()
+            DiskOp::Flush => transfer(Transfer::Flush),
+            DiskOp::Zero { offset, len, may_unmap } => {
+                disk.zero(*offset..*offset + *len, *may_unmap, ended())
             }
         };
-        self.push(sqe.user_data(index as u64));
-    }
-
-    fn push(&mut self, sqe: io_uring::squeue::Entry) {
-        // SAFETY: buffers and descriptors of an entry live in `entries` until its completion is taken.
-        if !self.backlog.is_empty() || unsafe { self.uring.submission().push(&sqe) }.is_err() {
-            self.backlog.push_back(sqe);
+        if let Err(error) = queued {
+            // A lack of threads is no fault of the disk: the holder starts a new worker process.
+            tracing::error!(%error, "no thread for disk I/O");
+            logging::flush();
+            std::process::abort();
         }
     }
 
@@ -240,114 +236,77 @@ impl Ring {
         Ok(epoll::delete(&self.epoll, fd)?)
     }
 
-    fn take_ready(&mut self, out: &mut Vec<Completion>) -> io::Result<()> {
-        let now = rustix::event::Timespec { tv_sec: 0, tv_nsec: 0 };
-        self.events.clear();
-        epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut self.events), Some(&now))?;
-        out.extend(self.events.iter().map(|event| Completion::Ready(event.data.u64())));
-        Ok(())
-    }
-
-    fn refill(&mut self) {
-        while let Some(sqe) = self.backlog.pop_front() {
-            // SAFETY: as in `push`.
-            if unsafe { self.uring.submission().push(&sqe) }.is_err() {
-                self.backlog.push_front(sqe);
-                return;
-            }
-        }
-    }
-
     /// Submits what is queued, and waits until something ends or the time is up.
     ///
     /// # Errors
-    /// Of io_uring_enter(2), beside interruption.
+    /// Of io_uring_enter(2) and epoll_wait(2), beside interruption.
     pub fn wait(&mut self, timeout: Option<Duration>, out: &mut Vec<Completion>) -> io::Result<()> {
-        if !self.watched {
-            self.watched = true;
-            let index = self.insert(Entry::Watch);
-            let sqe = opcode::PollAdd::new(types::Fd(self.epoll.as_raw_fd()), libc::POLLIN as u32).build();
-            self.push(sqe.user_data(index as u64));
-        }
-        self.refill();
-        let immediately = !self.backlog.is_empty() || !self.uring.completion().is_empty();
-        let timespec = timeout.map(types::Timespec::from);
-        let outcome = if immediately {
-            self.uring.submit()
-        } else if let Some(timespec) = &timespec {
-            let args = types::SubmitArgs::new().timespec(timespec);
-            self.uring.submitter().submit_with_args(1, &args)
-        } else {
-            self.uring.submit_and_wait(1)
-        };
-        if let Err(error) = outcome {
-            let expected = [Some(libc::ETIME), Some(libc::EINTR), Some(libc::EBUSY), Some(libc::EAGAIN)];
-            if !expected.contains(&error.raw_os_error()) {
-                return Err(error);
+        let mut ended: Vec<Ended> = std::mem::take(&mut self.ended);
+        self.events.clear();
+        match &mut self.uring {
+            Some(uring) => {
+                if uring.wait(self.epoll.as_fd(), timeout, &mut ended)? {
+                    self.poll(Duration::ZERO)?;
+                }
             }
+            None => self.poll(timeout.unwrap_or(TIMEOUT_MAX).min(TIMEOUT_MAX))?,
         }
-        while let Some((index, result)) = self.next_ended() {
-            self.completed(index, result, out);
+        if self.events.iter().any(|event| event.data.u64() == THREADS) {
+            // Before the results are taken, so that a later one wakes the ring again.
+            let _ = rustix::io::read(&*self.results.wake, &mut [0; 8]);
+            ended.extend(self.from_threads.try_iter());
         }
-        if !self.watched {
-            self.take_ready(out)?;
+        for (index, result) in ended.drain(..) {
+            out.extend(self.completed(index, result));
         }
+        self.ended = ended;
+        let keys = self.events.iter().map(|event| event.data.u64());
+        out.extend(keys.filter(|&key| key != THREADS).map(Completion::Ready));
         Ok(())
     }
 
-    fn next_ended(&mut self) -> Option<(usize, i32)> {
-        self.uring.completion().next().map(|cqe| (cqe.user_data() as usize, cqe.result()))
+    fn poll(&mut self, timeout: Duration) -> io::Result<()> {
+        let timeout =
+            Timespec { tv_sec: timeout.as_secs().cast_signed(), tv_nsec: timeout.subsec_nanos().into() };
+        match epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut self.events), Some(&timeout)) {
+            Ok(_) | Err(Errno::INTR) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
-    fn completed(&mut self, index: usize, result: i32, out: &mut Vec<Completion>) {
-        if matches!(self.entries[index], Entry::Watch) {
-            self.remove(index);
-            self.watched = false;
-            return;
-        }
-        if self.goes_on(index, result) {
-            return self.issue(index);
-        }
-        let Entry::Disk { token, work, .. } = self.remove(index) else { return };
-        let outcome = match (result, work) {
-            (..0, _) => Err(IoFault),
-            (_, Work::Read { buffer, done, .. }) if done == buffer.len() => Ok(Some(buffer)),
-            (_, Work::Write { data, done, .. }) if done == data.len => Ok(None),
-            // Nothing was transferred although something was due: the end of the device.
-            (_, Work::Read { .. } | Work::Write { .. }) => Err(IoFault),
-            (_, Work::Flush | Work::Zero { .. } | Work::WriteZeroes { .. }) => Ok(None),
+    /// A call has ended. None: it was interrupted or done in part, and is issued again.
+    fn completed(&mut self, index: usize, result: io::Result<usize>) -> Option<Completion> {
+        let Entry::Disk { op, done_bytes, .. } = &mut self.entries[index] else { return None };
+        let due_bytes: usize = match op {
+            DiskOp::Read { buffer, .. } => buffer.len(),
+            DiskOp::Write { data, .. } => data.len,
+            DiskOp::Flush | DiskOp::Zero { .. } => 0,
         };
-        if outcome.is_err() {
-            tracing::error!(error = %io::Error::from_raw_os_error(-result), "an operation at the backing device failed");
+        let is_done: io::Result<bool> = match result {
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INTR | Errno::AGAIN)) => {
+                Ok(false)
+            }
+            Err(error) => Err(error),
+            // The end of the device.
+            Ok(0) if *done_bytes < due_bytes => Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(bytes) => {
+                *done_bytes += bytes;
+                Ok(*done_bytes >= due_bytes)
+            }
+        };
+        if matches!(is_done, Ok(false)) {
+            self.issue(index);
+            return None;
         }
-        out.push(Completion::Disk { token, outcome });
-    }
-
-    /// Whether the operation has to be issued again: it was interrupted or done in part, or must be done another way.
-    fn goes_on(&mut self, index: usize, result: i32) -> bool {
-        let Entry::Disk { work, .. } = &mut self.entries[index] else { return false };
-        if result == -libc::EINTR || result == -libc::EAGAIN {
-            return true;
-        }
-        match work {
-            Work::Read { buffer, done, .. } if result > 0 => {
-                *done += result as usize;
-                *done < buffer.len()
+        let Entry::Disk { token, op, .. } = self.remove(index) else { return None };
+        let outcome = match (is_done, op) {
+            (Err(error), _) => {
+                tracing::error!(%error, "an operation at the backing device failed");
+                Err(IoFault)
             }
-            Work::Write { data, done, .. } if result > 0 => {
-                *done += result as usize;
-                *done < data.len
-            }
-            Work::Zero { offset, len, .. } if result == -libc::EOPNOTSUPP => {
-                let zeroes = Rc::new(Buffer::zeroed((*len).min(ZERO_PIECE_BYTES) as usize));
-                *work = Work::WriteZeroes { at: *offset, end: *offset + *len, zeroes };
-                true
-            }
-            Work::WriteZeroes { at, end, .. } if result > 0 => {
-                *at += result as u64;
-                at < end
-            }
-            _ => false,
-        }
+            (Ok(_), DiskOp::Read { buffer, .. }) => Ok(Some(buffer)),
+            (Ok(_), _) => Ok(None),
+        };
+        Some(Completion::Disk { token, outcome })
     }
 }

@@ -30,7 +30,7 @@ use crate::journal::Journal;
 use crate::peer_socket::{self, PeerSocket};
 use crate::report::Reporter;
 use crate::resync_groups::ResyncGroups;
-use crate::ring::{Completion, Interest, Ring};
+use crate::ring::{Completion, Disk, Interest, Ring};
 use crate::shell::{Area, Chunk, DiskOp, DiskToken, Ports, Shell};
 
 /// Bytes read from one socket in a turn, so that the other sources get theirs.
@@ -186,10 +186,9 @@ struct ServedFront {
     leaving: Option<Sender<Option<Box<dyn Front + Send>>>>,
 }
 
-#[derive(Clone, Debug)]
 struct Files {
-    data: Rc<OwnedFd>,
-    meta: Option<Rc<OwnedFd>>,
+    data: Rc<Disk>,
+    meta: Option<Rc<Disk>>,
 }
 
 /// A connection attempt under way.
@@ -260,7 +259,7 @@ impl Ports for World {
 
     fn measure(&mut self, volume: u16) -> Option<DiskSizes> {
         let files = self.disks.get(&volume)?;
-        let bytes = |file: &OwnedFd| rustix::fs::seek(file, rustix::fs::SeekFrom::End(0)).ok();
+        let bytes = |file: &Disk| rustix::fs::seek(file, rustix::fs::SeekFrom::End(0)).ok();
         let data_bytes = bytes(&files.data)?;
         let meta_bytes = files.meta.as_ref().map_or(Some(data_bytes), |meta| bytes(meta))?;
         Some(DiskSizes { data_bytes, meta_bytes })
@@ -396,7 +395,7 @@ impl Worker {
     /// Starts the thread of a resource.
     ///
     /// # Errors
-    /// If the kernel grants no io_uring, eventfd or thread.
+    /// If the kernel grants no descriptor or thread.
     pub fn spawn(name: &str, resync_groups: Arc<ResyncGroups>) -> io::Result<Handle> {
         let (sender, commands) = channel();
         let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
@@ -481,7 +480,7 @@ impl Worker {
             let timeout = self.timeout();
             if let Err(error) = self.shell.ports.ring.wait(timeout, &mut completions) {
                 // Without its ring the resource can do nothing: the holder starts a new worker process.
-                tracing::error!(%error, "io_uring failed");
+                tracing::error!(%error, "cannot wait for I/O");
                 logging::flush();
                 std::process::abort();
             }
@@ -775,7 +774,8 @@ impl Worker {
                         return;
                     }
                     self.shell.set_layout(volume, disk.layout);
-                    let files = Files { data: Rc::new(disk.data), meta: disk.meta.map(Rc::new) };
+                    let open = |fd: OwnedFd| Rc::new(Disk::new(fd));
+                    let files = Files { data: open(disk.data), meta: disk.meta.map(open) };
                     self.shell.ports.disks.insert(volume, files);
                 }
                 if let Order::ResourceOptions(options) = &order

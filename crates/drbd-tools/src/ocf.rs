@@ -89,14 +89,20 @@ fn monitor(resource: &str) -> u8 {
     tell_score(status.as_ref().and_then(score));
     match status {
         None => NOT_RUNNING,
-        Some(status) if status.role == Role::Primary => RUNNING_PROMOTED,
+        Some(status) if status.role == Role::Primary || is_recovering(&status) => RUNNING_PROMOTED,
         Some(_) => SUCCESS,
     }
+}
+
+/// The daemon's worker was replaced. The devices are still in use, and the resource will be Primary again or fail in time.
+fn is_recovering(status: &ResourceStatus) -> bool {
+    status.devices.iter().any(|device| device.is_recovering)
 }
 
 /// What all volumes have in common is what the resource is worth.
 fn score(status: &ResourceStatus) -> Option<i32> {
     let of = |device: &DeviceStatus| match (device.disk, device.role, device.peer_disk) {
+        _ if device.is_recovering => Some(SCORE_FOR_SURE),
         (DiskState::UpToDate, Role::Primary, _) => Some(SCORE_FOR_SURE),
         (DiskState::UpToDate, _, DiskState::DUnknown) => Some(SCORE_ALONE),
         (DiskState::UpToDate, ..) => Some(SCORE_FOR_SURE),

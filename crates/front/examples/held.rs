@@ -42,12 +42,9 @@ fn work(words: &[String]) -> Result<(), Box<dyn Error>> {
 
     let mut file = match take(&mut kept, FILE) {
         Some(mut kept) => FuseFile::resume(kept.fds.remove(0), &kept.data)?,
-        None => {
-            let file = FuseFile::mount(Path::new(directory), "disk", size_bytes, Access::ReadWrite)?;
-            holder.store(FILE, &file.kept(), &[file.descriptor()])?;
-            file
-        }
+        None => FuseFile::mount(Path::new(directory), "disk", size_bytes, Access::ReadWrite)?,
     };
+    holder.store(FILE, &file.kept(), &[file.descriptor()])?;
     let path = file.path();
     let (served, serving_ends) = rustix::pipe::pipe()?;
     std::thread::scope(|scope| -> Result<(), Box<dyn Error>> {

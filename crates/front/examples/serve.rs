@@ -60,6 +60,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
                 size_bytes: (mib as u64) << 20,
                 block_bytes: 512,
                 access: Access::ReadWrite,
+                discards: true,
             };
             let mut server = NbdServer::new(listen(Path::new(socket))?, export)?;
             Ok(store::serve(&mut server, &mut *store, Some(&stop))?)

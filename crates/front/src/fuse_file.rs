@@ -6,6 +6,7 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use fuse::abi::{
     Attr, AttrOut, EntryOut, FATTR_SIZE, FallocateIn, InitFlags, ROOT_ID, ReadIn, StatfsOut, WriteOut,
@@ -72,6 +73,14 @@ pub struct FuseFile {
     size_bytes: u64,
     access: Access,
     in_flight: InFlight<(Unique, Asked)>,
+    /// Shared with each [`HiddenHoles`].
+    hiders: Arc<()>,
+}
+
+/// While this exists, a loop device that is bound to the file offers no discards.
+#[derive(Debug)]
+pub struct HiddenHoles {
+    _hider: Arc<()>,
 }
 
 impl FuseFile {
@@ -117,24 +126,32 @@ impl FuseFile {
             size_bytes,
             access,
             in_flight: InFlight::new(),
+            hiders: Arc::default(),
         })
     }
 
     /// Goes on with a mount whose server is gone, from its kept descriptor and `kept` bytes. What that server had
     /// taken and not answered comes again.
     ///
+    /// A kernel before 6.9 cannot repeat requests. There they fail once the old descriptor is closed everywhere, so the caller
+    /// must keep the new `descriptor` in its place.
+    ///
     /// # Errors
-    /// `InvalidData` where the bytes are none of `kept`'s; `Unsupported` where the kernel cannot repeat requests
-    /// (before 6.9): what was on its way is lost then, and the mount must be given up.
+    /// `InvalidData` where the bytes are none of `kept`'s; from /dev/fuse.
     pub fn resume(fd: OwnedFd, kept: &[u8]) -> io::Result<Self> {
-        let file = kept::decode(fd, kept)?;
-        if !file.session.agreed().flags.contains(InitFlags::HAS_RESEND) {
-            let what = "the kernel cannot repeat FUSE requests (it must be 6.9 or later)";
-            return Err(io::Error::new(io::ErrorKind::Unsupported, what));
+        let mut file = kept::decode(fd, kept)?;
+        if file.session.agreed().flags.contains(InitFlags::HAS_RESEND) {
+            file.session.notifier().resend()?;
+        } else {
+            file.session = file.session.another()?;
         }
         file.session.transport().set_nonblocking(true)?;
-        file.session.notifier().resend()?;
         Ok(file)
+    }
+
+    /// Lets statfs(2) fail for a while. The loop driver asks it for the size of a hole, and offers no discards without one.
+    pub fn hide_holes(&self) -> HiddenHoles {
+        HiddenHoles { _hider: Arc::clone(&self.hiders) }
     }
 
     /// The descriptor that keeps the mount alive.
@@ -296,6 +313,9 @@ impl FuseFile {
                 session.reply_structure(unique, &self.attributes_out(node))
             }
             Operation::Readdir(read) => session.reply(unique, self.list(read).as_bytes()),
+            Operation::Statfs if Arc::strong_count(&self.hiders) > 1 => {
+                session.reply_error(unique, Errno::OPNOTSUPP)
+            }
             Operation::Statfs => session.reply_structure(unique, &self.statfs()),
             Operation::Destroy | Operation::Release(_) | Operation::Releasedir(_) => {
                 session.reply(unique, &[])

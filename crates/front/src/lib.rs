@@ -12,6 +12,6 @@ pub mod nbd;
 mod request;
 
 pub use extent::Access;
-pub use fuse_file::FuseFile;
-pub use loop_device::{LoopDevice, LoopError, LoopSizer, NotReleased};
+pub use fuse_file::{FuseFile, HiddenHoles};
+pub use loop_device::{LoopDevice, LoopError, LoopSizer, NotReleased, is_reserved_node, reserve_node};
 pub use request::{Fault, Front, Op, Request, RequestId};

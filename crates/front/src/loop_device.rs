@@ -2,20 +2,21 @@
 
 mod abi;
 mod kept;
+mod node;
 
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, FileType, Mode};
 use rustix::io::Errno;
 use thiserror::Error;
 
 use crate::extent::Access;
 use abi::{LO_FLAGS_AUTOCLEAR, LO_FLAGS_DIRECT_IO, LO_FLAGS_READ_ONLY, LoopConfig};
+use node::Staged;
+pub use node::{is_reserved_node, reserve_node};
 
 /// Loop devices tried until one is free: others may take each one between finding and binding it.
 const ATTEMPTS_MAX: usize = 64;
@@ -106,19 +107,13 @@ impl LoopDevice {
     /// # Errors
     /// See `LoopError`; on any of them nothing is bound and `node` is as it was.
     pub fn bind(backing: &Path, node: &Path, block_bytes: u32, access: Access) -> Result<Self, LoopError> {
-        match node.symlink_metadata() {
-            Ok(found) if !found.file_type().is_block_device() => {
-                return Err(LoopError::Taken { node: node.to_owned() });
-            }
-            _ => {}
-        }
+        let staged = Staged::beside(node)?;
         let write = access == Access::ReadWrite;
         let file =
             OpenOptions::new().read(true).write(write).open(backing).map_err(failed("open", backing))?;
         let control = Path::new("/dev/loop-control");
         let control_fd =
             OpenOptions::new().read(true).write(true).open(control).map_err(failed("open", control))?;
-        let staged = Staged::beside(node);
         for _ in 0..ATTEMPTS_MAX {
             let number =
                 abi::free_device(&control_fd).map_err(failed("find a free loop device by", control))?;
@@ -126,8 +121,7 @@ impl LoopDevice {
                 Ok(device) => {
                     let device = Self { device, number, node: node.to_owned(), is_given_up: false };
                     device.check_direct_io(backing)?;
-                    rustix::fs::rename(&staged.0, node)
-                        .map_err(|e| failed("name the device", node)(e.into()))?;
+                    staged.rename_to(node)?;
                     device.limit_queue();
                     return Ok(device);
                 }
@@ -145,7 +139,7 @@ impl LoopDevice {
         block_bytes: u32,
         access: Access,
     ) -> Result<File, LoopError> {
-        let path = &staged.0;
+        let path = staged.path();
         staged.make(device_number(number))?;
         let device = open_device(path, access).map_err(failed("open the loop device", path))?;
         // A predecessor killed amid a release may have left it read-only.
@@ -172,6 +166,17 @@ impl LoopDevice {
             if let Err(why) = std::fs::write(queue.join(limit), value.to_string()) {
                 tracing::debug!(node = %self.node.display(), limit, %why, "a queue limit stays at its default");
             }
+        }
+    }
+
+    /// Stops offering discards on a kernel before 5.17, which [`FuseFile::hide_holes`](crate::FuseFile::hide_holes) does not
+    /// keep from it. Only there: on later kernels the limit would outlast the binding.
+    pub fn withdraw_discard(&self) {
+        let limit = PathBuf::from(format!("/sys/block/loop{}/queue/discard_max_bytes", self.number));
+        if std::fs::read_to_string(&limit).is_ok_and(|bytes| bytes.trim() != "0")
+            && let Err(why) = std::fs::write(&limit, "0")
+        {
+            tracing::debug!(node = %self.node.display(), %why, "discards stay on offer");
         }
     }
 
@@ -223,10 +228,26 @@ impl LoopDevice {
     /// # Errors
     /// `Busy` while anyone else has it open or mounted, `Io` where the write-out fails; the device is as before then.
     pub fn release(self) -> Result<(), Box<NotReleased>> {
+        self.release_then(|node| drop(std::fs::remove_file(node)))
+    }
+
+    /// As `release`, but the name stays, as a node that cannot be opened ([`reserve_node`]).
+    ///
+    /// # Errors
+    /// As `release`.
+    pub fn release_and_reserve(self) -> Result<(), Box<NotReleased>> {
+        self.release_then(|node| {
+            if matches!(reserve_node(node), Err(LoopError::Io { .. })) {
+                drop(std::fs::remove_file(node));
+            }
+        })
+    }
+
+    fn release_then(self, withdraw: impl FnOnce(&Path)) -> Result<(), Box<NotReleased>> {
         match self.unbind() {
             Ok(()) => {
                 // The last copy to be closed unbinds; the node must be gone before the number is another's.
-                drop(std::fs::remove_file(&self.node));
+                withdraw(&self.node);
                 Ok(())
             }
             Err(why) => Err(Box::new(NotReleased { device: self, why })),
@@ -302,31 +323,6 @@ impl LoopSizer {
         std::fs::metadata(&self.backing).map_err(failed("look at", &self.backing))?;
         let device = File::open(&self.node).map_err(failed("open the loop device", &self.node))?;
         abi::take_capacity(&device).map_err(failed("set the size of", &self.node))
-    }
-}
-
-/// A node under a name nobody looks for, removed again unless it was renamed.
-struct Staged(PathBuf);
-
-impl Staged {
-    fn beside(node: &Path) -> Self {
-        let mut name = std::ffi::OsString::from(".");
-        name.push(node.file_name().unwrap_or_default());
-        name.push(format!(".{}", std::process::id()));
-        Self(node.with_file_name(name))
-    }
-
-    fn make(&self, device: u64) -> Result<(), LoopError> {
-        drop(std::fs::remove_file(&self.0));
-        let mode = Mode::from_raw_mode(0o660);
-        rustix::fs::mknodat(CWD, self.0.as_os_str().as_bytes(), FileType::BlockDevice, mode, device)
-            .map_err(|e| failed("make the device node", &self.0)(e.into()))
-    }
-}
-
-impl Drop for Staged {
-    fn drop(&mut self) {
-        drop(std::fs::remove_file(&self.0));
     }
 }
 

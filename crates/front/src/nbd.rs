@@ -48,6 +48,8 @@ pub struct Export {
     pub block_bytes: u32,
     /// Whether clients may write.
     pub access: Access,
+    /// Whether clients that may write may also trim.
+    pub discards: bool,
 }
 
 impl Export {

@@ -14,3 +14,4 @@ pub mod site;
 pub mod stamp;
 pub mod volume;
 pub mod volume_faults;
+pub mod without_io_uring;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use mirror::pair::{Pair, Wish};
+use mirror::load::LOAD;
+use mirror::pair::{Pair, SERVERS, Wish, quick_resource};
 use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
@@ -24,7 +25,30 @@ fn a_disk_that_hangs_is_let_go() {
     if !can_run("a_disk_that_hangs_is_let_go") {
         return;
     }
-    let pair = Pair::mirrored(Wish::small("hangs"), MIRROR_LOAD);
+    let_go(&Pair::mirrored(Wish::small("hangs"), MIRROR_LOAD));
+}
+
+#[test]
+fn a_disk_that_hangs_is_let_go_without_io_uring() {
+    if !can_run("a_disk_that_hangs_is_let_go_without_io_uring") {
+        return;
+    }
+    let pair = Pair::booted(Wish::small("threads"), MIRROR_LOAD);
+    pair.configure(&quick_resource());
+    for server in SERVERS {
+        // The command that starts the daemon passes its filter on.
+        pair.lab.inside(server, &format!("{LOAD} without-io-uring drbdadm new-resource r0"));
+        pair.lab.within(
+            Duration::from_secs(5),
+            server,
+            "grep 'io_uring is not available' /var/log/lockstep/drbd.log",
+        );
+    }
+    pair.mirror(&quick_resource());
+    let_go(&pair);
+}
+
+fn let_go(pair: &Pair) {
     let lab = &pair.lab;
     lab.fault(&["volume", "drbd0", "hang"]);
     lab.inside("drbd0", &format!("({WRITE}; echo $? >/run/written) >/run/said 2>&1 & sleep 1"));
@@ -35,14 +59,14 @@ fn a_disk_that_hangs_is_let_go() {
     lab.within(Duration::from_secs(5), "drbd0", "grep -qx 0 /run/written && grep -qx 0 /run/detached");
     let (connection, roles, disks) = WITHOUT_DISK;
     pair.await_state("drbd0", connection, roles, disks);
-    comes_back(&pair);
+    comes_back(pair);
 
     lab.inside("drbd0", "drbdadm disk-options --disk-timeout=20 r0");
     lab.fault(&["volume", "drbd0", "hang"]);
     lab.inside_within(Duration::from_secs(10), "drbd0", WRITE);
     pair.await_state("drbd0", connection, roles, disks);
     assert!(pair.log("drbd0").contains("Local backing device failed to meet the disk-timeout"));
-    comes_back(&pair);
+    comes_back(pair);
 
     lab.inside("drbd0", "drbdadm secondary r0");
     let [one, other] = pair.down_and_read();

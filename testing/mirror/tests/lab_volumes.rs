@@ -36,7 +36,7 @@ fn resources(extra_net: &str) -> String {
 fn each_volume_has_a_role(pair: &Pair) {
     let lab = &pair.lab;
     let of_r0 = |server: &str, verb: &str| lab.inside(server, &format!("drbdadm {verb} r0"));
-    lab.inside("drbd1", "drbdadm secondary r0/7 && test -b /dev/drbd0 && test ! -e /dev/drbd1");
+    lab.inside("drbd1", "drbdadm secondary r0/7 && true </dev/drbd0 && ! head -c1 /dev/drbd1");
     assert_eq!(of_r0("drbd1", "role"), "Primary/Secondary\nSecondary/Secondary\n");
     assert_eq!(of_r0("drbd0", "role"), "Secondary/Primary\nSecondary/Secondary\n");
     let proc = lab.inside("drbd1", "lockstep proc drbd");
@@ -61,7 +61,7 @@ fn each_volume_has_a_role(pair: &Pair) {
     assert_eq!(of_r0("drbd1", "role"), "Primary/Secondary\nSecondary/Secondary\n");
 
     // A device that somebody holds keeps its role; the other one does not need it to.
-    lab.inside("drbd1", "drbdadm primary r0 && test -b /dev/drbd1");
+    lab.inside("drbd1", "drbdadm primary r0 && true </dev/drbd1");
     let held = lab.ssh("drbd1", "exec 3</dev/drbd0; drbdsetup secondary 0; drbdsetup secondary 1");
     assert!(held.stderr.contains("0: State change failed: (-12) Device is held open by someone"), "{held:?}");
     assert_eq!(of_r0("drbd1", "role"), "Primary/Secondary\nSecondary/Secondary\n");
@@ -76,6 +76,10 @@ fn two_volumes_and_two_resources() {
     let pair = Pair::booted(Wish::small("volumes"), MIRROR_LOAD);
     let lab = &pair.lab;
     pair.configure(&resources(""));
+    for server in SERVERS {
+        // Debian's has `udev-always-use-vnr`, with which r1 would have a volume number, too.
+        lab.inside(server, "echo > /etc/drbd.d/global_common.conf");
+    }
     for (server, disk) in SERVERS.into_iter().zip(["/dev/xvdb", "/dev/xvdf"]) {
         let typed = "n\\np\\n2\\n133120\\n+64M\\nn\\np\\n3\\n264192\\n+64M\\nw\\n";
         lab.inside(server, &format!("printf '{typed}' | fdisk {disk}"));
@@ -94,7 +98,7 @@ fn two_volumes_and_two_resources() {
          volume:7 replication:Established peer-disk:UpToDate\n\n"
     );
 
-    // Each device has its names, which go with it.
+    // Each device has its names, in both roles.
     let names = "cd /dev/drbd && for n in by-res/r0/0 by-res/r0/7 by-res/r1 by-disk/xvdb1 by-disk/xvdb2 by-disk/xvdb3; do \
                  readlink -f $n; done";
     let devices = ["/dev/drbd0", "/dev/drbd1", "/dev/drbd2"];
@@ -105,7 +109,7 @@ fn two_volumes_and_two_resources() {
         lab.inside("drbd0", &write);
     }
     all("drbd0", "secondary");
-    lab.inside("drbd0", "test ! -e /dev/drbd");
+    assert_eq!(lab.inside("drbd0", names).lines().collect::<Vec<_>>(), [devices, devices].concat());
     all("drbd1", "primary");
     for (name, word) in [("by-res/r0/0", "zero"), ("by-res/r0/7", "seven"), ("by-res/r1", "one")] {
         let check = format!("yes {word} | head -c 1048576 | cmp -n 1048576 - /dev/drbd/{name}");

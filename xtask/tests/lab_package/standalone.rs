@@ -61,7 +61,11 @@ fn set_up(site: &Site) {
     ));
     // Lab servers have no udev, so the rule that fstab needs elsewhere is run by hand.
     let rule = "udevadm test /sys/dev/block/$(mountpoint --devno /dev/drbd1)";
-    site.server("alpha").expect(&format!("{rule} 2>&1 | grep ^SYSTEMD"), 0, &["SYSTEMD_ALIAS=/dev/drbd1\n"]);
+    site.server("alpha").expect(
+        &format!("{rule} 2>&1 | grep ^SYSTEMD"),
+        0,
+        &["SYSTEMD_ALIAS=/dev/drbd1 /dev/drbd/by-res/"],
+    );
 }
 
 fn upgrade(alpha: &Server<'_>) {

@@ -10,11 +10,12 @@ use crate::worker::{self, Handle, Outcome};
 impl Registry {
     pub(super) fn down(&self, resource: &str) -> Outcome {
         let entry = self.of(resource)?;
+        entry.recovery.finish();
         {
             let mut configured = lock(&entry.configured);
             let minors: Vec<u32> = configured.kept.minors.keys().copied().collect();
             for minor in minors {
-                self.demote(&entry.worker, &mut configured, minor)?;
+                self.demote(&entry, &mut configured, minor)?;
             }
             order(&entry.worker, Order::Disconnect { force: false }, None)
                 .or_else(|_| order(&entry.worker, Order::Disconnect { force: true }, None))?;
@@ -22,6 +23,7 @@ impl Registry {
             for volume in volumes {
                 order(&entry.worker, Order::Detach { volume }, None)?;
             }
+            configured.kept.minors.keys().for_each(|&minor| configured.kept.names(minor).remove());
         }
         self.forget(resource);
         // Only when its thread has ended are the disks closed.
@@ -32,14 +34,18 @@ impl Registry {
     /// `adm_del_minor`: a minor of a connected resource may go, one with a disk or a Primary's may not.
     pub(super) fn del_minor(&self, minor: u32) -> Outcome {
         let (entry, volume) = self.of_minor(minor)?;
+        entry.recovery.finish();
         let mut configured = lock(&entry.configured);
+        if entry.recovery.has_failed(minor) {
+            self.close_fronts(&entry, &mut configured, minor, volume)?;
+        }
         if entry.worker.ask(|reply| worker::Command::RemoveVolume { volume, reply }) != Some(true) {
             return Err(refused(code::MINOR_CONFIGURED, ""));
         }
         lock(&self.minors).remove(&minor);
         self.resync_groups.leave(minor);
-        configured.kept.minors.remove(&minor);
-        configured.kept.implicit.remove(&minor);
+        configured.kept.names(minor).remove();
+        configured.kept.remove_minor(minor);
         configured.degraded.remove(&minor);
         self.keeper.store_resource(&configured.kept);
         Ok(Vec::new())
@@ -69,6 +75,7 @@ impl Registry {
 
     fn forget(&self, resource: &str) {
         self.keeper.forget(&format!("resource/{resource}"));
+        self.keeper.store_permit(resource, false);
         let gone = lock(&self.minors).extract_if(.., |_, (owner, _)| owner == resource).collect::<Vec<_>>();
         gone.into_iter().for_each(|(minor, _)| self.resync_groups.leave(minor));
         lock(&self.resources).remove(resource);

@@ -1,117 +1,250 @@
-//! A new worker takes over what one that is gone has left.
+//! A new worker takes over what its predecessor has left.
+//!
+//! Applications wait meanwhile, so every device is either served again or made to fail within [`RECOVERY_MAX`]. The holder's
+//! record of a resource stays whole throughout, because this worker may die too.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
 
 use drbd_engine::admin::{Command, Refusal};
 use drbd_engine::event::Order;
+use drbd_engine::status::DeviceStatus;
+use drbd_format::names::{ConnectionState, DiskState};
 
-use super::{Entry, Registry, block_bytes, code, lock, order, refused};
-use crate::fronts::Fronts;
+use super::{Configured, Entry, Registry, device_status, lock, order};
+use crate::backing;
+use crate::fronts::{self, Fronts, Service};
 use crate::kept::{Inheritance, KeptFronts, KeptResource};
-use crate::worker::{Handle, Outcome};
+use crate::worker::{self, Outcome};
+
+/// Commands wait this long for the takeover, so that they rarely see it half done. Tools wait 5 s for a connection.
+const QUIET_MAX: Duration = Duration::from_secs(3);
+
+/// The predecessor's last operations may hold a disk this long.
+const DISK_PATIENCE: Duration = Duration::from_secs(10);
+
+/// A resync to this node is waited for this long: a Primary that loses its source halfway has no data.
+const RESYNC_PATIENCE: Duration = Duration::from_secs(5);
+
+/// The peer is waited for this long; more than the default `connect-int`. Then the fencing policy decides.
+const PEER_PATIENCE: Duration = Duration::from_secs(15);
+
+/// A device whose minor is not Primary by then fails all I/O.
+const RECOVERY_MAX: Duration = Duration::from_secs(60);
+
+const POLL: Duration = Duration::from_millis(20);
+
+/// The takeover of one resource.
+struct Takeover {
+    registry: Arc<Registry>,
+    entry: Entry,
+    kept: KeptResource,
+    fronts: BTreeMap<u32, KeptFronts>,
+    began: Instant,
+}
 
 impl Registry {
-    /// Sets up what a worker that is gone has left with the holder.
-    pub fn take_over(&self, inheritance: Inheritance) {
-        let Inheritance { resources, mut fronts, .. } = inheritance;
+    /// Sets up what the previous worker has left with the holder. What takes long goes on in the background.
+    pub fn take_over(self: &Arc<Self>, inheritance: Inheritance) -> std::io::Result<()> {
+        let Inheritance { resources, mut fronts, permits, .. } = inheritance;
+        fronts::clear_leftovers(&self.run, &self.keeper, |minor| fronts.contains_key(&minor));
+        let mut takeovers: Vec<Takeover> = Vec::new();
         for kept in resources {
             tracing::info!(resource = kept.name, "taking over");
-            if let Err(refusal) = self.take_over_one(&kept, &mut fronts) {
-                tracing::error!(resource = kept.name, ?refusal, "not everything could be taken over");
+            let own: BTreeMap<u32, KeptFronts> =
+                fronts.extract_if(.., |minor, _| kept.minors.contains_key(minor)).collect();
+            match self.restore(&kept, &own) {
+                Ok(entry) => {
+                    entry.has_permit.store(permits.contains(&kept.name), Relaxed);
+                    entry.recovery.begin(kept.primaries.iter().chain(own.keys()).copied().collect());
+                    let (registry, began) = (Arc::clone(self), Instant::now());
+                    takeovers.push(Takeover { registry, entry, kept, fronts: own, began });
+                }
+                Err(refusal) => {
+                    complain(&kept.name, &refusal);
+                    fronts.extend(own);
+                }
             }
         }
-    }
-
-    fn take_over_one(
-        &self,
-        kept: &KeptResource,
-        fronts: &mut BTreeMap<u32, KeptFronts>,
-    ) -> Result<(), Refusal> {
-        self.new_resource(&kept.name, kept.options.clone())?;
-        for (&minor, (volume, attach)) in &kept.minors {
-            self.new_minor(&kept.name, minor, *volume, kept.implicit.contains(&minor))?;
-            if let Some(attach) = attach {
-                self.attach_when_free(minor, attach)?;
-            }
+        for (minor, lost) in fronts {
+            lost.abandon(|| fronts::clear(&self.run, minor, &self.keeper));
         }
-        let entry = self.of(&kept.name)?;
-        // With current data here the role is ours at once; otherwise the peer's data are needed first.
-        // Who fences would fence a peer that was not even asked yet.
-        let fences = kept.minors.values().any(
-            |(_, attach)| matches!(attach, Some(Command::Attach { options, .. }) if options.fencing != 0),
-        );
-        let waits = fences && kept.connect.is_some();
-        let primaries = kept.primaries.iter().filter_map(|&minor| Some((minor, kept.minors.get(&minor)?.0)));
-        let (at_once, later): (Vec<_>, Vec<_>) =
-            primaries.partition(|&(_, volume)| !waits && promote(&entry.worker, volume).is_ok());
-        if let Some(connect) = &kept.connect {
-            self.connect(&kept.name, connect.clone())?;
+        let (running, all_ended) = channel::<()>();
+        for takeover in takeovers {
+            let running = running.clone();
+            std::thread::Builder::new().name("takeover".to_owned()).spawn(move || {
+                takeover.run();
+                drop(running);
+            })?;
         }
-        for &(minor, volume) in &at_once {
-            self.stand_again(&entry, minor, volume, fronts.remove(&minor))?;
-        }
-        for &(minor, volume) in &later {
-            promote_in_time(&entry.worker, volume)?;
-            self.stand_again(&entry, minor, volume, fronts.remove(&minor))?;
-        }
+        drop(running);
+        let _ = all_ended.recv_timeout(QUIET_MAX);
         Ok(())
     }
 
-    /// The device of a minor that is Primary again: the one from before, or another if that is lost.
-    fn stand_again(
-        &self,
-        entry: &Entry,
-        minor: u32,
-        volume: u16,
-        kept: Option<KeptFronts>,
-    ) -> Result<(), Refusal> {
-        let mut configured = lock(&entry.configured);
-        configured.kept.primaries.insert(minor);
-        self.keeper.store_resource(&configured.kept);
-        let links = configured.kept.links(minor);
-        let resume = |kept| {
-            let block_bytes = block_bytes(&entry.worker, volume);
-            Fronts::resume(&self.run, minor, volume, block_bytes, kept, links, &entry.worker)
-        };
-        match kept.map(resume) {
-            Some(Ok(resumed)) => {
-                configured.fronts.insert(minor, resumed);
+    /// The resource with its minors and their names, without disks or a peer.
+    fn restore(&self, kept: &KeptResource, fronts: &BTreeMap<u32, KeptFronts>) -> Result<Entry, Refusal> {
+        let entry: Entry = self.start(kept.clone())?;
+        lock(&self.resources).insert(kept.name.clone(), entry.clone());
+        for (&minor, &(volume, _)) in &kept.minors {
+            self.add_volume(&entry, &kept.name, minor, volume)?;
+            if fronts.contains_key(&minor) {
+                kept.names(minor).link();
+            } else {
+                kept.names(minor).reserve();
             }
-            Some(Err(error)) => tracing::error!(minor, %error, "a front is lost"),
-            None => {}
         }
-        self.open_fronts(&entry.worker, &mut configured, minor)
-            .map_err(|error| refused(code::OPEN_DISK, error))
+        Ok(entry)
     }
+}
 
-    /// Operations of the worker that is gone may still hold the device for a moment.
-    fn attach_when_free(&self, minor: u32, attach: &Command) -> Result<(), Refusal> {
-        let mut tries = 0;
-        loop {
-            match self.attach(minor, attach.clone()) {
-                Err(refusal) if matches!(refusal.code, 114 | 115) && tries < 100 => {
-                    tries += 1;
-                    std::thread::sleep(Duration::from_millis(50));
+fn complain(resource: &str, refusal: &Refusal) {
+    tracing::error!(resource, ?refusal, "not everything could be taken over");
+}
+
+impl Takeover {
+    fn run(mut self) {
+        self.attach_disks();
+        if self.entry.has_permit.load(Relaxed) {
+            // The permit may have run out meanwhile: nothing is written until the cluster renews it.
+            self.entry.worker.send(worker::Command::Permit(Some(0)));
+        }
+        let mut waiting: Vec<(u32, u16)> = Vec::new();
+        for (minor, (volume, _)) in self.kept.minors.clone() {
+            if !self.kept.primaries.contains(&minor) {
+                if self.fronts.contains_key(&minor) {
+                    self.fail(minor, volume);
                 }
-                other => return other.map(drop),
+            } else if !self.needs_peer(minor) && self.promote(minor, volume) {
+                self.serve(minor, volume);
+            } else {
+                waiting.push((minor, volume));
+            }
+        }
+        if let Some(connect) = &self.kept.connect
+            && let Err(refusal) = self.registry.connect(&self.kept.name, connect.clone())
+        {
+            complain(&self.kept.name, &refusal);
+        }
+        while !waiting.is_empty() && !self.is_over() {
+            waiting.retain(|&(minor, volume)| {
+                let device: Option<DeviceStatus> = device_status(&self.entry.worker, minor);
+                let is_primary: bool = device.is_some_and(|device| is_due(&device, self.began.elapsed()))
+                    && self.promote(minor, volume);
+                if is_primary {
+                    self.serve(minor, volume);
+                }
+                !is_primary
+            });
+            // Two nodes that ask each other at the same moment are both refused.
+            std::thread::sleep(POLL * (1 + getrandom::u32().unwrap_or(0) % 4));
+        }
+        for (minor, volume) in waiting {
+            self.fail(minor, volume);
+        }
+    }
+
+    /// A disk that cannot be attached leaves its minor diskless: the peer may still have the data.
+    fn attach_disks(&self) {
+        for (&minor, (_, attach)) in &self.kept.minors {
+            let Some(attach) = attach else { continue };
+            while let Err(refusal) = self.registry.attach(minor, attach.clone()) {
+                if !backing::is_claimed(&refusal) || self.began.elapsed() >= DISK_PATIENCE {
+                    complain(&self.kept.name, &refusal);
+                    break;
+                }
+                std::thread::sleep(POLL);
             }
         }
     }
-}
 
-fn promote(worker: &Handle, volume: u16) -> Outcome {
-    order(worker, Order::Primary { volume, force: false }, None)
-}
-
-fn promote_in_time(worker: &Handle, volume: u16) -> Result<(), Refusal> {
-    let mut last = Ok(Vec::new());
-    for _ in 0..600 {
-        last = promote(worker, volume);
-        if last.is_ok() {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(100));
+    /// Whether a promotion before the handshake would do harm: it would fence a healthy peer, or split the brain with a peer
+    /// that is Primary as well.
+    fn needs_peer(&self, minor: u32) -> bool {
+        let fences: bool = self.kept.minors.values().any(
+            |(_, attach)| matches!(attach, Some(Command::Attach { options, .. }) if options.fencing != 0),
+        );
+        let allows_two: bool = matches!(&self.kept.connect, Some(Command::Connect { options, .. }) if options.allow_two_primaries);
+        fences || allows_two && !lock(&self.entry.configured).degraded.contains(&minor)
     }
-    last.map(drop)
+
+    fn is_over(&self) -> bool {
+        self.began.elapsed() >= RECOVERY_MAX || self.entry.recovery.is_given_up()
+    }
+
+    /// One attempt, which may wait for the fence-peer handler, but not beyond the deadline.
+    fn promote(&self, minor: u32, volume: u16) -> bool {
+        let (reply, answer) = channel();
+        let promotion = Order::Primary { volume, force: false };
+        self.entry.worker.send(worker::Command::Order { order: promotion, disk: None, reply });
+        loop {
+            match answer.recv_timeout(POLL) {
+                Ok(outcome) => return outcome.is_ok(),
+                Err(RecvTimeoutError::Disconnected) => return false,
+                Err(RecvTimeoutError::Timeout) if self.is_over() => break,
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+        }
+        let entry: Entry = self.entry.clone();
+        std::thread::spawn(move || undo_late_promotion(&entry, minor, volume, &answer));
+        false
+    }
+
+    /// The minor is Primary again: it gets its device from before, or another if that is lost.
+    fn serve(&mut self, minor: u32, volume: u16) {
+        let entry: Entry = self.entry.clone();
+        let mut configured = lock(&entry.configured);
+        self.resume(&mut configured, minor, volume, Service::Normal);
+        if let Err(error) = self.registry.open_fronts(&entry.worker, &mut configured, minor) {
+            tracing::error!(minor, error, "a front is lost");
+        }
+        entry.recovery.recovered(minor);
+    }
+
+    /// The minor stays Secondary. Its device fails for good: what its users have cached may be stale from now on.
+    fn fail(&mut self, minor: u32, volume: u16) {
+        tracing::error!(minor, "the new worker did not become Primary; the device fails all I/O");
+        let entry: Entry = self.entry.clone();
+        let mut configured = lock(&entry.configured);
+        configured.kept.primaries.remove(&minor);
+        self.registry.keeper.store_resource(&configured.kept);
+        self.resume(&mut configured, minor, volume, Service::Failing);
+        entry.recovery.failed(minor);
+    }
+
+    fn resume(&mut self, configured: &mut Configured, minor: u32, volume: u16, service: Service) {
+        let Some(kept) = self.fronts.remove(&minor) else { return };
+        let Registry { run, keeper, .. } = &*self.registry;
+        let site = fronts::Site { run, minor, volume, worker: &self.entry.worker, keeper };
+        let block_bytes: u32 = device_status(site.worker, minor).map_or(512, |device| device.block_bytes);
+        match Fronts::resume(&site, block_bytes, configured.offers_discard(minor), kept, service) {
+            Ok(resumed) => drop(configured.fronts.insert(minor, resumed)),
+            Err(error) => tracing::error!(minor, %error, "a front is lost"),
+        }
+    }
+}
+
+/// A promotion that succeeds after its device has failed leaves a Primary that nothing uses.
+fn undo_late_promotion(entry: &Entry, minor: u32, volume: u16, answer: &Receiver<Outcome>) {
+    if matches!(answer.recv(), Ok(Ok(_))) {
+        entry.recovery.finish();
+        let configured = lock(&entry.configured);
+        if !configured.kept.primaries.contains(&minor) {
+            let _ = order(&entry.worker, Order::Secondary { volume }, None);
+        }
+    }
+}
+
+/// Whether a promotion is to be tried, `elapsed` after the takeover began.
+fn is_due(device: &DeviceStatus, elapsed: Duration) -> bool {
+    if device.connection.is_connected() {
+        return matches!(device.disk, DiskState::UpToDate | DiskState::Diskless)
+            || elapsed >= RESYNC_PATIENCE;
+    }
+    device.connection == ConnectionState::StandAlone
+        || device.peer_disk <= DiskState::Outdated
+        || elapsed >= PEER_PATIENCE
 }

@@ -42,6 +42,8 @@ pub struct Executor<'a> {
     node: &'a str,
     session: Option<Session>,
     is_session_tried: bool,
+    /// `udev-always-use-vnr`.
+    always_uses_numbers: bool,
     /// Where the calls of a dry run go instead of to stdout.
     calls: Option<&'a mut String>,
 }
@@ -49,7 +51,7 @@ pub struct Executor<'a> {
 impl<'a> Executor<'a> {
     /// Nothing is connected yet.
     pub fn new(cli: &'a Cli, node: &'a str) -> Self {
-        Self { cli, node, session: None, is_session_tried: false, calls: None }
+        Self { cli, node, session: None, is_session_tried: false, always_uses_numbers: false, calls: None }
     }
 
     /// The same, with the calls shown in `calls`.
@@ -67,6 +69,7 @@ impl<'a> Executor<'a> {
 
     /// Carries a plan out; the exit status.
     pub fn run(&mut self, plan: &Plan<'_>, selected: &[Selected<'_>]) -> Result<u8, u8> {
+        self.always_uses_numbers = plan.always_uses_numbers();
         if self.cli.verb == Verb::Up || self.cli.verb.is_adjust() {
             return self.run_stages(plan, selected);
         }
@@ -165,7 +168,7 @@ impl<'a> Executor<'a> {
             Step::CheckResize(of, setup) => self.check_resize(step, *of, setup),
             _ => {
                 self.warn_about_options_without_effect(step);
-                let command = command(step, self.node);
+                let command = command(step, self.node, self.always_uses_numbers);
                 self.command(step, &command)
             }
         }
@@ -357,18 +360,24 @@ fn not_there(step: &Step<'_>) -> u8 {
 }
 
 /// A call as the daemon takes it.
-fn command(step: &Step<'_>, node: &str) -> Command {
+fn command(step: &Step<'_>, node: &str, always_uses_numbers: bool) -> Command {
     let name = |resource: &drbd_conf::model::Resource| resource.name.text.clone();
     match step {
         Step::NewResource(resource) => Command::NewResource {
             resource: name(resource),
             options: effective::resource_options(&resource.sections.options),
         },
-        Step::NewMinor(of) => {
-            let is_implicit = of.volume.is_implicit;
-            let volume = of.volume.number;
-            Command::NewMinor { resource: name(of.resource), minor: of.minor(), volume, is_implicit }
-        }
+        Step::NewMinor(of) => Command::NewMinor {
+            resource: name(of.resource),
+            minor: of.minor(),
+            volume: of.volume.number,
+            is_implicit: of.volume.is_implicit && !always_uses_numbers,
+            alias: of
+                .device()
+                .strip_prefix("/dev/")
+                .filter(|name| name.starts_with("drbd_"))
+                .map(str::to_owned),
+        },
         Step::Attach(of) => Command::Attach {
             minor: of.minor(),
             disk: of.disk().into(),

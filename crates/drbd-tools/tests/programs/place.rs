@@ -143,6 +143,7 @@ pub fn connected() -> ResourceStatus {
             sync: None,
             block_bytes: 512,
             was_degraded: false,
+            is_recovering: false,
         }],
     }
 }

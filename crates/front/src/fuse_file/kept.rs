@@ -78,5 +78,6 @@ pub(super) fn decode(fd: OwnedFd, kept: &[u8]) -> io::Result<FuseFile> {
         size_bytes: head.size_bytes.get(),
         access: if head.read_only.get() == 0 { Access::ReadWrite } else { Access::ReadOnly },
         in_flight: InFlight::new(),
+        hiders: Default::default(),
     })
 }

@@ -33,6 +33,8 @@ const THREAD: PidfdFlags = PidfdFlags::from_bits_retain(0x80);
 /// From the end of a worker's first thread to that of all others.
 const LAST_BREATH: Duration = Duration::from_secs(1);
 
+const LOOK_INTERVAL: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
+
 const DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// What a panic ends a Rust program with.
@@ -54,6 +56,8 @@ pub enum Stuck {
     Wait,
     /// The successor starts, and frees that thread by answering what it waits for.
     GoOn,
+    /// The same, if the thread is still stuck after this time.
+    GoOnAfter(Duration),
 }
 
 /// Why there is no worker any more although there should be. What was kept is closed.
@@ -159,8 +163,11 @@ fn attend(
     stuck: &dyn Fn(&[&str]) -> Stuck,
 ) -> io::Result<ExitStatus> {
     let pid = Pid::from_child(child);
-    let death = rustix::process::pidfd_open(pid, THREAD)
-        .or_else(|_| rustix::process::pidfd_open(pid, PidfdFlags::empty()))?;
+    // An older kernel tells only of the end of all threads, so the first one is looked at from time to time.
+    let (death, interval) = match rustix::process::pidfd_open(pid, THREAD) {
+        Ok(death) => (death, None),
+        Err(_) => (rustix::process::pidfd_open(pid, PidfdFlags::empty())?, Some(&LOOK_INTERVAL)),
+    };
     let mut connected = true;
     loop {
         let mut fds = vec![PollFd::new(&death, PollFlags::IN)];
@@ -168,8 +175,8 @@ fn attend(
         if connected {
             fds.push(PollFd::new(socket, PollFlags::IN));
         }
-        rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, None))?;
-        let died = !fds[0].revents().is_empty();
+        rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, interval))?;
+        let died = !fds[0].revents().is_empty() || interval.is_some() && is_zombie(child);
         for signal in signals.taken()? {
             // A worker that is dead already is found below.
             let _ = rustix::process::pidfd_send_signal(&death, signal);
@@ -187,19 +194,34 @@ fn attend(
     }
 }
 
+/// Whether the first thread of `child` has ended.
+fn is_zombie(child: &Child) -> bool {
+    let stat: String = std::fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap_or_default();
+    stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('Z'))
+}
+
 /// Waits for the end of a worker whose first thread is gone. Another one may be in the kernel and wait for an answer that only the worker could give.
 fn end_of(child: &mut Child, stuck: impl FnOnce() -> Stuck) -> io::Result<ExitStatus> {
-    let patience_ends = Instant::now() + LAST_BREATH;
-    while Instant::now() < patience_ends {
+    if let Some(status) = end_within(child, LAST_BREATH)? {
+        return Ok(status);
+    }
+    let patience: Duration = match stuck() {
+        Stuck::Wait => return child.wait(),
+        Stuck::GoOn => Duration::ZERO,
+        Stuck::GoOnAfter(patience) => patience,
+    };
+    Ok(end_within(child, patience)?.unwrap_or(ExitStatus::from_raw(Signal::KILL.as_raw())))
+}
+
+fn end_within(child: &mut Child, patience: Duration) -> io::Result<Option<ExitStatus>> {
+    let began = Instant::now();
+    while began.elapsed() < patience {
         if let Some(status) = child.try_wait()? {
-            return Ok(status);
+            return Ok(Some(status));
         }
         std::thread::sleep(Duration::from_millis(1));
     }
-    match stuck() {
-        Stuck::Wait => child.wait(),
-        Stuck::GoOn => Ok(ExitStatus::from_raw(rustix::process::Signal::KILL.as_raw())),
-    }
+    Ok(None)
 }
 
 /// Takes one message and answers it.

@@ -387,6 +387,9 @@ fn operation(head: &RequestHead, export: &Export) -> Result<(Op, bool), NbdError
     if kind != command::READ && export.access == Access::ReadOnly {
         return Err(NbdError::PERM);
     }
+    if kind == command::TRIM && !export.discards {
+        return Err(NbdError::NOTSUP);
+    }
     let range =
         sectors(head.offset.get(), u64::from(head.length.get()), export.size_bytes).map_err(|bad| {
             // Writing beyond the end is running out of space, by the protocol.

@@ -40,8 +40,10 @@ fn transmission_flags(export: &Export, structured: bool) -> u16 {
         | transmission::CAN_MULTI_CONN;
     let writing = if export.access == crate::Access::ReadOnly {
         transmission::READ_ONLY
-    } else {
+    } else if export.discards {
         transmission::SEND_TRIM | transmission::SEND_WRITE_ZEROES
+    } else {
+        transmission::SEND_WRITE_ZEROES
     };
     base | writing | if structured { transmission::SEND_DF } else { 0 }
 }

@@ -23,7 +23,13 @@ struct Server {
 impl Server {
     fn start(access: Access) -> Self {
         let place = tempfile::tempdir().unwrap();
-        let export = Export { name: "disk".into(), size_bytes: SIZE_BYTES as u64, block_bytes: 512, access };
+        let export = Export {
+            name: "disk".into(),
+            size_bytes: SIZE_BYTES as u64,
+            block_bytes: 512,
+            access,
+            discards: true,
+        };
         let mut server = NbdServer::new(listen(&place.path().join("nbd")).unwrap(), export).unwrap();
         let (stopped, stop) = rustix::pipe::pipe().unwrap();
         let mut store = vec![0x5a; SIZE_BYTES];

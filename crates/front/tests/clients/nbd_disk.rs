@@ -18,7 +18,13 @@ use crate::store::serve;
 const SIZE_BYTES: u64 = 2 << 20;
 
 fn export() -> Export {
-    Export { name: "disk".into(), size_bytes: SIZE_BYTES, block_bytes: 4096, access: Access::ReadWrite }
+    Export {
+        name: "disk".into(),
+        size_bytes: SIZE_BYTES,
+        block_bytes: 4096,
+        access: Access::ReadWrite,
+        discards: true,
+    }
 }
 
 /// A server until it is dropped; the listening socket outlives it, as a holder has it.

@@ -45,6 +45,7 @@ fn start() -> (NbdServer, SocketAddr) {
         size_bytes: EXPORT_BYTES,
         block_bytes: 512,
         access: Access::ReadWrite,
+        discards: true,
     };
     (NbdServer::new(listener.into(), export).expect("a server"), address)
 }

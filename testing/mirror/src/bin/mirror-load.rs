@@ -15,6 +15,7 @@ const USAGE: &str = "\
 Usage: mirror-load stamps DEVICE SEED FIRST-STAMP [BLOCKS]
        mirror-load append FILE
        mirror-load files DIRECTORY FIRST
+       mirror-load without-io-uring PROGRAM [ARGUMENT]...
 
   stamps  writes stamped blocks of 4 to 64 KiB past the page cache, at random places of the first BLOCKS blocks
           or of all, some with a flush behind
@@ -53,6 +54,9 @@ fn main() -> ExitCode {
             }
         }
         ["append", file] => append(file),
+        ["without-io-uring", program, arguments @ ..] => {
+            Err(mirror::without_io_uring::exec(program, arguments))
+        }
         ["files", directory, first] => match first.parse() {
             Ok(first) => files(Path::new(directory), first),
             Err(_) => Err(io::Error::other(USAGE)),

@@ -1,0 +1,46 @@
+//! A front that answers every request with an I/O error.
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+
+use block::Buffer;
+use front::{Fault, Front, Request, RequestId};
+
+/// Keeps a front's requests from the engine.
+pub struct Failing<F> {
+    front: F,
+}
+
+impl<F> Failing<F> {
+    /// Around `front`.
+    pub fn new(front: F) -> Self {
+        Self { front }
+    }
+}
+
+impl<F: Front> AsFd for Failing<F> {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.front.as_fd()
+    }
+}
+
+impl<F: Front> Front for Failing<F> {
+    fn poll(&mut self, _: &mut Vec<Request>) -> io::Result<()> {
+        let mut requests: Vec<Request> = Vec::new();
+        self.front.poll(&mut requests)?;
+        requests.into_iter().for_each(|request| self.complete(request.id, Err(Fault::Io)));
+        Ok(())
+    }
+
+    fn complete(&mut self, id: RequestId, outcome: Result<Option<Buffer>, Fault>) {
+        self.front.complete(id, outcome);
+    }
+
+    fn send_answers(&mut self) {
+        self.front.send_answers();
+    }
+
+    fn resize(&mut self, size_bytes: u64) {
+        self.front.resize(size_bytes);
+    }
+}

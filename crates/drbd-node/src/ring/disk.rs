@@ -1,0 +1,115 @@
+//! An open backing device, and the calls that it is given.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
+
+use super::threads::Threads;
+use crate::zeroing::Zeroing;
+
+/// Reads, writes and flushes at one disk at once, where there is no io_uring.
+const TRANSFER_THREADS: usize = 32;
+
+/// Discards and zeroings at one disk at once. They take long, so reads and writes do not share their threads.
+const ZEROING_THREADS: usize = 4;
+
+/// One system call of a transfer. The memory that it points to belongs to the ring until the call has ended.
+#[derive(Clone, Copy, Debug)]
+pub enum Transfer {
+    Read { into: *mut u8, len: usize, offset: u64 },
+    Write { from: *const u8, len: usize, offset: u64, flags: libc::c_int },
+    Flush,
+}
+
+// SAFETY: the ring neither frees the memory nor lets anything else change it until it has the call's result.
+unsafe impl Send for Transfer {}
+
+impl Transfer {
+    /// Makes the call and waits for it.
+    fn perform(self, file: &File) -> io::Result<usize> {
+        let fd = file.as_raw_fd();
+        let result: isize = match self {
+            // SAFETY: `into` has `len` bytes that nothing else uses meanwhile; see the type.
+            Self::Read { into, len, offset } => unsafe {
+                libc::pread(fd, into.cast(), len, offset.cast_signed())
+            },
+            Self::Write { from, len, offset, flags } => {
+                let part = libc::iovec { iov_base: from.cast_mut().cast(), iov_len: len };
+                // SAFETY: `from` has `len` bytes, which are only read; see the type.
+                unsafe { libc::pwritev2(fd, &raw const part, 1, offset.cast_signed(), flags) }
+            }
+            Self::Flush => return file.sync_data().map(|()| 0),
+        };
+        usize::try_from(result).map_err(|_| io::Error::last_os_error())
+    }
+}
+
+/// What the threads share. The device is closed when the last call at it has ended.
+struct Open {
+    file: File,
+    zeroing: Zeroing,
+}
+
+/// A backing device with its threads.
+pub struct Disk {
+    open: Arc<Open>,
+    transfers: Threads,
+    zeroings: Threads,
+}
+
+impl Disk {
+    /// Takes the open device over.
+    pub fn new(fd: OwnedFd) -> Self {
+        Self {
+            open: Arc::new(Open { file: File::from(fd), zeroing: Zeroing::default() }),
+            transfers: Threads::new(TRANSFER_THREADS),
+            zeroings: Threads::new(ZEROING_THREADS),
+        }
+    }
+
+    /// Has a thread make the call and pass its result to `ended`.
+    pub(super) fn transfer(
+        &self,
+        call: Transfer,
+        ended: impl FnOnce(io::Result<usize>) + Send + 'static,
+    ) -> io::Result<()> {
+        self.on(&self.transfers, move |open| call.perform(&open.file), ended)
+    }
+
+    /// Has a thread zero a range and pass the result to `ended`.
+    pub(super) fn zero(
+        &self,
+        range: Range<u64>,
+        may_unmap: bool,
+        ended: impl FnOnce(io::Result<usize>) + Send + 'static,
+    ) -> io::Result<()> {
+        self.on(
+            &self.zeroings,
+            move |open| open.zeroing.zero(&open.file, range, may_unmap).map(|()| 0),
+            ended,
+        )
+    }
+
+    fn on(
+        &self,
+        threads: &Threads,
+        call: impl FnOnce(&Open) -> io::Result<usize> + Send + 'static,
+        ended: impl FnOnce(io::Result<usize>) + Send + 'static,
+    ) -> io::Result<()> {
+        let open = Arc::clone(&self.open);
+        threads.run(move || {
+            let result = call(&open);
+            // First, so that the device is closed by the time a detach is answered.
+            drop(open);
+            ended(result);
+        })
+    }
+}
+
+impl AsFd for Disk {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.open.file.as_fd()
+    }
+}

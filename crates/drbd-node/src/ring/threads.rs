@@ -1,0 +1,88 @@
+//! Threads that make blocking calls to one disk, so that a disk that hangs holds up nothing else.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+
+/// Jobs keep their buffers on the heap.
+const STACK_BYTES: usize = 256 << 10;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+#[derive(Default)]
+struct Queue {
+    jobs: VecDeque<Job>,
+    started: usize,
+    idle: usize,
+    is_closed: bool,
+}
+
+#[derive(Default)]
+struct Shared {
+    queue: Mutex<Queue>,
+    changed: Condvar,
+}
+
+impl Shared {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().expect("no job runs under this lock")
+    }
+
+    fn work(&self) {
+        let mut queue = self.queue();
+        loop {
+            if let Some(job) = queue.jobs.pop_front() {
+                drop(queue);
+                job();
+                queue = self.queue();
+            } else if queue.is_closed {
+                return;
+            } else {
+                queue.idle += 1;
+                queue = self.changed.wait(queue).expect("no job runs under this lock");
+                queue.idle -= 1;
+            }
+        }
+    }
+}
+
+/// Threads that are started when they are needed. Once this is dropped, they finish the queued jobs and end.
+pub struct Threads {
+    shared: Arc<Shared>,
+    count_max: usize,
+}
+
+impl Threads {
+    /// No thread yet, and never more than `count_max`.
+    pub fn new(count_max: usize) -> Self {
+        Self { shared: Arc::default(), count_max }
+    }
+
+    /// Queues a job.
+    ///
+    /// # Errors
+    /// There is no thread, and none can be started; the job is dropped.
+    pub fn run(&self, job: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        let mut queue = self.shared.queue();
+        if queue.jobs.len() >= queue.idle && queue.started < self.count_max {
+            let shared = Arc::clone(&self.shared);
+            let thread = std::thread::Builder::new().name("drbd-disk".to_owned()).stack_size(STACK_BYTES);
+            match thread.spawn(move || shared.work()) {
+                Ok(_) => queue.started += 1,
+                Err(error) if queue.started == 0 => return Err(error),
+                Err(_) => {}
+            }
+        }
+        queue.jobs.push_back(Box::new(job));
+        drop(queue);
+        self.shared.changed.notify_one();
+        Ok(())
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        self.shared.queue().is_closed = true;
+        self.shared.changed.notify_all();
+    }
+}

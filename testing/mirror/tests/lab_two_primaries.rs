@@ -1,0 +1,162 @@
+//! Workers die under two primaries that both write.
+
+use std::time::Duration;
+
+use mirror::kills::WORKER;
+use mirror::pair::{Pair, SERVERS, Wish, quick_resource};
+use testing_lab::can_run;
+use testing_lab::cluster::{self, Witness};
+
+const NODES: [(&str, &str); 2] = [("drbd0", "172.16.16.4"), ("drbd1", "172.16.16.3")];
+
+const FENCING: &str = "  handlers { fence-peer \"/usr/local/bin/lockstep cluster fence-peer\"; }\n  \
+                       disk { fencing resource-and-stonith; ";
+
+/// Less than the 30 s after which a peer would be fenced.
+const RECOVERY_MAX: Duration = Duration::from_secs(25);
+
+const BLOCK_BYTES: usize = 4096;
+
+/// Each server writes to its own part of the device.
+const BLOCKS_PER_SERVER: usize = 8000;
+
+/// Both nodes Primary, each writing numbered blocks; /run/acked has the numbers of those that were acknowledged.
+fn start_writers(pair: &Pair, resource: &str) {
+    pair.mirror(&resource.replace("cram-hmac-alg", "allow-two-primaries; cram-hmac-alg"));
+    pair.lab.inside("drbd1", "drbdadm primary r0");
+    for (part, server) in SERVERS.into_iter().enumerate() {
+        let (first, last) = (part * BLOCKS_PER_SERVER, (part + 1) * BLOCKS_PER_SERVER - 1);
+        let write =
+            "printf '%4096d' $i | dd of=/dev/drbd0 bs=4k seek=$i iflag=fullblock oflag=direct conv=fsync";
+        let writer = format!(
+            "for i in $(seq {first} {last}); do test -e /run/stop && break; {write} || {{ status=1; break; }}; \
+             echo $i >> /run/acked; sleep 0.02; done; echo ${{status-0}} > /run/ended"
+        );
+        pair.lab.inside(server, &format!("touch /run/acked; ({writer}) >/dev/null 2>&1 </dev/null &"));
+    }
+    await_writes(pair);
+}
+
+#[track_caller]
+fn await_writes(pair: &Pair) {
+    for server in SERVERS {
+        let before: usize = pair.lab.inside(server, "cat /run/acked").lines().count();
+        pair.lab.within(RECOVERY_MAX, server, &format!("test $(wc -l < /run/acked) -gt {}", before + 1));
+    }
+    for server in SERVERS {
+        pair.await_in_sync(server, "Primary/Primary");
+    }
+}
+
+fn kill(pair: &Pair, servers: &[&str]) {
+    std::thread::scope(|scope| {
+        for server in servers {
+            scope.spawn(|| pair.lab.inside(server, &format!("kill -9 $({WORKER})")));
+        }
+    });
+}
+
+/// No write has failed, and both disks have every one that was acknowledged.
+fn check_disks(pair: &Pair) {
+    let mut acked = String::new();
+    for server in SERVERS {
+        pair.lab.inside(server, "touch /run/stop");
+        pair.lab.within(RECOVERY_MAX, server, "grep -qx 0 /run/ended");
+        acked += &pair.lab.inside(server, "cat /run/acked");
+    }
+    for server in SERVERS {
+        let log = pair.log(server);
+        assert!(!log.contains("Split-Brain") && !log.contains("helper broken"), "{log}");
+        pair.lab.inside(server, "drbdadm secondary r0");
+    }
+    let [one, other] = pair.down_and_read();
+    assert!(one == other, "the disks differ");
+    for number in acked.lines() {
+        let block = &one[number.parse::<usize>().unwrap() * BLOCK_BYTES..][..BLOCK_BYTES];
+        assert!(block == format!("{number:>BLOCK_BYTES$}").as_bytes(), "block {number} is lost");
+    }
+}
+
+#[test]
+fn workers_die_under_two_primaries_that_fence() {
+    if !can_run("workers_die_under_two_primaries_that_fence") {
+        return;
+    }
+    let pair = Pair::bare(Wish::small("dual-fenced"));
+    let lab = &pair.lab;
+    lab.boot("w", &["drbd0"]);
+    cluster::start(lab, &NODES, Some(&Witness { server: "w", address: "172.16.16.2" }));
+    start_writers(&pair, &quick_resource().replacen("  disk { ", FENCING, 1));
+    for servers in [&SERVERS[..1], &SERVERS[1..], &SERVERS] {
+        kill(&pair, servers);
+        await_writes(&pair);
+    }
+
+    // While the peer's worker is stopped, a new worker cannot finish: it answers all the same, and may die in turn.
+    lab.inside("drbd1", &format!("kill -STOP $({WORKER})"));
+    kill(&pair, &["drbd0"]);
+    lab.within(
+        RECOVERY_MAX,
+        "drbd0",
+        "lockstep status --json | grep -q 'needs the peer to become Primary again'",
+    );
+    lab.refused("drbd0", "OCF_RESKEY_drbd_resource=r0 lockstep ocf drbd monitor", 8);
+    kill(&pair, &["drbd0"]);
+    lab.inside("drbd1", &format!("kill -CONT $({WORKER})"));
+    await_writes(&pair);
+
+    for server in SERVERS {
+        lab.within(RECOVERY_MAX, server, "! pgrep -f '[c]luster fence-peer'");
+    }
+    check_disks(&pair);
+}
+
+#[test]
+fn a_new_worker_splits_no_brain_without_fencing() {
+    if !can_run("a_new_worker_splits_no_brain_without_fencing") {
+        return;
+    }
+    let pair = Pair::bare(Wish::small("dual"));
+    start_writers(&pair, &quick_resource());
+    for server in SERVERS {
+        kill(&pair, &[server]);
+        await_writes(&pair);
+    }
+    check_disks(&pair);
+}
+
+#[test]
+fn a_device_that_cannot_be_served_again_fails() {
+    if !can_run("a_device_that_cannot_be_served_again_fails") {
+        return;
+    }
+    let pair = Pair::bare(Wish::small("unserved"));
+    let lab = &pair.lab;
+    pair.mirror(&quick_resource().replace("cram-hmac-alg", "allow-two-primaries; cram-hmac-alg"));
+    lab.inside("drbd0", "sleep 600 </dev/drbd0 >/dev/null 2>&1 & echo $! > /run/user");
+    lab.inside("drbd1", &format!("kill -STOP $({WORKER})"));
+    kill(&pair, &["drbd0"]);
+    let write = "dd if=/dev/zero of=/dev/drbd0 bs=4k count=1 oflag=direct";
+    lab.inside("drbd0", &format!("({write}; echo $? > /run/written) >/dev/null 2>&1 &"));
+    // As the cluster does before a demotion; otherwise the same happens after a minute.
+    let notify = "OCF_RESKEY_drbd_resource=r0 OCF_RESKEY_CRM_meta_notify_type=pre \
+                  OCF_RESKEY_CRM_meta_notify_operation=demote OCF_RESKEY_CRM_meta_notify_demote_uname=drbd0";
+    lab.within(
+        RECOVERY_MAX,
+        "drbd0",
+        "lockstep status --json | grep -q 'needs the peer to become Primary again'",
+    );
+    lab.inside("drbd0", &format!("{notify} lockstep ocf drbd notify"));
+    lab.within(RECOVERY_MAX, "drbd0", "grep -qx 1 /run/written");
+    lab.inside("drbd0", "lockstep status --json | grep -q 'fails all I/O'");
+
+    // Its old user must not go on as if nothing had happened.
+    lab.inside("drbd1", &format!("kill -CONT $({WORKER})"));
+    pair.await_in_sync("drbd0", "Secondary/Secondary");
+    let said = lab.refused("drbd0", "drbdadm primary r0", 11);
+    assert!(said.contains("Device is held open by someone"), "{said}");
+    lab.refused("drbd0", write, 1);
+    lab.inside("drbd0", "kill $(cat /run/user)");
+    lab.within(RECOVERY_MAX, "drbd0", "drbdadm primary r0");
+    lab.inside("drbd0", &format!("{write} && lockstep status"));
+}
