@@ -4,8 +4,6 @@
 //! parse, such as `-o a,b=c`, is defined by a table of [`Keyword`]s: the tool's parser dispatches on it with
 //! [`find`], and [`Keywords`] attaches the same table to the `Command`.
 
-pub mod mount;
-
 use std::ffi::{OsStr, OsString};
 
 use clap::builder::{PossibleValue, TypedValueParser};
@@ -57,6 +55,12 @@ impl Keywords {
     /// Documents every row of `table`.
     pub fn of<A>(table: &[Keyword<A>]) -> Self {
         Self(table.iter().map(|keyword| PossibleValue::new(keyword.syntax).help(keyword.help)).collect())
+    }
+}
+
+impl FromIterator<PossibleValue> for Keywords {
+    fn from_iter<I: IntoIterator<Item = PossibleValue>>(values: I) -> Self {
+        Self(values.into_iter().collect())
     }
 }
 

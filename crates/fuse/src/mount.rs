@@ -68,8 +68,16 @@ impl Mount<'_> {
     /// # Errors
     /// From open(2) of /dev/fuse and from mount(2).
     pub fn attach(&self, target: &Path) -> io::Result<Device> {
+        self.attach_labelled(target, &[])
+    }
+
+    /// [`Self::attach`] with SELinux's options, such as `context="…"`.
+    ///
+    /// # Errors
+    /// Also EINVAL if the kernel has no SELinux, or refuses a label.
+    pub fn attach_labelled(&self, target: &Path, labels: &[String]) -> io::Result<Device> {
         let device = Device::unattached()?;
-        let data = CString::new(self.data(&device))?;
+        let data = CString::new([&[self.data(&device)], labels].concat().join(","))?;
         let kind = if self.block_bytes.is_some() { "fuseblk" } else { "fuse" };
         let kind = format!("{kind}.{}", self.subtype);
         rustix::mount::mount(self.source, target, kind, self.flags, data.as_c_str())?;

@@ -6,14 +6,15 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cli::mount::{Invocation, MountOption, set};
 use front::holder::mount::USAGE_ERROR;
 use fuse::{FLAGS, MountFlags};
 use gfs2_fs::{Options, QuotaMode};
+use mount_options::gfs2::{Quota, Setting, TABLE};
+use mount_options::{Effect, Invocation};
 
 /// The command line of `mount.gfs2`.
 pub fn command_line() -> clap::Command {
-    cli::mount::command("mount.gfs2", "The block device", OPTIONS, &[ACCEPTED, ACCEPTED_VALUES].concat())
+    mount_options::command("mount.gfs2", "The block device", &TABLE)
         .about("Mount a GFS2 file system")
         .long_about(
             "Mount a GFS2 file system. mount(8) calls this helper for `mount -t gfs2`, and under other names for \
@@ -22,94 +23,6 @@ pub fn command_line() -> clap::Command {
              use. `lockstep gfs2 upgrade` replaces it with the installed program. Access control lists are always on.",
         )
 }
-
-type Row = MountOption<Request>;
-
-const OPTIONS: &[Row] = &[
-    Row::new("commit=SECONDS", "Longest time between journal commits (default 60)", |request, value| {
-        let seconds = value.parse().ok().filter(|seconds| (1..=86_400).contains(seconds));
-        set(&mut request.commit, Duration::from_secs(seconds.ok_or("1 to 86400 seconds")?))
-    }),
-    Row::new(
-        "data=ordered|writeback",
-        "Both write data before the metadata that refers to it",
-        |_, value| matches!(value, "ordered" | "writeback").then_some(()).ok_or("ordered or writeback"),
-    ),
-    Row::new("discard", "Discard blocks as they are freed", |request, _| {
-        set(&mut request.options.discard, true)
-    }),
-    Row::new("nodiscard", "Leave discards to fstrim(8) (the default)", |request, _| {
-        set(&mut request.options.discard, false)
-    }),
-    Row::new(
-        "errors=withdraw|panic",
-        "On corruption, fail further requests (the default) or end the mount at once",
-        |request, value| match value {
-            "withdraw" | "panic" => set(&mut request.ends_on_damage, value == "panic"),
-            _ => Err("withdraw or panic"),
-        },
-    ),
-    Row::new(
-        "hostdata=jid=N",
-        "Use journal N (default 0); lock_dlm takes the first free one",
-        |request, value| {
-            let jid = value.split(':').find_map(|part| part.strip_prefix("jid="));
-            set(&mut request.options.jid, jid.and_then(|jid| jid.parse().ok()).ok_or("jid=N")?)
-        },
-    ),
-    Row::new(
-        "io_uring",
-        "Use FUSE over io_uring, which is faster; the mount then does not survive its daemon. Needs \
-         /sys/module/fuse/parameters/enable_uring",
-        |request, _| set(&mut request.over_io_uring, true),
-    ),
-    Row::new("localflocks", "Keep flock(2) and fcntl(2) locks local to this node", |request, _| {
-        set(&mut request.has_local_locks, true)
-    }),
-    Row::new(
-        "lockproto=lock_dlm|lock_nolock",
-        "Override the superblock. lock_dlm shares the file system, needs the lock manager \
-         (ocf:pacemaker:controld), and does not survive its daemon. With lock_nolock no other node may mount it",
-        |request, value| {
-            (request.options.is_alone, request.is_shared) = (value == "lock_nolock", value == "lock_dlm");
-            (request.options.is_alone || request.is_shared).then_some(()).ok_or("lock_nolock or lock_dlm")
-        },
-    ),
-    Row::new("locktable=CLUSTER:NAME", "Override the superblock; all nodes must agree", |request, value| {
-        set(&mut request.lock_table, Some(value.to_owned()))
-    }),
-    Row::new("memory=MIB", "Size of the metadata cache (default 256)", |request, value| {
-        let mib = value.parse::<u64>().ok().filter(|mib| (4..=1 << 20).contains(mib));
-        set(&mut request.options.memory_bytes, mib.ok_or("4 to 1048576 MiB")? << 20)
-    }),
-    Row::new("nowait", "Fail instead of waiting for quorum and the lock manager", |request, _| {
-        set(&mut request.waits_for_majority, false)
-    }),
-    Row::new(
-        "quota=off|account|on|quiet",
-        "Ignore quotas (the default), count blocks, enforce limits, or enforce them without logging",
-        |request, value| {
-            request.options.quota = match value {
-                "off" => QuotaMode::Off,
-                "account" => QuotaMode::Account,
-                "on" | "" => QuotaMode::On,
-                "quiet" => QuotaMode::Quiet,
-                _ => return Err("off, account, on or quiet"),
-            };
-            Ok(())
-        },
-    ),
-    Row::new("noquota", "Same as quota=off", |request, _| set(&mut request.options.quota, QuotaMode::Off)),
-    Row::new(
-        "remount",
-        "Change a mount's generic options, commit, discard, errors or quota",
-        |request, _| set(&mut request.remounts, true),
-    ),
-    Row::new("spectator", "Mount read-only and replay no journal", |request, _| {
-        set(&mut request.options.spectator, true)
-    }),
-    Row::new("norecovery", "Same as spectator", |request, _| set(&mut request.options.spectator, true)),
-];
 
 /// What mount tables show of a file system like this: mount(8) passes it on when it remounts one.
 const SHOWN: &[&str] = &["user_id", "group_id", "default_permissions", "allow_other", "blksize", "max_read"];
@@ -123,6 +36,8 @@ pub struct Request {
     pub directory: PathBuf,
     /// What the kernel itself sees to.
     pub flags: MountFlags,
+    /// SELinux's options for mount(2).
+    pub labels: Vec<String>,
     /// What the file system sees to.
     pub options: Options,
     /// `commit=`.
@@ -145,80 +60,33 @@ pub struct Request {
     pub is_dry: bool,
     /// The options as they were given.
     pub words: String,
+    /// Options that are refused for a new mount. The daemon of one that an earlier version has made goes on without them.
+    pub mistakes: Vec<mount_options::Mistake>,
 }
 
-/// A mistake in the command line.
+/// Why a remount is refused.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Mistake {
-    /// An option that nobody knows.
-    #[error("mount.gfs2: unknown mount option `{0}`")]
-    Unknown(String),
+    /// An option that no mount can have.
+    #[error("mount.gfs2: {0}")]
+    Option(mount_options::Mistake),
     /// A remount that would change what cannot be.
-    #[error("journal, locks, memory and io_uring cannot be changed while it is mounted, and `{0}` would")]
+    #[error(
+        "journal, locks, labels, memory and io_uring cannot be changed while it is mounted, and `{0}` would"
+    )]
     Fixed(String),
-    /// An option that cannot be so.
-    #[error("mount.gfs2: mount option `{option}`: {expected}")]
-    Value {
-        /// As it was given.
-        option: String,
-        /// What it can be.
-        expected: &'static str,
-    },
 }
-
-/// Words of mount(8), of fstab and of GFS2's kernel module that change nothing here.
-const ACCEPTED: &[&str] = &[
-    "defaults",
-    "auto",
-    "noauto",
-    "user",
-    "nouser",
-    "users",
-    "owner",
-    "group",
-    "_netdev",
-    "nofail",
-    "acl",
-    "noacl",
-    "barrier",
-    "nobarrier",
-    "localcaching",
-    "ignore_local_fs",
-    "upgrade",
-    "debug",
-    "nodebug",
-    "suiddir",
-    "nosuiddir",
-    "rgrplvb",
-    "norgrplvb",
-    "loccookie",
-    "noloccookie",
-    "quiet",
-    "norecovery_ok",
-    "lazytime",
-    "nolazytime",
-    "nostrictatime",
-    "iversion",
-    "noiversion",
-    "mand",
-    "nomand",
-];
-
-/// The same, with any value.
-const ACCEPTED_VALUES: &[&str] = &["statfs_quantum", "statfs_percent", "quota_quantum", "comment"];
 
 impl Request {
     /// From the words after the program's name. Exits as [`cli::matches`] does.
-    ///
-    /// # Errors
-    /// `Mistake`.
-    pub fn read(words: &[String]) -> Result<Self, Mistake> {
+    pub fn read(words: &[String]) -> Self {
         let matches = cli::matches(command_line(), words, USAGE_ERROR);
         let call = Invocation::new(&matches);
         let mut request = Self {
             device: call.source.into(),
             directory: call.directory.into(),
             flags: MountFlags::empty(),
+            labels: Vec::new(),
             options: Options::default(),
             commit: Duration::from_secs(60),
             ends_on_damage: false,
@@ -230,10 +98,11 @@ impl Request {
             remounts: false,
             is_dry: call.is_fake,
             words: String::new(),
+            mistakes: Vec::new(),
         };
-        request.read_options(&call.options)?;
+        request.mistakes = request.read_options(&call.options);
         request.set_flags(request.flags);
-        Ok(request)
+        request
     }
 
     /// What the kernel sees to is this.
@@ -249,12 +118,14 @@ impl Request {
     /// `Mistake`.
     pub fn remounted(&self, options: &str) -> Result<Self, Mistake> {
         let mut wanted = Self { flags: MountFlags::empty(), ..self.clone() };
-        wanted.read_options(options)?;
+        if let Some(mistake) = wanted.read_options(options).into_iter().next() {
+            return Err(Mistake::Option(mistake));
+        }
         let fixed = |request: &Self| {
             let Options { spectator, is_alone, jid, memory_bytes, .. } = request.options;
             (spectator, is_alone, jid, memory_bytes, request.over_io_uring)
         };
-        if fixed(&wanted) != fixed(self) {
+        if fixed(&wanted) != fixed(self) || wanted.labels != self.labels {
             return Err(Mistake::Fixed(options.to_owned()));
         }
         // As mount(2) has it.
@@ -294,28 +165,43 @@ impl Request {
         Ok([device.into(), directory.into(), "-o".into(), options.into()])
     }
 
-    fn read_options(&mut self, options: &str) -> Result<(), Mistake> {
+    /// Returns the options that it has left out.
+    fn read_options(&mut self, options: &str) -> Vec<mount_options::Mistake> {
         // Writing to a String does not fail.
         let _ = write!(self.words, "{}{options}", if self.words.is_empty() { "" } else { "," });
-        options.split(',').filter(|option| !option.is_empty()).try_for_each(|option| self.read_option(option))
+        let mut mistakes: Vec<mount_options::Mistake> = Vec::new();
+        for effect in TABLE.read(options) {
+            match effect {
+                Ok(Effect::Flag(flag, sets)) => self.flags.set(flag, sets),
+                Ok(Effect::Label(label)) if self.labels.contains(&label) => {}
+                Ok(Effect::Label(label)) => self.labels.push(label),
+                Ok(Effect::Own(setting)) => self.take(setting),
+                Err(mistake) => mistakes.push(mistake),
+            }
+        }
+        mistakes.retain(|mistake| !(self.remounts && SHOWN.contains(&cli::name_of(mistake.option()))));
+        mistakes
     }
 
-    fn read_option(&mut self, option: &str) -> Result<(), Mistake> {
-        if let Some((_, flag, sets)) = FLAGS.iter().find(|(word, ..)| *word == option) {
-            self.flags.set(*flag, *sets);
-            return Ok(());
+    fn take(&mut self, setting: Setting) {
+        match setting {
+            Setting::Commit(interval) => self.commit = interval,
+            Setting::Discard(discards) => self.options.discard = discards,
+            Setting::EndsOnDamage(ends) => self.ends_on_damage = ends,
+            Setting::Journal(jid) => self.options.jid = jid,
+            Setting::OverIoUring => self.over_io_uring = true,
+            Setting::LocalLocks => self.has_local_locks = true,
+            Setting::Shared(is_shared) => (self.options.is_alone, self.is_shared) = (!is_shared, is_shared),
+            Setting::LockTable(table) => self.lock_table = Some(table),
+            Setting::MemoryBytes(bytes) => self.options.memory_bytes = bytes,
+            Setting::NoWait => self.waits_for_majority = false,
+            Setting::Quota(Quota::Off) => self.options.quota = QuotaMode::Off,
+            Setting::Quota(Quota::Account) => self.options.quota = QuotaMode::Account,
+            Setting::Quota(Quota::On) => self.options.quota = QuotaMode::On,
+            Setting::Quota(Quota::Quiet) => self.options.quota = QuotaMode::Quiet,
+            Setting::Remount => self.remounts = true,
+            Setting::Spectator => self.options.spectator = true,
         }
-        let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        let expected = |expected| Mistake::Value { option: option.to_owned(), expected };
-        match cli::find(OPTIONS, name) {
-            Some(row) if row.takes_value() || value.is_empty() => {
-                (row.action)(self, value).map_err(expected)?
-            }
-            _ if ACCEPTED.contains(&option) || ACCEPTED_VALUES.contains(&name) || name.starts_with("x-") => {}
-            _ if self.remounts && SHOWN.contains(&name) => {}
-            _ => return Err(Mistake::Unknown(option.to_owned())),
-        }
-        Ok(())
     }
 }
 
@@ -328,8 +214,9 @@ mod tests {
 
     use super::{Mistake, Request};
 
-    fn read(words: &str) -> Result<Request, Mistake> {
-        Request::read(&words.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+    fn read(words: &str) -> Result<Request, String> {
+        let request = Request::read(&words.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
+        request.mistakes.first().map(ToString::to_string).map_or(Ok(request), Err)
     }
 
     #[test]
@@ -357,8 +244,15 @@ mod tests {
 
     #[test]
     fn mistakes_are_named() {
-        assert_eq!(read("/dev/sdb1 /mnt -o quoat=on").unwrap_err(), Mistake::Unknown("quoat=on".into()));
-        assert_eq!(read("/dev/sdb1 /mnt -o discard=no").unwrap_err(), Mistake::Unknown("discard=no".into()));
-        assert!(matches!(read("/dev/sdb1 /mnt -o commit=0"), Err(Mistake::Value { .. })));
+        for (option, said) in [
+            ("quoat=on", "unknown mount option `quoat=on`"),
+            ("discard=no", "`discard=no`: it takes no value"),
+            ("commit=0", "`commit=0`: 1 to 86400 seconds"),
+            ("suiddir", "suiddir is unsupported"),
+        ] {
+            assert!(read(&format!("/dev/sdb1 /mnt -o {option}")).unwrap_err().contains(said), "{option}");
+        }
+        let mounted = read("/dev/sdb1 /mnt").unwrap();
+        assert!(matches!(mounted.remounted("remount,noacl"), Err(Mistake::Option(_))));
     }
 }

@@ -29,6 +29,9 @@ fn describe(handler: &Handler, request: &Request, lock_table: Option<&str>) -> S
     if is_read_only {
         subject.state += ", read-only";
     }
+    for mistake in &request.mistakes {
+        subject.raise_for(&condition::SETTING_UNSUPPORTED, mistake.option(), mistake.to_string());
+    }
     if let Some(table) = lock_table {
         subject.set("lock_table", table);
     }

@@ -35,13 +35,11 @@ pub fn mount(args: Vec<OsString>) -> ExitCode {
         return hold(&args[1..]);
     }
     let is_worker = words.first().is_some_and(|word| word == WORKER);
-    let request = match Request::read(&words[if is_worker { 2 } else { 0 }..]) {
-        Ok(request) => request,
-        Err(mistake) => {
-            eprintln!("{mistake}\nTry `mount.gfs2 --help`.");
-            return ExitCode::from(USAGE_ERROR);
-        }
-    };
+    let request = Request::read(&words[if is_worker { 2 } else { 0 }..]);
+    if let Some(mistake) = request.mistakes.first().filter(|_| !is_worker) {
+        eprintln!("mount.gfs2: {mistake}\nTry `mount.gfs2 --help`.");
+        return ExitCode::from(USAGE_ERROR);
+    }
     if is_worker {
         capabilities::restrict(capabilities::Daemon::Gfs2Mount);
         let _ = log(&request.device).start();

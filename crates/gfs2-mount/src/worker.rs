@@ -276,7 +276,7 @@ fn mount(request: &Request, caller: &str, block_bytes: u32, is_shared: bool) -> 
         default_permissions: true,
         max_read_bytes: Some(READ_BYTES_MAX),
     };
-    let attach = || mount.attach(&request.directory);
+    let attach = || mount.attach_labelled(&request.directory, &request.labels);
     let device = namespace::of(caller, attach).and_then(|attached| attached).map_err(system("mount"))?;
     // Who writes too much is to be told so when he writes, not when the kernel gets round to it. And over io_uring, questions that wait
     // for collected writes (`Room`) could keep these from coming in.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::graph::Graph;
+use crate::graph::{Graph, Subvolume};
 use crate::hash::NameHash;
 
 /// Free space below which a subvolume takes no new files (`min-free-disk`).
@@ -64,11 +64,11 @@ impl Distribution {
         let reserve =
             |key, percent| option(key).and_then(Reserve::parse).unwrap_or(Reserve::Percent(percent));
         let leaving = || option("decommissioned-bricks").unwrap_or_default().split([',', ' ']);
-        let is_leaving = |name: &str| leaving().any(|leaving| leaving == name);
+        let is_leaving = |it: &Subvolume| leaving().any(|name| name == it.name || name == it.alias);
         let spread = option("directory-layout-spread").and_then(|count| count.parse().ok());
         Self {
             hash: Arc::clone(&graph.hash),
-            is_decommissioned: graph.subvolumes.iter().map(|subvolume| is_leaving(&subvolume.name)).collect(),
+            is_decommissioned: graph.subvolumes.iter().map(is_leaving).collect(),
             is_weighted: is_on("weighted-rebalance", true),
             rotates_by_gfid: is_on("randomize-hash-range-by-gfid", false),
             optimizes_lookups: is_on("lookup-optimize", true),

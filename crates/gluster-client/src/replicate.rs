@@ -50,12 +50,16 @@ pub(crate) struct Replicate {
     /// Its place in the volume.
     at: usize,
     pub name: String,
+    /// See [`Subvolume::alias`].
+    alias: String,
     bricks: Vec<Brick>,
     quorum: Quorum,
     /// The last brick holds names and changelogs, and no contents.
     has_arbiter: bool,
     /// `granular-entry-heal`: bricks keep the names that somebody misses.
     keeps_names: bool,
+    /// `strict-locks`
+    has_strict_locks: bool,
     /// `ensure-durability`
     ensures_durability: bool,
     /// How often this client has blamed a brick that it is connected to.
@@ -137,22 +141,12 @@ impl Replicate {
         this: Weak<Self>,
     ) -> Self {
         let options = &subvolume.replicate;
-        let keys =
-            options.get("afr-pending-xattr").map(|keys| keys.split(',').map(str::trim).collect::<Vec<_>>());
-        let key = |at: usize| {
-            let name = keys.as_ref().and_then(|keys| keys.get(at)).copied().unwrap_or_default();
-            format!("trusted.afr.{name}")
+        let brick = |(brick, key): (&usize, &String)| Brick {
+            number: numbers[*brick],
+            key: key.clone(),
+            unheard_at_s: AtomicU64::new(0),
         };
-        let bricks: Vec<Brick> = subvolume
-            .bricks
-            .iter()
-            .enumerate()
-            .map(|(at, &brick)| Brick {
-                number: numbers[brick],
-                key: key(at),
-                unheard_at_s: AtomicU64::new(0),
-            })
-            .collect();
+        let bricks: Vec<Brick> = subvolume.bricks.iter().zip(&subvolume.changelog_keys).map(brick).collect();
         let quorum = Quorum::of(options.get("quorum-type"), options.get("quorum-count"), bricks.len());
         let is_on = |option| options.flag(option) == Some(true);
         let volume_id = options.get("volume-id").and_then(|id| id.parse().ok());
@@ -169,10 +163,12 @@ impl Replicate {
         Self {
             at,
             name: subvolume.name.clone(),
+            alias: subvolume.alias.clone(),
             bricks,
             quorum,
             has_arbiter: options.get("arbiter-count") == Some("1"),
             keeps_names: is_on("granular-entry-heal"),
+            has_strict_locks: subvolume.has_strict_locks,
             ensures_durability: options.flag("ensure-durability").unwrap_or(true),
             distrusted: AtomicU64::new(0),
             healing: format!("{}:self-heal", subvolume.name),
@@ -183,6 +179,11 @@ impl Replicate {
             port,
             wishes,
         }
+    }
+
+    /// Whether a link with this name refers to it.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.name == name || self.alias == name
     }
 
     /// Its bricks, as `afr_priv_dump` writes them.
@@ -242,6 +243,12 @@ impl Replicate {
     /// Whether so many may change something, or speak for all (`afr_has_quorum`).
     pub fn has_quorum(&self, members: Members) -> bool {
         self.quorum.is_met(members.len(), self.bricks.len(), members.has(0))
+    }
+
+    /// Whether a program's lock may be taken again on a brick that has returned, if `holders` have had it all along. Without
+    /// a quorum of them another client may have had it meanwhile, which `strict-locks` does not tolerate.
+    pub fn may_retake_locks(&self, holders: Members) -> bool {
+        !self.has_strict_locks || self.has_quorum(holders)
     }
 
     /// Whether these bricks are a quorum without which no change can have been acknowledged.

@@ -23,6 +23,7 @@ mod resuming;
 mod rmdir;
 mod space;
 mod split_brain;
+mod statfs;
 #[cfg(test)]
 mod tests;
 mod xattrs;
@@ -147,7 +148,7 @@ impl Volume {
 
     /// The subvolume of a link's name.
     fn linked(&self, name: &str) -> Option<usize> {
-        self.subvolumes.iter().position(|subvolume| subvolume.name == name)
+        self.subvolumes.iter().position(|subvolume| subvolume.is_named(name))
     }
 }
 

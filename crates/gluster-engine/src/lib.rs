@@ -2,6 +2,7 @@
 //! comes in, and is applied or refused alike on every server; names are resolved and folders looked at by whoever asks for it.
 
 pub mod admin;
+pub mod client_options;
 pub mod graph;
 pub mod options;
 pub mod pool;

@@ -4,7 +4,7 @@ mod check;
 pub(crate) mod class;
 mod nearest;
 mod table;
-mod translators;
+pub(crate) mod translators;
 
 use support::Support;
 

@@ -13,12 +13,12 @@ use std::sync::Arc;
 use clap::{CommandFactory, Parser};
 use cli::{Keyword, Keywords};
 use futures_executor::block_on;
-use gluster_client::{BrickPlace, Errno, Graph, Resolution, Volume};
+use gluster_client::{BrickPlace, Errno, Resolution, Volume};
 use gluster_format::management::GLUSTERD_SOCKET;
 
 use crate::links::Links;
 use crate::management::{PATIENCE, fetch_volfile};
-use crate::start::build;
+use crate::volfile::{Overrides, Volfile, load};
 use info::Listing;
 
 /// List pending heals and resolve split brain
@@ -195,7 +195,7 @@ fn volfile(source: Source<'_>, name: &str) -> Result<String, Failure> {
         Source::Glusterd(socket) => path(socket),
         Source::File(file) => {
             let failed = |why| Failure(Errno::NOENT, format!("{}: {why}", path(file).display()));
-            return std::fs::read_to_string(path(file)).map_err(failed);
+            return load(path(file)).map_err(failed);
         }
     };
     let unreachable = |_| Failure(Errno::NOTCONN, format!("{name}: Not able to fetch volfile from glusterd"));
@@ -217,9 +217,10 @@ fn connect(arguments: &Arguments<'_>) -> Result<(Arc<Volume>, Vec<Brick>), Failu
     let text = volfile(arguments.source, name)?;
     let unusable =
         |why: String| Failure(Errno::INVAL, format!("{name}: Not able to mount the volume, {why}"));
-    let graph = Graph::read(&text).map_err(|why| unusable(why.to_string()))?;
+    let volfile = Volfile::read(&text, &Overrides::default()).map_err(|why| unusable(why.into()))?;
+    let graph = volfile.graph();
     let links = Links::new(name).map_err(|why| unusable(why.to_string()))?;
-    let (volume, _) = build(&text, &links).map_err(unusable)?;
+    let (volume, _) = volfile.build(&links).map_err(unusable)?;
     if block_on(volume.bricks_of(None)).is_empty() {
         let message = format!("Volume {name} is not started (Or) All the bricks are not running.");
         return Err(Failure(Errno::NOTCONN, message));

@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use crate::links::Links;
 use crate::management::{Server as Glusterd, watch};
-use crate::start::build;
+use crate::volfile::{self, Findings, Overrides, Volfile};
 
 /// Where upstream's programs write down their state.
 const STATEDUMPS: &str = "/var/run/gluster";
@@ -95,14 +95,16 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
     let name = arguments.volfile_id.as_deref().unwrap_or_default();
     let server = (&*arguments.volfile_server, arguments.volfile_server_port);
     let text = match &arguments.volfile {
-        Some(path) => std::fs::read_to_string(path).map_err(at(path))?,
-        None => Glusterd::connect(server.0, server.1)
+        Some(path) => volfile::load(path).map_err(at(path))?,
+        None => Glusterd::connect(server.0, server.1, None)
             .and_then(|mut glusterd| glusterd.volfile(name))
             .map_err(|why| format!("{}: {why}", server.0))?,
     };
     let links = Links::new(name).map_err(|why| format!("threads: {why}"))?;
     let _ = links.retry.set(healer::RECONNECT);
-    let volume = build(&text, &links)?.0;
+    let volfile = Volfile::read(&text, &Overrides::default())?;
+    let volume = volfile.build(&links)?.0;
+    let refusal: Arc<Mutex<Findings>> = Arc::default();
     let mut listeners = Vec::new();
     if let Some(path) = &arguments.socket_file {
         // Whoever was here before has left it.
@@ -118,7 +120,12 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
         .as_ref()
         .map_or(name.trim_start_matches("shd/").into(), |path| path.to_string_lossy());
     let (observed, volume_name) = (Arc::clone(&orders), instance.to_string());
-    let report = move || vec![observed.service.report(&volume_name)];
+    let refused = Arc::clone(&refusal);
+    let report = move || {
+        let mut subject = observed.service.report(&volume_name);
+        held(&refused).raise(&mut subject);
+        vec![subject]
+    };
     let _registration = observe::serve(observe::Program::Glustershd, &instance, report);
     tracing::info!("heals {name}");
     std::thread::scope(|scope| {
@@ -140,12 +147,15 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
                 return;
             }
             let changed = |text: &str| {
-                let (now, bricks) = build(text, &links)?;
+                let read: Result<Volfile, Findings> = Volfile::read(text, &Overrides::default());
+                *held(&refusal) = read.as_ref().err().cloned().unwrap_or_default();
+                // Without connections nothing is healed by rules that no longer hold.
+                let (now, bricks) = read.inspect_err(|_| links.end_others(&[]))?.build(&links)?;
                 orders.service.change_volume(now);
                 links.end_others(&bricks);
                 Ok(())
             };
-            watch(&[server.0.to_owned()], server.1, name, text, changed);
+            watch(&[server.0.to_owned()], (server.1, None), name, text, changed);
         });
         orders.service.run(&*links);
     });

@@ -2,6 +2,7 @@
 
 mod attributes;
 mod files;
+mod hold;
 mod listing;
 mod locks;
 mod pages;
@@ -9,6 +10,7 @@ mod positions;
 mod resent;
 mod restart;
 mod timeouts;
+mod xattrs;
 
 use std::collections::HashMap;
 use std::os::unix::ffi::OsStrExt;
@@ -30,12 +32,10 @@ use crate::kernel::{Kernel, Promise};
 use crate::links::Links;
 use crate::nodes::{Nodes, Opened, held};
 use crate::pruning::Pruning;
+use hold::Hold;
 use locks::{LockRecords, Waiters};
 use positions::Positions;
 pub use restart::UPGRADE;
-
-/// For so long a process's groups are taken to be the same.
-const GROUPS_KEPT: Duration = Duration::from_secs(5);
 
 type Outcome = Result<Answer, Errno>;
 
@@ -48,12 +48,16 @@ pub struct Options {
     pub names: Duration,
     /// `negative-timeout`: the same of names that are not there.
     pub missing: Duration,
+    /// `gid-timeout`: how long a process's groups are cached.
+    pub groups: Duration,
     /// `acl`: access lists are kept to, and can be seen and changed.
     pub has_acl: bool,
     /// `selinux`: files have labels of SELinux.
     pub has_labels: bool,
     /// `capability`, or `selinux`: programs may have capabilities from their files. The kernel asks for them before each write.
     pub has_capabilities: bool,
+    /// `enable-ino32`
+    pub has_32_bit_inodes: bool,
     /// `direct-io-mode`: files are read and written past the kernel's cache.
     pub past_cache: bool,
     /// `lru-limit`: inodes that the kernel may keep beside those in use; 0 for any number.
@@ -71,6 +75,7 @@ pub struct Handler {
     /// As it is now. Whoever goes by inodes keeps it from becoming another one meanwhile; open files have their own.
     current: RwLock<Arc<Volume>>,
     is_distributed: AtomicBool,
+    hold: Hold,
     links: Arc<Links>,
     nodes: Arc<Nodes>,
     kernel: Arc<Kernel>,
@@ -121,6 +126,7 @@ impl Handler {
         Ok(Self {
             is_distributed: volume.is_distributed().into(),
             current: RwLock::new(volume),
+            hold: Hold::default(),
             links: Arc::clone(links),
             nodes,
             kernel,
@@ -174,10 +180,11 @@ impl Handler {
 
     fn groups(&self, pid: u32) -> Vec<u32> {
         let mut known = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, groups)) = known.get(&pid).filter(|(since, _)| since.elapsed() < GROUPS_KEPT) {
+        if let Some((_, groups)) = known.get(&pid).filter(|(since, _)| since.elapsed() < self.options.groups)
+        {
             return groups.clone();
         }
-        known.retain(|_, (since, _)| since.elapsed() < GROUPS_KEPT);
+        known.retain(|_, (since, _)| since.elapsed() < self.options.groups);
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         let line = status.lines().find_map(|line| line.strip_prefix("Groups:")).unwrap_or_default();
         let groups: Vec<u32> = line.split_whitespace().filter_map(|group| group.parse().ok()).collect();
@@ -198,6 +205,9 @@ impl Handler {
             _ => {}
         }
         self.traffic.count(&request.operation);
+        if self.is_barred(&request) {
+            return call.answer(Err(Errno::IO));
+        }
         let (serving, promise) = (self.serving.read().await, Promise::new());
         let mut outcome = match request.operation {
             Operation::Read(&read) => return self.read(call, &read, &promise).await,
@@ -293,7 +303,7 @@ impl Handler {
             Operation::Readdirplus(read) => {
                 self.list(caller, volume, read, Some((promise, request.node, &inode))).await
             }
-            Operation::Statfs => Self::room(caller, volume, &inode).await,
+            Operation::Statfs => self.room(caller, volume, inode).await,
             Operation::Getxattr(..)
             | Operation::Listxattr(_)
             | Operation::Setxattr { .. }

@@ -12,6 +12,8 @@ use clap::{CommandFactory, Parser};
 use gluster_client::Volume;
 use rustix::io::Errno;
 
+use crate::volfile::Findings;
+
 /// The virtual attribute that a mount answers from its own state. For `system.` the kernel checks no permissions, so it
 /// does not first fetch the inode's attributes from the bricks.
 pub(crate) const XATTR: &str = "system.lockstep.health";
@@ -29,8 +31,8 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Tell whether a GlusterFS mount can serve its volume
 ///
-/// Prints `healthy`, or `degraded:` and the reason: the mount is gone, does not answer within a second, or has a subvolume
-/// whose reachable bricks lack quorum. A lost replica that the others make up for is healthy. No brick is called.
+/// Prints `healthy`, or `degraded:` and the reason: the mount is gone, does not answer within a second, has a subvolume
+/// whose reachable bricks lack quorum, or has a volfile that it cannot serve. A lost replica that the others make up for is healthy. No brick is called.
 #[derive(Debug, Parser)]
 #[command(
     name = "lockstep mount-health",
@@ -76,7 +78,10 @@ pub fn mount_health(args: Vec<OsString>) -> ExitCode {
 }
 
 /// The value of [`XATTR`].
-pub(crate) fn of(volume: &Volume) -> String {
+pub(crate) fn of(volume: &Volume, findings: &Findings) -> String {
+    if let Some(why) = findings.objection() {
+        return format!("degraded: I/O fails because {why}");
+    }
     match volume.unavailable_subvolumes() {
         names if names.is_empty() => HEALTHY.to_owned(),
         names => format!("degraded: too few bricks of {}", names.join(", ")),

@@ -15,6 +15,7 @@ use crate::nodes::held;
 
 const SESSION: &str = "session";
 const VOLFILE: &str = "volfile";
+const HELD_VOLFILE: &str = "held-volfile";
 const CONFINED: &str = "confined";
 const MOUNT_ID: &str = "mount-id";
 
@@ -67,17 +68,37 @@ impl Store {
 
     /// The volfile that the predecessor used last: a restart does not depend on a volfile server.
     pub fn volfile(&mut self) -> io::Result<Option<String>> {
-        let Some(fd) = self.take(VOLFILE)?.and_then(|mut kept| kept.fds.pop()) else { return Ok(None) };
+        self.text(VOLFILE)
+    }
+
+    pub fn keep_volfile(&self, text: &str) -> io::Result<()> {
+        self.keep_text(VOLFILE, text)
+    }
+
+    /// A later volfile that the predecessor could not serve.
+    pub fn held_volfile(&mut self) -> io::Result<Option<String>> {
+        if !self.left.iter().any(|kept| kept.name == HELD_VOLFILE) {
+            return Ok(None);
+        }
+        self.text(HELD_VOLFILE)
+    }
+
+    pub fn keep_held_volfile(&self, text: Option<&str>) -> io::Result<()> {
+        text.map_or_else(|| self.keep(HELD_VOLFILE, &[], &[]), |text| self.keep_text(HELD_VOLFILE, text))
+    }
+
+    fn text(&mut self, name: &str) -> io::Result<Option<String>> {
+        let Some(fd) = self.take(name)?.and_then(|mut kept| kept.fds.pop()) else { return Ok(None) };
         let file = File::from(fd);
         let mut text = vec![0; file.metadata()?.len() as usize];
         file.read_exact_at(&mut text, 0)?;
         String::from_utf8(text).map(Some).map_err(io::Error::other)
     }
 
-    pub fn keep_volfile(&self, text: &str) -> io::Result<()> {
-        let file = File::from(memfd_create(VOLFILE, MemfdFlags::CLOEXEC)?);
+    fn keep_text(&self, name: &str, text: &str) -> io::Result<()> {
+        let file = File::from(memfd_create(name, MemfdFlags::CLOEXEC)?);
         file.write_all_at(text.as_bytes(), 0)?;
-        self.keep(VOLFILE, &[], &[file.as_fd()])
+        self.keep(name, &[], &[file.as_fd()])
     }
 
     /// Whether the predecessor has asked the bricks for a subdirectory only.

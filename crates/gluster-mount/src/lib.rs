@@ -2,7 +2,7 @@
 //!
 //! The program that mount(8) calls reads the options (`options`), starts the daemon (`start`), and ends when the volume is mounted. The daemon
 //! is a holder and a replaceable `worker`, which leaves its state with the holder (`kept`, `nodes`). The worker
-//! gets the volume's description from `glusterd` (`management`), has a connection to every brick (`links`), and answers the kernel (`handler`)
+//! gets the volume's description from `glusterd` (`management`, `volfile`), has a connection to every brick (`links`), and answers the kernel (`handler`)
 //! with what [`gluster_client::Volume`] does.
 //!
 //! `glustershd` heals a volume, and `glfsheal` lists what is to be healed and resolves split brains, with the same description and connections.
@@ -23,6 +23,7 @@ mod reactor;
 mod rebalance;
 mod requests;
 mod start;
+mod volfile;
 mod worker;
 
 pub use glfsheal::{command_line as glfsheal_command_line, glfsheal};

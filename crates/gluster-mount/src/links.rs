@@ -4,10 +4,11 @@ mod connection;
 mod leasing;
 mod liveness;
 mod report;
+mod times;
 
 use std::io;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -23,6 +24,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::volfile::{Volume, boolean};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::caller::{broken, call};
+use mount_options::glusterfs::Family;
 
 use crate::management::{brick_port, connect, connect_privileged};
 use crate::nodes::held;
@@ -31,6 +33,7 @@ use connection::Connection;
 pub use connection::uptime;
 use leasing::Leasing;
 use liveness::{Liveness, Peer};
+pub use times::Times;
 
 /// How long a changed volume waits for its added bricks: `glusterd` announces them before they listen.
 const BRICK_START: Duration = Duration::from_secs(3);
@@ -49,6 +52,8 @@ pub struct Links {
     pub subdirectory: OnceLock<String>,
     /// Between two attempts to reach a brick, if not [`RETRY`].
     pub retry: OnceLock<Duration>,
+    /// A [`Times`].
+    times: AtomicU8,
     /// The volume's name.
     name: String,
     /// The same for all bricks and all their connections.
@@ -123,6 +128,7 @@ impl Links {
             leasing: OnceLock::new(),
             subdirectory: OnceLock::new(),
             retry: OnceLock::new(),
+            times: AtomicU8::new(Times::OfChanges as u8),
             name: name.to_owned(),
             identity: format!("CTX_ID:{context}-GRAPH_ID:0-PID:{process}-HOST:{host}-PC_NAME:"),
             above: Mutex::default(),
@@ -157,6 +163,8 @@ impl Links {
         errand: Errand<'_>,
         payload: &[u8],
     ) -> oneshot::Receiver<Answer> {
+        let stamped: Option<Caller<'_>> = self.restamp(caller, errand);
+        let caller: &Caller<'_> = stamped.as_ref().unwrap_or(caller);
         self.current(brick).map_or_else(|| oneshot::channel().1, |to| to.call(caller, errand, payload))
     }
 
@@ -281,13 +289,14 @@ impl Links {
     fn greet(&self, link: &Link, count: u32) -> io::Result<Arc<Connection>> {
         let get = |key: &str| link.volume.get(key).unwrap_or_default();
         let (host, path) = (get("remote-host"), get("remote-subvolume"));
+        let family: Option<Family> = Family::named(get("transport.address-family"));
         let port = match get("remote-port").parse() {
             Ok(port) => port,
-            Err(_) => brick_port(host, path)?,
+            Err(_) => brick_port(host, path, family)?,
         };
         let mut stream = match boolean(get("client-bind-insecure")) {
-            Some(false) => connect_privileged(host, port)?,
-            _ => connect(host, port)?,
+            Some(false) => connect_privileged(host, port, family)?,
+            _ => connect(host, port, family)?,
         };
         let peer = stream.peer_addr()?.ip();
         link.is_local.store(peer.is_loopback() || peer == stream.local_addr()?.ip(), Relaxed);

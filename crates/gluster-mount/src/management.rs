@@ -11,6 +11,7 @@ use gluster_format::handshake::{GetSpec, GetSpecReply, PortByBrick, PortByBrickR
 use gluster_format::program::{HANDSHAKE, Handshake, PORTMAP, Portmap};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::caller::{broken, call, receive};
+use mount_options::glusterfs::Family;
 use xxhash_rust::xxh64::xxh64;
 
 /// Where `glusterd` listens.
@@ -28,29 +29,33 @@ const LOOK_AGAIN: Duration = Duration::from_secs(60);
 /// Between two attempts to reach one.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// A connection to the first address of a host that answers.
+/// A connection to the first address of a host that answers. Those of `family` are tried first.
 ///
 /// # Errors
 /// From the resolver and the sockets.
-pub fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
-    connect_with(host, port, |address| TcpStream::connect_timeout(&address, PATIENCE))
+pub fn connect(host: &str, port: u16, family: Option<Family>) -> io::Result<TcpStream> {
+    connect_with(host, port, family, |address| TcpStream::connect_timeout(&address, PATIENCE))
 }
 
 /// [`connect`] from a port below 1024, which shows a brick that root is calling (`client.bind-insecure off`).
 ///
 /// # Errors
 /// Also if no such port is free, or without `CAP_NET_BIND_SERVICE`.
-pub fn connect_privileged(host: &str, port: u16) -> io::Result<TcpStream> {
-    connect_with(host, port, |address| capabilities::connect_from_privileged_port(address, PATIENCE))
+pub fn connect_privileged(host: &str, port: u16, family: Option<Family>) -> io::Result<TcpStream> {
+    connect_with(host, port, family, |address| capabilities::connect_from_privileged_port(address, PATIENCE))
 }
 
 fn connect_with(
     host: &str,
     port: u16,
+    family: Option<Family>,
     open: impl Fn(SocketAddr) -> io::Result<TcpStream>,
 ) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
-    for address in (host, port).to_socket_addrs()? {
+    let mut addresses: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
+    // `auth.allow` may list a client's addresses of one family only.
+    addresses.sort_by_key(|address| family != Some(if address.is_ipv4() { Family::V4 } else { Family::V6 }));
+    for address in addresses {
         match open(address) {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
@@ -73,8 +78,8 @@ pub struct Server {
 impl Server {
     /// # Errors
     /// If nobody answers there.
-    pub fn connect(host: &str, port: u16) -> io::Result<Self> {
-        Ok(Self { host: host.to_owned(), stream: connect(host, port)? })
+    pub fn connect(host: &str, port: u16, family: Option<Family>) -> io::Result<Self> {
+        Ok(Self { host: host.to_owned(), stream: connect(host, port, family)? })
     }
 
     /// The volfile of a volume, for a client.
@@ -128,25 +133,25 @@ pub fn fetch_volfile(
             format!("{host} has no volume `{volume}`, or does not give it: {why}"),
         ));
     }
-    String::from_utf8(reply.spec.into_owned()).map_err(broken)
+    Ok(conf::decode(&reply.spec))
 }
 
 /// Tells `changed` of a volume's description whenever that is another one than `text`, for ever.
 pub fn watch(
     servers: &[String],
-    port: u16,
+    (port, family): (u16, Option<Family>),
     volume: &str,
     mut text: String,
     changed: impl Fn(&str) -> Result<(), String>,
 ) {
     let mut look = |server: &str| -> io::Result<()> {
-        let mut server = Server::connect(server, port)?;
+        let mut server = Server::connect(server, port, family)?;
         loop {
             let now = server.volfile(volume)?;
             if now != text {
                 match changed(&now) {
                     Ok(()) => tracing::info!("{volume} has changed"),
-                    Err(why) => tracing::error!("{volume} has changed, and stays mounted as it was: {why}"),
+                    Err(why) => tracing::error!("{volume} is on hold until its volfile changes again: {why}"),
                 }
                 text = now;
             }
@@ -168,8 +173,8 @@ pub static BRICK_PORTS: OnceLock<Mutex<Table<2>>> = OnceLock::new();
 ///
 /// # Errors
 /// If nobody answers there, or the brick does not run.
-pub fn brick_port(host: &str, path: &str) -> io::Result<u16> {
-    let asked = ask_port_map(host, path);
+pub fn brick_port(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
+    let asked = ask_port_map(host, path, family);
     let Some(mut ports) = BRICK_PORTS.get().map(crate::nodes::held) else { return asked };
     let brick = xxh64(format!("{host}:{path}").as_bytes(), 0).max(1);
     let known = ports.iter().find(|(_, record)| record[0] == brick);
@@ -184,8 +189,8 @@ pub fn brick_port(host: &str, path: &str) -> io::Result<u16> {
     asked
 }
 
-fn ask_port_map(host: &str, path: &str) -> io::Result<u16> {
-    let mut stream = connect(host, PORT)?;
+fn ask_port_map(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
+    let mut stream = connect(host, PORT, family)?;
     let mut arguments = Vec::new();
     PortByBrick { brick: path.as_bytes().into() }.write(&mut arguments);
     let procedure = (PORTMAP.0, PORTMAP.1, Portmap::PortByBrick as u32);

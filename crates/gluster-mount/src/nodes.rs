@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::pruning::Pruning;
 
-/// Locks a mutex, also one that a panicking request has poisoned.
+/// Locks a mutex. A panic ends the process, so none is ever seen poisoned.
 pub fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

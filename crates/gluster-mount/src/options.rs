@@ -4,18 +4,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches};
-use cli::mount::{Invocation, MountOption, set};
-use fuse::{FLAGS, MountFlags};
+use fuse::MountFlags;
+use mount_options::glusterfs::{Family, Setting, Source, TABLE};
+use mount_options::{Effect, Invocation, Mistake};
 use tracing::level_filters::LevelFilter;
 
 use crate::handler::Options;
 use crate::management::PORT;
+use crate::volfile::Overrides;
 
 /// The command line of `mount.glusterfs`.
 pub fn command_line() -> clap::Command {
     let source = "SERVER[,SERVER...]:/VOLUME[/SUBDIRECTORY], or the absolute path of a volfile";
     let upgrade = Arg::new("upgrade").long("upgrade").value_name("DIRECTORY").exclusive(true);
-    cli::mount::command("mount.glusterfs", source, OPTIONS, ACCEPTED)
+    mount_options::command("mount.glusterfs", source, &TABLE)
         .arg(upgrade.help("Replace the daemon of this mount with the installed program; takes no other arguments"))
         .about("Mount a GlusterFS volume")
         .long_about(
@@ -24,126 +26,6 @@ pub fn command_line() -> clap::Command {
              unmounts the volume unless it is in use.",
         )
 }
-
-type Row = MountOption<Request>;
-
-const OPTIONS: &[Row] = &[
-    Row::new(
-        "backup-volfile-servers=SERVER:SERVER...",
-        "Servers to ask if the first does not answer",
-        add_servers,
-    ),
-    Row::new("backupvolfile-server=SERVER", "Older spelling of backup-volfile-servers", add_servers),
-    Row::new(
-        "cache-size=MIB",
-        "Memory for names and attributes cached under the leases of Lockstep's bricks (default 128); 0 turns \
-         leases off",
-        |request, value| {
-            let mib = value.parse::<u16>().map_err(|_| "a number of MiB, up to 65535")?;
-            set(&mut request.cache_bytes, usize::from(mib) << 20)
-        },
-    ),
-    Row::new(
-        "attribute-timeout=SECONDS",
-        "Without leases, cache attributes this long (default 1)",
-        |request, value| set(&mut request.options.attributes, seconds(value)?),
-    ),
-    Row::new(
-        "entry-timeout=SECONDS",
-        "Without leases, cache names this long (default 1)",
-        |request, value| set(&mut request.options.names, seconds(value)?),
-    ),
-    Row::new(
-        "negative-timeout=SECONDS",
-        "Without leases, cache failed lookups this long (default 0)",
-        |request, value| set(&mut request.options.missing, seconds(value)?),
-    ),
-    Row::new("direct-io-mode=yes|no", "Bypass the page cache (default no)", |request, value| match value {
-        "yes" | "enable" | "on" | "true" => set(&mut request.options.past_cache, true),
-        "no" | "disable" | "off" | "false" | "auto" => set(&mut request.options.past_cache, false),
-        _ => Err("yes or no"),
-    }),
-    Row::new(
-        "lru-limit=NUMBER",
-        "Unused inodes the kernel may keep, on Linux 6.18 or later (default 65536); 0 is unlimited",
-        |request, value| {
-            set(&mut request.options.inodes_max, value.parse().map_err(|_| "a number of inodes")?)
-        },
-    ),
-    Row::new("log-file=FILE", "Log here (default /var/log/glusterfs/DIRECTORY.log)", |request, value| {
-        match value {
-            "" => Err("a file name"),
-            _ => set(&mut request.log_file, Some(value.into())),
-        }
-    }),
-    Row::new(
-        "log-level=LEVEL",
-        "TRACE, DEBUG, INFO (the default), WARNING, ERROR or NONE",
-        |request, value| {
-            let level = logging::parse_level(value);
-            request.log_level = level.map_err(|_| "TRACE, DEBUG, INFO, WARNING, ERROR or NONE")?;
-            Ok(())
-        },
-    ),
-    Row::new("server-port=PORT", "Port of the servers' glusterd (default 24007)", |request, value| {
-        set(&mut request.port, value.parse().map_err(|_| "a port")?)
-    }),
-    Row::new("acl", "Enable POSIX access control lists", |request, _| {
-        set(&mut request.options.has_acl, true)
-    }),
-    Row::new("capability", "Enable file capabilities; slows every write", |request, _| {
-        set(&mut request.options.has_capabilities, true)
-    }),
-    Row::new("selinux", "Enable SELinux labels and file capabilities", |request, _| {
-        (request.options.has_labels, request.options.has_capabilities) = (true, true);
-        Ok(())
-    }),
-];
-
-fn add_servers(request: &mut Request, list: &str) -> Result<(), &'static str> {
-    request.servers.extend(list.split(':').filter(|server| !server.is_empty()).map(str::to_owned));
-    Ok(())
-}
-
-fn seconds(value: &str) -> Result<Duration, &'static str> {
-    value.parse().ok().and_then(|value| Duration::try_from_secs_f64(value).ok()).ok_or("a number of seconds")
-}
-
-/// Options of the original that change nothing here.
-const ACCEPTED: &[&str] = &[
-    "_netdev",
-    "defaults",
-    "auto",
-    "noauto",
-    "user",
-    "nouser",
-    "users",
-    "nofail",
-    "async",
-    "volume-name",
-    "transport",
-    "fetch-attempts",
-    "background-qlen",
-    "congestion-threshold",
-    "event-history",
-    "fopen-keep-cache",
-    "gid-timeout",
-    "invalidate-limit",
-    "mem-accounting",
-    "oom-score-adj",
-    "process-name",
-    "reader-thread-count",
-    "resolve-gids",
-    "use-readdirp",
-    "volfile-check",
-    "auto-invalidation",
-    "localtime-logging",
-    "global-threading",
-    "iversion",
-    "noiversion",
-    "lazytime",
-    "nolazytime",
-];
 
 /// Everything that was asked for.
 #[derive(Clone, Debug)]
@@ -154,77 +36,92 @@ pub struct Request {
     pub servers: Vec<String>,
     /// Where they listen.
     pub port: u16,
+    /// Which of their addresses are tried first.
+    pub family: Option<Family>,
     pub volume: String,
     /// The directory of the volume that is to be its root here.
     pub below: String,
     /// Where it is to appear.
     pub directory: PathBuf,
     pub flags: MountFlags,
+    /// SELinux's options for mount(2).
+    pub labels: Vec<String>,
     pub options: Options,
+    pub overrides: Overrides,
     /// `cache-size`.
     pub cache_bytes: usize,
+    /// `background-qlen`.
+    pub background_requests: u16,
+    pub congestion_threshold: Option<u16>,
+    pub oom_score: Option<i16>,
     pub log_file: Option<PathBuf>,
     pub log_level: LevelFilter,
     /// `mount -f`: everything but mounting.
     pub is_dry: bool,
-}
-
-/// A mistake in the command line.
-#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum Mistake {
-    #[error("`{0}`: a volume is written SERVER:/VOLUME, and a volfile's path begins with `/`")]
-    Source(String),
-    #[error("unknown option `{0}`")]
-    Unknown(String),
-    #[error("option `{option}`: {expected}")]
-    Value { option: String, expected: &'static str },
+    /// Options that are refused for a new mount. The daemon of one that an earlier version has made goes on without them.
+    pub mistakes: Vec<Mistake>,
 }
 
 impl Request {
     /// From the matches of [`command_line`].
     ///
     /// # Errors
-    /// `Mistake`.
-    pub fn read(matches: &ArgMatches) -> Result<Self, Mistake> {
+    /// If the source is neither a volume nor a volfile.
+    pub fn read(matches: &ArgMatches) -> Result<Self, String> {
         let Invocation { source, directory, options, is_fake: is_dry } = Invocation::new(matches);
-        let (servers, volume, below) = if source.starts_with('/') {
-            (Vec::new(), source, "")
+        let Source { servers, volume, subdirectory } = if source.starts_with('/') {
+            Source { servers: Vec::new(), volume: source, subdirectory: "" }
         } else {
-            let parts = source.rsplit_once(':').map(|(servers, path)| {
-                let path = path.trim_start_matches('/');
-                (servers, path.split_once('/').unwrap_or((path, "")))
-            });
-            match parts {
-                Some((servers, (volume, below))) if !servers.is_empty() && !volume.is_empty() => {
-                    (servers.split(',').map(str::to_owned).collect(), volume, below)
-                }
-                _ => return Err(Mistake::Source(source.to_owned())),
-            }
+            Source::parse(source).ok_or_else(|| {
+                format!(
+                    "`{source}`: a volume is written SERVER:/VOLUME, and a volfile's path begins with `/`"
+                )
+            })?
         };
         let mut request = Self {
             source: source.to_owned(),
-            servers,
+            servers: servers.into_iter().map(str::to_owned).collect(),
             port: PORT,
+            family: None,
             volume: volume.to_owned(),
-            below: below.to_owned(),
+            below: String::new(),
             directory: PathBuf::from(directory),
             flags: MountFlags::empty(),
+            labels: Vec::new(),
             options: Options {
                 attributes: Duration::from_secs(1),
                 names: Duration::from_secs(1),
                 missing: Duration::ZERO,
+                groups: Duration::from_secs(5),
                 has_acl: false,
                 has_labels: false,
                 has_capabilities: false,
+                has_32_bit_inodes: false,
                 past_cache: false,
                 inodes_max: 64 << 10,
             },
+            overrides: Overrides::default(),
             is_dry,
             cache_bytes: 128 << 20,
+            background_requests: 64,
+            congestion_threshold: None,
+            oom_score: None,
             log_file: None,
             log_level: LevelFilter::INFO,
+            mistakes: Vec::new(),
         };
-        options.split(',').filter(|option| !option.is_empty()).try_for_each(|option| request.take(option))?;
+        for effect in TABLE.read(&options) {
+            match effect {
+                Ok(Effect::Flag(flag, sets)) => request.flags.set(flag, sets),
+                Ok(Effect::Label(label)) => request.labels.push(label),
+                Ok(Effect::Own(setting)) => request.take(setting),
+                Err(mistake) => request.mistakes.push(mistake),
+            }
+        }
+        if !subdirectory.is_empty() {
+            subdirectory.clone_into(&mut request.below);
+        }
+        request.options.has_capabilities |= request.options.has_labels;
         Ok(request)
     }
 
@@ -237,19 +134,33 @@ impl Request {
         }
     }
 
-    fn take(&mut self, option: &str) -> Result<(), Mistake> {
-        if let Some((_, flag, sets)) = FLAGS.iter().find(|(word, ..)| *word == option) {
-            self.flags.set(*flag, *sets);
-            return Ok(());
+    fn take(&mut self, setting: Setting) {
+        match setting {
+            Setting::Acl(is_on) => self.options.has_acl = is_on,
+            Setting::AttributeTimeout(time) => self.options.attributes = time,
+            Setting::BackgroundRequests(count) => self.background_requests = count,
+            // As in the original, a volfile is never fetched in place of the one that the source names.
+            Setting::BackupServers(_) if self.servers.is_empty() => {}
+            Setting::BackupServers(servers) => self.servers.extend(servers),
+            Setting::CacheBytes(bytes) => self.cache_bytes = bytes,
+            Setting::Capabilities(is_on) => self.options.has_capabilities = is_on,
+            Setting::CongestionThreshold(count) => self.congestion_threshold = Some(count),
+            Setting::DirectIo(is_on) => self.options.past_cache = is_on,
+            Setting::EntryTimeout(time) => self.options.names = time,
+            Setting::GroupTimeout(time) => self.options.groups = time,
+            Setting::Ino32 => self.options.has_32_bit_inodes = true,
+            Setting::InodesMax(count) => self.options.inodes_max = count,
+            Setting::LogFile(path) => self.log_file = Some(path.into()),
+            Setting::LogLevel(name) => self.log_level = logging::parse_level(&name).unwrap_or(self.log_level),
+            Setting::NegativeTimeout(time) => self.options.missing = time,
+            Setting::OomScore(score) => self.oom_score = Some(score),
+            Setting::Port(port) => self.port = port,
+            Setting::SeLinux(is_on) => self.options.has_labels = is_on,
+            Setting::ServerFamily(family) => self.family = Some(family),
+            Setting::Subdirectory(path) => self.below = path,
+            Setting::TopTranslator(name) => self.overrides.top = Some(name),
+            Setting::Translator(option) => self.overrides.options.push(option),
         }
-        let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        let expected = |expected| Mistake::Value { option: option.to_owned(), expected };
-        match cli::find(OPTIONS, name) {
-            Some(row) => (row.action)(self, value).map_err(expected)?,
-            None if ACCEPTED.contains(&name) => {}
-            _ => return Err(Mistake::Unknown(option.to_owned())),
-        }
-        Ok(())
     }
 }
 
@@ -257,7 +168,7 @@ impl Request {
 mod tests {
     use super::*;
 
-    fn read(words: &[&str]) -> Result<Request, Mistake> {
+    fn read(words: &[&str]) -> Result<Request, String> {
         Request::read(&cli::matches(command_line(), words, 1))
     }
 
@@ -276,9 +187,20 @@ mod tests {
     }
 
     #[test]
+    fn the_source_wins_over_options() {
+        let below = |source| read(&[source, "/srv", "-o", "subdir-mount=/option"]).unwrap().below;
+        assert_eq!([below("a:/v"), below("a:/v/source")], ["/option", "source"]);
+        assert_eq!(read(&["/v.vol", "/srv", "-o", "backup-volfile-servers=b"]).unwrap().servers, [""; 0]);
+    }
+
+    #[test]
     fn mistakes_are_told() {
-        assert_eq!(read(&["webData", "/srv"]).unwrap_err(), Mistake::Source("webData".into()));
-        assert_eq!(read(&["a:/v", "/srv", "-o", "worm=1"]).unwrap_err(), Mistake::Unknown("worm=1".into()));
-        assert!(matches!(read(&["a:/v", "/srv", "-o", "server-port=x"]), Err(Mistake::Value { .. })));
+        assert!(read(&["webData", "/srv"]).unwrap_err().starts_with("`webData`: a volume is written"));
+        let request = read(&["a:/v", "/srv", "-o", "wrom,worm,server-port=x,acl"]).unwrap();
+        assert!(matches!(
+            request.mistakes[..],
+            [Mistake::Unknown(_), Mistake::Unsupported(_), Mistake::Value { .. }]
+        ));
+        assert!(request.options.has_acl);
     }
 }

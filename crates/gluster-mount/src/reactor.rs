@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::panic::AssertUnwindSafe;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
@@ -15,7 +14,7 @@ use std::time::{Duration, Instant};
 use futures_channel::oneshot;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::StreamExt;
 use gluster_client::Task;
 use rustc_hash::FxHashMap;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
@@ -146,8 +145,6 @@ impl Reactor {
     }
 
     fn run(self: &Arc<Self>) {
-        // A task that panics fails its own request only.
-        let guarded = |task: LocalBoxFuture<'static, ()>| AssertUnwindSafe(task).catch_unwind();
         let (mut tasks, mut events) = (FuturesUnordered::new(), Vec::with_capacity(64));
         let waker = Waker::from(Arc::clone(self));
         let mut spins_from = Instant::now();
@@ -158,16 +155,16 @@ impl Reactor {
             while let Some(due) = orders.timers.first_entry().filter(|first| *first.key() <= now) {
                 due.remove().into_iter().for_each(|timer| _ = timer.send(()));
             }
-            tasks.extend(orders.spawned.drain(..).map(|task| guarded(task)));
+            tasks.extend(orders.spawned.drain(..).map(|task| task as LocalBoxFuture<'static, ()>));
             let next_timer = orders.timers.first_key_value().map(|(due, _)| *due);
             drop(orders);
-            while let Poll::Ready(Some(_)) = tasks.poll_next_unpin(&mut Context::from_waker(&waker)) {}
+            while let Poll::Ready(Some(())) = tasks.poll_next_unpin(&mut Context::from_waker(&waker)) {}
             let to_flush = std::mem::take(&mut held(&self.orders).to_flush);
             to_flush.iter().for_each(|source| source.flush());
             self.wait(&mut events, next_timer, &mut spins_from);
             for event in events.drain(..) {
                 let source = held(&self.orders).sources.get(&{ event.data }.u64()).cloned();
-                source.into_iter().for_each(|source| source.ready(&mut |task| tasks.push(guarded(task))));
+                source.into_iter().for_each(|source| source.ready(&mut |task| tasks.push(task)));
             }
         }
     }

@@ -19,7 +19,7 @@ use signal_hook::iterator::Signals;
 
 use crate::links::Links;
 use crate::nodes::held;
-use crate::start::build;
+use crate::volfile::{self, Overrides, Volfile};
 
 /// Between two updates of the state file.
 const REPORT_PERIOD: Duration = Duration::from_millis(500);
@@ -84,10 +84,10 @@ pub fn rebalance(args: Vec<OsString>) -> ExitCode {
 
 fn run(arguments: &Arguments, state: &mut NodeState) -> Result<Status, String> {
     let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(|why| format!("signals: {why}"))?;
-    let text = std::fs::read_to_string(&arguments.volfile)
-        .map_err(|why| format!("{}: {why}", arguments.volfile.display()))?;
+    let text =
+        volfile::load(&arguments.volfile).map_err(|why| format!("{}: {why}", arguments.volfile.display()))?;
     let links = Links::new("rebalance").map_err(|why| format!("threads: {why}"))?;
-    let (volume, _) = build(&text, &links)?;
+    let (volume, _) = Volfile::read(&text, &Overrides::default())?.build(&links)?;
     let plan = RebalancePlan {
         commit_hash: arguments.commit_hash,
         moves_data: state.mode != Some(Mode::FixLayout),

@@ -4,16 +4,13 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use front::holder::mount::{FAILED, USAGE_ERROR, daemon_command, exit_code, launch, not_started, say};
 use front::holder::supervise;
-use gluster_client::{Graph, Volume};
 use rustix::io::Errno;
 use rustix::ioctl::{NoArg, ioctl};
 
 use crate::handler::UPGRADE;
-use crate::links::Links;
 use crate::options::{Request, command_line};
 use crate::worker;
 
@@ -40,10 +37,9 @@ pub fn mount(args: Vec<OsString>) -> ExitCode {
 fn run(words: &[String]) -> Result<ExitCode, Failure> {
     let here = std::env::current_dir().unwrap_or_default();
     let parse = |words| cli::matches(command_line(), words, USAGE_ERROR);
-    let read = |words, base: &Path| match Request::read(&parse(words)) {
-        Ok(request) => Ok(request.relative_to(base)),
-        Err(mistake) => Err((USAGE_ERROR, format!("{mistake}\nTry `{PROGRAM} --help`."))),
-    };
+    let usage = |mistake: String| (USAGE_ERROR, format!("{mistake}\nTry `{PROGRAM} --help`."));
+    let read =
+        |words, base: &Path| Request::read(&parse(words)).map(|it| it.relative_to(base)).map_err(usage);
     match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         Some((DAEMON, rest)) => return hold(&read(rest, &here)?, &here, rest),
         Some((WORKER, [base, rest @ ..])) => {
@@ -61,6 +57,9 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
         }
         _ => {
             let request = read(words, &here)?;
+            if let Some(mistake) = request.mistakes.first() {
+                return Err(usage(mistake.to_string()));
+            }
             start(&request, words).map_err(|(status, why)| (status, format!("{}: {why}", request.source)))?;
         }
     }
@@ -69,8 +68,13 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
 
 /// The daemon's first process: it keeps the FUSE connection open and a worker running.
 fn hold(request: &Request, base: &Path, words: &[String]) -> Result<ExitCode, Failure> {
+    // Lowering the score needs a capability that the daemon does not keep. Workers inherit it.
+    let scored = request.oom_score.map(|score| std::fs::write("/proc/self/oom_score_adj", score.to_string()));
     capabilities::restrict(capabilities::Daemon::GlusterMount);
     start_log(request);
+    if let Some(Err(why)) = scored {
+        tracing::warn!(%why, "oom-score-adj cannot be applied");
+    }
     let program = std::env::current_exe().map_err(not_started)?;
     // The working directory would keep its file system busy.
     std::env::set_current_dir("/").map_err(not_started)?;
@@ -135,17 +139,4 @@ fn start_log(request: &Request) {
     let log = logging::Log::new(PROGRAM).instance(request.directory.display());
     // A volume is mounted even if its log cannot be opened.
     let _ = log.file(Some(&path)).level(request.log_level).start();
-}
-
-/// The volume of a volfile, and its bricks' numbers.
-pub(crate) fn build(text: &str, links: &Arc<Links>) -> Result<(Arc<Volume>, Vec<usize>), String> {
-    let mut graph = Graph::read(text).map_err(|why| why.to_string())?;
-    for subvolume in graph.subvolumes.iter_mut().filter(|_| links.subdirectory.get().is_some()) {
-        // That folder belongs into the true root.
-        subvolume.replicate.options.retain(|(key, _)| key != "use-anonymous-inode");
-    }
-    let bricks = links.connect(&graph.bricks).map_err(|why| format!("threads: {why}"))?;
-    let volume = Arc::new(Volume::new(&graph, &bricks, Arc::clone(links) as Arc<dyn gluster_client::Port>));
-    links.carry(&volume);
-    Ok((volume, bricks))
 }

@@ -7,21 +7,26 @@ use std::time::Duration;
 
 use front::holder::mount::{READY, say};
 use fuse::abi::InitFlags;
-use fuse::{Mount, Server, Wishes};
+use fuse::{Mount, MountFlags, Server, Wishes};
 use futures_executor::block_on;
 use gluster_client::{Inode, Volume};
 use gluster_format::rpc::Caller;
+use mount_options::Mistake;
+use observe::condition;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::handler::{Handler, Options};
+use crate::handler::Handler;
 use crate::identity::MOUNT_ID;
 use crate::kept::Store;
 use crate::links::Links;
 use crate::management::{BRICK_PORTS, Server as Glusterd, watch};
 use crate::options::Request;
-use crate::start::build;
+use crate::volfile::{self, Findings, Volfile};
+
+/// For READ and WRITE. The kernel's own limit for reads is in pages: with pages of 64 KiB it exceeds what a brick returns.
+const TRANSFER_BYTES_MAX: u32 = 1 << 20;
 
 /// Two READs of the largest size.
 const READ_AHEAD_KIB: u32 = 2048;
@@ -40,12 +45,16 @@ pub fn serve(request: &Request) -> Result<(), String> {
     let _ = MOUNT_ID.set(store.mount_id().map_err(failed("holder"))?);
     let _ = BRICK_PORTS.set(store.table("ports").map_err(failed("holder"))?.into());
     let text = store.volfile().map_err(failed("holder"))?.map_or_else(|| describe(request), Ok)?;
+    let read = if store.is_successor { Volfile::read_structure } else { Volfile::read };
+    let volfile: Volfile = read(&text, &request.overrides)?;
     store.keep_volfile(&text).map_err(failed("holder"))?;
+    let held_text: Option<String> = store.held_volfile().map_err(failed("holder"))?;
     let links = Links::new(&request.volume).map_err(failed("threads"))?;
+    links.send_times(volfile.times());
     if request.cache_bytes > 0 {
         links.ask_for_leases(request.cache_bytes);
     }
-    let (volume, below) = connect(&request.below, &text, &links, &store)?;
+    let (volume, below) = connect(&request.below, &volfile, &links, &store)?;
     let (server, root) = match store.session().map_err(failed("resume"))? {
         Some(server) => (server, None),
         None => {
@@ -53,7 +62,7 @@ pub fn serve(request: &Request) -> Result<(), String> {
                 missing if missing.is_empty() => why,
                 missing => format!("{why} ({missing})"),
             })?;
-            (attach(request)?, Some(root))
+            (attach(request, volfile.is_read_only())?, Some(root))
         }
     };
     let handler = Handler::new(&links, volume, root, request.options, &server, &mut store);
@@ -63,6 +72,16 @@ pub fn serve(request: &Request) -> Result<(), String> {
     } else {
         store.keep_session(&server).map_err(failed("holder"))?;
     }
+    handler.set_findings(volfile.findings().clone());
+    let follower = Follower {
+        request: request.clone(),
+        is_read_only: volfile.is_read_only() || request.flags.contains(MountFlags::RDONLY),
+        handler: Arc::clone(&handler),
+        links: Arc::clone(&links),
+        store: Arc::clone(&store),
+    };
+    // The hold stays, unless this version can serve that volfile. Its findings are in the report.
+    let _ = held_text.as_deref().map(|text| follower.apply(text));
     let registration = observed(request, &handler, &links);
     say(READY);
     tracing::info!(
@@ -72,9 +91,7 @@ pub fn serve(request: &Request) -> Result<(), String> {
         request.directory.display()
     );
     if !request.servers.is_empty() {
-        let (request, handler, links, store) =
-            (request.clone(), Arc::clone(&handler), Arc::clone(&links), Arc::clone(&store));
-        std::thread::spawn(move || follow_volfile(&request, text, &handler, &links, &store));
+        std::thread::spawn(move || follower.follow(held_text.unwrap_or(text)));
     }
     let directory = request.directory.clone();
     std::thread::spawn(move || unmount_when_told(signals, &directory, &store));
@@ -93,7 +110,15 @@ fn observed(request: &Request, handler: &Arc<Handler>, links: &Arc<Links>) -> ob
     let directory = resolved(&request.directory).unwrap_or_else(|| request.directory.clone());
     let instance = directory.to_string_lossy().into_owned();
     let (handler, links, source) = (Arc::clone(handler), Arc::clone(links), request.source.clone());
-    let report = move || vec![links.describe(handler.traffic.subject(&directory, "glusterfs", &source))];
+    let mistakes: Vec<Mistake> = request.mistakes.clone();
+    let report = move || {
+        let mut subject = links.describe(handler.traffic.subject(&directory, "glusterfs", &source));
+        handler.findings().raise(&mut subject);
+        for mistake in &mistakes {
+            subject.raise_for(&condition::SETTING_UNSUPPORTED, mistake.option(), mistake.to_string());
+        }
+        vec![subject]
+    };
     observe::serve(observe::Program::GlusterMount, &instance, report).sampled(SAMPLE_INTERVAL)
 }
 
@@ -103,14 +128,14 @@ fn observed(request: &Request, handler: &Arc<Handler>, links: &Arc<Links>) -> ob
 /// them on new bricks, and gets leases.
 fn connect<'a>(
     below: &'a str,
-    text: &str,
+    volfile: &Volfile,
     links: &Arc<Links>,
     store: &Store,
 ) -> Result<(Arc<Volume>, &'a str), String> {
     let path: String =
         below.split('/').filter(|name| !name.is_empty()).flat_map(|name| ["/", name]).collect();
     if !store.is_confined() {
-        let (volume, _) = build(text, links)?;
+        let (volume, _) = volfile.build(links)?;
         if path.is_empty() || store.is_successor || !links.is_refused() {
             return Ok((volume, below));
         }
@@ -118,24 +143,24 @@ fn connect<'a>(
         store.keep_confined().map_err(failed("holder"))?;
     }
     let _ = links.subdirectory.set(path);
-    Ok((build(text, links)?.0, ""))
+    Ok((volfile.build(links)?.0, ""))
 }
 
-fn attach(request: &Request) -> Result<Server, String> {
+fn attach(request: &Request, is_read_only: bool) -> Result<Server, String> {
     let place = Mount {
         source: &request.source,
         subtype: "glusterfs",
         block_bytes: None,
-        flags: request.flags,
+        flags: if is_read_only { request.flags | MountFlags::RDONLY } else { request.flags },
         root_mode: 0o040_755,
         user: 0,
         group: 0,
         allow_other: true,
         default_permissions: true,
-        max_read_bytes: None,
+        max_read_bytes: Some(TRANSFER_BYTES_MAX),
     };
-    let device = place.attach(&request.directory).map_err(failed("mount(2)"))?;
-    let server = Server::start(device, &wishes(&request.options)).map_err(failed("FUSE"))?;
+    let device = place.attach_labelled(&request.directory, &request.labels).map_err(failed("mount(2)"))?;
+    let server = Server::start(device, &wishes(request)).map_err(failed("FUSE"))?;
     if let Err(why) = widen_read_ahead(&request.directory) {
         tracing::info!(%why, "the kernel reads ahead 128 KiB only");
     }
@@ -150,28 +175,63 @@ fn widen_read_ahead(directory: &Path) -> io::Result<()> {
     std::fs::write(setting, READ_AHEAD_KIB.to_string())
 }
 
-/// Applies every change of the volfile, which is `text` now.
-fn follow_volfile(request: &Request, text: String, handler: &Handler, links: &Arc<Links>, store: &Store) {
-    let changed = |text: &str| {
-        let (volume, bricks) = build(text, links)?;
-        if let Err(why) = store.keep_volfile(text) {
+/// Makes the mount follow its volfile.
+struct Follower {
+    request: Request,
+    /// The kernel refuses changes.
+    is_read_only: bool,
+    handler: Arc<Handler>,
+    links: Arc<Links>,
+    store: Arc<Store>,
+}
+
+impl Follower {
+    /// Applies every change of the volfile, which is `text` now.
+    fn follow(&self, text: String) {
+        let Request { servers, port, family, volume, .. } = &self.request;
+        watch(servers, (*port, *family), volume, text, |text| self.apply(text));
+    }
+
+    /// Serves the volume that `text` describes, or holds the mount.
+    fn apply(&self, text: &str) -> Result<(), String> {
+        let findings: Findings = self.switch(text).unwrap_or_else(|refusal| refusal);
+        let objection: Option<String> = findings.objection();
+        if let Err(why) = self.store.keep_held_volfile(objection.is_some().then_some(text)) {
             tracing::warn!(%why, "the holder does not take the new volfile");
         }
-        block_on(handler.change(&volume));
-        links.end_others(&bricks);
-        Ok(())
-    };
-    watch(&request.servers, request.port, &request.volume, text, changed);
+        self.handler.set_findings(findings);
+        observe::refresh();
+        objection.map_or(Ok(()), Err)
+    }
+
+    fn switch(&self, text: &str) -> Result<Findings, Findings> {
+        let volfile = Volfile::read(text, &self.request.overrides)?;
+        if volfile.is_read_only() && !self.is_read_only {
+            return Err(Findings::refusal(
+                "features/read-only",
+                "a writable mount cannot turn read-only; mount it again",
+            ));
+        }
+        let (volume, bricks) =
+            volfile.build(&self.links).map_err(|why| Findings::refusal("the volfile", why))?;
+        if let Err(why) = self.store.keep_volfile(text) {
+            tracing::warn!(%why, "the holder does not take the new volfile");
+        }
+        self.links.send_times(volfile.times());
+        block_on(self.handler.change(&volume));
+        self.links.end_others(&bricks);
+        Ok(volfile.findings().clone())
+    }
 }
 
 /// The volume's description, from the first server that gives it, or from a file.
 fn describe(request: &Request) -> Result<String, String> {
     if request.servers.is_empty() {
-        return std::fs::read_to_string(&request.source).map_err(|why| why.to_string());
+        return volfile::load(Path::new(&request.source)).map_err(|why| why.to_string());
     }
     let mut refused = Vec::new();
     for server in &request.servers {
-        let answer = Glusterd::connect(server, request.port)
+        let answer = Glusterd::connect(server, request.port, request.family)
             .and_then(|mut glusterd| glusterd.volfile(&request.volume));
         match answer {
             Ok(text) => return Ok(text),
@@ -194,7 +254,8 @@ fn root(volume: &Volume, below: &str) -> Result<Arc<Inode>, String> {
     if inode.is_directory() { Ok(inode) } else { Err(format!("/{below} is no directory")) }
 }
 
-fn wishes(options: &Options) -> Wishes {
+fn wishes(request: &Request) -> Wishes {
+    let (options, background) = (&request.options, request.background_requests);
     // Otherwise the kernel asks for a file's capabilities before each write.
     let privileges =
         if options.has_capabilities { InitFlags::default() } else { InitFlags::HANDLE_KILLPRIV_V2 };
@@ -218,10 +279,13 @@ fn wishes(options: &Options) -> Wishes {
     ];
     Wishes {
         flags: flags.into_iter().fold(InitFlags::default(), InitFlags::or),
-        max_write_bytes: 1 << 20,
+        max_write_bytes: TRANSFER_BYTES_MAX,
         max_readahead_bytes: 1 << 20,
-        max_background: 64,
-        congestion_threshold: 48,
+        max_background: background,
+        congestion_threshold: request
+            .congestion_threshold
+            .unwrap_or(background - background / 4)
+            .min(background),
     }
 }
 

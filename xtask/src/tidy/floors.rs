@@ -77,6 +77,7 @@ const CELLS: &[Cell] = &[
     cell("gfs2-fs", Floor::Library, Product::Gfs2),
     cell("gluster-rpc", Floor::Port, Product::Gluster),
     cell("gluster-brick", Floor::Library, Product::Gluster),
+    cell("mount-options", Floor::Library, Product::All),
     cell("drbd-node", Floor::Top, Product::Drbd),
     cell("drbd-tools", Floor::Top, Product::Drbd),
     cell("gfs2-mount", Floor::Top, Product::Gfs2),

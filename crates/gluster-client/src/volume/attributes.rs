@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use gluster_format::fop::{
-    Attributes, FSetAttr, FStat, PrePost, Reply, Request, SetAttr, Stat, StatFs, StatFsOf, Truncate,
-};
+use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Reply, Request, SetAttr, Stat, Truncate};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -225,39 +223,5 @@ impl Volume {
         let request =
             |_, _| Request::Truncate(Truncate { gfid: inode.gfid, offset: size, ..Truncate::default() });
         self.change_contents(caller, (inode, None), &[], request).await
-    }
-
-    /// The room of all subvolumes together.
-    ///
-    /// # Errors
-    /// From the bricks.
-    pub async fn room(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
-        let asked = self.subvolumes.iter().map(|subvolume| async move {
-            let request = |_| Request::StatFs(StatFsOf { gfid: gluster_format::ROOT, ..StatFsOf::default() });
-            let answer = subvolume.read(inode, caller, Counter::Metadata, request).await?;
-            Ok(answer.read::<Reply<'_, StatFs>>()?.0.body)
-        });
-        let mut total: Option<StatFs> = None;
-        let mut error = Errno::NOTCONN;
-        for said in join_all(asked).await {
-            match (said, &mut total) {
-                (Err(errno), _) => error = errno,
-                (Ok(first), None) => total = Some(first),
-                (Ok(other), Some(total)) => {
-                    // In blocks of the same size.
-                    let scale = |blocks: u64| {
-                        (u128::from(blocks) * u128::from(other.frsize) / u128::from(total.frsize.max(1)))
-                            as u64
-                    };
-                    total.blocks += scale(other.blocks);
-                    total.bfree += scale(other.bfree);
-                    total.bavail += scale(other.bavail);
-                    total.files += other.files;
-                    total.ffree += other.ffree;
-                    total.favail += other.favail;
-                }
-            }
-        }
-        total.ok_or(error)
     }
 }

@@ -58,7 +58,12 @@ impl Volume {
                 fds[at] = reply.body.fd;
             }
         }
+        let holders: Members = (0..fds.len()).filter(|at| now.to[*at].is_some() && !is_new(at)).collect();
         for range in handle.locks() {
+            if !has_moved && !returned.is_empty() && !replicate.may_retake_locks(holders) {
+                handle.lose_locks();
+                break;
+            }
             let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
             let request = |at: usize| {
                 let (fd, command, range) = (fds[at], LockCommand::Set as u32, range.clone());

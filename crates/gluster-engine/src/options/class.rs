@@ -64,8 +64,6 @@ pub const QUOTA: Support = Unsupported(Unsafe, "Lockstep neither counts nor enfo
 pub const RETENTION: Support =
     Unsupported(Unsafe, "Lockstep makes only whole volumes write-once, with features.worm");
 pub const SHARDING: Support = Unsupported(Unsafe, "Lockstep's mount cannot read or write sharded files");
-pub const STRICT_LOCKS: Support =
-    Unsupported(Unsafe, "after a reconnect, Lockstep's mount takes its file locks again if they are free");
 pub const THIN_ARBITER: Support = Unsupported(Unsafe, "Lockstep has no thin arbiter");
 pub const TLS: Support = Unsupported(Unsafe, "Lockstep has no TLS");
 

@@ -66,12 +66,39 @@ const TRANSLATORS: &[(&str, Support)] = &[
     ("system/posix-acl", Implemented),
 ];
 
+const ASSERTION: Support = Support::Unsupported(Degraded, "a mount goes on while a brick is down");
+const OF_DAEMONS: Support = NoEffect("Lockstep's daemons get this as an argument");
 const FIXED_PLACE: Support = NoEffect("glusterd always writes the value that Lockstep uses");
 
 /// Options that no volume option sets under that name: translator, name, class. `*` stands for any text, and the first
 /// match counts. An unsupported one is accepted while it is off.
 const GENERATED: &[(&str, &str, Support)] = &[
+    ("cluster/distribute", "assert-no-child-down", ASSERTION),
+    ("cluster/distribute", "commit-hash", OF_DAEMONS),
     ("cluster/distribute", "decommissioned-bricks", Implemented),
+    ("cluster/distribute", "node-uuid", OF_DAEMONS),
+    ("cluster/distribute", "rebalance-cmd", OF_DAEMONS),
+    (
+        "cluster/distribute",
+        "rebalance-filter",
+        Support::Unsupported(Degraded, "a rebalance considers every file"),
+    ),
+    (
+        "cluster/distribute",
+        "unhashed-sticky-bit",
+        Support::Unsupported(Degraded, "misplaced files are not marked"),
+    ),
+    ("cluster/replicate", "*lk-trace", class::LOGGING),
+    ("cluster/replicate", "afr-dirty-xattr", Implemented),
+    ("cluster/replicate", "consistent-io", ASSERTION),
+    ("cluster/replicate", "iam-nfs-daemon", OF_DAEMONS),
+    (
+        "cluster/replicate",
+        "metadata-splitbrain-forced-heal",
+        Support::Unsupported(Degraded, "no split brain is healed by force"),
+    ),
+    ("cluster/replicate", "node-uuid", OF_DAEMONS),
+    ("cluster/replicate", "pre-op-compat", class::REPLICATION),
     ("cluster/replicate", "afr-pending-xattr", Implemented),
     ("cluster/replicate", "arbiter-count", Implemented),
     ("cluster/replicate", "iam-self-heal-daemon", FIXED_PLACE),
@@ -100,6 +127,18 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("protocol/*", "transport-type", Implemented),
     ("protocol/*", "transport.address-family", Implemented),
     ("protocol/*", "transport.socket.ssl-*", class::TLS_PARAMETER),
+    ("protocol/client", "non-blocking-io", class::CONNECTIONS),
+    ("protocol/client", "remote-port", Implemented),
+    ("protocol/client", "rpc-timeout", class::CONNECTIONS),
+    (
+        "protocol/client",
+        "testing.old-protocol",
+        Support::Unsupported(Degraded, "the client speaks only protocol 400"),
+    ),
+    ("protocol/client", "transport.socket.keepalive", class::CONNECTIONS),
+    ("protocol/client", "transport.socket.lowlat", class::CONNECTIONS),
+    ("protocol/client", "transport.socket.nodelay", class::CONNECTIONS),
+    ("protocol/client", "transport.socket.read-fail-log", class::LOGGING),
     ("protocol/client", "password", Implemented),
     ("protocol/client", "remote-host", Implemented),
     ("protocol/client", "remote-subvolume", Implemented),
@@ -141,7 +180,7 @@ pub fn translator_support(kind: &str) -> Option<Support> {
 }
 
 /// `cluster/nufa` and `cluster/switch` extend `cluster/distribute`, and take its options.
-fn base(kind: &str) -> &str {
+pub(crate) fn base(kind: &str) -> &str {
     if ["cluster/nufa", "cluster/switch"].contains(&kind) { "cluster/distribute" } else { kind }
 }
 
@@ -154,7 +193,7 @@ pub fn translator_option(kind: &str, name: &str, value: &str) -> Option<(&'stati
 }
 
 /// The class of an option that only `glusterd` writes, if it is known.
-fn generated_option(kind: &str, name: &str, value: &str) -> Option<Support> {
+pub(crate) fn generated_option(kind: &str, name: &str, value: &str) -> Option<Support> {
     let (.., support) =
         GENERATED.iter().find(|(kinds, names, _)| fits(kinds, base(kind)) && fits(names, name))?;
     let is_off: bool = boolean(value) == Some(false) || name.ends_with(".ssl-allow") && value == "*";

@@ -1,31 +1,25 @@
-//! Attributes, extended attributes and statfs(2).
+//! Attributes and statfs(2).
 
-use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use fuse::abi::{
     Attr, AttrOut, EntryOut, FATTR_ATIME, FATTR_ATIME_NOW, FATTR_FH, FATTR_GID, FATTR_KILL_SUIDGID,
-    FATTR_MODE, FATTR_MTIME, FATTR_MTIME_NOW, FATTR_SIZE, FATTR_UID, SetattrIn, StatfsOut,
+    FATTR_MODE, FATTR_MTIME, FATTR_MTIME_NOW, FATTR_SIZE, FATTR_UID, ROOT_ID, SetattrIn, StatfsOut,
 };
-use fuse::{Answer, Errno, Operation};
+use fuse::{Answer, Errno};
 use gluster_client::{Inode, SetAttributes, Volume};
+use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::{Handler, Outcome, done, refusal};
-use crate::nodes::{held, number};
+use super::{Handler, Outcome, refusal};
+use crate::nodes::number;
 
-/// Tells how many requests the kernel has made, and how many calls have gone over the present connections to bricks.
-const COUNTS: &str = "lockstep.counts";
-
-/// Attributes that hold access lists.
-const ACCESS_LISTS: &[u8] = b"system.posix_acl_";
-
-fn attr(found: &Iatt) -> Attr {
+fn attr(ino: u64, found: &Iatt) -> Attr {
     Attr {
-        ino: number(&found.gfid),
+        ino,
         size: found.size,
         blocks: found.blocks,
         atime: found.atime as u64,
@@ -54,7 +48,21 @@ impl Handler {
         const MOVES: u32 = 0o3000;
         let is_file = found.mode & 0o170_000 == 0o100_000;
         let is_moved = self.is_distributed.load(Relaxed) && is_file && found.mode & MOVES == MOVES;
-        Attr { mode: if is_moved { found.mode & !MOVES } else { found.mode }, ..attr(found) }
+        Attr {
+            mode: if is_moved { found.mode & !MOVES } else { found.mode },
+            ..attr(self.ino(&found.gfid), found)
+        }
+    }
+
+    /// The inode number that programs see (`GF_FUSE_SQUASH_INO`).
+    pub(super) fn ino(&self, gfid: &Gfid) -> u64 {
+        let whole: u64 = number(gfid);
+        // readdir(3) skips an entry whose number is 0.
+        if self.options.has_32_bit_inodes {
+            ((whole ^ whole >> 32) & u64::from(u32::MAX)).max(1)
+        } else {
+            whole
+        }
     }
 
     pub(super) fn attributes(&self, found: &Iatt) -> Answer {
@@ -119,8 +127,11 @@ impl Handler {
         Box::pin(volume.set_attributes(&Caller::default(), inode, &changes)).await.map_err(refusal)
     }
 
-    pub(super) async fn room(caller: &Caller<'_>, volume: &Volume, inode: &Inode) -> Outcome {
-        let found = volume.room(caller, inode).await.map_err(refusal)?;
+    pub(super) async fn room(&self, caller: &Caller<'_>, volume: &Volume, inode: Arc<Inode>) -> Outcome {
+        // The mount's root may be a subdirectory with a quota.
+        let directory: Arc<Inode> =
+            if inode.is_directory() { inode } else { self.inode(volume, ROOT_ID).await? };
+        let found = volume.room(caller, &directory).await.map_err(refusal)?;
         Ok(Answer::Statfs(StatfsOut {
             blocks: found.blocks,
             bfree: found.bfree,
@@ -132,71 +143,5 @@ impl Handler {
             frsize: found.frsize as u32,
             ..StatfsOut::default()
         }))
-    }
-
-    pub(super) async fn xattr(
-        &self,
-        caller: &Caller<'_>,
-        volume: &Volume,
-        inode: &Inode,
-        operation: Operation<'_>,
-    ) -> Outcome {
-        match operation {
-            Operation::Getxattr(_, name)
-            | Operation::Setxattr { name, .. }
-            | Operation::Removexattr(name)
-                if !self.options.has_acl && name.as_bytes().starts_with(ACCESS_LISTS) =>
-            {
-                Err(Errno::OPNOTSUPP)
-            }
-            // After this answer ls(1) does not ask for each file's label.
-            Operation::Getxattr(_, name) if name == "security.selinux" && !self.options.has_labels => {
-                Err(Errno::OPNOTSUPP)
-            }
-            Operation::Getxattr(_, name)
-                if name == "security.capability" && !self.options.has_capabilities =>
-            {
-                Err(Errno::NODATA)
-            }
-            Operation::Getxattr(asked, name) if name == crate::health::XATTR => {
-                sized(crate::health::of(volume).into_bytes(), asked.size)
-            }
-            Operation::Getxattr(asked, name) if name == COUNTS => {
-                let (requests, calls) = (self.traffic.requests(), self.links.calls());
-                let waiters = held(&self.waiters).count();
-                sized(
-                    format!("requests={requests} calls={calls} lock-waiters={waiters}").into_bytes(),
-                    asked.size,
-                )
-            }
-            Operation::Getxattr(asked, name) => {
-                let found = volume.xattrs(caller, inode, name.as_bytes()).await.map_err(refusal)?;
-                let value = found.into_iter().find(|(key, _)| key == name.as_bytes()).ok_or(Errno::NODATA)?.1;
-                sized(value, asked.size)
-            }
-            Operation::Listxattr(asked) => {
-                let found = volume.xattrs(caller, inode, b"").await.map_err(refusal)?;
-                sized(
-                    found.into_iter().flat_map(|(name, _)| name.into_iter().chain([0])).collect(),
-                    asked.size,
-                )
-            }
-            Operation::Setxattr { name, value, flags, .. } => {
-                done(volume.set_xattr(caller, inode, name.as_bytes(), Some(value), flags).await)
-            }
-            Operation::Removexattr(name) => {
-                done(volume.set_xattr(caller, inode, name.as_bytes(), None, 0).await)
-            }
-            _ => Err(Errno::NOSYS),
-        }
-    }
-}
-
-/// As getxattr(2) wants it: how much there is, or that.
-fn sized(value: Vec<u8>, size: u32) -> Outcome {
-    match size {
-        0 => Ok(Answer::XattrSize(value.len() as u32)),
-        size if value.len() > size as usize => Err(Errno::RANGE),
-        _ => Ok(Answer::Bytes(value)),
     }
 }

@@ -68,6 +68,8 @@ impl Handler {
         };
         self.note_read(promise, call.request().node, read);
         match done {
+            // The hold has dropped the kernel's pages while this was under way.
+            _ if self.is_held() => call.answer(Err(Errno::IO)),
             Ok(read) => call.answer_bytes(&[IoSlice::new(read.bytes())]),
             Err(errno) => call.answer(Err(errno)),
         }

@@ -11,7 +11,7 @@ use gluster_format::rpc::Caller;
 
 use super::{Handler, Open, Outcome, refusal};
 use crate::kernel::Promise;
-use crate::nodes::{held, number};
+use crate::nodes::held;
 
 /// What every directory has, at the first offsets.
 const DOTS: [&str; 2] = [".", ".."];
@@ -71,7 +71,7 @@ impl Handler {
                 Some(plus) => self.entry_of(caller, volume, plus, &named).await.unwrap_or_default(),
                 None => EntryOut::default(),
             };
-            let (ino, next_offset) = (number(&named.attributes.gfid), DOTS.len() as u64 + position + 1);
+            let (ino, next_offset) = (self.ino(&named.attributes.gfid), DOTS.len() as u64 + position + 1);
             has_room = push(
                 &Entry { ino, next_offset, kind: named.kind, name: OsStr::from_bytes(&named.name) },
                 &known,

@@ -90,7 +90,7 @@ fn names(system: &System) -> BTreeMap<&str, Name<'_>> {
         add(&host.name, &host.at, Usage::Label);
     }
     for mount in &system.mounts {
-        let servers = mount.gluster_source().into_iter().flat_map(|(servers, _)| servers.split(','));
+        let servers = mount.gluster_source().into_iter().flat_map(|source| source.servers);
         servers.for_each(|server| add(server, &mount.at, Usage::Server));
     }
     for brick in system.gluster.volumes.iter().flat_map(|volume| &volume.bricks) {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use mount_options::glusterfs::Source;
+
 use crate::model::System;
 use crate::model::drbd::Resource;
 use crate::model::mounts::{Mount, Owner};
@@ -17,8 +19,14 @@ pub fn check(system: &System, report: &mut Report) {
             backing_disk(mount, system, report);
             unknown_device(mount, system, report);
         }
-        if let Some((server, volume)) = mount.gluster_source() {
-            on_gluster(mount, server, volume, system, report);
+        if let Some(source) = mount.gluster_source() {
+            on_gluster(mount, &source, system, report);
+        }
+        for mistake in mount.refused_options() {
+            let reason = format!("Lockstep would not mount {}: {mistake}", mount.directory);
+            report
+                .add(Code::Unsupported, &mount.at, reason)
+                .mend(format!("remove or correct {}", mistake.option()));
         }
         if mount.is_mounted_at_boot() {
             at_boot(mount, system, report);
@@ -82,11 +90,12 @@ fn unknown_device(mount: &Mount, system: &System, report: &mut Report) {
     }
 }
 
-fn on_gluster(mount: &Mount, server: &str, volume: &str, system: &System, report: &mut Report) {
+fn on_gluster(mount: &Mount, source: &Source<'_>, system: &System, report: &mut Report) {
+    let (server, volume) = (source.servers[0], source.volume);
     let volumes = &system.gluster.volumes;
     let is_local = is_loopback(server) || system.network.is_this_host(server);
     let is_round_robin =
-        server.contains(',') || !system.is_excerpt && system.network.entries(server).len() > 1;
+        source.servers.len() > 1 || !system.is_excerpt && system.network.entries(server).len() > 1;
     if !is_local && !is_round_robin && !mount.has_any(&["backup-volfile-servers", "backupvolfile-server"]) {
         let reason =
             format!("{} cannot be mounted while {server} is down, even if the volume is up", mount.directory);

@@ -1,5 +1,7 @@
 //! File systems of fstab and of the cluster manager.
 
+use mount_options::{Mistake, gfs2, glusterfs};
+
 use super::cib::{Cib, Primitive};
 use super::is_within_limit;
 use crate::input::{Location, Root};
@@ -58,10 +60,20 @@ impl Mount {
             || self.option("lockproto") == Some("lock_nolock")
     }
 
-    /// Server and volume of a GlusterFS mount.
-    pub fn gluster_source(&self) -> Option<(&str, &str)> {
-        let (server, path) = self.device.rsplit_once(':').filter(|_| self.kind.ends_with("glusterfs"))?;
-        Some((server, path.trim_start_matches('/').split('/').next()?))
+    /// Servers and volume of a GlusterFS mount.
+    pub fn gluster_source(&self) -> Option<glusterfs::Source<'_>> {
+        glusterfs::Source::parse(&self.device).filter(|_| self.kind.ends_with("glusterfs"))
+    }
+
+    /// The options that Lockstep's mount helper would refuse.
+    pub fn refused_options(&self) -> Vec<Mistake> {
+        match self.kind.rsplit('.').next() {
+            // mount(8) calls no helper for these.
+            _ if self.has_any(&["bind", "rbind"]) => Vec::new(),
+            Some("glusterfs") => glusterfs::TABLE.read(&self.options).filter_map(Result::err).collect(),
+            Some("gfs2") => gfs2::TABLE.read(&self.options).filter_map(Result::err).collect(),
+            _ => Vec::new(),
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 mod command;
 mod inputs;
 mod mistakes;
+mod mount_options;
 mod predictions;
 mod right;
 mod scratch;

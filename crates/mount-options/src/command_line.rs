@@ -1,28 +1,20 @@
 //! The command line that mount(8) passes to a `mount.TYPE` helper (see EXTERNAL HELPERS in its manual).
 
+use clap::builder::PossibleValue;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use cli::Keywords;
+use support::Support;
 
-use crate::{Keyword, Keywords};
+use crate::table::{Row, Table};
 
-/// An option of `-o`. Its action stores the value in a request `R`, or returns what was expected instead.
-pub type MountOption<R> = Keyword<fn(&mut R, &str) -> Result<(), &'static str>>;
-
-/// The usual end of a [`MountOption`]'s action.
-///
-/// # Errors
-/// None: the result only fits the action's signature.
-pub fn set<T>(field: &mut T, value: T) -> Result<(), &'static str> {
-    *field = value;
-    Ok(())
-}
-
-/// A helper's command line. `source` is the help of the first operand; `ignored` lists options without effect.
-pub fn command<R>(
-    name: &'static str,
-    source: &'static str,
-    options: &[MountOption<R>],
-    ignored: &[&str],
-) -> Command {
+/// A helper's command line, whose help lists every row of `table`. `source` is the help of the first operand.
+pub fn command<S>(name: &'static str, source: &'static str, table: &Table<S>) -> Command {
+    let (refused, accepted): (Vec<&Row<S>>, Vec<&Row<S>>) =
+        table.rows().iter().partition(|row| matches!(row.support(), Support::Unsupported(..)));
+    let accepted: Keywords =
+        accepted.iter().map(|row| PossibleValue::new(row.syntax()).help(row.help())).collect();
+    let refused: Vec<String> =
+        refused.iter().map(|row| format!("`{}`: {}", row.syntax(), row.help())).collect();
     let flag = |id: &'static str, letter| Arg::new(id).short(letter).action(ArgAction::SetTrue);
     let unused = [
         flag("no-mtab", 'n'),
@@ -31,7 +23,7 @@ pub fn command<R>(
         Arg::new("TYPE").short('t'),
         Arg::new("NAMESPACE").short('N'),
     ];
-    let list = Arg::new("OPTIONS").short('o').action(ArgAction::Append).value_parser(Keywords::of(options));
+    let list = Arg::new("OPTIONS").short('o').action(ArgAction::Append).value_parser(accepted);
     Command::new(name)
         .version(env!("CARGO_PKG_VERSION"))
         .args_override_self(true)
@@ -46,7 +38,7 @@ pub fn command<R>(
         .arg(flag("ro", 'r').overrides_with("rw").help("Mount read-only"))
         .arg(flag("rw", 'w').help("Mount read-write (the default)"))
         .args(unused.map(|arg| arg.help("Passed by mount(8); ignored")))
-        .after_help(format!("Mount options that are accepted and have no effect: {}.", ignored.join(", ")))
+        .after_help(format!("{}\n\n{}", refused.join("\n\n"), crate::generic::help()))
 }
 
 /// What a helper was called with.

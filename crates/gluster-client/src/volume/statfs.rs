@@ -1,0 +1,121 @@
+//! statfs(2): the size of the volume and its free space.
+
+use futures_util::future::join_all;
+use gluster_format::fop::{Reply, Request, StatFs, StatFsOf};
+use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, ROOT};
+
+use super::Volume;
+use crate::Errno;
+use crate::inode::Inode;
+use crate::replicate::Replicate;
+
+/// In the answer of a GlusterFS brick: the figures are those of a directory's quota, and cover the whole volume.
+const OF_QUOTA: &str = "quota-deem-statfs";
+
+/// What one brick or subvolume says.
+#[derive(Clone, Debug)]
+struct Figures {
+    statfs: StatFs,
+    is_of_quota: bool,
+}
+
+impl Figures {
+    fn bytes(&self, blocks: u64) -> u128 {
+        u128::from(blocks) * u128::from(self.statfs.frsize)
+    }
+}
+
+impl Volume {
+    /// The space of all subvolumes that answer. `inode` matters if it is a directory with a quota.
+    ///
+    /// # Errors
+    /// From the bricks, if none gives figures.
+    pub async fn room(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
+        let directory: Gfid = if inode.is_directory() { inode.gfid } else { ROOT };
+        let asked = self.subvolumes.iter().map(async |subvolume| {
+            let (mut said, mut error) = ask(subvolume, caller, directory).await;
+            if directory != ROOT && matches!(error, Some(Errno::NOENT | Errno::STALE)) {
+                // A brick that is new or being healed lacks the directory.
+                (said, error) = ask(subvolume, caller, ROOT).await;
+            }
+            fullest(said).ok_or(error.unwrap_or(Errno::NOTCONN))
+        });
+        let said: Vec<Result<Figures, Errno>> = join_all(asked).await;
+        let error: Option<Errno> = said.iter().find_map(|said| said.as_ref().err().copied());
+        total(said.into_iter().flatten().collect()).ok_or(error.unwrap_or(Errno::NOTCONN))
+    }
+}
+
+/// The figures of a subvolume's data bricks, and the error of a connected one that gives none.
+async fn ask(subvolume: &Replicate, caller: &Caller<'_>, gfid: Gfid) -> (Vec<Figures>, Option<Errno>) {
+    let request = |_| Request::StatFs(StatFsOf { gfid, ..StatFsOf::default() });
+    let answers = subvolume.ask(subvolume.with_contents(), caller, &[], request).await;
+    let figures = answers.each().filter_map(|(_, answer)| {
+        let (reply, _) = answer.read::<Reply<'_, StatFs>>().ok()?;
+        Some(Figures { is_of_quota: reply.xdata.contains(OF_QUOTA), statfs: reply.body })
+    });
+    (figures.collect(), answers.errors().find(|errno| *errno != Errno::NOTCONN))
+}
+
+/// A replica set is full when one of its bricks is (`afr_statfs_cbk`).
+fn fullest(bricks: Vec<Figures>) -> Option<Figures> {
+    bricks
+        .into_iter()
+        .min_by_key(|brick| (brick.bytes(brick.statfs.bavail), brick.bytes(brick.statfs.blocks)))
+}
+
+/// The sum, in the largest block size (`dht_statfs_cbk`).
+fn total(subvolumes: Vec<Figures>) -> Option<StatFs> {
+    let used = |it: &&Figures| it.bytes(it.statfs.blocks.saturating_sub(it.statfs.bfree));
+    if let Some(quota) = subvolumes.iter().filter(|it| it.is_of_quota).max_by_key(used) {
+        return Some(quota.statfs.clone());
+    }
+    let coarsest: &StatFs = subvolumes.iter().map(|it| &it.statfs).max_by_key(|statfs| statfs.frsize)?;
+    let blocks = |field: fn(&StatFs) -> u64| {
+        let bytes = subvolumes.iter().map(|it| it.bytes(field(&it.statfs))).fold(0, u128::saturating_add);
+        u64::try_from(bytes / u128::from(coarsest.frsize.max(1))).unwrap_or(u64::MAX)
+    };
+    let inodes = |field: fn(&StatFs) -> u64| {
+        subvolumes.iter().map(|it| field(&it.statfs)).fold(0, u64::saturating_add)
+    };
+    Some(StatFs {
+        blocks: blocks(|it| it.blocks),
+        bfree: blocks(|it| it.bfree),
+        bavail: blocks(|it| it.bavail),
+        files: inodes(|it| it.files),
+        ffree: inodes(|it| it.ffree),
+        favail: inodes(|it| it.favail),
+        ..coarsest.clone()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn disk(frsize: u64, blocks: u64, free: u64) -> Figures {
+        let statfs = StatFs { frsize, blocks, bfree: free, bavail: free, files: 10, ..StatFs::default() };
+        Figures { statfs, is_of_quota: false }
+    }
+
+    #[test]
+    fn a_replica_set_has_the_space_of_its_fullest_brick() {
+        let found = fullest(vec![disk(4096, 100, 30), disk(1024, 900, 100), disk(4096, 50, 40)]).unwrap();
+        assert_eq!(found.statfs.blocks, 900);
+    }
+
+    #[test]
+    fn subvolumes_add_up_in_the_largest_block_size() {
+        let sum = total(vec![disk(1024, 400, 40), disk(4096, 100, 30)]).unwrap();
+        assert_eq!((sum.frsize, sum.blocks, sum.bavail, sum.files), (4096, 200, 40, 20));
+        assert_eq!(total(vec![disk(4096, u64::MAX, 0); 2]).unwrap().blocks, u64::MAX);
+    }
+
+    #[test]
+    fn a_quota_counts_once() {
+        let quota = |free| Figures { is_of_quota: true, ..disk(4096, 50, free) };
+        let found = total(vec![quota(20), disk(4096, 900, 900), quota(10)]).unwrap();
+        assert_eq!((found.blocks, found.bfree), (50, 10));
+    }
+}

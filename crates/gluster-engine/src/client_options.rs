@@ -1,0 +1,165 @@
+//! Whether a client can follow the options of its volfile, and of `xlator-option=`.
+//!
+//! The classes are those of [`options`]. A client also checks values, because a volfile may be written by hand.
+
+use gluster_format::volfile::Volume;
+use support::Risk::{self, Degraded, Unsafe};
+use support::Support::{self, Implemented};
+use support::Unsupported;
+
+use crate::options::translators::{base, generated_option};
+use crate::options::{self, VolumeOption, translator_option, translator_support};
+
+const BRICK: &str = "protocol/client";
+const REPLICATE: &str = "cluster/replicate";
+const DISTRIBUTE: &str = "cluster/distribute";
+
+/// The translators that decide what is stored where. An unknown option of theirs could change that.
+const STORING: [&str; 3] = [BRICK, REPLICATE, DISTRIBUTE];
+
+/// The other translators that `glusterd` puts into the volfile of a volume that Lockstep serves.
+const OTHERS: [&str; 11] = [
+    "features/utime",
+    "debug/io-stats",
+    "performance/io-cache",
+    "performance/io-threads",
+    "performance/md-cache",
+    "performance/nl-cache",
+    "performance/open-behind",
+    "performance/quick-read",
+    "performance/read-ahead",
+    "performance/readdir-ahead",
+    "performance/write-behind",
+];
+
+/// Options that are implemented for these values only: translator, option, values, and why no other.
+const LIMITED: [(&str, &str, &[&str], &str); 3] = [
+    (BRICK, "transport-type", &["tcp", "socket", "tcp/client"], "the only transport is tcp"),
+    (REPLICATE, "afr-dirty-xattr", &["trusted.afr.dirty"], "the dirty mark has a fixed name"),
+    (REPLICATE, "arbiter-count", &["0", "1"], "a replica set has one arbiter at most"),
+];
+
+fn settable(kind: &str, name: &str) -> Option<&'static VolumeOption> {
+    options::all().find(|option| option.translator == kind && option.name.trim_start_matches('!') == name)
+}
+
+/// The class of `option NAME VALUE` in a client's translator of this kind, if it has such an option.
+pub fn support(kind: &str, name: &str, value: &str) -> Option<Support> {
+    match LIMITED.iter().find(|row| (row.0, row.1) == (kind, name)) {
+        Some((.., values, reason)) if !values.contains(&value) => Some(Support::Unsupported(Unsafe, reason)),
+        _ => translator_option(kind, name, value)
+            .map(|(_, class)| class)
+            .or_else(|| generated_option(kind, name, value)),
+    }
+}
+
+/// Why the client would misread the value of an option that it implements.
+fn invalid(kind: &str, name: &str, value: &str) -> Option<String> {
+    if (kind, name) == (BRICK, "remote-port") {
+        return value.parse::<u16>().is_err().then(|| "a port".to_owned());
+    }
+    let option = settable(kind, name).filter(|option| option.support == Implemented)?;
+    option.check(value).err().map(|refusal| refusal.0)
+}
+
+/// What one translator of a client's volfile asks for that Lockstep does not do.
+pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
+    if !STORING.contains(&base(&node.kind)) {
+        return options::unsupported_in(node);
+    }
+    let translator: Option<Unsupported> =
+        translator_support(&node.kind).and_then(|class| class.check(&node.kind));
+    let unknown = Support::Unsupported(Unsafe, "Lockstep does not know this option");
+    let check = |(name, value): &(String, String)| {
+        let kind: &str = base(&node.kind);
+        // The value of an option that no command sets may be a secret.
+        let setting: String = match settable(kind, name) {
+            Some(option) => format!("{}={value}", option.key),
+            None => format!("option {name} of {}", node.kind),
+        };
+        if let Some(why) = invalid(kind, name, value) {
+            // The default applies instead, and that of a quorum may admit a split brain.
+            let risk: Risk = if name.starts_with("quorum-") { Unsafe } else { Degraded };
+            return Some(Unsupported { setting, reason: format!("its value is invalid: {why}"), risk });
+        }
+        support(&node.kind, name, value).unwrap_or(unknown).check(setting)
+    };
+    translator.into_iter().chain(node.options.iter().filter_map(check)).collect()
+}
+
+/// Why an `xlator-option=` is refused.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Objection {
+    /// No translator has the option.
+    Unknown,
+    /// Lockstep does not implement it.
+    Unsupported(Risk, &'static str),
+    /// The option does not take this value.
+    Invalid(String),
+}
+
+/// Judges `xlator-option=PATTERN.NAME=VALUE` without a volfile.
+///
+/// # Errors
+/// If the client would not do what it says.
+pub fn check_override(pattern: &str, name: &str, value: &str) -> Result<(), Objection> {
+    // Caches accept any option, so an unknown one counts only if the pattern names the cache.
+    let has_option = |kind: &&str| {
+        let is_named: bool = kind.split_once('/').is_some_and(|(_, suffix)| pattern.contains(suffix));
+        !kind.starts_with("performance/") || is_named || settable(kind, name).is_some()
+    };
+    let mut kinds = STORING.into_iter().chain(OTHERS).filter(has_option);
+    match kinds.find_map(|kind| Some((kind, support(kind, name, value)?))).ok_or(Objection::Unknown)? {
+        (_, Support::Unsupported(risk, reason)) => Err(Objection::Unsupported(risk, reason)),
+        (kind, _) => invalid(kind, name, value).map_or(Ok(()), |why| Err(Objection::Invalid(why))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(kind: &str, name: &str, value: &str) -> Vec<(String, Risk)> {
+        let found = unsupported_in(&Volume::new("v", kind).option(name, value));
+        found.into_iter().map(|found| (found.setting, found.risk)).collect()
+    }
+
+    #[test]
+    fn what_could_change_the_stored_data_is_unsafe() {
+        for (kind, name, value, setting) in [
+            ("features/shard", "shard-block-size", "4MB", "features/shard"),
+            ("encryption/crypt", "master-key", "secret", "encryption/crypt"),
+            (REPLICATE, "thin-arbiter", "c:/ta", "option thin-arbiter of cluster/replicate"),
+            (REPLICATE, "arbiter-count", "2", "option arbiter-count of cluster/replicate"),
+            (REPLICATE, "afr-dirty-xattr", "trusted.other", "option afr-dirty-xattr of cluster/replicate"),
+            (REPLICATE, "quorum-type", "most", "cluster.quorum-type=most"),
+            (DISTRIBUTE, "novelty", "secret", "option novelty of cluster/distribute"),
+            (DISTRIBUTE, "xattr-name", "trusted.other", "cluster.dht-xattr-name=trusted.other"),
+            (BRICK, "transport-type", "rdma", "option transport-type of protocol/client"),
+            (BRICK, "transport.socket.ssl-enabled", "on", "client.ssl=on"),
+        ] {
+            assert_eq!(found(kind, name, value), [(setting.to_owned(), Unsafe)]);
+        }
+    }
+
+    #[test]
+    fn tuning_and_neutral_values_pass() {
+        for (kind, name, value) in [
+            ("performance/readdir-ahead", "performance.readdir-ahead", "on"),
+            (REPLICATE, "consistent-io", "no"),
+            (REPLICATE, "arbiter-count", "1"),
+            (BRICK, "transport-type", "tcp"),
+            (BRICK, "remote-port", "49152"),
+            (BRICK, "transport.socket.nodelay", "on"),
+        ] {
+            assert_eq!(found(kind, name, value), [], "{name}");
+        }
+    }
+
+    #[test]
+    fn a_placement_policy_does_not_hide_the_options_below_it() {
+        let risks: Vec<Risk> =
+            found("cluster/nufa", "xattr-name", "other").into_iter().map(|found| found.1).collect();
+        assert_eq!(risks, [Degraded, Unsafe]);
+    }
+}

@@ -1,0 +1,93 @@
+//! Extended attributes.
+
+use std::os::unix::ffi::OsStrExt;
+
+use fuse::{Answer, Errno, Operation};
+use gluster_client::{Inode, Volume};
+use gluster_format::rpc::Caller;
+
+use super::{Handler, Outcome, done, refusal};
+use crate::nodes::held;
+
+/// Tells how many requests the kernel has made, and how many calls have gone over the present connections to bricks.
+const COUNTS: &str = "lockstep.counts";
+
+/// Attributes that hold access lists.
+const ACCESS_LISTS: &[u8] = b"system.posix_acl_";
+
+const CAPABILITY: &[u8] = b"security.capability";
+const LABEL: &[u8] = b"security.selinux";
+
+impl Handler {
+    /// Whether the mount lacks the option for an attribute. It is then not listed, and cannot be read or set.
+    fn hides(&self, name: &[u8]) -> bool {
+        match name {
+            CAPABILITY => !self.options.has_capabilities,
+            LABEL => !self.options.has_labels,
+            _ => !self.options.has_acl && name.starts_with(ACCESS_LISTS),
+        }
+    }
+
+    pub(super) async fn xattr(
+        &self,
+        caller: &Caller<'_>,
+        volume: &Volume,
+        inode: &Inode,
+        operation: Operation<'_>,
+    ) -> Outcome {
+        match operation {
+            // execve(2) asks for it.
+            Operation::Getxattr(_, name) if name.as_bytes() == CAPABILITY && self.hides(CAPABILITY) => {
+                Err(Errno::NODATA)
+            }
+            // After this answer ls(1) does not ask for each file's label.
+            Operation::Getxattr(_, name) | Operation::Setxattr { name, .. }
+                if self.hides(name.as_bytes()) =>
+            {
+                Err(Errno::OPNOTSUPP)
+            }
+            Operation::Removexattr(name)
+                if !self.options.has_acl && name.as_bytes().starts_with(ACCESS_LISTS) =>
+            {
+                Err(Errno::OPNOTSUPP)
+            }
+            Operation::Getxattr(asked, name) if name == crate::health::XATTR => {
+                sized(crate::health::of(volume, &self.findings()).into_bytes(), asked.size)
+            }
+            Operation::Getxattr(asked, name) if name == COUNTS => {
+                let (requests, calls) = (self.traffic.requests(), self.links.calls());
+                let waiters = held(&self.waiters).count();
+                sized(
+                    format!("requests={requests} calls={calls} lock-waiters={waiters}").into_bytes(),
+                    asked.size,
+                )
+            }
+            Operation::Getxattr(asked, name) => {
+                let found = volume.xattrs(caller, inode, name.as_bytes()).await.map_err(refusal)?;
+                let value = found.into_iter().find(|(key, _)| key == name.as_bytes()).ok_or(Errno::NODATA)?.1;
+                sized(value, asked.size)
+            }
+            Operation::Listxattr(asked) => {
+                let found = volume.xattrs(caller, inode, b"").await.map_err(refusal)?;
+                let names = found.into_iter().map(|(name, _)| name).filter(|name| !self.hides(name));
+                sized(names.flat_map(|name| name.into_iter().chain([0])).collect(), asked.size)
+            }
+            Operation::Setxattr { name, value, flags, .. } => {
+                done(volume.set_xattr(caller, inode, name.as_bytes(), Some(value), flags).await)
+            }
+            Operation::Removexattr(name) => {
+                done(volume.set_xattr(caller, inode, name.as_bytes(), None, 0).await)
+            }
+            _ => Err(Errno::NOSYS),
+        }
+    }
+}
+
+/// As getxattr(2) wants it: how much there is, or that.
+fn sized(value: Vec<u8>, size: u32) -> Outcome {
+    match size {
+        0 => Ok(Answer::XattrSize(value.len() as u32)),
+        size if value.len() > size as usize => Err(Errno::RANGE),
+        _ => Ok(Answer::Bytes(value)),
+    }
+}

@@ -1,0 +1,176 @@
+//! The options of `mount.gfs2`: those of gfs2(5) and of the kernel's module, and Lockstep's own.
+
+use std::time::Duration;
+
+use support::Risk::{Degraded, Unsafe};
+
+use crate::table::{Row, Table, own};
+
+/// What an option sets.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Setting {
+    /// `commit=`
+    Commit(Duration),
+    /// `discard`, `nodiscard`
+    Discard(bool),
+    /// `errors=panic`, `errors=withdraw`
+    EndsOnDamage(bool),
+    /// `hostdata=jid=`
+    Journal(u32),
+    /// `io_uring`
+    OverIoUring,
+    /// `localflocks`
+    LocalLocks,
+    /// `lockproto=lock_dlm`, `lockproto=lock_nolock`
+    Shared(bool),
+    /// `locktable=`
+    LockTable(String),
+    /// `memory=`
+    MemoryBytes(u64),
+    /// `nowait`
+    NoWait,
+    /// `quota=`, `noquota`
+    Quota(Quota),
+    /// `remount`
+    Remount,
+    /// `spectator`, `norecovery`
+    Spectator,
+}
+
+/// The values of `quota=`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Quota {
+    /// Blocks are not counted.
+    Off,
+    /// Blocks are counted, and limits ignored.
+    Account,
+    /// Limits are enforced.
+    On,
+    /// Limits are enforced without logging.
+    Quiet,
+}
+
+const OBSOLETE: &str = "the kernel's GFS2 ignores it too";
+const STATFS: &str = "nodes exchange their counts of free blocks at a fixed interval";
+const GROUPS: &str = "it only chooses how the kernel caches resource groups";
+const COOKIES: &str = "directory positions have 56 bits here, and are the same on all nodes";
+const ASSERTIONS: &str = "it concerns assertions in the kernel's module; see errors=";
+
+/// Every option.
+pub static TABLE: Table<Setting> = Table::new(&[
+    Row::implemented("acl", "Enable access control lists (always on)", |_| Ok(None)),
+    Row::implemented("barrier", "Flush the disk's cache at each commit (always on)", |_| Ok(None)),
+    Row::implemented("commit=SECONDS", "Longest time between journal commits (default 60)", |value| {
+        let seconds: Option<u64> = value.parse().ok().filter(|seconds| (1..=86_400).contains(seconds));
+        own(Setting::Commit(Duration::from_secs(seconds.ok_or("1 to 86400 seconds")?)))
+    }),
+    Row::implemented(
+        "data=ordered|writeback",
+        "Both write data before the metadata that refers to it",
+        |value| match value {
+            "ordered" | "writeback" => Ok(None),
+            _ => Err("ordered or writeback".into()),
+        },
+    ),
+    Row::implemented("discard", "Discard blocks as they are freed", |_| own(Setting::Discard(true))),
+    Row::implemented("nodiscard", "Leave discards to fstrim(8) (the default)", |_| {
+        own(Setting::Discard(false))
+    }),
+    Row::implemented(
+        "errors=withdraw|panic",
+        "On corruption, fail further requests (the default) or end the mount at once",
+        |value| match value {
+            "withdraw" | "panic" => own(Setting::EndsOnDamage(value == "panic")),
+            _ => Err("withdraw or panic".into()),
+        },
+    ),
+    Row::implemented(
+        "hostdata=jid=N",
+        "Use journal N (default 0); lock_dlm takes the first free one",
+        |value| {
+            let jid: Option<&str> = value.split(':').find_map(|part| part.strip_prefix("jid="));
+            own(Setting::Journal(jid.and_then(|jid| jid.parse().ok()).ok_or("jid=N")?))
+        },
+    ),
+    Row::implemented(
+        "io_uring",
+        "Use FUSE over io_uring, which is faster; the mount then does not survive its daemon. Needs \
+         /sys/module/fuse/parameters/enable_uring",
+        |_| own(Setting::OverIoUring),
+    ),
+    Row::implemented("localflocks", "Keep flock(2) and fcntl(2) locks local to this node", |_| {
+        own(Setting::LocalLocks)
+    }),
+    Row::implemented(
+        "lockproto=lock_dlm|lock_nolock",
+        "Override the superblock. lock_dlm shares the file system, needs the lock manager \
+         (ocf:pacemaker:controld), and does not survive its daemon. With lock_nolock no other node may mount it",
+        |value| match value {
+            "lock_dlm" | "lock_nolock" => own(Setting::Shared(value == "lock_dlm")),
+            _ => Err("lock_nolock or lock_dlm".into()),
+        },
+    ),
+    Row::implemented("locktable=CLUSTER:NAME", "Override the superblock; all nodes must agree", |value| {
+        own(Setting::LockTable(value.to_owned()))
+    }),
+    Row::implemented("memory=MIB", "Size of the metadata cache (default 256)", |value| {
+        let mib: Option<u64> = value.parse().ok().filter(|mib| (4..=1 << 20).contains(mib));
+        own(Setting::MemoryBytes(mib.ok_or("4 to 1048576 MiB")? << 20))
+    }),
+    Row::implemented("nosuiddir", "New files belong to their creator (the default)", |_| Ok(None)),
+    Row::implemented("nowait", "Fail instead of waiting for quorum and the lock manager", |_| {
+        own(Setting::NoWait)
+    }),
+    Row::implemented(
+        "quota=off|account|on|quiet",
+        "Ignore quotas (the default), count blocks, enforce limits, or enforce them without logging",
+        |value| {
+            own(Setting::Quota(match value {
+                "off" => Quota::Off,
+                "account" => Quota::Account,
+                "on" | "" => Quota::On,
+                "quiet" => Quota::Quiet,
+                _ => return Err("off, account, on or quiet".into()),
+            }))
+        },
+    ),
+    Row::implemented("noquota", "Same as quota=off", |_| own(Setting::Quota(Quota::Off))),
+    Row::implemented("remount", "Change a mount's generic options, commit, discard, errors or quota", |_| {
+        own(Setting::Remount)
+    }),
+    Row::implemented("spectator", "Mount read-only and replay no journal", |_| own(Setting::Spectator)),
+    Row::implemented("norecovery", "Same as spectator", |_| own(Setting::Spectator)),
+    Row::no_effect("nobarrier", "it only trades safety for speed; the disk's cache is still flushed"),
+    Row::no_effect("debug", ASSERTIONS),
+    Row::no_effect("nodebug", ASSERTIONS),
+    Row::no_effect("loccookie", COOKIES),
+    Row::no_effect("noloccookie", COOKIES),
+    Row::no_effect("rgrplvb", GROUPS),
+    Row::no_effect("norgrplvb", GROUPS),
+    Row::no_effect("statfs_quantum=SECONDS", STATFS),
+    Row::no_effect("statfs_percent=PERCENT", STATFS),
+    Row::no_effect("quota_quantum=SECONDS", "it only tunes how often the kernel writes quota changes back"),
+    Row::no_effect("ignore_local_fs", OBSOLETE),
+    Row::no_effect("localcaching", OBSOLETE),
+    Row::no_effect("upgrade", OBSOLETE),
+    Row::no_effect("quiet", "earlier versions of Lockstep accepted it, and it has no meaning for GFS2"),
+    Row::no_effect(
+        "norecovery_ok",
+        "earlier versions of Lockstep accepted it, and it has no meaning for GFS2",
+    ),
+    Row::unsupported(
+        "noacl",
+        Unsafe,
+        "access control lists cannot be turned off, so stored ones grant access",
+    ),
+    Row::unsupported(
+        "suiddir",
+        Degraded,
+        "new files always belong to their creator, not to the directory's owner",
+    ),
+    Row::unsupported(
+        "meta",
+        Unsafe,
+        "the metadata file system cannot be mounted; gfs2_grow and gfs2_jadd do not need it",
+    ),
+]);

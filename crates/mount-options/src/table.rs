@@ -1,0 +1,170 @@
+//! A table of mount options, and reading a list of options by it.
+
+use fuse::MountFlags;
+use support::{Risk, Support, Unsupported};
+
+use crate::generic;
+
+/// What an option asks of a helper whose own settings are `S`.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Effect<S> {
+    /// Set or clear a flag of mount(2).
+    Flag(MountFlags, bool),
+    /// Pass this SELinux option to mount(2).
+    Label(String),
+    /// A setting of the file system.
+    Own(S),
+}
+
+/// Why an option is refused.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum Mistake {
+    /// No table has it.
+    #[error("unknown mount option `{0}`: it is misspelt or unsupported")]
+    Unknown(String),
+    /// Lockstep does not implement it, or not with this value.
+    #[error("mount option {0}")]
+    Unsupported(Unsupported),
+    /// Its value is invalid.
+    #[error("mount option `{option}`: {expected}")]
+    Value {
+        /// As it was given.
+        option: String,
+        /// What it can be.
+        expected: String,
+    },
+}
+
+impl Mistake {
+    /// The option as it was given.
+    pub fn option(&self) -> &str {
+        match self {
+            Self::Unknown(option) | Self::Value { option, .. } => option,
+            Self::Unsupported(unsupported) => &unsupported.setting,
+        }
+    }
+}
+
+/// What is wrong with a value.
+pub(crate) enum Fault {
+    Expected(String),
+    Unsupported(Risk, String),
+}
+
+impl From<&str> for Fault {
+    fn from(expected: &str) -> Self {
+        Self::Expected(expected.to_owned())
+    }
+}
+
+/// The meaning of a value; `None` if it asks for what Lockstep does anyway.
+pub(crate) type Reading<S> = Result<Option<Effect<S>>, Fault>;
+
+pub(crate) fn own<S>(setting: S) -> Reading<S> {
+    Ok(Some(Effect::Own(setting)))
+}
+
+enum Class<S> {
+    Implemented(&'static str, fn(&str) -> Reading<S>),
+    NoEffect(&'static str),
+    Unsupported(Risk, &'static str),
+}
+
+pub(crate) struct Row<S> {
+    /// The name and what follows it, as in `commit=SECONDS`.
+    syntax: &'static str,
+    class: Class<S>,
+}
+
+impl<S> Row<S> {
+    pub const fn implemented(syntax: &'static str, help: &'static str, read: fn(&str) -> Reading<S>) -> Self {
+        Self { syntax, class: Class::Implemented(help, read) }
+    }
+
+    pub const fn no_effect(syntax: &'static str, reason: &'static str) -> Self {
+        Self { syntax, class: Class::NoEffect(reason) }
+    }
+
+    pub const fn unsupported(syntax: &'static str, risk: Risk, reason: &'static str) -> Self {
+        Self { syntax, class: Class::Unsupported(risk, reason) }
+    }
+
+    pub const fn syntax(&self) -> &'static str {
+        self.syntax
+    }
+
+    pub const fn support(&self) -> Support {
+        match self.class {
+            Class::Implemented(..) => Support::Implemented,
+            Class::NoEffect(reason) => Support::NoEffect(reason),
+            Class::Unsupported(risk, reason) => Support::Unsupported(risk, reason),
+        }
+    }
+
+    pub fn help(&self) -> String {
+        match self.class {
+            Class::Implemented(help, _) => help.to_owned(),
+            _ => self.support().to_string(),
+        }
+    }
+
+    fn read(&self, value: &str) -> Reading<S> {
+        match self.class {
+            Class::Implemented(..) if !value.is_empty() && !self.syntax.contains('=') => {
+                Err("it takes no value".into())
+            }
+            Class::Implemented(_, read) => read(value),
+            Class::NoEffect(_) => Ok(None),
+            Class::Unsupported(risk, reason) => Err(Fault::Unsupported(risk, reason.to_owned())),
+        }
+    }
+}
+
+/// The options of one helper. The generic options of mount(8) belong to every table.
+pub struct Table<S: 'static>(&'static [Row<S>]);
+
+impl<S> Table<S> {
+    pub(crate) const fn new(rows: &'static [Row<S>]) -> Self {
+        Self(rows)
+    }
+
+    pub(crate) const fn rows(&self) -> &'static [Row<S>] {
+        self.0
+    }
+
+    fn row(&self, name: &str) -> Option<&Row<S>> {
+        self.0.iter().find(|row| cli::name_of(row.syntax) == name)
+    }
+
+    /// The class of the option with this name. Some values of an implemented option may still be unsupported.
+    pub fn support(&self, name: &str) -> Option<Support> {
+        self.row(name).map(Row::support).or_else(|| generic::support(name))
+    }
+
+    /// The effects of a comma-separated list, in its order. Options that need no effect are left out.
+    pub fn read<'a>(&'a self, list: &'a str) -> impl Iterator<Item = Result<Effect<S>, Mistake>> + 'a {
+        split(list).filter_map(|option| self.read_one(option).transpose())
+    }
+
+    fn read_one(&self, option: &str) -> Result<Option<Effect<S>>, Mistake> {
+        let (name, value) = option.split_once('=').unwrap_or((option, ""));
+        let reading: Option<Reading<S>> =
+            self.row(name).map(|row| row.read(value)).or_else(|| generic::read(option));
+        reading.ok_or_else(|| Mistake::Unknown(option.to_owned()))?.map_err(|fault| match fault {
+            Fault::Expected(expected) => Mistake::Value { option: option.to_owned(), expected },
+            Fault::Unsupported(risk, reason) => {
+                Mistake::Unsupported(Unsupported { setting: option.to_owned(), reason, risk })
+            }
+        })
+    }
+}
+
+/// As for mount(8), a comma between double quotes separates nothing: SELinux labels have them.
+fn split(list: &str) -> impl Iterator<Item = &str> {
+    let mut is_quoted: bool = false;
+    let separates = move |character: char| {
+        is_quoted ^= character == '"';
+        character == ',' && !is_quoted
+    };
+    list.split(separates).filter(|option| !option.is_empty())
+}
