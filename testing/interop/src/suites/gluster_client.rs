@@ -7,6 +7,7 @@ mod linearizable;
 mod mounting;
 mod moving;
 mod rebalance;
+mod settings;
 mod workloads;
 
 use std::path::Path;
@@ -71,6 +72,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
         CLIENTS
             .iter()
             .chain(mounting::SCENARIOS)
+            .chain(settings::SCENARIOS)
             .chain(linearizable::SCENARIOS)
             .chain(workloads::SCENARIOS)
             .chain(durability::SCENARIOS)

@@ -56,6 +56,7 @@ const CHECKS: &str = concat!(
     include_str!("mounting/options.py"),
     include_str!("mounting/restarts.py"),
     include_str!("mounting/leases.py"),
+    include_str!("mounting/settings.py"),
     "globals()[sys.argv[1]]()"
 );
 
@@ -80,7 +81,8 @@ pub fn logs(pool: &Pool) -> String {
     pool.run_at_client("grep -E ' (WARN|ERROR|E) ' /var/log/glusterfs/*.log | tail").unwrap_or_default()
 }
 
-fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
+/// Runs one of the Python checks at the client.
+pub fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
     pool.run_at_client(&format!("python3 /run/checks.py {function}"))
         .map(|said| print!("{said}"))
         .with_context(|| logs(pool))
