@@ -19,14 +19,14 @@ pub fn find_resource<'a>(cib: &'a mut Element, id: &str) -> Result<&'a mut Eleme
 pub fn adjust(cib: &mut Element, adjustment: &Adjustment, nodes: &[String]) -> Result<(), String> {
     let no_node = |node: &str| format!("there is no node `{node}`");
     match adjustment {
-        Adjustment::TargetRole(_, Some(role)) if crate::meaning::role(role).is_none() => {
+        Adjustment::TargetRole(_, Some(role)) if crate::value::role(role).is_none() => {
             return Err(format!("`{role}` is no role"));
         }
         Adjustment::TargetRole(id, role) => {
-            find_resource(cib, id)?.set_pair("meta_attributes", "target-role", role.as_deref());
+            set_meta(find_resource(cib, id)?, "target-role", role.as_deref());
         }
         Adjustment::Managed(id, is_managed) => {
-            find_resource(cib, id)?.set_pair("meta_attributes", "is-managed", Some(&is_managed.to_string()));
+            set_meta(find_resource(cib, id)?, "is-managed", Some(&is_managed.to_string()));
         }
         Adjustment::Move(_, Some(Move::To(node) | Move::From(node))) if !nodes.contains(node) => {
             return Err(no_node(node));
@@ -42,6 +42,20 @@ pub fn adjust(cib: &mut Element, adjustment: &Adjustment, nodes: &[String]) -> R
         }
     }
     Ok(())
+}
+
+/// A member's own value overrides that of its group or clone, so one that differs is removed.
+fn set_meta(resource: &mut Element, name: &str, value: Option<&str>) {
+    fn align_members(resource: &mut Element, name: &str, value: &str) {
+        for member in resource.children.iter_mut().filter(|child| child.is_resource()) {
+            if member.pair("meta_attributes", name).is_some_and(|own| own != value) {
+                member.set_pair("meta_attributes", name, None);
+            }
+            align_members(member, name, value);
+        }
+    }
+    resource.set_pair("meta_attributes", name, value);
+    value.inspect(|value| align_members(resource, name, value));
 }
 
 fn section<'a>(cib: &'a mut Element, name: &str) -> &'a mut Element {

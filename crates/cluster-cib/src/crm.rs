@@ -124,7 +124,7 @@ fn put(section: &mut Element, statement: Element) {
 
 /// The resource of this name, wherever in this element it is.
 pub fn find_mut<'a>(element: &'a mut Element, id: &str) -> Option<&'a mut Element> {
-    if element.id() == id {
+    if element.id() == id && (element.is_resource() || element.name.starts_with("rsc_")) {
         return Some(element);
     }
     element.children.iter_mut().find_map(|child| find_mut(child, id))

@@ -14,6 +14,8 @@ pub struct Element {
     pub attributes: Vec<(String, String)>,
     /// The same.
     pub children: Vec<Self>,
+    /// The comments in it, each with the number of children before it. Comparisons ignore them.
+    pub comments: Vec<(usize, String)>,
     /// Byte offset in the text it was read from, else 0. Comparisons ignore it.
     pub offset: usize,
 }
@@ -60,11 +62,49 @@ impl Element {
         Ok(Self::from_node(document.root_element()))
     }
 
+    /// Reads a file as people save it: with a byte order mark, CRLF, or comments in any encoding.
+    ///
+    /// # Errors
+    /// It is no document, or an attribute's value is in an encoding that it does not declare.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, NotXml> {
+        let declaration: &[u8] = bytes.split(|byte| *byte == b'>').next().unwrap_or_default();
+        let declaration: String = String::from_utf8_lossy(declaration).to_ascii_lowercase();
+        let is_latin_1 = declaration.starts_with("<?xml")
+            && declaration.split(['"', '\'']).any(|word| ["iso-8859-1", "latin1"].contains(&word));
+        let text: String =
+            if is_latin_1 { bytes.iter().copied().map(char::from).collect() } else { conf::decode(bytes) };
+        // The XML declaration is valid only at the very start.
+        let start: usize = text.len() - text.trim_start().len();
+        let skipped: u32 = text[..start].matches('\n').count() as u32;
+        let text: &str = &text[start..];
+        let root: Self = Self::parse(text).map_err(|why| NotXml { line: why.line + skipped, ..why })?;
+        for element in root.descendants().into_iter().filter(|_| str::from_utf8(bytes).is_err()) {
+            let is_damaged =
+                |(name, value): &&(String, String)| name != "description" && value.contains(conf::NOT_UTF8);
+            if let Some((name, _)) = element.attributes.iter().find(is_damaged) {
+                let line: u32 = text[..element.offset].matches('\n').count() as u32 + 1 + skipped;
+                let reason: String =
+                    format!("line {line}: `{name}` of {} is not UTF-8: save the file as UTF-8", element.name);
+                return Err(NotXml { reason, line });
+            }
+        }
+        Ok(root)
+    }
+
     fn from_node(node: roxmltree::Node<'_, '_>) -> Self {
+        let (mut children, mut comments) = (Vec::new(), Vec::new());
+        for child in node.children() {
+            if child.is_element() {
+                children.push(Self::from_node(child));
+            } else if child.is_comment() {
+                comments.push((children.len(), child.text().unwrap_or_default().to_owned()));
+            }
+        }
         Self {
             name: node.tag_name().name().to_owned(),
             attributes: node.attributes().map(|a| (a.name().to_owned(), a.value().to_owned())).collect(),
-            children: node.children().filter(|child| child.is_element()).map(Self::from_node).collect(),
+            children,
+            comments,
             offset: node.range().start,
         }
     }
@@ -92,6 +132,16 @@ impl Element {
             Some((_, old)) => *old = value.into(),
             None => self.attributes.push((name.to_owned(), value.into())),
         }
+    }
+
+    /// Removes an attribute.
+    pub fn remove(&mut self, name: &str) {
+        self.attributes.retain(|(own, _)| own != name);
+    }
+
+    /// Whether it is a primitive, a group or a clone.
+    pub fn is_resource(&self) -> bool {
+        ["primitive", "group", "clone", "master"].contains(&self.name.as_str())
     }
 
     /// The children of this name.
@@ -136,16 +186,39 @@ impl Element {
         self.pairs(set).find(|(own, _)| *own == name).map(|(_, value)| value)
     }
 
-    /// Sets one of those values, or forgets it.
-    pub fn set_pair(&mut self, set: &str, name: &str, value: Option<&str>) {
-        let id = format!("{}-{set}", self.id());
-        let set = self.child_mut(set);
-        if set.get("id").is_none() {
-            set.set("id", id);
+    /// Sets one of those values, or forgets it. Sets that depend on a rule or belong to another element stay as they are.
+    pub fn set_pair(&mut self, tag: &str, name: &str, value: Option<&str>) {
+        let is_plain =
+            |set: &Self| set.name == tag && set.get("id-ref").is_none() && set.child("rule").is_none();
+        let is_named = |pair: &Self| pair.name == "nvpair" && pair.get("name") == Some(name);
+        let mut is_set = false;
+        for set in self.children.iter_mut().filter(|set| is_plain(set)) {
+            set.children.retain(|pair| !is_named(pair) || value.is_some() && pair.get("id-ref").is_none());
+            for pair in set.children.iter_mut().filter(|pair| is_named(pair)) {
+                pair.set("value", value.unwrap_or_default());
+                is_set = true;
+            }
         }
-        let id = format!("{}-{name}", set.id());
-        set.children.retain(|pair| pair.get("name") != Some(name));
-        if let Some(value) = value {
+        let has_references =
+            self.all(tag).flat_map(Self::descendants).any(|inner| inner.get("id-ref").is_some());
+        let Some(value) = value.filter(|_| !is_set || has_references) else { return };
+        // A referenced set or pair may have the same name, so the new value needs a set that outranks it.
+        let outranks = |set: &Self| set.get("score") == Some("INFINITY");
+        let found = self.children.iter().position(|set| is_plain(set) && (!has_references || outranks(set)));
+        let at: usize = found.unwrap_or_else(|| {
+            let id = if self.name == "node" {
+                format!("nodes-{}", self.id())
+            } else {
+                format!("{}-{tag}", self.id())
+            };
+            let set: Self = Self::new(tag).with("id", id);
+            let at: usize = if has_references { 0 } else { self.children.len() };
+            self.children.insert(at, if has_references { set.with("score", "INFINITY") } else { set });
+            at
+        });
+        let set: &mut Self = &mut self.children[at];
+        if !set.children.iter().any(is_named) {
+            let id: String = format!("{}-{name}", set.id());
             set.children.push(Self::new("nvpair").with("id", id).with("name", name).with("value", value));
         }
     }
@@ -159,17 +232,25 @@ impl Element {
                 ('>', "&gt;"),
                 ('"', "&quot;"),
                 ('\n', "&#10;"),
+                ('\r', "&#13;"),
                 ('\t', "&#9;"),
             ];
             let value =
                 escapes.iter().fold(value.clone(), |text, (plain, escape)| text.replace(*plain, escape));
             write!(f, " {name}=\"{value}\"")?;
         }
-        if self.children.is_empty() {
+        if self.children.is_empty() && self.comments.is_empty() {
             return f.write_str("/>\n");
         }
         f.write_str(">\n")?;
-        self.children.iter().try_for_each(|child| child.write(f, depth + 1))?;
+        let mut comments = self.comments.iter().peekable();
+        for at in 0..=self.children.len() {
+            let child: Option<&Self> = self.children.get(at);
+            while let Some((_, comment)) = comments.next_if(|(before, _)| *before <= at || child.is_none()) {
+                writeln!(f, "{:1$}<!--{comment}-->", "", depth * 2 + 2)?;
+            }
+            child.map_or(Ok(()), |child| child.write(f, depth + 1))?;
+        }
         writeln!(f, "{:1$}</{2}>", "", depth * 2, self.name)
     }
 }

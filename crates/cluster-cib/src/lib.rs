@@ -6,13 +6,20 @@
 mod adjust;
 pub mod crm;
 mod element;
+mod finding;
 mod meaning;
 mod redact;
+mod repair;
+pub mod table;
+mod value;
 
 pub use adjust::{adjust, find_resource};
 pub use element::{Element, NotXml};
-pub use meaning::{ACCEPTS_DATA_LOSS, Told, is_yes, meaning, score};
+pub use finding::{Fault, Finding, judge};
+pub use meaning::{ACCEPTS_DATA_LOSS, Told, meaning};
 pub use redact::{HIDDEN, redact};
+pub use repair::{duplicate_id, repair};
+pub use value::{is_yes, score};
 
 /// Pacemaker refuses a configuration with a greater one than its own: this one is of 1.1.16 and all that came after it.
 const FEATURE_SET: &str = "3.0.11";

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::fencing::Fencing;
 use crate::report::{Operation, Role};
 
 /// A score that no other outweighs.
@@ -23,6 +24,14 @@ pub struct Configuration {
     pub orders: Vec<Order>,
     /// Nodes on which nothing is to run.
     pub standby: BTreeSet<String>,
+    /// Nodes with `maintenance=true`.
+    pub maintenance: BTreeSet<String>,
+    /// The nodes that the CIB lists, in its order.
+    pub nodes: Vec<String>,
+    /// `symmetric-cluster=false`: a resource runs only on nodes that a location constraint names.
+    pub is_opt_in: bool,
+    /// The fence devices that may be used.
+    pub fencing: Fencing,
     /// `maintenance-mode`: nobody is told anything.
     pub is_in_maintenance: bool,
     /// `stonith-action`: what fence agents are told to do, `reboot` or `off`.
@@ -58,6 +67,43 @@ pub struct Primitive {
     pub failure_timeout: Option<Duration>,
     /// False with `requires=nothing` or `requires=quorum`.
     pub requires_fencing: bool,
+    /// `target-role`: the highest role that it may have.
+    pub target: Role,
+    /// False with `is-managed=false`, in maintenance, and while it is held.
+    pub is_managed: bool,
+    /// `maintenance=true`.
+    pub is_in_maintenance: bool,
+    /// An unsupported setting affects it, or something that it depends on.
+    pub is_held: bool,
+    /// Its meta-attributes as the agent gets them, without the prefix `OCF_RESKEY_CRM_meta_`.
+    pub meta: BTreeMap<String, String>,
+    /// The timeout of the `notify` action; none if the agent gets no notifications.
+    pub notify_timeout: Option<Duration>,
+    /// By operation and interval.
+    pub operations: BTreeMap<(Operation, Duration), OperationOptions>,
+}
+
+/// The options of an operation besides its timing.
+#[derive(Clone, Debug, Default)]
+pub struct OperationOptions {
+    /// `on-fail`.
+    pub on_fail: OnFail,
+    /// Further parameters for the agent, such as `OCF_CHECK_LEVEL`.
+    pub parameters: BTreeMap<String, String>,
+}
+
+/// The reaction to a failed operation.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum OnFail {
+    /// Stop the resource and start it again. After a failed stop, fence the node.
+    #[default]
+    Restart,
+    /// Leave it as it is until the failure is cleared.
+    Block,
+    /// Stop it until the failure is cleared.
+    Stop,
+    /// Fence the node.
+    Fence,
 }
 
 /// A monitor that is repeated.
@@ -82,10 +128,14 @@ pub struct Unit {
     pub members: Vec<usize>,
     /// On how many nodes.
     pub copies: Copies,
-    /// `target-role`: not more than this.
+    /// The highest `target-role` of its members.
     pub target: Role,
-    /// `is-managed`: whether anything is done about it.
+    /// Whether any of its members is managed.
     pub is_managed: bool,
+    /// `ordered=true` of a clone: its instances start and stop one at a time.
+    pub is_ordered: bool,
+    /// `priority`: units with a higher one are placed first.
+    pub priority: i32,
 }
 
 /// On how many nodes at a time.
@@ -104,6 +154,8 @@ pub enum Copies {
 pub struct Side {
     /// Index of the unit.
     pub unit: usize,
+    /// Index of the primitive, if the constraint names one member of a group.
+    pub member: Option<usize>,
     /// In at least this role.
     pub role: Role,
 }
@@ -113,10 +165,27 @@ pub struct Side {
 pub struct Location {
     /// What, and in which role it likes it there.
     pub what: Side,
-    /// The node.
-    pub node: String,
+    /// The nodes that get the score.
+    pub nodes: Nodes,
     /// How much.
     pub score: i32,
+}
+
+/// A set of nodes, by their names in lower case.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Nodes {
+    /// These.
+    Only(BTreeSet<String>),
+    /// All others.
+    AllBut(BTreeSet<String>),
+}
+
+impl Nodes {
+    /// Whether a node is in the set. Pacemaker compares node names without regard to case.
+    pub fn contains(&self, node: &str) -> bool {
+        let (Self::Only(names) | Self::AllBut(names)) = self;
+        names.iter().any(|name| name.eq_ignore_ascii_case(node)) == matches!(self, Self::Only(_))
+    }
 }
 
 /// `colocation`: `what` goes where `with` is.
@@ -162,18 +231,72 @@ impl Configuration {
             unit.members.retain(|member| !stays(&self.primitives[*member]));
             unit.target = Role::Stopped;
         }
+        for primitive in &mut halted.primitives {
+            primitive.target = Role::Stopped;
+            // Other nodes may take over, so a failure must not keep a resource running here.
+            primitive.operations.values_mut().for_each(|options| options.on_fail = OnFail::Restart);
+        }
         halted
+    }
+
+    /// The same with the meta-attributes that tell an agent its node and its instance number.
+    #[must_use]
+    pub fn on_node(mut self, node: &str) -> Self {
+        let position: usize = self.nodes.iter().position(|name| name == node).unwrap_or_default();
+        for unit in &self.units {
+            for member in &unit.members {
+                let meta = &mut self.primitives[*member].meta;
+                meta.insert("on_node".to_owned(), node.to_owned());
+                if let Copies::Clone(max) | Copies::Promotable(max, _) = unit.copies {
+                    meta.insert("clone".to_owned(), (position % max.max(1)).to_string());
+                }
+            }
+        }
+        self
+    }
+
+    /// Holds these units, and all that depend on them, as they are.
+    pub fn hold(&mut self, units: BTreeSet<usize>) {
+        for index in self.with_dependents(units) {
+            self.units[index].is_managed = false;
+            for member in &self.units[index].members {
+                let primitive: &mut Primitive = &mut self.primitives[*member];
+                (primitive.is_managed, primitive.is_held) = (false, true);
+            }
+        }
+    }
+
+    /// These units, and those whose mandatory orders and colocations lead to one of them.
+    pub fn with_dependents(&self, mut units: BTreeSet<usize>) -> BTreeSet<usize> {
+        let orders = self.orders.iter().filter(|order| order.kind == Kind::Mandatory);
+        let colocations = self.colocations.iter().filter(|colocation| colocation.score.abs() >= INFINITY);
+        let edges: BTreeSet<(usize, usize)> = orders
+            .map(|order| (order.first.unit, order.then.unit))
+            .chain(colocations.map(|colocation| (colocation.with.unit, colocation.what.unit)))
+            .collect();
+        let mut pending: Vec<usize> = units.iter().copied().collect();
+        while let Some(unit) = pending.pop() {
+            let dependents = edges.range((unit, 0)..=(unit, usize::MAX)).map(|(_, dependent)| *dependent);
+            pending.extend(dependents.filter(|dependent| units.insert(*dependent)));
+        }
+        units
     }
 
     /// Whether the cluster may start, stop, promote or demote a primitive on a node.
     pub fn is_managed(&self, id: &str, node: &str) -> bool {
-        let has_it = |unit: &&Unit| unit.members.iter().any(|member| self.primitives[*member].id == id);
-        !self.is_paused(id, node) && self.units.iter().find(has_it).is_none_or(|unit| unit.is_managed)
+        !self.is_paused(id, node) && self.primitive(id).is_none_or(|primitive| primitive.is_managed)
     }
 
     /// Whether maintenance suspends a primitive's recurring monitors on a node.
-    pub fn is_paused(&self, _id: &str, _node: &str) -> bool {
+    pub fn is_paused(&self, id: &str, node: &str) -> bool {
         self.is_in_maintenance
+            || self.maintenance.contains(node)
+            || self.primitive(id).is_some_and(|primitive| primitive.is_in_maintenance)
+    }
+
+    /// [`Self::is_managed`] by index, apart from `maintenance-mode`.
+    pub(crate) fn manages(&self, primitive: usize, node: &str) -> bool {
+        self.primitives[primitive].is_managed && !self.maintenance.contains(node)
     }
 
     /// The primitive of this name.

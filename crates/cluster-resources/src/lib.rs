@@ -7,12 +7,15 @@
 pub mod admin;
 mod configuration;
 mod lease;
+mod fencing;
 mod policy;
 mod report;
 
 pub use configuration::{
-    Colocation, Configuration, Copies, INFINITY, Kind, Location, Order, Primitive, Recurring, Side, Unit,
+    Colocation, Configuration, Copies, INFINITY, Kind, Location, Nodes, OnFail, OperationOptions, Order,
+    Primitive, Recurring, Side, Unit,
 };
 pub use lease::Takeover;
+pub use fencing::{FenceAction, FenceDevice, FenceLevel, Fencing};
 pub use policy::{Command, Decision, decide};
 pub use report::{Attempt, Condition, Instance, Operation, Report, Role, status};

@@ -1,5 +1,6 @@
 //! From what is wanted and what there is to what is to be done now.
 
+mod failures;
 mod placement;
 mod steps;
 
@@ -8,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::configuration::Configuration;
-use crate::report::{Condition, Operation, Report, Role};
+use crate::report::{Operation, Report, Role};
 
 /// What a node is to do now.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -35,6 +36,8 @@ pub struct Decision {
 /// Decides for the nodes of a view, of which each has said how things are since it is in this view, and outside of which
 /// nothing runs.
 pub fn decide(configuration: &Configuration, nodes: &BTreeMap<String, Report>) -> Decision {
+    let to_fence: BTreeSet<String> = failures::to_fence(configuration, nodes);
+    let configuration: &Configuration = &failures::restricted(configuration, nodes);
     let wanted = placement::place(configuration, nodes);
     let mut commands = steps::steps(configuration, nodes, &wanted);
     if configuration.is_in_maintenance {
@@ -44,11 +47,10 @@ pub fn decide(configuration: &Configuration, nodes: &BTreeMap<String, Report>) -
     }
     let name =
         |(primitive, node): (usize, &str)| (configuration.primitives[primitive].id.clone(), node.to_owned());
-    let is_stuck = |report: &&Report| report.values().any(|instance| instance.condition == Condition::Stuck);
     Decision {
         wanted: wanted.into_iter().map(|(place, role)| (name(place), role)).collect(),
         commands,
-        to_fence: nodes.iter().filter(|(_, report)| is_stuck(report)).map(|(node, _)| node.clone()).collect(),
+        to_fence,
     }
 }
 

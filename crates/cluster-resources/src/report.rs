@@ -198,7 +198,8 @@ impl Instance {
         };
         let has_failed = !matches!(condition, Condition::Good);
         // To look for something where it cannot be is no failure.
-        if has_failed && (operation, condition) != (Operation::Monitor, Condition::Absent) {
+        let is_elsewhere_only = condition == Condition::Absent && matches!(code, Some(ARGS | INSTALLED));
+        if has_failed && !(operation == Operation::Monitor && is_elsewhere_only) {
             // What does not start here does not start here again before somebody has looked (`start-failure-is-fatal`).
             let is_fatal = operation == Operation::Start;
             self.failures = if is_fatal { INFINITY as u32 } else { self.failures.saturating_add(1) };
@@ -246,6 +247,7 @@ mod tests {
             ((Stopped, Unknown), Monitor, Some(8), (Promoted, Good), 0),
             ((Stopped, Unknown), Monitor, Some(7), (Stopped, Good), 0),
             ((Stopped, Unknown), Monitor, Some(5), (Stopped, Absent), 0),
+            ((Stopped, Unknown), Monitor, Some(6), (Stopped, Absent), 1),
             ((Stopped, Unknown), Monitor, None, (Started, Failed), 1),
             ((Started, Good), Monitor, Some(7), (Started, Failed), 1),
             ((Promoted, Good), Monitor, Some(9), (Promoted, Failed), 1),

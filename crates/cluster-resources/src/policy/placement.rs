@@ -4,30 +4,47 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::Wanted;
-use crate::configuration::{Colocation, Configuration, Copies, INFINITY, Kind, Unit};
+use crate::configuration::{Colocation, Configuration, Copies, INFINITY, Kind, Location, Side, Unit};
 use crate::report::{Condition, Instance, Report, Role};
 
 /// What one unit is to be on each node where it is to run.
-type Places<'a> = BTreeMap<&'a str, Role>;
+type Places<'a> = BTreeMap<&'a str, Place>;
+
+/// A unit on a node. Members are counted from the first.
+#[derive(Clone, Copy, Eq, PartialEq)]
+struct Place {
+    role: Role,
+    /// So many members are to run.
+    running: usize,
+    /// So many stay as they are, because the last of them is active and unmanaged.
+    pinned: usize,
+}
 
 struct Placement<'a> {
     configuration: &'a Configuration,
     nodes: &'a BTreeMap<String, Report>,
-    /// By unit; none before its turn.
+    /// By unit; none before it is placed.
     places: Vec<Option<Places<'a>>>,
+    is_visited: Vec<bool>,
 }
 
 /// Places everything.
 pub fn place<'a>(configuration: &'a Configuration, nodes: &'a BTreeMap<String, Report>) -> Wanted<'a> {
-    let places = vec![None; configuration.units.len()];
-    let mut placement = Placement { configuration, nodes, places };
-    (0..configuration.units.len()).for_each(|unit| placement.visit(unit));
+    let count: usize = configuration.units.len();
+    let mut placement =
+        Placement { configuration, nodes, places: vec![None; count], is_visited: vec![false; count] };
+    let mut order: Vec<usize> = (0..count).collect();
+    order.sort_by_key(|unit| Reverse(configuration.units[*unit].priority));
+    order.into_iter().for_each(|unit| placement.visit(unit));
     placement.drop_what_lacks_its_first();
     let mut wanted = Wanted::new();
     for (unit, places) in configuration.units.iter().zip(&placement.places) {
-        for (&node, &role) in places.iter().flatten() {
-            let able = placement.able(unit, node);
-            wanted.extend(unit.members[..able].iter().map(|&member| ((member, node), role)));
+        for (&node, place) in places.iter().flatten() {
+            for (at, &member) in unit.members.iter().enumerate().take(place.running.max(place.pinned)) {
+                let is_free = at < place.running && configuration.manages(member, node);
+                let role: Role = if is_free { place.role } else { placement.role(member, node) };
+                wanted.extend((role > Role::Stopped).then_some(((member, node), role)));
+            }
         }
     }
     wanted
@@ -41,11 +58,10 @@ fn add(a: i32, b: i32) -> i32 {
 impl<'a> Placement<'a> {
     /// Places a unit, after those that it is to be with.
     fn visit(&mut self, unit: usize) {
-        if self.places[unit].is_some() {
+        // In a ring of colocations, the unit that closes the ring is placed first, and the others follow it.
+        if std::mem::replace(&mut self.is_visited[unit], true) {
             return;
         }
-        // One that is on its way here already is in a ring of constraints: it goes where it likes.
-        self.places[unit] = Some(Places::new());
         let configuration = self.configuration;
         for colocation in configuration.colocations.iter().filter(|colocation| colocation.what.unit == unit) {
             self.visit(colocation.with.unit);
@@ -55,40 +71,36 @@ impl<'a> Placement<'a> {
 
     fn choose(&self, index: usize) -> Places<'a> {
         let unit = &self.configuration.units[index];
-        if !unit.is_managed {
-            return self.as_it_is(unit);
-        }
-        if unit.target == Role::Stopped {
-            return Places::new();
-        }
-        let nodes = self.nodes.keys().map(String::as_str);
-        let mut fit: Vec<(i32, &str)> = nodes
-            .filter(|node| self.able(unit, node) > 0)
-            .map(|node| (self.score(index, node, Role::Started), node))
-            .filter(|(score, _)| *score > -INFINITY)
-            .collect();
-        fit.sort_by_key(|&(score, node)| {
+        let nodes = || self.nodes.keys().map(String::as_str);
+        let mut places: Places<'a> =
+            nodes().filter_map(|node| Some((node, self.pinned(index, node)?))).collect();
+        let mut fit: Vec<&str> =
+            nodes().filter(|node| !places.contains_key(node) && self.running(index, node) > 0).collect();
+        fit.sort_by_key(|&node| {
             let followers = self.followers(index, node, Role::Started);
-            let stays = add(score, self.inertia(unit, node, Role::Started));
-            let able = self.able(unit, node);
+            let stays = add(self.score(index, node, Role::Started), self.inertia(unit, node, Role::Started));
             Reverse((
                 followers.0,
-                able,
+                self.able(index, node),
                 add(stays, followers.1),
                 self.runs(unit, node, Role::Started),
                 Reverse((self.load(node), node)),
             ))
         });
-        fit.truncate(match unit.copies {
+        let max: usize = match unit.copies {
             Copies::Once => 1,
             Copies::Clone(max) | Copies::Promotable(max, _) => max,
-        });
-        let mut places: Places<'a> = fit.iter().map(|&(_, node)| (node, Role::Started)).collect();
+        };
+        fit.truncate(max.saturating_sub(places.len()));
+        let place = |node: &str| Place { role: Role::Started, running: self.able(index, node), pinned: 0 };
+        places.extend(fit.into_iter().map(|node| (node, place(node))));
+        let forbids = |member: &usize| self.configuration.primitives[*member].target == Role::Started;
         if let Copies::Promotable(_, max) = unit.copies
-            && unit.target == Role::Promoted
+            && !unit.members.iter().any(forbids)
         {
-            for node in self.best_to_promote(index, &places).into_iter().take(max) {
-                places.insert(node, Role::Promoted);
+            let promoted: usize = places.values().filter(|place| place.role == Role::Promoted).count();
+            for node in self.best_to_promote(index, &places).into_iter().take(max.saturating_sub(promoted)) {
+                places.entry(node).and_modify(|place| place.role = Role::Promoted);
             }
         }
         places
@@ -103,8 +115,9 @@ impl<'a> Placement<'a> {
             scores.reduce(add).filter(|score| *score >= 0)
         };
         let mut fit: Vec<_> = places
-            .keys()
-            .filter_map(|&node| Some((add(worth(node)?, self.score(index, node, Role::Promoted)), node)))
+            .iter()
+            .filter(|(_, place)| place.pinned == 0)
+            .filter_map(|(&node, _)| Some((add(worth(node)?, self.score(index, node, Role::Promoted)), node)))
             .filter(|(score, _)| *score >= 0)
             .collect();
         fit.sort_by_key(|&(score, node)| {
@@ -120,11 +133,34 @@ impl<'a> Placement<'a> {
         fit.into_iter().map(|(_, node)| node).collect()
     }
 
-    /// Nobody touches it: others go by where it is.
-    fn as_it_is(&self, unit: &Unit) -> Places<'a> {
-        let role = |node: &str| unit.members.iter().filter_map(|&m| Some(self.instance(m, node)?.role)).max();
-        let nodes = self.nodes.keys().filter_map(|node| Some((node.as_str(), role(node)?)));
-        nodes.filter(|(_, role)| *role > Role::Stopped).collect()
+    /// The place of a unit on a node where one of its members is active and unmanaged.
+    fn pinned(&self, index: usize, node: &str) -> Option<Place> {
+        let members: &[usize] = &self.configuration.units[index].members;
+        let unmanaged = |member: &usize| match self.configuration.manages(*member, node) {
+            true => Role::Stopped,
+            false => self.role(*member, node),
+        };
+        let last: usize = members.iter().rposition(|member| unmanaged(member) > Role::Stopped)?;
+        let role: Role = members.iter().map(unmanaged).max()?;
+        Some(Place { role, running: self.running(index, node), pinned: last + 1 })
+    }
+
+    fn role(&self, primitive: usize, node: &str) -> Role {
+        self.instance(primitive, node).map_or(Role::Stopped, |instance| instance.role)
+    }
+
+    /// How many members would run on a node, if the unit were placed there.
+    fn running(&self, index: usize, node: &str) -> usize {
+        let unit: &Unit = &self.configuration.units[index];
+        let inertia: i32 = self.inertia(unit, node, Role::Started).max(0);
+        let score: i32 = add(self.score(index, node, Role::Started), inertia);
+        // An advisory colocation alone never keeps a resource from running.
+        let is_allowed = score >= 0 || score > -INFINITY && add(self.preference(index, node), inertia) >= 0;
+        if is_allowed && self.is_enabled(index, node) { self.able(index, node) } else { 0 }
+    }
+
+    fn is_enabled(&self, unit: usize, node: &str) -> bool {
+        !self.configuration.is_opt_in || self.locations(unit, node, Role::Started).next().is_some()
     }
 
     fn instance(&self, primitive: usize, node: &str) -> Option<&'a Instance> {
@@ -132,11 +168,21 @@ impl<'a> Placement<'a> {
     }
 
     /// How many of its members can run there, from the first on.
-    fn able(&self, unit: &Unit, node: &str) -> usize {
+    fn able(&self, index: usize, node: &str) -> usize {
+        let unit: &Unit = &self.configuration.units[index];
         if self.configuration.standby.contains(node) {
             return 0;
         }
         let is_able = |&&member: &&usize| {
+            if !self.configuration.manages(member, node) {
+                return self.role(member, node) > Role::Stopped;
+            }
+            let mut weights = self.weights(index, node, Role::Started);
+            if self.configuration.primitives[member].target == Role::Stopped
+                || weights.any(|(side, score)| side.member == Some(member) && score <= -INFINITY)
+            {
+                return false;
+            }
             let limit = match self.configuration.primitives[member].migration_threshold {
                 0 => INFINITY as u32,
                 threshold => threshold,
@@ -154,27 +200,62 @@ impl<'a> Placement<'a> {
         unit.members.iter().take_while(is_able).count()
     }
 
-    /// What constraints say of it there in this role.
-    fn score(&self, unit: usize, node: &str, role: Role) -> i32 {
-        let liked = self.configuration.locations.iter();
-        let liked = liked.filter(|location| {
-            location.what.unit == unit && location.what.role == role && location.node == node
-        });
-        let score = liked.fold(0, |sum, location| add(sum, location.score));
-        let bound = self.configuration.colocations.iter();
-        let bound = bound.filter(|colocation| colocation.what.unit == unit && colocation.what.role == role);
-        bound.fold(score, |sum, colocation| add(sum, self.company(colocation, node)))
+    fn locations(&self, unit: usize, node: &str, role: Role) -> impl Iterator<Item = &'a Location> {
+        self.configuration.locations.iter().filter(move |location| {
+            location.what.unit == unit && location.what.role == role && location.nodes.contains(node)
+        })
     }
 
+    /// The score that each constraint gives a unit on a node in a role.
+    fn weights(&self, unit: usize, node: &str, role: Role) -> impl Iterator<Item = (Side, i32)> {
+        let bound = self.configuration.colocations.iter();
+        let bound =
+            bound.filter(move |colocation| colocation.what.unit == unit && colocation.what.role == role);
+        let liked = self.locations(unit, node, role).map(|location| (location.what, location.score));
+        liked.chain(bound.map(move |colocation| (colocation.what, self.company(colocation, node))))
+    }
+
+    /// A ban of a group's member cuts the group short there (`able`), and does not ban the members before it.
+    fn sum(weights: impl Iterator<Item = (Side, i32)>) -> i32 {
+        let is_whole = |side: &Side| side.member.is_none() || side.role == Role::Promoted;
+        let weights = weights.filter(|(side, score)| is_whole(side) || *score > -INFINITY);
+        weights.fold(0, |sum, (_, score)| add(sum, score))
+    }
+
+    /// What constraints say of it there in this role.
+    fn score(&self, unit: usize, node: &str, role: Role) -> i32 {
+        Self::sum(self.weights(unit, node, role))
+    }
+
+    /// What location constraints alone say of starting it there.
+    fn preference(&self, unit: usize, node: &str) -> i32 {
+        Self::sum(self.locations(unit, node, Role::Started).map(|location| (location.what, location.score)))
+    }
+
+    /// A mandatory colocation only excludes nodes: adding its score would drown the preferences among the others.
     fn company(&self, colocation: &Colocation, node: &str) -> i32 {
-        let others = self.places[colocation.with.unit].as_ref();
-        let is_there =
-            others.and_then(|places| places.get(node)).is_some_and(|role| *role >= colocation.with.role);
-        match (is_there, colocation.score >= INFINITY) {
-            (true, _) => colocation.score,
-            (false, true) => -INFINITY,
-            (false, false) => 0,
+        let is_mandatory = colocation.score >= INFINITY;
+        if self.places[colocation.with.unit].is_none() {
+            return 0;
         }
+        match (self.is_there(colocation.with, node, is_mandatory), is_mandatory) {
+            (true, false) => colocation.score,
+            (false, true) => -INFINITY,
+            _ => 0,
+        }
+    }
+
+    /// The position in its unit of the member that a constraint names.
+    fn position(&self, side: Side) -> Option<usize> {
+        self.configuration.units[side.unit].members.iter().position(|member| Some(*member) == side.member)
+    }
+
+    /// Whether a constraint's end is placed on a node. Of a group that is the first member, or with `whole` the last.
+    fn is_there(&self, side: Side, node: &str, whole: bool) -> bool {
+        let last: usize = self.configuration.units[side.unit].members.len().saturating_sub(1);
+        let position: usize = self.position(side).unwrap_or(if whole { last } else { 0 });
+        let place = self.places[side.unit].as_ref().and_then(|places| places.get(node));
+        place.is_some_and(|place| place.role >= side.role && place.running.max(place.pinned) > position)
     }
 
     /// Of those that must be with it how many can be there, and how much they like it.
@@ -198,11 +279,10 @@ impl<'a> Placement<'a> {
                     continue;
                 }
                 seen.push(follower);
-                let liked = self.configuration.locations.iter();
-                let liked = liked.filter(|location| location.what.unit == follower && location.node == node);
-                let score = liked.fold(0, |sum, location| add(sum, location.score));
-                if score > -INFINITY && self.able(who, node) > 0 {
-                    let stays = add(score, self.inertia(who, node, Role::Started));
+                let liked = [Role::Started, Role::Promoted].map(|role| self.locations(follower, node, role));
+                let score = liked.into_iter().flatten().fold(0, |sum, location| add(sum, location.score));
+                let stays = add(score, self.inertia(who, node, Role::Started));
+                if stays >= 0 && self.is_enabled(follower, node) && self.able(follower, node) > 0 {
                     sum = (sum.0 + 1, add(sum.1, stays));
                 }
             }
@@ -238,41 +318,47 @@ impl<'a> Placement<'a> {
     /// What must come after something that is nowhere is nowhere, and so is what must be with it.
     fn drop_what_lacks_its_first(&mut self) {
         let configuration = self.configuration;
-        let is_somewhere = |places: &Option<Places<'_>>, role: Role| {
-            places.iter().flat_map(BTreeMap::values).any(|there| *there >= role)
-        };
+        let nodes: Vec<&'a str> = self.nodes.keys().map(String::as_str).collect();
         loop {
             let mut changed = false;
             for order in configuration.orders.iter().filter(|order| order.kind == Kind::Mandatory) {
-                if !is_somewhere(&self.places[order.first.unit], order.first.role)
-                    && configuration.units[order.then.unit].is_managed
-                    && is_somewhere(&self.places[order.then.unit], order.then.role)
-                {
-                    let places = self.places[order.then.unit].iter_mut().flatten();
-                    match order.then.role {
-                        Role::Promoted => places.for_each(|(_, role)| *role = Role::Started),
-                        _ => self.places[order.then.unit] = Some(Places::new()),
-                    }
-                    changed = true;
+                if nodes.iter().any(|node| self.is_there(order.first, node, true)) {
+                    continue;
+                }
+                let begin =
+                    order.then.member.or(configuration.units[order.then.unit].members.first().copied());
+                for node in &nodes {
+                    // An asymmetrical order says nothing about stopping.
+                    let is_up = begin.is_some_and(|member| self.role(member, node) >= order.then.role);
+                    changed |= (order.is_symmetrical || !is_up) && self.withdraw(order.then, node);
                 }
             }
             for colocation in
                 configuration.colocations.iter().filter(|colocation| colocation.score >= INFINITY)
             {
-                let with = self.places[colocation.with.unit].clone().unwrap_or_default();
-                let what = self.places[colocation.what.unit].get_or_insert_default();
-                if !configuration.units[colocation.what.unit].is_managed
-                    || colocation.what.role == Role::Promoted
-                {
-                    continue;
+                for node in &nodes {
+                    changed |=
+                        !self.is_there(colocation.with, node, true) && self.withdraw(colocation.what, node);
                 }
-                let before = what.len();
-                what.retain(|node, _| with.get(node).is_some_and(|role| *role >= colocation.with.role));
-                changed |= what.len() != before;
             }
             if !changed {
                 return;
             }
         }
+    }
+
+    /// Takes a constraint's end out of its role on a node, as far as it is managed. True if that changes anything.
+    fn withdraw(&mut self, side: Side, node: &str) -> bool {
+        let position: usize = self.position(side).unwrap_or_default();
+        let Some(place) = self.places[side.unit].as_mut().and_then(|places| places.get_mut(node)) else {
+            return false;
+        };
+        let before: Place = *place;
+        match side.role {
+            Role::Promoted if place.pinned == 0 => place.role = Role::Started,
+            Role::Promoted => {}
+            _ => place.running = place.running.min(position),
+        }
+        *place != before
     }
 }

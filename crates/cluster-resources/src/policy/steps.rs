@@ -40,7 +40,9 @@ pub fn steps<'a>(
     let mut commands = Vec::new();
     for primitive in 0..configuration.primitives.len() {
         for node in nodes.keys() {
-            if let Some(operation) = steps.next(primitive, node, &down) {
+            if let Some(operation) = steps.next(primitive, node, &down)
+                && steps.has_its_turn(primitive, operation, &commands)
+            {
                 let resource = configuration.primitives[primitive].id.clone();
                 commands.push(Command { node: node.clone(), resource, operation });
             }
@@ -54,9 +56,10 @@ pub fn steps<'a>(
 fn orphans(configuration: &Configuration, nodes: &BTreeMap<String, Report>) -> Vec<Command> {
     let all =
         nodes.iter().flat_map(|(node, report)| report.iter().map(move |(id, instance)| (node, id, instance)));
-    let is_due = |(_, id, instance): &(&String, &String, &Instance)| {
+    let is_due = |(node, id, instance): &(&String, &String, &Instance)| {
         let is_up = instance.role > Role::Stopped && instance.condition != Condition::Stuck;
-        is_up && instance.running.is_none() && configuration.primitive(id).is_none()
+        let is_orphan = configuration.primitive(id).is_none() && !configuration.maintenance.contains(*node);
+        is_up && instance.running.is_none() && is_orphan
     };
     let stop = |(node, id, instance): (&String, &String, &Instance)| {
         let operation = if instance.role == Role::Promoted { Operation::Demote } else { Operation::Stop };
@@ -79,7 +82,9 @@ fn relations(configuration: &Configuration) -> Vec<Relation> {
     }
     for order in &configuration.orders {
         let [first, then] = [order.first, order.then].map(|side| &configuration.units[side.unit].members);
-        if let (Some(&last), Some(&begin)) = (first.last(), then.first()) {
+        let last: Option<usize> = order.first.member.or(first.last().copied());
+        let begin: Option<usize> = order.then.member.or(then.first().copied());
+        if let (Some(last), Some(begin)) = (last, begin) {
             relations.push(Relation {
                 first: last,
                 first_role: order.first.role,
@@ -128,7 +133,7 @@ impl<'a> Steps<'a> {
             let nodes: Vec<&'a str> = self.nodes.keys().map(String::as_str).collect();
             // Nobody knows what two have done to the same data: both are stopped before one goes on.
             let is_twice = self.copies(primitive) == Copies::Once && nodes.iter().filter(running).count() > 1;
-            for node in nodes {
+            for node in nodes.into_iter().filter(|node| self.configuration.manages(primitive, node)) {
                 let Some(instance) = self.instance(primitive, node) else { continue };
                 let goal = self.goal(primitive, node);
                 let is_broken = instance.condition == Condition::Failed;
@@ -160,7 +165,7 @@ impl<'a> Steps<'a> {
                     leaves
                         && self.instance(relation.first, other).is_some_and(|i| i.role >= relation.first_role)
                 });
-                if loses && planned >= relation.then_role {
+                if loses && planned >= relation.then_role && self.configuration.manages(relation.then, node) {
                     let below =
                         if relation.then_role == Role::Promoted { Role::Started } else { Role::Stopped };
                     more.push(((relation.then, node), below));
@@ -173,14 +178,14 @@ impl<'a> Steps<'a> {
     }
 
     fn next(&self, primitive: usize, node: &'a str, down: &Down<'a>) -> Option<Operation> {
-        let unit = &self.configuration.units[self.units[primitive]?];
+        self.units[primitive]?;
         let Some(instance) = self.instance(primitive, node) else { return Some(Operation::Monitor) };
         if instance.running.is_some() {
             return None;
         }
         match instance.condition {
             Condition::Unknown => return Some(Operation::Monitor),
-            _ if !unit.is_managed => return None,
+            _ if !self.configuration.manages(primitive, node) => return None,
             Condition::Stuck | Condition::Absent => return None,
             Condition::Good | Condition::Failed => {}
         }
@@ -198,6 +203,18 @@ impl<'a> Steps<'a> {
         };
         (self.is_free(primitive, node, next) && self.may_go_up(primitive, node, next, down))
             .then_some(operation)
+    }
+
+    /// The instances of an ordered clone start and stop one at a time. `given` are this round's commands so far.
+    fn has_its_turn(&self, primitive: usize, operation: Operation, given: &[Command]) -> bool {
+        let is_ordered = self.units[primitive].is_some_and(|unit| self.configuration.units[unit].is_ordered);
+        if !is_ordered || !matches!(operation, Operation::Start | Operation::Stop) {
+            return true;
+        }
+        let id: &str = &self.configuration.primitives[primitive].id;
+        let running = self.nodes.values().filter_map(|report| report.get(id)?.running);
+        let given = given.iter().filter(|command| command.resource == id).map(|command| command.operation);
+        !running.chain(given).any(|other| other == operation)
     }
 
     /// Nobody still needs what it leaves.

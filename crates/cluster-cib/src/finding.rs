@@ -1,0 +1,82 @@
+//! Settings that Lockstep cannot serve, and the rule that a change must not add one.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use support::{Risk, Unsupported};
+
+use crate::{Element, meaning};
+
+/// What is wrong with a setting.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Fault {
+    /// Lockstep lacks the feature.
+    Unsupported,
+    /// Pacemaker would not accept it either.
+    Invalid,
+    /// It names a resource that does not exist.
+    UnknownResource,
+}
+
+/// A setting of a CIB that is unsupported or invalid. Its texts hold no secret.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    pub(crate) what: Unsupported,
+    pub(crate) fault: Fault,
+    /// How often the CIB has it in the same object.
+    pub(crate) uses: usize,
+    pub(crate) held: BTreeSet<String>,
+    pub(crate) offset: usize,
+}
+
+impl Finding {
+    /// The setting and the object that has it.
+    pub fn setting(&self) -> &str {
+        &self.what.setting
+    }
+
+    /// What ignoring it could do.
+    pub fn risk(&self) -> Risk {
+        self.what.risk
+    }
+
+    /// What is wrong.
+    pub fn fault(&self) -> Fault {
+        self.fault
+    }
+
+    /// The primitives that are held because of it, dependents included.
+    pub fn held(&self) -> &BTreeSet<String> {
+        &self.held
+    }
+
+    /// Its byte offset in the text that the CIB was read from.
+    pub fn offset(&self) -> usize {
+        self.offset
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.fault {
+            Fault::Unsupported => self.what.fmt(f),
+            Fault::Invalid | Fault::UnknownResource => {
+                write!(f, "{} is invalid: {}", self.what.setting, self.what.reason)
+            }
+        }
+    }
+}
+
+/// Decides whether `new` may replace `old`. Findings that `old` already has do not count, so that repairs, standby and
+/// maintenance work in a cluster that has some.
+///
+/// # Errors
+/// The findings that `new` adds, one on each line.
+pub fn judge(old: &Element, new: &Element) -> Result<(), String> {
+    let before: Vec<Finding> = meaning(old).findings;
+    let is_old =
+        |finding: &Finding| before.iter().any(|old| old.what == finding.what && old.uses >= finding.uses);
+    let added: Vec<String> =
+        meaning(new).findings.iter().filter(|finding| !is_old(finding)).map(Finding::to_string).collect();
+    if added.is_empty() { Ok(()) } else { Err(added.join("\n")) }
+}
