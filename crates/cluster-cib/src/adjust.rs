@@ -41,6 +41,7 @@ pub fn adjust(cib: &mut Element, adjustment: &Adjustment, nodes: &[String]) -> R
             node.ok_or_else(|| no_node(name))?.set_pair("instance_attributes", "standby", Some(value));
         }
     }
+    crate::repair(cib);
     Ok(())
 }
 

@@ -19,7 +19,7 @@ pub use finding::{Fault, Finding, judge};
 pub use meaning::{ACCEPTS_DATA_LOSS, Told, meaning};
 pub use redact::{HIDDEN, redact};
 pub use repair::{duplicate_id, repair};
-pub use value::{is_yes, score};
+pub use value::{duration, is_yes, score};
 
 /// Pacemaker refuses a configuration with a greater one than its own: this one is of 1.1.16 and all that came after it.
 const FEATURE_SET: &str = "3.0.11";

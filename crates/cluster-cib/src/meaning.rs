@@ -28,8 +28,6 @@ pub struct Told {
     pub warnings: Vec<String>,
     /// The settings that are unsupported or invalid.
     pub findings: Vec<Finding>,
-    /// The same as sentences.
-    pub errors: Vec<String>,
     /// Several nodes may write to the same data at a time: one that is lost has to be turned off before the others go on.
     pub needs_fencing: bool,
     /// Somebody has said that it may be without.
@@ -61,7 +59,6 @@ pub fn meaning(cib: &Element) -> Told {
         needs_fencing: configuration.units.iter().any(is_shared),
         configuration,
         warnings: reader.into_warnings(),
-        errors: findings.iter().map(Finding::to_string).collect(),
         findings,
         accepts_data_loss,
     }

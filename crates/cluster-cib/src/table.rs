@@ -104,7 +104,7 @@ pub fn rows() -> impl Iterator<Item = &'static Row> {
     options::ROWS.iter().chain(schema::ROWS)
 }
 
-/// The row of a name. An unsupported element stands for everything in it.
+/// The row of a name. An element that is not implemented stands for everything in it.
 pub fn find(scope: Scope<'_>, name: &str) -> Option<&'static Row> {
     rows().find(|row| row.covers(scope) && row.has(name))
 }

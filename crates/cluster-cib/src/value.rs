@@ -39,7 +39,7 @@ pub(crate) fn role(text: &str) -> Option<Role> {
 }
 
 /// `10`, `10s`, `500ms`, `2min`, `1h`, or ISO 8601's `PT10S`; in whole milliseconds.
-pub(crate) fn duration(text: &str) -> Option<Duration> {
+pub fn duration(text: &str) -> Option<Duration> {
     let text: String = text.trim().to_ascii_lowercase();
     let ms: f64 = match text.strip_prefix('p') {
         Some(period) => period_ms(period)?,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use cluster_cib::{Element, crm, empty, meaning};
-use cluster_resources::{Condition, Configuration, Instance, Operation, Report, Role, decide};
+use cluster_resources::{Attempt, Condition, Configuration, Instance, Operation, Report, Role, decide};
 use conf::Sources;
 
 fn cib(text: &str) -> Element {
@@ -19,7 +19,7 @@ fn cib(text: &str) -> Element {
 
 fn configuration(text: &str) -> Configuration {
     let told = meaning(&cib(text));
-    assert_eq!(told.errors, Vec::<String>::new());
+    assert!(told.findings.is_empty(), "{:?}", told.findings);
     told.configuration
 }
 
@@ -154,6 +154,43 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     ("first things first", "primitive x Dummy\nprimitive y Dummy\norder o inf: y x", "a:", "start y on a | start x on a"),
     ("no second without a first", "primitive x Dummy\nprimitive y Dummy meta target-role=Stopped\norder o inf: y x", "a: x=Started", "stop x on a"),
     ("an order that is none", "primitive x Dummy\nprimitive y Dummy meta target-role=Stopped\norder o Optional: y x", "a:", "start x on a"),
+    ("Started allows promotion", "primitive x drbd\nms m x meta target-role=Started", "a: x=Started", "promote x on a"),
+    ("Unpromoted does not", "primitive x drbd\nms m x meta target-role=Unpromoted", "a: x=Promoted", "demote x on a"),
+    ("a stopped member takes those after it along",
+     "primitive x Dummy\nprimitive y Dummy meta target-role=Stopped\nprimitive z Dummy\ngroup g x y z",
+     "a: x=Started y=Started z=Started\nb:", "stop z on a | stop y on a"),
+    ("an unmanaged member is not started", "primitive x Dummy\nprimitive y Dummy meta is-managed=false\ngroup g x y", "a:", "start x on a"),
+    ("an unmanaged member is not recovered, and pins its group",
+     "primitive x Dummy meta is-managed=false\nprimitive y Dummy\ngroup g x y\nlocation l g 9: b", "a: x=Failed y=Started\nb:", ""),
+    ("an unmanaged resource is probed before its dependents are touched",
+     "primitive x Dummy meta is-managed=false\nprimitive y Dummy\norder o inf: x y", "a: x=Unknown y=Started", "monitor x on a | stop y on a"),
+    ("a resource in maintenance", "primitive x Dummy meta maintenance=true", "a: x=Failed\nb:", ""),
+    ("nothing starts on a node in maintenance", "node a attributes maintenance=on\nprimitive x Dummy\nlocation l x inf: a", "a:\nb:", "start x on b"),
+    ("nothing leaves a node in maintenance", "node a attributes maintenance=on\nprimitive x Dummy\nlocation l x inf: b", "a: x=Failed\nb:", ""),
+    ("a promoted instance in maintenance counts", "node a attributes maintenance=on\nprimitive x drbd\nms m x",
+     "a: x=Promoted/1\nb:", "start x on b"),
+    ("stop-all-resources", "primitive x Dummy meta target-role=Started\nproperty stop-all-resources=true", "a: x=Started", "stop x on a"),
+    ("an opt-in cluster", "primitive x Dummy\nprimitive y Dummy\nclone c y\nlocation l c 0: b\nproperty symmetric-cluster=false",
+     "a:\nb:", "start y on b"),
+    ("a negative score forbids", "primitive x Dummy\nlocation l x -1: a", "a: x=Started", "stop x on a"),
+    ("unless stickiness outweighs it", "primitive x Dummy meta resource-stickiness=5\nlocation l x -1: a", "a: x=Started", ""),
+    ("an advisory colocation does not forbid", "primitive x Dummy\nprimitive y Dummy\ncolocation c -5: y x", "a: x=Started", "start y on a"),
+    ("the rule of crm-fence-peer.sh", "primitive x drbd\nms m x\nlocation l m rule $role=Master -inf: #uname ne b",
+     "a: x=Started/1000\nb: x=Started/1", "promote x on b"),
+    ("a rule with several names", "primitive x Dummy\nclone m x\nlocation l m rule -inf: #uname ne a and #uname ne C", "a:\nb:\nc:",
+     "start x on a, start x on c"),
+    ("a preference among a clone's nodes", "primitive x Dummy\nclone m x\nprimitive y Dummy\ncolocation c inf: y m\nlocation l y 1: b",
+     "a: x=Started y=Started\nb: x=Started", "stop y on a | start y on b"),
+    ("mutual colocation", "primitive x Dummy\nprimitive y Dummy\ncolocation c inf: x y\ncolocation d inf: y x", "a:\nb:", "start x on a, start y on a"),
+    ("an order into the middle of a group",
+     "primitive w Dummy\nprimitive x Dummy\nprimitive y Dummy\ngroup g x y\norder o inf: x w y", "a:", "start x on a | start w on a | start y on a"),
+    ("a banned member", "primitive x Dummy\nprimitive y Dummy\ngroup g x y\nlocation l y -inf: a", "a:", "start x on a"),
+    ("what needs a group needs all of it",
+     "primitive w Dummy\nprimitive x Dummy\nprimitive y Dummy meta target-role=Stopped\ngroup g x y\norder o inf: g w", "a:", "start x on a"),
+    ("an asymmetrical order stops nothing", "primitive x Dummy meta target-role=Stopped\nprimitive y Dummy\norder o inf: x y symmetrical=false",
+     "a: y=Started", ""),
+    ("an ordered clone", "primitive x Dummy\nclone c x meta ordered=true", "a:\nb:", "start x on a | start x on b"),
+    ("priority", "primitive x Dummy\nprimitive y Dummy meta priority=1", "a:\nb:", "start x on b, start y on a"),
     ("the stack begins", STACK, "a:\nb:",
      "start disk on a, start disk on b | promote disk on a | start fs on a | start ip on a | start web on a"),
     ("the stack fails over", STACK, "b: disk=Started", "promote disk on b | start fs on b | start ip on b | start web on b"),
@@ -191,6 +228,38 @@ fn what_is_configured_no_more_ends() {
     let before = configuration("primitive ip IPaddr2\nprimitive web nginx");
     let mut nodes = nodes(&before, "a: ip=Started\nb: web=Started");
     assert_eq!(plays(&configuration("primitive web nginx"), &mut nodes), "stop ip on a");
+}
+
+#[test]
+fn a_held_resource_and_its_dependents_stay_as_they_are() {
+    let text = format!(
+        "{STACK}location l disks rule -inf: not_defined pingd\nprimitive x Dummy\nnode a attributes standby=on"
+    );
+    let configuration = meaning(&cib(&text)).configuration;
+    for there in ["a:\nb:", "a: disk=Promoted fs=Started ip=Failed\nb: disk=Started"] {
+        assert_eq!(plays(&configuration, &mut nodes(&configuration, there)), "start x on b");
+    }
+}
+
+#[test]
+fn on_fail_decides_what_follows_a_failure() {
+    for (options, operation, played, is_fenced) in [
+        ("op monitor interval=1s", Operation::Monitor, "stop x on a | start x on a", false),
+        ("op monitor interval=1s on-fail=block", Operation::Monitor, "", false),
+        ("op monitor interval=1s on-fail=stop", Operation::Monitor, "stop x on a", false),
+        ("op monitor interval=1s on-fail=fence", Operation::Monitor, "", true),
+        ("op stop", Operation::Stop, "", true),
+        ("op stop on-fail=block", Operation::Stop, "", false),
+    ] {
+        let configuration = configuration(&format!("primitive x Dummy {options}"));
+        let mut nodes = nodes(&configuration, "a: x=Started\nb:");
+        let interval_ms = if operation == Operation::Monitor { 1000 } else { 0 };
+        let failure =
+            Attempt { operation, interval_ms, at_s: 0, took_ms: 0, status: Some(1), said: String::new() };
+        nodes.get_mut("a").unwrap().get_mut("x").unwrap().after(failure);
+        assert_eq!(decide(&configuration, &nodes).to_fence.contains("a"), is_fenced, "{options}");
+        assert_eq!(plays(&configuration, &mut nodes), played, "{options}");
+    }
 }
 
 /// Whatever happens while things are done: what is to run once is never up twice, and nothing is promoted twice.

@@ -16,14 +16,22 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// # Errors
 /// What it said, or why it does not run.
 pub fn run(device: &FenceDevice, node: &str) -> Result<(), String> {
+    run_within(device, node, PATIENCE)
+}
+
+/// The same with a timeout of its own.
+///
+/// # Errors
+/// What it said, or why it does not run.
+pub fn run_within(device: &FenceDevice, node: &str, timeout: Duration) -> Result<(), String> {
     let agent = &device.agent;
     let mut told = format!("nodename={node}\n");
     told.extend(device.options.iter().map(|(key, value)| format!("{key}={value}\n")));
-    let ended = finish(&mut Command::new(agent), &told, PATIENCE).map_err(|why| format!("{agent}: {why}"))?;
+    let ended = finish(&mut Command::new(agent), &told, timeout).map_err(|why| format!("{agent}: {why}"))?;
     match ended.status {
         Some(status) if status.success() => Ok(()),
         Some(status) => Err(format!("{agent}: {status}: {}", ended.said_without_secrets(&device.options))),
-        None => Err(format!("{agent}: not done within {} s", PATIENCE.as_secs())),
+        None => Err(format!("{agent}: not done within {} s", timeout.as_secs())),
     }
 }
 

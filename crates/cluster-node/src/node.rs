@@ -18,7 +18,7 @@ use std::time::Duration;
 pub use absences::{Fate, Fates};
 pub use fencing::{NO_WAY, STARTUP_PATIENCE};
 
-use cluster_conf::{FenceDevice, Settings};
+use cluster_conf::Settings;
 use cluster_engine::admin::{NodeStatus, Reply, Request, Seen, Status};
 use cluster_engine::{Action, Event, Lease, Membership, Permit, View, corosync as engine};
 use cluster_format::{Beat, Member, ViewId};
@@ -29,6 +29,7 @@ use crate::clock::now;
 use crate::links::{Links, StartError};
 use crate::memory::Memory;
 use crate::party::{Party, is_valid};
+use crate::resources::Devices;
 use crate::wire::Envelope;
 
 /// That a node leaves is said so often: the others would have to wait for it otherwise.
@@ -48,7 +49,7 @@ pub struct Node {
     /// It ends without a word: something that runs here may still write.
     is_silent: AtomicBool,
     /// Ways to turn nodes off that are not in cluster.conf, by name.
-    devices: Mutex<BTreeMap<String, Vec<FenceDevice>>>,
+    devices: Mutex<Devices>,
 }
 
 /// Where a node stands in the cluster.

@@ -11,5 +11,6 @@ mod message;
 mod store;
 mod unclean;
 
+pub use fencing::Devices;
 pub use lead::Leader;
 pub use member::Member;

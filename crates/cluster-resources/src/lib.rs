@@ -6,8 +6,8 @@
 
 pub mod admin;
 mod configuration;
-mod lease;
 mod fencing;
+mod lease;
 mod policy;
 mod report;
 
@@ -15,7 +15,7 @@ pub use configuration::{
     Colocation, Configuration, Copies, INFINITY, Kind, Location, Nodes, OnFail, OperationOptions, Order,
     Primitive, Recurring, Side, Unit,
 };
-pub use lease::Takeover;
 pub use fencing::{FenceAction, FenceDevice, FenceLevel, Fencing};
+pub use lease::Takeover;
 pub use policy::{Command, Decision, decide};
 pub use report::{Attempt, Condition, Instance, Operation, Report, Role, status};

@@ -6,6 +6,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 use cluster_cib::Element;
+use cluster_cib::table::{self, Row, Scope};
+use support::Support;
 
 use crate::manager;
 
@@ -55,12 +57,28 @@ fn query(scope: Option<&str>) -> Result<(), String> {
 fn replace(line: &CommandLine) -> Result<(), String> {
     let file = line.xml_file.as_ref().expect("clap requires it");
     let told = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
-    let text = std::fs::read_to_string(file).map_err(|why| told(&why))?;
-    let new = Element::parse(&text).map_err(|why| told(&why))?;
+    let bytes: Vec<u8> = std::fs::read(file).map_err(|why| told(&why))?;
+    let new = Element::from_bytes(&bytes).map_err(|why| told(&why))?;
+    if let Some(id) = cluster_cib::duplicate_id(&new) {
+        return Err(told(&format!("the duplicate id `{id}` is unsupported: every id must be unique")));
+    }
     let configuration = new.child("configuration");
     let configuration = configuration.ok_or_else(|| told(&"it is no <cib> with a <configuration>"))?;
     manager::change(|cib| {
         *cib.child_mut("configuration") = configuration.clone();
+        // The cluster keeps its own version and records. Anything else around the configuration is judged like the rest.
+        let is_record = |name: &str| {
+            let support = table::find(Scope::Attribute("cib"), name).map(Row::support);
+            matches!(support, Some(Support::Implemented | Support::NoEffect(_)))
+        };
+        cib.attributes.retain(|(name, _)| is_record(name));
+        cib.attributes.extend(new.attributes.iter().filter(|(name, _)| !is_record(name)).cloned());
+        cib.children.retain(|child| ["configuration", "status"].contains(&child.name.as_str()));
+        let others = new
+            .children
+            .iter()
+            .filter(|child| !std::ptr::eq(*child, configuration) && child.name != "status");
+        cib.children.extend(others.cloned());
         Ok(())
     })
 }

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::CommandFactory;
-use cluster_cib::find_resource;
+use cluster_cib::{Element, find_resource, meaning};
 use cluster_resources::Role;
 use cluster_resources::admin::{Adjustment, Move, Request, Status};
 
@@ -71,7 +71,31 @@ fn settle() -> Result<(), String> {
 }
 
 fn adjust(adjustment: Adjustment) -> Result<(), String> {
-    manager::ask(&Request::Adjust(adjustment)).map(drop)
+    manager::ask(&Request::Adjust(adjustment))?;
+    // The change is stored, but a held resource does not follow it.
+    if let Ok(cib) = manager::status().and_then(|status| manager::cib(&status)) {
+        manager::findings(&meaning(&cib)).for_each(|finding| eprintln!("WARNING: {finding}"));
+    }
+    Ok(())
+}
+
+/// Stops a resource, and restores the target roles that it and its members had.
+fn restart(id: &str) -> Result<(), String> {
+    let mut before: Element = manager::cib(&manager::status()?)?;
+    let resource: &Element = find_resource(&mut before, id)?;
+    let role = |resource: &Element| resource.pair("meta_attributes", "target-role").map(str::to_owned);
+    // Setting a group's role replaces those of its members, so members with roles of their own are restarted directly.
+    let inner: Vec<&Element> =
+        resource.descendants().into_iter().skip(1).filter(|inner| inner.is_resource()).collect();
+    let targets: Vec<&Element> = match inner.iter().any(|inner| role(inner).is_some()) {
+        true => inner.into_iter().filter(|inner| inner.name == "primitive").collect(),
+        false => vec![resource],
+    };
+    let set =
+        |target: &Element, role: Option<String>| adjust(Adjustment::TargetRole(target.id().to_owned(), role));
+    targets.iter().try_for_each(|target| set(target, Some("Stopped".to_owned())))?;
+    settle()?;
+    targets.iter().try_for_each(|target| set(target, role(target)))
 }
 
 fn resource(command: &Resource) -> Result<(), String> {
@@ -86,12 +110,7 @@ fn resource(command: &Resource) -> Result<(), String> {
         Resource::Demote(Target { id }) => target(id, Some("Slave")),
         Resource::Manage(Target { id }) => manage(id, true),
         Resource::Unmanage(Target { id }) => manage(id, false),
-        Resource::Restart(Target { id }) => {
-            let mut before = manager::cib(&manager::status()?)?;
-            target(id, Some("Stopped"))?;
-            settle()?;
-            target(id, find_resource(&mut before, id)?.pair("meta_attributes", "target-role"))
-        }
+        Resource::Restart(Target { id }) => restart(id),
         Resource::Move { target: Target { id }, node: Some(node) } => {
             relocate(id, Some(Move::To(node.clone())))
         }
@@ -138,7 +157,8 @@ fn node(command: &Node) -> Result<(), String> {
         Node::Show => {
             let status = manager::status()?;
             for node in &status.nodes {
-                println!("{node}: {}", if status.reports.contains_key(node) { "online" } else { "OFFLINE" });
+                let absent = if status.unclean.contains_key(node) { "UNCLEAN (offline)" } else { "OFFLINE" };
+                println!("{node}: {}", if status.reports.contains_key(node) { "online" } else { absent });
             }
             Ok(())
         }

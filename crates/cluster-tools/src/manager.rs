@@ -1,8 +1,8 @@
 //! The resource manager of this node, as the tools ask it.
 
-use cluster_cib::{Element, meaning};
+use cluster_cib::{Element, Told, judge, meaning, repair};
 use cluster_resources::admin::{Reply, Request, Status};
-use cluster_resources::decide;
+use cluster_resources::{Command, Operation, decide};
 
 /// Asks it.
 ///
@@ -42,11 +42,25 @@ pub fn cib(status: &Status) -> Result<Element, String> {
 /// Why it is not changed.
 pub fn change(change: impl FnOnce(&mut Element) -> Result<(), String>) -> Result<(), String> {
     let status = status()?;
-    let mut changed = cib(&status)?;
-    let epoch = changed.get("epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or_default();
+    let current: Element = cib(&status)?;
+    let epoch = current.get("epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or_default();
+    let mut changed: Element = current.clone();
     change(&mut changed)?;
-    meaning(&changed).warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+    let repairs: Vec<String> = repair(&mut changed);
+    // The daemon judges, too, but during an upgrade it may be one that does not.
+    judge(&current, &changed)?;
+    let told: Told = meaning(&changed);
+    let warnings = repairs.into_iter().chain(told.warnings.iter().cloned()).chain(findings(&told));
+    warnings.for_each(|warning| eprintln!("WARNING: {warning}"));
     ask(&Request::Configure { epoch, cib: changed.to_string() }).map(drop)
+}
+
+/// A sentence for each unsupported or invalid setting, with the resources that it holds.
+pub fn findings(told: &Told) -> impl Iterator<Item = String> {
+    told.findings.iter().map(|finding| match Vec::from_iter(finding.held().iter().cloned()).join(", ") {
+        held if held.is_empty() => finding.to_string(),
+        held => format!("{finding} (held as they are: {held})"),
+    })
 }
 
 /// Nothing is being done, and nothing is to be done.
@@ -54,7 +68,11 @@ pub fn is_settled(status: &Status) -> bool {
     let Ok(cib) = cib(status) else { return false };
     let is_idle =
         status.reports.values().flat_map(|report| report.values()).all(|instance| instance.running.is_none());
+    let awaits_fencing = |command: &Command| {
+        matches!(command.operation, Operation::Start | Operation::Promote)
+            && status.awaiting_fencing.contains(&command.resource)
+    };
     status.coordinator.is_some()
         && is_idle
-        && decide(&meaning(&cib).configuration, &status.reports).commands.is_empty()
+        && decide(&meaning(&cib).configuration, &status.reports).commands.iter().all(awaits_fencing)
 }

@@ -1,5 +1,6 @@
 //! Manual pages and the book's reference, from the definitions that parse command lines and configuration.
 
+mod cib;
 mod commands;
 mod corosync;
 mod drbd;

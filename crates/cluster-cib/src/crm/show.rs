@@ -1,134 +1,152 @@
 //! From elements to words.
 
-use std::fmt::Write;
+use std::collections::BTreeSet;
 
+use conf::FileId;
+
+use super::objects::{has_words, name_of, objects, referenced, shape};
+use super::{MEMBER, read, words};
 use crate::element::Element;
 
-/// `crm configure show`: everything, or what has one of these names.
-pub fn show(cib: &Element, only: &[&str]) -> String {
-    let mut text = String::new();
-    let Some(configuration) = cib.child("configuration") else { return text };
-    let section =
-        |name: &'static str| configuration.child(name).into_iter().flat_map(|section| &section.children);
-    let mut resources = Vec::new();
-    let mut containers = Vec::new();
-    for resource in section("resources") {
-        let mut found = vec![resource];
-        while let Some(element) = found.pop() {
-            let inner: Vec<_> = element.children.iter().filter(|child| is_resource(child)).collect();
-            if element.name == "primitive" {
-                resources.push(element)
-            } else {
-                containers.push(element)
-            }
-            found.extend(inner.into_iter().rev());
-        }
-    }
-    // A group stands before the clone that has it.
-    containers.sort_by_key(|container| container.name != "group");
-    let defaults = configuration
-        .children
-        .iter()
-        .filter(|child| ["rsc_defaults", "op_defaults"].contains(&child.name.as_str()));
-    let all = section("nodes").chain(resources).chain(containers).chain(section("constraints"));
-    for element in all.chain(section("crm_config")).chain(defaults) {
-        let names = [element.id(), element.get("uname").unwrap_or_default()];
-        if only.is_empty() || only.iter().any(|only| names.contains(only)) {
-            statement(&mut text, element);
-        }
-    }
-    text
-}
+/// Ends a line, and indents the next one of the same statement.
+const CONTINUED: &str = " \\\n\t";
 
-fn is_resource(element: &Element) -> bool {
-    ["primitive", "group", "clone", "master"].contains(&element.name.as_str())
+/// `crm configure show`: everything, or what has one of these names.
+///
+/// An object that its words would not reproduce is shown as an `xml` statement, so that editing and loading lose nothing.
+pub fn show(cib: &Element, only: &[&str]) -> String {
+    let Some(configuration) = cib.child("configuration") else { return String::new() };
+    let referenced: BTreeSet<&str> = referenced(configuration);
+    let is_wanted =
+        |object: &Element| only.is_empty() || only.contains(&object.id()) || only.contains(&name_of(object));
+    let line = |object: Element| {
+        if !has_words(&object) {
+            return format!(
+                "# <{} id=\"{}\"> has no words here: `cibadmin -Q` shows it\n",
+                object.name,
+                object.id()
+            );
+        }
+        let text: String = statement(&object);
+        let again = words::statements(&text, FileId::default())
+            .ok()
+            .and_then(|all| read::statement(all.first()?).ok());
+        if again.is_some_and(|again| shape(&again, &referenced) == shape(&object, &referenced)) {
+            return text + "\n";
+        }
+        format!("xml {}\n", object.to_string().trim_end().replace('\n', " \\\n"))
+    };
+    objects(configuration).into_iter().filter(is_wanted).map(line).collect()
 }
 
 /// A word that [`super::read`] takes for one; quoted only where it must be.
 pub fn quoted(value: &str) -> String {
-    let is_plain = !value.is_empty() && !value.contains(|c: char| c.is_whitespace() || "\"'\\#".contains(c));
-    let quote = if value.contains('"') { '\'' } else { '"' };
-    if is_plain { value.to_owned() } else { format!("{quote}{value}{quote}") }
+    if value.contains(['"', '\\']) {
+        format!("'{}'", value.replace('\'', "'\"'\"'"))
+    } else if value.is_empty() || value.contains(|c: char| c.is_whitespace() || "'#".contains(c)) {
+        format!("\"{value}\"")
+    } else {
+        value.to_owned()
+    }
 }
 
 fn assigned<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     pairs.map(|(name, value)| format!(" {name}={}", quoted(value))).collect()
 }
 
-fn statement(text: &mut String, element: &Element) {
+fn pairs(set: &Element) -> impl Iterator<Item = (&str, &str)> {
+    set.all("nvpair").filter_map(|pair| Some((pair.get("name")?, pair.get("value")?)))
+}
+
+fn statement(element: &Element) -> String {
     let id = element.id();
-    let first = match element.name.as_str() {
-        "node" => format!("node {id}: {}", element.get("uname").unwrap_or_default()),
+    let options = |keyword: &str, set: &Element| {
+        let lines: String =
+            pairs(set).map(|(name, value)| format!("{CONTINUED}{name}={}", quoted(value))).collect();
+        format!("{keyword} {}:{lines}", set.id())
+    };
+    let is_ms = element.name == "master"
+        || element.name == "clone" && element.pair("meta_attributes", "promotable") == Some("true");
+    let head: String = match element.name.as_str() {
+        "node" => {
+            let kind = element.get("type").filter(|kind| ["ping", "remote"].contains(kind));
+            format!(
+                "node {id}: {}{}",
+                name_of(element),
+                kind.map(|kind| format!(":{kind}")).unwrap_or_default()
+            )
+        }
         "primitive" => format!("primitive {id} {}", agent(element)),
         "group" | "clone" | "master" => {
-            let is_promotable = element.pair("meta_attributes", "promotable") == Some("true");
-            let keyword = if element.name == "master" || is_promotable { "ms" } else { &element.name };
-            let members = element.children.iter().filter(|child| is_resource(child));
-            format!("{keyword} {id}{}", members.map(|member| format!(" {}", member.id())).collect::<String>())
+            let members: String = element.all(MEMBER).map(|member| format!(" {}", member.id())).collect();
+            format!("{} {id}{members}", if is_ms { "ms" } else { &element.name })
         }
-        "rsc_location" => location(element),
+        "rsc_location" => return location(element),
         "rsc_colocation" => {
-            let score = weight(element.get("score").unwrap_or("INFINITY"));
-            format!(
-                "colocation {id} {score}:{}{}",
+            return format!(
+                "colocation {id} {}:{}{}",
+                weight(element.get("score").unwrap_or("0")),
                 ends(element, [("rsc", "rsc-role"), ("with-rsc", "with-rsc-role")]),
                 others(element, &["score", "rsc", "rsc-role", "with-rsc", "with-rsc-role"])
-            )
+            );
         }
         "rsc_order" => {
-            let score = weight(element.get("kind").or_else(|| element.get("score")).unwrap_or("Mandatory"));
-            format!(
-                "order {id} {score}:{}{}",
+            return format!(
+                "order {id} {}:{}{}",
+                weight(element.get("kind").or_else(|| element.get("score")).unwrap_or("Mandatory")),
                 ends(element, [("first", "first-action"), ("then", "then-action")]),
                 others(element, &["score", "kind", "first", "first-action", "then", "then-action"])
-            )
-        }
-        "cluster_property_set" => {
-            let pairs =
-                element.all("nvpair").filter_map(|pair| Some((pair.get("name")?, pair.get("value")?)));
-            let _ = writeln!(
-                text,
-                "property {id}:{}",
-                pairs
-                    .map(|pair| format!(" \\\n\t{}", assigned([pair].into_iter()).trim()))
-                    .collect::<String>()
             );
-            return;
         }
-        "rsc_defaults" | "op_defaults" => {
-            for set in &element.children {
-                let pairs =
-                    set.all("nvpair").filter_map(|pair| Some((pair.get("name")?, pair.get("value")?)));
-                let _ = writeln!(
-                    text,
-                    "{} {}:{}",
-                    element.name,
-                    set.id(),
-                    pairs
-                        .map(|pair| format!(" \\\n\t{}", assigned([pair].into_iter()).trim()))
-                        .collect::<String>()
-                );
-            }
-            return;
-        }
-        other => format!("# <{other} id=\"{id}\"> has no words here: `cibadmin -Q` shows it"),
+        "fencing-topology" => return topology(element),
+        "cluster_property_set" => return options("property", element),
+        keyword => return element.children.iter().map(|set| options(keyword, set)).collect(),
     };
-    text.push_str(&first);
-    for (set, keyword) in
-        [("instance_attributes", "params"), ("meta_attributes", "meta"), ("utilization", "utilization")]
+    let description: String =
+        assigned(element.get("description").map(|text| ("description", text)).into_iter());
+    head + &description + &sections(element, is_ms)
+}
+
+/// `params …`, `meta …` and `op …`, each on a line of its own.
+fn sections(element: &Element, is_ms: bool) -> String {
+    let params: &str = if element.name == "node" { "attributes" } else { "params" };
+    let mut lines: Vec<String> = Vec::new();
+    for (tag, keyword) in
+        [("instance_attributes", params), ("meta_attributes", "meta"), ("utilization", "utilization")]
     {
-        let keyword = if element.name == "node" { "attributes" } else { keyword };
-        let pairs: Vec<_> = element.pairs(set).filter(|(name, _)| *name != "promotable").collect();
-        if !pairs.is_empty() {
-            let _ = write!(text, " \\\n\t{keyword}{}", assigned(pairs.into_iter()));
+        for set in element.all(tag) {
+            let is_implied = |name: &str| is_ms && keyword == "meta" && name == "promotable";
+            let reference = set.get("id-ref").map(|id| ("$id-ref", id));
+            let words: String = assigned(pairs(set).filter(|(name, _)| !is_implied(name)).chain(reference));
+            let score: String =
+                set.get("score").map(|score| format!(" {}:", weight(score))).unwrap_or_default();
+            lines.extend((!words.is_empty()).then(|| format!("{keyword}{score}{words}")));
         }
     }
-    for op in element.child("operations").iter().flat_map(|operations| operations.all("op")) {
-        let options = op.attributes.iter().filter(|(name, _)| !["id", "name"].contains(&name.as_str()));
-        let options = options.map(|(name, value)| (name.as_str(), value.as_str()));
-        let _ = write!(text, " \\\n\top {}{}", op.get("name").unwrap_or_default(), assigned(options));
+    for operations in element.all("operations") {
+        lines.extend(operations.get("id-ref").map(|id| format!("operations $id-ref={id}")));
+        for op in operations.all("op") {
+            let (options, parameters) = (others(op, &["name"]), assigned(op.pairs("instance_attributes")));
+            lines.push(format!("op {}{options}{parameters}", op.get("name").unwrap_or_default()));
+        }
     }
-    text.push('\n');
+    lines.iter().map(|line| format!("{CONTINUED}{line}")).collect()
+}
+
+fn topology(element: &Element) -> String {
+    let part = |level: &'_ Element, name: &str| level.get(name).unwrap_or_default().to_owned();
+    let mut levels: Vec<[String; 3]> = element
+        .children
+        .iter()
+        .map(|level| ["target", "index", "devices"].map(|name| part(level, name)))
+        .collect();
+    levels.sort();
+    let mut text = String::from("fencing_topology");
+    for levels in levels.chunk_by(|one, other| one[0] == other[0]) {
+        text += &format!("{CONTINUED}{}:", levels[0][0]);
+        text.extend(levels.iter().map(|[.., devices]| format!(" {devices}")));
+    }
+    text
 }
 
 fn agent(element: &Element) -> String {
@@ -172,22 +190,33 @@ fn others(element: &Element, known: &[&str]) -> String {
 }
 
 fn location(element: &Element) -> String {
-    let begin = format!("location {} {}", element.id(), element.get("rsc").unwrap_or_default());
+    let resources: String = match (element.get("rsc"), element.get("rsc-pattern")) {
+        (Some(id), _) => id.to_owned(),
+        (None, Some(pattern)) => quoted(&format!("/{pattern}/")),
+        (None, None) => format!("{{{} }}", ends(element, [("rsc", "role"); 2])),
+    };
+    let options: String = others(element, &["rsc", "rsc-pattern", "node", "score"]);
+    let begin: String = format!("location {} {resources}{options}", element.id());
     if let Some(node) = element.get("node") {
-        let role = element.get("role").map(|role| format!(" role={role}")).unwrap_or_default();
-        return format!("{begin}{role} {}: {node}", weight(element.get("score").unwrap_or("INFINITY")));
+        return format!("{begin} {}: {node}", weight(element.get("score").unwrap_or("INFINITY")));
     }
     let rules = element.all("rule").map(|rule| {
         let role = rule.get("role").map(|role| format!(" $role={role}")).unwrap_or_default();
-        let expressions = rule.all("expression").map(|expression| {
-            let part = |name: &str| expression.get(name).unwrap_or_default();
-            format!(" {} {} {}", part("attribute"), part("operation"), part("value"))
-        });
+        let score: &str = weight(rule.get("score").or(rule.get("score-attribute")).unwrap_or("INFINITY"));
+        let joint: String = format!(" {} ", rule.get("boolean-op").unwrap_or("and"));
         format!(
-            " rule{role} {}:{}",
-            weight(rule.get("score").unwrap_or("INFINITY")),
-            expressions.collect::<Vec<_>>().join(" and")
+            "rule{role} {score}: {}",
+            rule.all("expression").map(expression).collect::<Vec<_>>().join(&joint)
         )
     });
-    begin + &rules.collect::<Vec<_>>().join(" \\\n\t")
+    format!("{begin} {}", rules.collect::<Vec<_>>().join(CONTINUED))
+}
+
+fn expression(element: &Element) -> String {
+    let [attribute, operation] = ["attribute", "operation"].map(|name| element.get(name).unwrap_or_default());
+    let kind: String = element.get("type").map(|kind| format!("{kind}:")).unwrap_or_default();
+    match element.get("value") {
+        Some(value) => format!("{attribute} {kind}{operation} {}", quoted(value)),
+        None => format!("{operation} {attribute}"),
+    }
 }

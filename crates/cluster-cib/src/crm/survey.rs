@@ -1,13 +1,12 @@
 //! Reading crm text in order to analyse it: a statement that is not understood does not hide the others.
 
+use std::collections::BTreeSet;
+
 use conf::{Diagnostic, FileId};
 
-use super::read::{KEYWORDS, Word, statement, statements};
+use super::read::{KEYWORDS, OTHER_KEYWORDS, statement};
+use super::words::{Word, statements};
 use crate::element::Element;
-
-/// Statements and commands of crm shell that [`super::read`] does not implement.
-const OTHER_KEYWORDS: &str = "acl_group acl_target alert bundle collocation delete erase fencing_topology load modgroup \
-                              monitor rename role rsc_template rsc_ticket set tag user xml";
 
 /// Commands of an interactive session that configure nothing.
 const SESSION: &str = "bye cd cib commit edit end exit quit resource show status up verify";
@@ -41,7 +40,12 @@ pub fn survey(text: &str) -> Result<Vec<Statement>, Diagnostic> {
         if SESSION.split(' ').any(|command| command == first) {
             return None;
         }
-        let keyword = KEYWORDS.iter().copied().chain(OTHER_KEYWORDS.split(' ')).find(|known| *known == first);
+        let keyword = KEYWORDS
+            .iter()
+            .copied()
+            .chain(["collocation"])
+            .chain(OTHER_KEYWORDS.split(' '))
+            .find(|known| *known == first);
         let whole = statement(words).ok();
         let is_supported = whole.is_some();
         let element = whole.or_else(|| simplified(words)).map(|element| Element { offset, ..element });
@@ -63,6 +67,10 @@ fn simplified(words: &[Word]) -> Option<Element> {
         plain[0].text = "primitive".into();
     }
     plain.push(Word { text: section.into(), span: head[2].span });
-    plain.extend(rest.iter().filter(|word| word.text.contains('=')).cloned());
+    let mut names: BTreeSet<&str> = BTreeSet::new();
+    let pairs = rest.iter().filter(|word| !word.text.starts_with(['$', '@']));
+    plain.extend(
+        pairs.filter(|word| word.text.split_once('=').is_some_and(|(name, _)| names.insert(name))).cloned(),
+    );
     statement(&plain).ok()
 }

@@ -197,7 +197,11 @@ impl<'a> Reader<'a> {
     pub fn take(&mut self, pairs: &Pairs<'a>, name: &str) -> Option<Setting<'a>> {
         let named = || pairs.0.iter().filter(|pair| pair.name == name);
         self.taken.extend(named().map(|pair| pair.element as Address));
-        named().next().copied().filter(|pair| !pair.value.is_empty())
+        let first: Setting<'a> = *named().next()?;
+        if let Some(other) = named().find(|other| other.value != first.value) {
+            self.warn(other.element, other, &format!("it is overridden by {first}"));
+        }
+        (!first.value.is_empty()).then_some(first)
     }
 
     /// Consumes the pairs whose names are `wanted`, to pass them to an agent.

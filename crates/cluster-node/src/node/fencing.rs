@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use cluster_conf::{FenceDevice, Methods};
+use cluster_conf::Methods;
 use cluster_format::{Member, NodeId};
 use cluster_resources::Configuration;
 
@@ -17,6 +17,7 @@ use super::{Fates, Node, State};
 use crate::agent;
 use crate::clock::now;
 use crate::party::Party;
+use crate::resources::Devices;
 
 /// Between two attempts to turn a node off.
 const FENCE_INTERVAL: Duration = Duration::from_millis(500);
@@ -53,7 +54,8 @@ impl Node {
             );
         }
         // Two that shoot at once are both dead: the one with the smaller number is quicker.
-        let mut yields: bool = self.settings.config().is_pair() && self.id > member.node;
+        let mut yields: bool =
+            self.settings.config().is_pair() && self.id > member.node && !self.devices().has_delays();
         while !leaves.load(Relaxed) && self.keeps_fencing(member) {
             if !self.can_turn_off(&name) || self.state().postpones_fencing() {
                 std::thread::sleep(FENCE_INTERVAL);
@@ -139,19 +141,23 @@ impl Node {
         self.changed.notify_all();
     }
 
-    /// Whether there is a way to turn every node off.
-    pub fn can_fence(&self) -> bool {
-        self.settings.nodes.iter().all(|node| self.can_turn_off(&node.name))
+    /// Whether cluster.conf has a way to turn a node off.
+    pub fn has_methods(&self, name: &str) -> bool {
+        !self.methods(name).is_empty()
     }
 
     /// Whether there is a way to turn this one off.
     pub fn can_turn_off(&self, name: &str) -> bool {
-        !self.methods(name).is_empty()
+        self.has_methods(name) || self.devices().can_turn_off(name)
     }
 
-    /// Further ways to turn nodes off, by name, instead of those told before.
-    pub fn learn_devices(&self, devices: BTreeMap<String, Vec<FenceDevice>>) {
+    /// Takes the fence devices of the CIB, instead of those told before.
+    pub fn learn_devices(&self, devices: Devices) {
         *self.devices.lock().unwrap_or_else(PoisonError::into_inner) = devices;
+    }
+
+    fn devices(&self) -> Devices {
+        self.devices.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn methods(&self, name: &str) -> Methods {
@@ -160,8 +166,6 @@ impl Node {
         // cman's way to say that Pacemaker's devices are meant.
         methods.retain(|method| method.iter().all(|device| device.agent != "fence_pcmk"));
         methods.retain(|method| !method.is_empty());
-        let devices = self.devices.lock().unwrap_or_else(PoisonError::into_inner);
-        methods.extend(devices.get(name).into_iter().flatten().map(|device| vec![device.clone()]));
         methods
     }
 
@@ -180,7 +184,11 @@ impl Node {
                 Err(failed) => why = failed,
             }
         }
-        Err(why)
+        let devices: Devices = self.devices();
+        if !devices.can_turn_off(name) {
+            return Err(why);
+        }
+        devices.turn_off(name).inspect(|()| self.report_fenced(name))
     }
 }
 

@@ -42,6 +42,16 @@ pub fn offer_tools() -> std::io::Result<()> {
     })
 }
 
+/// One run of an agent.
+struct Call<'a> {
+    operation: Operation,
+    /// Zero unless it recurs.
+    interval: Duration,
+    timeout: Duration,
+    /// The nodes that are here.
+    members: &'a [String],
+}
+
 /// What came of it.
 struct Outcome {
     /// One of [`status`]; none if it was not done in time.
@@ -60,13 +70,8 @@ pub fn run(
 ) -> Attempt {
     let at_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let began = Instant::now();
-    let is_first_look = operation == Operation::Monitor && interval.is_none();
-    let Outcome { status, said } = if primitive.class == "stonith" && is_first_look {
-        // A device is known where it is started, and nothing is left of it when the daemon ends.
-        Outcome { status: Some(status::NOT_RUNNING), said: String::new() }
-    } else {
-        outcome(primitive, operation, timeout, members)
-    };
+    let call = Call { operation, interval: interval.unwrap_or_default(), timeout, members };
+    let Outcome { status, said } = outcome(primitive, &call);
     Attempt {
         operation,
         interval_ms: interval.unwrap_or_default().as_millis() as u64,
@@ -77,14 +82,36 @@ pub fn run(
     }
 }
 
-fn outcome(primitive: &Primitive, operation: Operation, timeout: Duration, members: &[String]) -> Outcome {
-    let told = |status, said: &str| Outcome { status: Some(status), said: said.to_owned() };
+fn outcome(primitive: &Primitive, call: &Call<'_>) -> Outcome {
     match primitive.class.as_str() {
-        "ocf" => ocf(primitive, operation, timeout, members),
-        "systemd" | "service" | "lsb" => service(primitive, operation, timeout),
-        // Fencing is the membership's; that the device is known is all there is to start.
-        "stonith" => told(status::SUCCESS, ""),
-        other => told(status::INSTALLED, &format!("there is no class `{other}`")),
+        "ocf" => ocf(primitive, call),
+        "systemd" | "service" | "lsb" => service(primitive, call.operation, call.timeout),
+        "stonith" => fence_device(primitive, call),
+        other => Outcome { status: Some(status::INSTALLED), said: format!("there is no class `{other}`") },
+    }
+}
+
+/// A device has no state to start or stop. One with a recurring monitor is asked whether it works, also at its start.
+fn fence_device(primitive: &Primitive, call: &Call<'_>) -> Outcome {
+    let silent = |status: i32| Outcome { status: Some(status), said: String::new() };
+    let is_checked: bool = primitive.agent.starts_with("fence_") && !primitive.monitors.is_empty();
+    match call.operation {
+        Operation::Monitor if call.interval.is_zero() => return silent(status::NOT_RUNNING),
+        Operation::Monitor | Operation::Start if is_checked => {}
+        _ => return silent(status::SUCCESS),
+    }
+    let is_for_agent = |name: &str| !name.starts_with("pcmk_") && !["action", "hostlist"].contains(&name);
+    let options = primitive.parameters.iter().filter(|(name, _)| is_for_agent(name));
+    let mut input: String = options.map(|(name, value)| format!("{name}={value}\n")).collect();
+    let action: &str = primitive.parameters.get("pcmk_monitor_action").map_or("monitor", String::as_str);
+    input += &format!("action={action}\n");
+    let own = primitive.parameters.get("pcmk_monitor_timeout").and_then(|text| cluster_cib::duration(text));
+    let timeout: Duration = own.filter(|own| !own.is_zero()).unwrap_or(call.timeout);
+    let outcome: Outcome = ended_with(&mut Command::new(&primitive.agent), &input, primitive, timeout);
+    // A fence agent's exit codes are not OCF's.
+    Outcome {
+        status: outcome.status.map(|code| if code == 0 { status::SUCCESS } else { status::GENERIC }),
+        ..outcome
     }
 }
 
@@ -105,15 +132,15 @@ pub fn announce(address: Primitive) {
     let timeout = address.timeouts[&Operation::Monitor];
     // Ours has the same parameters, and announces whenever it looks.
     let address = Primitive { provider: Some("lockstep".to_owned()), ..address };
-    outcome(&address, Operation::Monitor, timeout, &[]);
+    outcome(
+        &address,
+        &Call { operation: Operation::Monitor, interval: Duration::ZERO, timeout, members: &[] },
+    );
 }
 
 /// Tells an agent. Whatever comes of it, things go on.
 pub fn notify(primitive: &Primitive, notice: Notice<'_>) {
-    if primitive.class != "ocf" {
-        return;
-    }
-    let timeout = primitive.timeouts[&Operation::Monitor];
+    let Some(timeout) = primitive.notify_timeout.filter(|_| primitive.class == "ocf") else { return };
     let Some(mut command) = ocf_command(primitive, timeout, &[]) else { return };
     let (when, operation, node) = match notice {
         Notice::BeforeDemotion(node) => ("pre", "demote", node),
@@ -127,13 +154,22 @@ pub fn notify(primitive: &Primitive, notice: Notice<'_>) {
     ended(&mut command, primitive, timeout);
 }
 
-fn ocf(primitive: &Primitive, operation: Operation, timeout: Duration, members: &[String]) -> Outcome {
-    let Some(mut command) = ocf_command(primitive, timeout, members) else {
+fn ocf(primitive: &Primitive, call: &Call<'_>) -> Outcome {
+    let Some(mut command) = ocf_command(primitive, call.timeout, call.members) else {
         let parts = [Some("ocf"), primitive.provider.as_deref(), Some(&primitive.agent)];
         let name = parts.into_iter().flatten().collect::<Vec<_>>().join(":");
         return Outcome { status: Some(status::INSTALLED), said: format!("there is no agent {name}") };
     };
-    ended(command.arg(operation.name()), primitive, timeout)
+    command.env("OCF_RESKEY_CRM_meta_name", call.operation.name());
+    command.env("OCF_RESKEY_CRM_meta_interval", call.interval.as_millis().to_string());
+    let options = primitive.operations.get(&(call.operation, call.interval));
+    for (name, value) in options.into_iter().flat_map(|options| &options.parameters) {
+        command.env(format!("OCF_RESKEY_{name}"), value);
+        if name == "OCF_CHECK_LEVEL" {
+            command.env(name, value);
+        }
+    }
+    ended(command.arg(call.operation.name()), primitive, call.timeout)
 }
 
 /// What runs an agent, without the action; none if there is no such agent.
@@ -164,8 +200,10 @@ fn ocf_command(primitive: &Primitive, timeout: Duration, members: &[String]) -> 
     set("OCF_RESOURCE_INSTANCE", &primitive.id);
     set("OCF_RESOURCE_TYPE", &primitive.agent);
     set("OCF_RESOURCE_PROVIDER", provider);
+    for (name, value) in &primitive.meta {
+        set(&format!("OCF_RESKEY_CRM_meta_{name}"), value);
+    }
     set("OCF_RESKEY_CRM_meta_timeout", &timeout.as_millis().to_string());
-    set("OCF_RESKEY_CRM_meta_notify", "true");
     set("OCF_RESKEY_CRM_meta_notify_active_uname", &members.join(" "));
     set("OCF_RESKEY_crm_feature_set", "3.16.2");
     for (name, value) in &primitive.parameters {
@@ -175,7 +213,11 @@ fn ocf_command(primitive: &Primitive, timeout: Duration, members: &[String]) -> 
 }
 
 fn ended(command: &mut Command, primitive: &Primitive, timeout: Duration) -> Outcome {
-    match finish(command, "", timeout) {
+    ended_with(command, "", primitive, timeout)
+}
+
+fn ended_with(command: &mut Command, input: &str, primitive: &Primitive, timeout: Duration) -> Outcome {
+    match finish(command, input, timeout) {
         // One that was killed by a signal has failed like any other.
         Ok(ended) => Outcome {
             status: ended.status.map(|status| status.code().unwrap_or(status::GENERIC)),

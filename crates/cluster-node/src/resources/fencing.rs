@@ -1,79 +1,90 @@
 //! Fence devices that are configured as resources: `primitive NAME stonith:fence_ipmilan params …`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use cluster_conf::FenceDevice;
-use cluster_resources::{Configuration, Primitive};
+use cluster_resources::{Configuration, FenceDevice, Fencing};
 
-/// The ways to turn off each of these nodes, in the order of the configuration.
-pub fn devices<'a>(
-    configuration: &Configuration,
-    nodes: impl Iterator<Item = &'a str>,
-) -> BTreeMap<String, Vec<FenceDevice>> {
-    let agents =
-        || configuration.primitives.iter().filter(|p| p.class == "stonith" && p.agent.starts_with("fence_"));
-    let ways = |node: &str| {
-        agents().filter_map(|primitive| device(primitive, node, configuration.fence_action)).collect()
-    };
-    nodes.map(|node| (node.to_owned(), ways(node))).collect()
+use crate::agent;
+
+/// The fence devices and levels of a CIB.
+#[derive(Clone, Default)]
+pub struct Devices {
+    fencing: Fencing,
+    /// `reboot` or `off`.
+    action: &'static str,
 }
 
-/// What an agent is told to turn off a node; none if it cannot. Parameters that begin with `pcmk_` are for the cluster manager
-/// (pacemaker-fenced(7)).
-fn device(primitive: &Primitive, node: &str, action: &str) -> Option<FenceDevice> {
-    let told = |name: &str| primitive.parameters.get(name).map(String::as_str);
-    let is_end = |c: char| c.is_whitespace() || c == ',' || c == ';';
-    let mapped = told("pcmk_host_map").map(|map| {
-        map.split(is_end).filter_map(|pair| pair.split_once([':', '='])).find(|(name, _)| *name == node)
-    });
-    let listed = told("pcmk_host_list").or(told("hostlist"));
-    let plug = match (mapped, listed) {
-        (Some(found), _) => found?.1,
-        (None, Some(list)) => list.split(is_end).find(|name| *name == node)?,
-        (None, None) => node,
-    };
-    let own =
-        primitive.parameters.iter().filter(|(name, _)| !name.starts_with("pcmk_") && *name != "hostlist");
-    let mut options: BTreeMap<String, String> =
-        own.map(|(name, value)| (name.clone(), value.clone())).collect();
-    let argument = told("pcmk_host_argument").unwrap_or("port");
-    options.entry(argument.to_owned()).or_insert(plug.to_owned());
-    let action = told(&format!("pcmk_{action}_action")).unwrap_or(action);
-    options.entry("action".to_owned()).or_insert(action.to_owned());
-    Some(FenceDevice { agent: primitive.agent.clone(), options })
+impl Devices {
+    /// Those that may be used: none with `stonith-enabled=false`.
+    pub fn of(configuration: &Configuration) -> Self {
+        Self { fencing: configuration.fencing.clone(), action: configuration.fence_action }
+    }
+
+    /// Whether a device, or a complete level, is configured for a node.
+    pub fn can_turn_off(&self, node: &str) -> bool {
+        !self.fencing.methods(node).is_empty()
+    }
+
+    /// Whether configured delays decide a fencing race.
+    pub fn has_delays(&self) -> bool {
+        let has_delay = |device: &FenceDevice| {
+            device.delays.values().chain([&device.delay_max]).any(|delay| !delay.is_zero())
+        };
+        self.fencing.devices.iter().any(has_delay)
+    }
+
+    /// Tries the devices or levels in their order, until one has worked.
+    ///
+    /// # Errors
+    /// Why the last one has not.
+    pub fn turn_off(&self, node: &str) -> Result<(), String> {
+        let mut outcome: Result<(), String> = Err("no fence device is configured for it".to_owned());
+        for method in self.fencing.methods(node) {
+            outcome = outcome.or_else(|_| self.apply(&method, node));
+        }
+        outcome
+    }
+
+    fn apply(&self, method: &[&FenceDevice], node: &str) -> Result<(), String> {
+        // Rebooting redundant power feeds in turn would never cut the power.
+        let is_split: bool = self.action == "reboot" && method.len() > 1;
+        for device in method {
+            std::thread::sleep(delay(device, node));
+            run(device, if is_split { "off" } else { self.action }, node)?;
+        }
+        for device in method.iter().filter(|_| is_split) {
+            // The node has been off, so it is fenced whatever comes of this.
+            if let Err(why) = run(device, "on", node) {
+                tracing::info!(node, device = device.id, why, "fenced, and stays off");
+            }
+        }
+        Ok(())
+    }
+}
+
+fn delay(device: &FenceDevice, node: &str) -> Duration {
+    let base =
+        device.delays.get(&node.to_ascii_lowercase()).or(device.delays.get("")).copied().unwrap_or_default();
+    if device.delay_max.is_zero() {
+        return base;
+    }
+    let share: f64 = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
+    base.min(device.delay_max) + device.delay_max.saturating_sub(base).mul_f64(share)
+}
+
+fn run(device: &FenceDevice, action: &str, node: &str) -> Result<(), String> {
+    let action = &device.actions[action];
+    let mut options: BTreeMap<String, String> = device.parameters.clone();
+    options.insert("action".to_owned(), action.name.clone());
+    let port: &str = device.ports.get(&node.to_ascii_lowercase()).map_or(node, String::as_str);
+    options.extend(device.port_parameter.clone().map(|name| (name, port.to_owned())));
+    agent::run_within(
+        &cluster_conf::FenceDevice { agent: device.agent.clone(), options },
+        node,
+        action.timeout,
+    )
 }
 
 #[cfg(test)]
-mod tests {
-    use cluster_cib::{Element, crm, empty, meaning};
-    use conf::Sources;
-
-    use super::*;
-
-    fn cib(text: &str) -> Element {
-        let mut sources = Sources::new();
-        let file = sources.add(std::path::Path::new("test"), text.to_owned()).unwrap();
-        let mut cib = empty();
-        crm::update(&mut cib, crm::read(&sources, file).unwrap()).unwrap();
-        cib
-    }
-
-    #[test]
-    fn an_agent_is_told_which_plug_a_node_has() {
-        let cib = cib("property stonith-action=off
-                       primitive x stonith:fence_apc params ip=1.2.3.4 pcmk_host_map=\"a:1;b:2\"
-                       primitive y stonith:fence_virsh params pcmk_host_list=\"b c\"
-                       primitive z stonith:null params hostlist=\"a b\"");
-        let devices = devices(&meaning(&cib).configuration, ["a", "b", "d"].into_iter());
-        let told = |node: &str| -> Vec<String> {
-            let said = |device: &FenceDevice| {
-                let options = device.options.iter().map(|(name, value)| format!(" {name}={value}"));
-                device.agent.clone() + &options.collect::<String>()
-            };
-            devices[node].iter().map(said).collect()
-        };
-        assert_eq!(told("a"), ["fence_apc action=off ip=1.2.3.4 port=1"]);
-        assert_eq!(told("b"), ["fence_apc action=off ip=1.2.3.4 port=2", "fence_virsh action=off port=b"]);
-        assert_eq!(told("d"), Vec::<String>::new());
-    }
-}
+mod tests;

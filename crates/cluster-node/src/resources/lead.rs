@@ -15,7 +15,7 @@ use cluster_resources::admin::{Adjustment, Reply, Request, Status};
 use cluster_resources::{Command, Condition, Instance, Report, Role, decide};
 use jiff::Zoned;
 
-use super::fencing;
+use super::fencing::Devices;
 use super::message::{Absent, Order, View, Word, named};
 use crate::link::{self, Half};
 use crate::node::{Fate, Fates, NO_WAY, Node, Standing};
@@ -378,13 +378,9 @@ impl Lead<'_> {
             return Err("somebody else has changed the configuration meanwhile: look at it again".to_owned());
         }
         let mut cib = Element::parse(text).map_err(|why| why.to_string())?;
-        let told = meaning(&cib);
-        if !told.errors.is_empty() {
-            return Err(told.errors.join("\n"));
-        }
-        let devices = fencing::devices(&told.configuration, self.leader.node.names().map(|(_, name)| name));
-        let can_fence = self.leader.node.can_fence() || devices.values().all(|devices| !devices.is_empty());
-        if told.needs_fencing && !can_fence && !told.accepts_data_loss {
+        cluster_cib::repair(&mut cib);
+        cluster_cib::judge(current, &cib)?;
+        if self.risks_data(&cib) && !self.risks_data(current) {
             return Err("with this several nodes write to the same data, and there is no way to turn a node off that is lost: \
                         data can be lost, too.\nConfigure a fence device for every node, or say once \
                         `crm --i-accept-data-loss configure …`"
@@ -400,6 +396,15 @@ impl Lead<'_> {
         let text = cib.to_string();
         self.cib = Some(cib);
         Ok(text)
+    }
+
+    /// Several nodes write to the same data, one of them cannot be fenced, and that has not been accepted.
+    fn risks_data(&self, cib: &Element) -> bool {
+        let told: Told = meaning(cib);
+        let devices: Devices = Devices::of(&told.configuration);
+        let node: &Node = &self.leader.node;
+        let can_fence = node.names().all(|(_, name)| node.has_methods(name) || devices.can_turn_off(name));
+        told.needs_fencing && !can_fence && !told.accepts_data_loss
     }
 
     fn status(&self) -> Status {
@@ -490,7 +495,7 @@ impl Lead<'_> {
 
     /// As Pacemaker does, nodes are entered when they are first here.
     fn with_nodes(&self, mut cib: Element) -> Element {
-        let mut is_new = false;
+        let mut is_new: bool = !cluster_cib::repair(&mut cib).is_empty();
         for (id, name) in self.leader.node.names().filter(|(_, name)| self.followers.contains_key(*name)) {
             let nodes = cib.child_mut("configuration").child_mut("nodes");
             if !nodes.all("node").any(|node| node.get("uname") == Some(name)) {
@@ -525,7 +530,8 @@ impl Lead<'_> {
 
     fn order(&mut self, text: &str, mut told: Told, members: &BTreeMap<String, Report>) {
         if self.warned != text {
-            told.warnings.iter().chain(&told.errors).for_each(|said| tracing::warn!("{said}"));
+            let findings = told.findings.iter().map(ToString::to_string);
+            told.warnings.iter().cloned().chain(findings).for_each(|said| tracing::warn!("{said}"));
             self.warned = text.to_owned();
         }
         let leaving =

@@ -21,7 +21,7 @@ use cluster_resources::{
 };
 
 use super::agent::{self, Notice};
-use super::fencing;
+use super::fencing::Devices;
 use super::message::{Absent, Order, View, Word, named};
 use super::store::{CIB, Store};
 use crate::link::{self, Half};
@@ -110,8 +110,8 @@ impl Member {
         agent::offer_tools().map_err(|why| format!("what agents need: {why}"))?;
         let store = Store::new(Path::new(CIB));
         let cib = store.read()?;
-        let configuration = meaning(&cib).configuration;
-        node.learn_devices(fencing::devices(&configuration, node.names().map(|(_, name)| name)));
+        let configuration = meaning(&cib).configuration.on_node(node.own_name());
+        node.learn_devices(Devices::of(&configuration));
         node.learn_properties(&configuration);
         let directory = orphans::directory();
         let orphans = Orphans::find(&directory).map_err(|why| format!("{}: {why}", directory.display()))?;
@@ -310,9 +310,8 @@ impl Member {
     fn keep(&self, state: &mut State, cib: String) -> Result<(), String> {
         let element = Element::parse(&cib).map_err(|why| why.to_string())?;
         self.store.write(&cib).map_err(|why| why.to_string())?;
-        state.configuration = meaning(&element).configuration;
-        let nodes = self.node.names().map(|(_, name)| name);
-        self.node.learn_devices(fencing::devices(&state.configuration, nodes));
+        state.configuration = meaning(&element).configuration.on_node(self.node.own_name());
+        self.node.learn_devices(Devices::of(&state.configuration));
         self.node.learn_properties(&state.configuration);
         state.is_stale = false;
         state.cib.clone_from(&cib);

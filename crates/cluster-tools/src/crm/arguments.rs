@@ -80,7 +80,7 @@ pub enum Configure {
     },
     /// Check the configuration
     Verify,
-    /// Delete resources or constraints
+    /// Delete resources, constraints or other objects
     Delete {
         /// The objects to delete
         #[arg(required = true)]

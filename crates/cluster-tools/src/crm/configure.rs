@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use cluster_cib::{ACCEPTS_DATA_LOSS, Element, crm, empty, meaning};
+use cluster_cib::{ACCEPTS_DATA_LOSS, Element, crm, meaning};
 use conf::Sources;
 
 use super::arguments::{Configure, Method};
@@ -16,16 +16,13 @@ use crate::manager::{self, change};
 pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result<(), String> {
     // It is remembered, and every status shows it.
     let accepted =
-        if accepts_data_loss { format!("\nproperty {ACCEPTS_DATA_LOSS}=true\n") } else { String::new() };
+        if accepts_data_loss { format!("\n\nproperty {ACCEPTS_DATA_LOSS}=true\n") } else { String::new() };
     let current = || manager::cib(&manager::status()?);
     match command {
         None => {
-            let mut text = String::new();
-            std::io::stdin().read_to_string(&mut text).map_err(|why| why.to_string())?;
-            // People end it as they would at a prompt.
-            let ends = |line: &&str| !["commit", "exit", "quit", "bye", "end"].contains(&line.trim());
-            let text: String = text.lines().filter(ends).map(|line| format!("{line}\n")).collect();
-            update("standard input", text + &accepted)
+            let mut bytes: Vec<u8> = Vec::new();
+            std::io::stdin().read_to_end(&mut bytes).map_err(|why| why.to_string())?;
+            update("standard input", conf::decode(&bytes) + &accepted)
         }
         Some(Configure::Show { ids }) if *ids == ["xml"] => {
             print!("{}", current()?);
@@ -51,19 +48,22 @@ pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result
                 .map_err(|why| format!("{file}: {why}"))
         }
         Some(Configure::Load { method, file }) => {
-            let text = std::fs::read_to_string(file).map_err(|why| format!("{file}: {why}"))?;
-            let text = text + &accepted;
+            let text =
+                conf::decode(&std::fs::read(file).map_err(|why| format!("{file}: {why}"))?) + &accepted;
             if *method == Method::Update { update(file, text) } else { replace(file, text) }
         }
         Some(Configure::Edit) => edit(&crm::show(&current()?, &[]), &accepted),
         Some(Configure::Verify) => {
             let told = meaning(&current()?);
             told.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
-            if told.errors.is_empty() { Ok(()) } else { Err(told.errors.join("\n")) }
+            let findings: Vec<String> = manager::findings(&told).collect();
+            if findings.is_empty() { Ok(()) } else { Err(findings.join("\n")) }
         }
         Some(Configure::Delete { ids }) => change(|cib| crm::delete(cib, &borrowed(ids))),
         Some(Configure::Statement(statement)) => {
-            let text: String = statement.iter().map(|word| crm::quoted(word) + " ").collect();
+            let is_xml: bool = statement.first().is_some_and(|keyword| keyword == "xml");
+            let word = |word: &String| if is_xml { word.replace('\n', " ") } else { crm::quoted(word) };
+            let text: String = statement.iter().map(|own| word(own) + " ").collect();
             update("this command", text + &accepted)
         }
     }
@@ -87,17 +87,7 @@ fn update(name: &str, text: String) -> Result<(), String> {
 /// Everything that has words is as they say; what has none stays.
 fn replace(name: &str, text: String) -> Result<(), String> {
     let statements = read(name, text)?;
-    change(|cib| {
-        let mut new = empty();
-        crm::update(&mut new, statements)?;
-        let configuration = cib.child_mut("configuration");
-        let sections = new.child_mut("configuration").children.drain(..);
-        for section in sections {
-            let name = section.name.clone();
-            *configuration.child_mut(&name) = section;
-        }
-        Ok(())
-    })
+    change(|cib| crm::replace(cib, statements))
 }
 
 fn edit(before: &str, accepted: &str) -> Result<(), String> {
@@ -113,7 +103,7 @@ fn edit(before: &str, accepted: &str) -> Result<(), String> {
     if !edited.success() {
         return Err(format!("{editor}: {edited}; nothing has changed"));
     }
-    let after = std::fs::read_to_string(file.path()).map_err(|why| why.to_string())?;
+    let after = conf::decode(&std::fs::read(file.path()).map_err(|why| why.to_string())?);
     if after == before {
         return Ok(());
     }

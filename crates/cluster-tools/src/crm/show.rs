@@ -39,6 +39,10 @@ pub fn show(status: &Status, cib: &Element, is_full: bool) -> String {
         text += if is_full { "  * No resources\n" } else { "  * No active resources\n" };
     }
     failures(&mut text, status);
+    if !told.findings.is_empty() {
+        text += "\nUnsupported Settings:\n";
+        text.extend(crate::manager::findings(&told).map(|finding| format!("  * {finding}\n")));
+    }
     text
 }
 
@@ -71,8 +75,9 @@ fn summary(status: &Status, cib: &Element) -> String {
     };
     let instances = |unit: &Unit| unit.members.len() * copies(unit);
     let all: usize = configuration.units.iter().map(instances).sum();
-    let disabled: usize =
-        configuration.units.iter().filter(|unit| unit.target == Role::Stopped).map(instances).sum();
+    let is_disabled = |member: &&usize| configuration.primitives[**member].target == Role::Stopped;
+    let disabled = |unit: &Unit| unit.members.iter().filter(is_disabled).count() * copies(unit);
+    let disabled: usize = configuration.units.iter().map(disabled).sum();
     let reported = status.reports.values().flat_map(|report| report.values());
     let blocked = reported.filter(|instance| instance.condition == Condition::Stuck).count();
     let held = match (disabled, blocked) {
@@ -107,6 +112,8 @@ impl Screen<'_> {
         for node in &status.nodes {
             let is_standby = configuration.standby.contains(node);
             let state = match (status.reports.contains_key(node), is_standby) {
+                (false, _) if status.unclean.contains_key(node) => "UNCLEAN (offline)",
+                (true, _) if configuration.maintenance.contains(node) => "maintenance",
                 (true, true) if is_up(node) => "standby (with active resources)",
                 (true, true) => "standby",
                 (false, true) => "OFFLINE (standby)",
@@ -132,7 +139,7 @@ impl Screen<'_> {
         let is_disabled = unit.target == Role::Stopped;
         let held = [(is_disabled, "disabled"), (!is_managed, "unmanaged")];
         match element.name.as_str() {
-            "primitive" => self.primitive(text, element, &held, "  ", None),
+            "primitive" => self.primitive(text, element, "  ", None),
             "group" => self.group(text, element, element.id(), &held, "  ", None),
             _ => {
                 let Some(set) = CloneSet::of(element) else { return };
@@ -157,12 +164,14 @@ impl Screen<'_> {
             let is_odd = members()
                 .any(|i| matches!(i.condition, Condition::Failed | Condition::Stuck) || i.running.is_some());
             let is_up = members().any(|instance| instance.role > Role::Stopped);
-            if is_odd || is_up && held[1].0 {
+            let is_unclean =
+                self.status.unclean.get(node).is_some_and(|report| report.contains_key(set.last));
+            if is_odd || is_unclean || is_up && held[1].0 {
                 if set.inner.name == "group" {
                     let name = format!("{}:{number}", set.inner.id());
                     self.group(text, set.inner, &name, held, "    ", Some(node));
                 } else {
-                    self.primitive(text, set.inner, held, "    ", Some(node));
+                    self.primitive(text, set.inner, "    ", Some(node));
                 }
                 number += 1;
             } else {
@@ -196,21 +205,14 @@ impl Screen<'_> {
         let _ = writeln!(text, "{indent}* Resource Group: {name}{}:", flags(held));
         let empty = text.len();
         let inner = format!("{indent}  ");
-        group.all("primitive").for_each(|member| self.primitive(text, member, held, &inner, node));
+        group.all("primitive").for_each(|member| self.primitive(text, member, &inner, node));
         if text.len() == empty {
             text.truncate(before);
         }
     }
 
     /// One, on one node or wherever it is.
-    fn primitive(
-        &self,
-        text: &mut String,
-        element: &Element,
-        held: &[(bool, &str)],
-        indent: &str,
-        node: Option<&String>,
-    ) {
+    fn primitive(&self, text: &mut String, element: &Element, indent: &str, node: Option<&String>) {
         let id = element.id();
         let parts = ["class", "provider", "type"].into_iter().filter_map(|part| element.get(part));
         let agent = parts.collect::<Vec<_>>().join(":");
@@ -219,7 +221,9 @@ impl Screen<'_> {
                 || i.running.is_some_and(|what| what != Operation::Monitor)
                 || i.condition == Condition::Stuck
         };
+        let unclean = self.status.unclean.iter().filter_map(|(on, report)| Some((on, report.get(id)?)));
         let there: Vec<_> = instances(self.status, id)
+            .chain(unclean)
             .filter(|(on, instance)| node.is_none_or(|node| node == *on) && is_there(instance))
             .collect();
         let is_blocked = there.iter().any(|(_, instance)| instance.condition == Condition::Stuck);
@@ -236,7 +240,16 @@ impl Screen<'_> {
                 format!("{} [{nodes} ]", word(first, is_promotable))
             }
         };
-        let flags = flags(&[held[0], (is_blocked, "blocked"), held[1]]);
+        let primitive = self.configuration.primitive(id);
+        let is_unmanaged = self.configuration.is_in_maintenance
+            || primitive.is_some_and(|primitive| !primitive.is_managed)
+            || there.iter().any(|(on, _)| self.configuration.maintenance.contains(*on));
+        let flags = flags(&[
+            (primitive.is_some_and(|primitive| primitive.target == Role::Stopped), "disabled"),
+            (is_blocked, "blocked"),
+            (is_unmanaged, "unmanaged"),
+            (there.iter().any(|(on, _)| self.status.unclean.contains_key(*on)), "UNCLEAN"),
+        ]);
         let _ = writeln!(text, "{indent}* {id}\t({agent}):\t {state}{flags}");
     }
 }
@@ -254,8 +267,8 @@ impl<'a> CloneSet<'a> {
         let inner =
             element.children.iter().find(|child| ["primitive", "group"].contains(&child.name.as_str()))?;
         let last = inner.descendants().into_iter().rfind(|inner| inner.name == "primitive")?.id();
-        let is_promotable =
-            element.name == "master" || element.pair("meta_attributes", "promotable") == Some("true");
+        let is_promotable = element.name == "master"
+            || element.pair("meta_attributes", "promotable").is_some_and(cluster_cib::is_yes);
         Some(Self { inner, is_promotable, last })
     }
 

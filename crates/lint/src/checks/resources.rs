@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use cluster_cib::Fault;
+
 use crate::model::System;
 use crate::model::cib::{Cib, Primitive};
 use crate::model::mounts::{Mount, Owner};
@@ -11,6 +13,7 @@ use crate::{Code, Report};
 
 pub fn check(system: &System, report: &mut Report) {
     let Some(cib) = &system.cib else { return };
+    unsupported(cib, system, report);
     node_names(cib, system, report);
     advisory_orders(cib, report);
     for primitive in cib.of_agent("drbd") {
@@ -25,6 +28,20 @@ pub fn check(system: &System, report: &mut Report) {
     for mount in &system.mounts {
         constraints(mount, cib, system, report);
         lock_manager(mount, cib, system, report);
+    }
+}
+
+fn unsupported(cib: &Cib, system: &System, report: &mut Report) {
+    for (at, finding) in &cib.findings {
+        // The resource may be in the part that was not read, and `resource_names` covers orders and colocations.
+        let is_covered = || {
+            cib.is_partial
+                || system.is_excerpt
+                || cib.constraints.iter().any(|c| finding.setting().ends_with(&format!(" {}", c.id)))
+        };
+        if finding.fault() != Fault::UnknownResource || !is_covered() {
+            report.add(Code::Unsupported, at, finding.to_string());
+        }
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_cib::{Element, crm};
+use cluster_cib::{Element, Fault, Finding, Told, crm, meaning};
+use cluster_resources::Configuration;
 
 use super::{Value, is_within_limit};
 use crate::input::{Document, Location, Root};
@@ -34,6 +35,10 @@ pub struct Cib {
     properties: Pairs,
     /// A statement was not understood, so nothing follows from the absence of something.
     pub is_partial: bool,
+    /// What the cluster daemon would make of it; none if a statement could not be applied.
+    pub configuration: Option<Configuration>,
+    /// What the cluster daemon would report.
+    pub findings: Vec<(Location, Finding)>,
 }
 
 pub struct Primitive {
@@ -109,6 +114,19 @@ impl Cib {
         reached.contains(to)
     }
 
+    fn interpret(&mut self, xml: &Element, document: &Document) {
+        let Told { configuration, findings, .. } = meaning(xml);
+        self.configuration = (!self.is_partial).then_some(configuration);
+        self.findings =
+            findings.into_iter().map(|finding| (document.at(finding.offset()), finding)).collect();
+    }
+
+    fn is_within_limit(&self, document: &Document, report: &mut Report) -> bool {
+        let counts = [self.primitives.len(), self.nodes.len(), self.containers.len(), self.constraints.len()];
+        let most: usize = counts.into_iter().max().unwrap_or_default();
+        is_within_limit(most, "nodes, resources or constraints", &document.at(0), report)
+    }
+
     fn add(&mut self, element: &Element, document: &Document) {
         let (id, at) = (element.id().to_owned(), document.at(element.offset));
         let attribute = |name| element.get(name).unwrap_or_default().to_owned();
@@ -167,9 +185,7 @@ fn pairs(set: &Element, document: &Document) -> impl Iterator<Item = (String, Va
 pub fn read(root: &Root, report: &mut Report) -> Option<Cib> {
     let document = PATHS.iter().find_map(|path| root.document(path))?;
     let is_xml = document.text.trim_start().starts_with('<');
-    let cib = if is_xml { read_xml(&document, report) } else { read_text(&document, report) }?;
-    let most = cib.primitives.len().max(cib.nodes.len()).max(cib.containers.len()).max(cib.constraints.len());
-    is_within_limit(most, "nodes, resources or constraints", &document.at(0), report).then_some(cib)
+    if is_xml { read_xml(&document, report) } else { read_text(&document, report) }
 }
 
 fn read_xml(document: &Document, report: &mut Report) -> Option<Cib> {
@@ -177,6 +193,18 @@ fn read_xml(document: &Document, report: &mut Report) -> Option<Cib> {
     for element in xml.child("configuration").unwrap_or(&xml).descendants() {
         cib.add(element, document);
     }
+    if !cib.is_within_limit(document, report) {
+        return None;
+    }
+    // `cibadmin --query --scope` prints a part of the document.
+    let around = |tag: &str, inner: Element| Element { children: vec![inner], ..Element::new(tag) };
+    let whole: Element = match xml.name.as_str() {
+        "cib" => xml,
+        "configuration" => around("cib", xml),
+        _ if xml.is_resource() => around("cib", around("configuration", around("resources", xml))),
+        _ => around("cib", around("configuration", xml)),
+    };
+    cib.interpret(&whole, document);
     Some(cib)
 }
 
@@ -190,7 +218,7 @@ fn read_text(document: &Document, report: &mut Report) -> Option<Cib> {
         let at = document.at(error.span().unwrap_or_default().start);
         report.add(Code::Syntax, &at, "a quote is not closed, so the file was not checked").mend("close it");
     });
-    let mut cib = Cib::default();
+    let (mut cib, mut elements): (Cib, Vec<Element>) = (Cib::default(), Vec::new());
     for statement in statements.ok()? {
         let at = document.at(statement.offset);
         let Some(keyword) = statement.keyword else {
@@ -208,6 +236,15 @@ fn read_text(document: &Document, report: &mut Report) -> Option<Cib> {
             Some(element) => cib.add(element, &document),
             None => cib.is_partial |= !IRRELEVANT.split(' ').any(|known| known == keyword),
         }
+        elements.extend(statement.element);
     }
+    if !cib.is_within_limit(&document, report) {
+        return None;
+    }
+    let mut xml: Element = cluster_cib::empty();
+    let is_whole: bool = crm::update(&mut xml, elements).is_ok();
+    cib.interpret(&xml, &document);
+    cib.configuration.take_if(|_| !is_whole);
+    cib.findings.retain(|(_, finding)| is_whole || finding.fault() != Fault::UnknownResource);
     Some(cib)
 }

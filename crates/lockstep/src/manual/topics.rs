@@ -2,7 +2,7 @@
 
 use super::commands::{self, sentence};
 use super::page::{Block, Page};
-use super::{corosync, drbd, volumes};
+use super::{cib, corosync, drbd, volumes};
 use crate::personality::{GROUPS, Group};
 
 /// One such page.
@@ -28,6 +28,12 @@ pub const TOPICS: &[Topic] = &[
         about: "Keys of corosync.conf",
         group: Some(Group::Cluster),
         write: corosync::write,
+    },
+    Topic {
+        file: "lockstep-cib.5",
+        about: "Elements and options of the CIB and of crm text",
+        group: Some(Group::Cluster),
+        write: cib::write,
     },
     Topic {
         file: "lockstep-volume-options.7",

@@ -29,9 +29,12 @@ pub fn show(status: &Status, cib: &Element) -> String {
     for node in status.nodes.iter().filter(|node| is_here(node) && is_standby(node)) {
         let _ = writeln!(text, "Node {node}: standby");
     }
+    for node in status.unclean.keys() {
+        let _ = writeln!(text, "Node {node}: UNCLEAN (offline)");
+    }
     let groups = [
         ("Online", list(&|node| is_here(node) && !is_standby(node))),
-        ("OFFLINE", list(&|node| !is_here(node))),
+        ("OFFLINE", list(&|node| !is_here(node) && !status.unclean.contains_key(*node))),
     ];
     for (word, nodes) in groups.iter().filter(|(_, nodes)| !nodes.is_empty()) {
         let _ = writeln!(text, "{word}: [{nodes} ]");
