@@ -369,7 +369,7 @@ fn ours_leaves(table: &mut Table) -> anyhow::Result<()> {
     take_turns(&mut kernel, &mut ours)?;
     ours.program = None;
     let until = Instant::now() + PATIENCE;
-    while ours.locks.is_used() {
+    while !ours.locks.used_lockspaces().is_empty() {
         ensure!(Instant::now() < until, "a program's locks outlive it");
         std::thread::sleep(Duration::from_millis(10));
     }
