@@ -22,6 +22,9 @@ const ANONYMOUS: &[&str] = &[
     "op",
     "rule",
     "expression",
+    "date_expression",
+    "rsc_expression",
+    "op_expression",
     "resource_set",
     "fencing-level",
 ];
@@ -57,6 +60,7 @@ pub fn repair(cib: &mut Element) -> Vec<String> {
         }
     }
     respell(configuration, &mut changes);
+    name_clones(configuration, &mut changes);
     rename(configuration, &mut changes);
     let needed = configuration.descendants().into_iter().filter_map(schema_needed).max();
     if let Some((major, minor)) = needed.filter(|needed| schema(cib).is_some_and(|own| own < *needed)) {
@@ -166,6 +170,35 @@ fn operation(op: &mut Element) {
     op.attributes = known;
     for (name, value) in parameters {
         op.set_pair("instance_attributes", &name, Some(&value));
+    }
+}
+
+/// A constraint on something in a clone means the clone, and `crm_verify` accepts only the clone's name.
+fn name_clones(configuration: &mut Element, changes: &mut Vec<String>) {
+    let mut clones: BTreeMap<String, String> = BTreeMap::new();
+    let resources = configuration.all("resources").flat_map(|resources| &resources.children);
+    for clone in resources.filter(|resource| ["clone", "master"].contains(&resource.name.as_str())) {
+        let inner =
+            clone.descendants().into_iter().filter(|inner| inner.is_resource() && inner.id() != clone.id());
+        clones.extend(inner.map(|inner| (inner.id().to_owned(), clone.id().to_owned())));
+    }
+    for constraint in &mut configuration.child_mut("constraints").children {
+        let id: String = constraint.id().to_owned();
+        let direct = constraint
+            .attributes
+            .iter_mut()
+            .filter(|(name, _)| ["rsc", "with-rsc", "first", "then"].contains(&name.as_str()));
+        let members = constraint
+            .children
+            .iter_mut()
+            .flat_map(|set| &mut set.children)
+            .filter(|member| member.name == "resource_ref");
+        for (_, named) in direct.chain(members.flat_map(|member| &mut member.attributes)) {
+            if let Some(clone) = clones.get(named) {
+                changes.push(format!("the constraint {id} now names the clone {clone} in place of {named}"));
+                named.clone_from(clone);
+            }
+        }
     }
 }
 

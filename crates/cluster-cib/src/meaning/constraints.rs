@@ -262,11 +262,12 @@ impl<'a> Constraints<'a, '_> {
                 || first.role == then.role
                     && first.member.zip(then.member).is_some_and(|(first, then)| first < then);
             if !is_implied {
+                let risk: Risk = if first == then { Risk::Degraded } else { Risk::Unsafe };
                 self.reader.unsupported(
                     element,
                     &element.name,
-                    Risk::Unsafe,
-                    "it contradicts the order within a group or clone",
+                    risk,
+                    "it changes the order within a group or clone",
                 );
             }
             return false;

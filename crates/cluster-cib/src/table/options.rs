@@ -19,7 +19,7 @@ pub(super) const ROWS: &[Row] = &[
     row(Property, "dc-version cluster-infrastructure cluster-name have-watchdog last-lrm-refresh",
         NoEffect("Pacemaker records this for information")),
     row(Property, "cluster-delay batch-limit migration-limit load-threshold node-action-limit cluster-recheck-interval \
-        transition-delay crmd-transition-delay concurrent-fencing pe-error-series-max pe-warn-series-max pe-input-series-max",
+        transition-delay crmd-transition-delay transition-idle-timeout concurrent-fencing pe-error-series-max pe-warn-series-max pe-input-series-max",
         NoEffect("it tunes Pacemaker's transitions, and Lockstep decides anew after every change")),
     row(Property, "dc-deadtime election-timeout shutdown-escalation join-integration-timeout join-finalization-timeout \
         crmd-integration-timeout crmd-finalization-timeout cluster-ipc-limit node-pending-timeout",
@@ -48,7 +48,7 @@ pub(super) const ROWS: &[Row] = &[
     row(Property, "default-resource-stickiness default-resource-failure-stickiness default-migration-threshold default-action-timeout",
         Unsupported(Degraded, "Pacemaker 2 removed it; use rsc_defaults or op_defaults")),
     row(Property, "expected-quorum-votes", NoEffect("Pacemaker 1 recorded this for information")),
-    row(Property, "notification-agent notification-recipient transition_idle_timeout",
+    row(Property, "notification-agent notification-recipient",
         Unsupported(Degraded, "Pacemaker 2 removed it")),
     row(Value("stonith-action fencing-action"), "reboot off poweroff", Implemented),
     row(Value("no-quorum-policy"), "stop", Implemented),

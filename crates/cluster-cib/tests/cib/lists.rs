@@ -68,6 +68,8 @@ impl<'a> Walk<'a> {
                 assert!(!inner.is_empty(), "{file}: {name} is not defined");
             }
             // An include overrides only the names that a pair may have, and the kinds of its rule.
+            // One that stands beside a start only brings in definitions.
+            "include" if node.parent().unwrap().children().any(|other| other.has_tag_name("start")) => return,
             "externalRef" | "include" => {
                 let file = node.attribute("href").unwrap();
                 return self.pattern(file, self.files[file].root_element(), element, attribute);
