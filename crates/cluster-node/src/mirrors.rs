@@ -28,7 +28,8 @@ pub fn permit(node: &Node, ends: &AtomicBool) {
         is_limited = until_ns.is_some();
         std::thread::sleep(node.beat_interval());
     }
-    if is_limited {
+    // After a silent end the others count on the permit to run out.
+    if is_limited && !node.is_silent() {
         (0..LAST_ATTEMPTS).any(|_| tell(&mut daemon, None));
     }
 }
