@@ -24,7 +24,7 @@ pub enum Reader {
 
 /// The kinds of translators that the volume's clients and bricks run.
 pub fn translators(volume: &Volume) -> HashSet<String> {
-    let place = BrickPlace { directory: "", shared_bricks: 1, listens_at: None };
+    let place = BrickPlace { directory: "", shared_bricks: 1, listens_at: None, has_simple_quota: false };
     let served = volume.bricks.first().map(|first| brick::graph(volume, first, &place));
     let graphs = served.into_iter().chain([client::graph(volume, Reader::Anybody)]);
     graphs.flat_map(|graph| graph.nodes).map(|node| node.kind).collect()
@@ -41,6 +41,15 @@ fn set(node: &mut Node, key: &str, value: impl Into<String>) {
     match node.options.iter_mut().find(|(own, _)| own == key) {
         Some((_, own)) => *own = value.into(),
         None => node.options.insert(0, (key.to_owned(), value.into())),
+    }
+}
+
+/// Gives one end of a connection the `ssl.*` options, which GlusterFS's own bricks and clients act on.
+fn set_tls(node: &mut Node, volume: &Volume) {
+    for option in TABLE.iter().filter(|option| option.key.starts_with("ssl.")) {
+        if let Some(value) = options::value(&volume.options, option.key) {
+            set(node, &format!("transport.socket.{}", option.name.trim_start_matches('!')), value);
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 
 pub mod admin;
 pub mod client_options;
+pub mod findings;
 pub mod graph;
 pub mod options;
 pub mod pool;

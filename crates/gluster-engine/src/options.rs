@@ -10,6 +10,7 @@ use support::Support;
 
 pub use check::{boolean, seconds, size_bytes};
 pub use table::{SINCE_11, TABLE};
+pub(crate) use translators::fits;
 pub use translators::{translator_option, translator_support, unsupported_in};
 
 use crate::Refusal;
@@ -142,9 +143,9 @@ pub fn key(typed: &str) -> Result<&str, Refusal> {
     let found = if typed.starts_with(USER) {
         Some(typed)
     } else if typed.contains('.') {
-        TABLE.iter().find(|option| option.key == typed).map(|option| option.key)
+        all().find(|option| option.key == typed).map(|option| option.key)
     } else {
-        let mut same = TABLE.iter().map(|option| option.key).filter(|key| {
+        let mut same = all().map(|option| option.key).filter(|key| {
             let (_, name) = key.split_once('.').unwrap_or(("", key));
             name == typed
         });
@@ -185,7 +186,7 @@ pub fn listed(set: &[(String, String)], typed: &str) -> Result<Vec<(String, Stri
         if let Some((_, value)) = set.iter().find(|(own, _)| own == key) {
             return Ok(vec![(key.to_owned(), value.clone())]);
         }
-        let row = TABLE.iter().find(|option| option.key == key);
+        let row = all().find(|option| option.key == key);
         return Ok(vec![(key.to_owned(), row.and_then(default).unwrap_or_else(|| "(null)".into()))]);
     }
     let rows = TABLE.iter().filter_map(|option| {

@@ -30,6 +30,9 @@ pub struct Pool {
     /// Upstream's `glusterd` is to go on with what is in the store: nothing changes here any more.
     #[serde(default)]
     pub is_handed_back: bool,
+    /// `operating-version` of a pool that was adopted. Servers that join store the same, or GlusterFS would reject them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub op_version: Option<u32>,
 }
 
 /// A server.
@@ -94,6 +97,10 @@ pub struct Volume {
     /// Its latest rebalance, or its uncommitted `remove-brick`.
     #[serde(default)]
     pub task: Option<Task>,
+    /// The fields of an adopted `info` that Lockstep does not derive from its own state, such as `quota-version`.
+    /// Empty if they are those of a new volume.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub preserved: Vec<(String, String)>,
 }
 
 /// A folder of a server that holds a part of a volume.
@@ -131,8 +138,18 @@ impl Volume {
         self.has_arbiter && (index + 1).is_multiple_of(self.replicas as usize)
     }
 
+    /// The value of a preserved field.
+    pub fn field(&self, key: &str) -> Option<&str> {
+        self.preserved.iter().find(|(own, _)| own == key).map(|(_, value)| value.as_str())
+    }
+
     /// `Distributed-Replicate` and the like.
     pub fn kind(&self) -> &'static str {
+        if let Some(set) =
+            self.field("disperse_count").and_then(|count| count.parse().ok()).filter(|set| *set > 0)
+        {
+            return if self.bricks.len() > set { "Distributed-Disperse" } else { "Disperse" };
+        }
         match (self.is_replicated(), self.sets() > 1) {
             (false, _) => "Distribute",
             (true, false) => "Replicate",
@@ -145,6 +162,12 @@ impl Volume {
         let is_on =
             |key| self.options.iter().any(|(own, value)| own == key && options::boolean(value) == Some(true));
         set::PROFILE.into_iter().all(is_on)
+    }
+
+    /// Whether its bricks run only on servers that have server quorum.
+    pub fn wants_server_quorum(&self) -> bool {
+        options::value(&self.options, "cluster.server-quorum-type")
+            .is_some_and(|kind| kind.eq_ignore_ascii_case("server"))
     }
 
     /// Whether a self-heal daemon is to run for it.
@@ -166,6 +189,15 @@ impl Pool {
     /// The server that bears this name.
     pub fn peer_named(&self, name: &str) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.names.iter().any(|own| own.eq_ignore_ascii_case(name)))
+    }
+
+    /// How many servers must be up for server quorum (`cluster.server-quorum-ratio`).
+    pub fn server_quorum(&self) -> usize {
+        let ratio = self.options.iter().find(|(key, _)| key == "cluster.server-quorum-ratio");
+        match ratio.and_then(|(_, ratio)| ratio.trim_end_matches('%').parse::<f64>().ok()) {
+            Some(percent) => (self.peers.len() as f64 * percent / 100.0).ceil() as usize,
+            None => self.peers.len() / 2 + 1,
+        }
     }
 
     /// A volume.

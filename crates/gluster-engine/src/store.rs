@@ -1,5 +1,8 @@
 //! The pool in the files of upstream's `glusterd` (`glusterd-store.c`): what is written here, the original reads.
 
+mod companions;
+mod keys;
+
 use gluster_format::store::StoreFile;
 use uuid::Uuid;
 
@@ -7,6 +10,9 @@ use crate::Refusal;
 use crate::options;
 use crate::pool::{Brick, Peer, Pool, State, Volume};
 use crate::rebalance::{Mode, Task};
+
+pub use companions::{COMPANIONS, Companion};
+pub use keys::File;
 
 /// `GD_OP_VERSION_10_0`.
 pub const OP_VERSION: u32 = 100_000;
@@ -75,6 +81,46 @@ pub fn read_options(file: &StoreFile) -> (Vec<(String, String)>, u32) {
 
 /// `vols/VOLUME/info`.
 pub fn volume(volume: &Volume) -> StoreFile {
+    let mut file: StoreFile = standard_fields(volume);
+    if !volume.preserved.is_empty() {
+        restore_fields(&mut file, volume);
+    }
+    for (key, value) in &volume.options {
+        file.push(key, value);
+    }
+    for (number, brick) in volume.bricks.iter().enumerate() {
+        file.push(format!("brick-{number}"), format!("{}:{}", brick.host, path_in_name(&brick.path)));
+    }
+    file
+}
+
+/// Replaces the fields that Lockstep does not derive with those that the volume was adopted with.
+fn restore_fields(file: &mut StoreFile, volume: &Volume) {
+    file.0.retain(|(key, _)| key == "type" || File::Info.is_written(key) || volume.field(key).is_some());
+    for (key, kept) in &volume.preserved {
+        let Some((_, value)) = file.0.iter_mut().find(|(own, _)| own == key) else {
+            file.push(key, kept);
+            continue;
+        };
+        // An option that was set since may need a later version.
+        let has_risen: bool = key.ends_with("op-version") && value.parse::<u32>().ok() > kept.parse().ok();
+        if !has_risen {
+            kept.clone_into(value);
+        }
+    }
+}
+
+/// The fields of a file that [`restore_fields`] has to put back.
+fn preserved_fields(file: &StoreFile) -> Vec<(String, String)> {
+    let is_preserved = |(key, value): &&(String, String)| match key.as_str() {
+        "type" => !["0", "2"].contains(&value.as_str()),
+        key => File::Info.has_field(key) && !File::Info.is_written(key),
+    };
+    file.0.iter().filter(is_preserved).cloned().collect()
+}
+
+/// What precedes the options in the `info` of a volume that Lockstep created.
+fn standard_fields(volume: &Volume) -> StoreFile {
     let mut file = StoreFile::default();
     let sub_count = if volume.is_replicated() { volume.replicas } else { 0 };
     let (op_version, client_op_version) = options::versions(&volume.options);
@@ -100,11 +146,19 @@ pub fn volume(volume: &Volume) -> StoreFile {
     file.push("parent_volname", "N/A");
     file.push("restored_from_snap", Uuid::nil());
     file.push("snap-max-hard-limit", 256);
-    for (key, value) in &volume.options {
-        file.push(key, value);
-    }
-    for (number, brick) in volume.bricks.iter().enumerate() {
-        file.push(format!("brick-{number}"), format!("{}:{}", brick.host, path_in_name(&brick.path)));
+    file
+}
+
+/// A file that differs from server to server, with Lockstep's own keys taken from `new` and all others left as they are.
+pub fn merged(kind: File, old: &StoreFile, new: &StoreFile) -> StoreFile {
+    let mut file: StoreFile = old.clone();
+    // These come and go with a task.
+    file.0.retain(|(key, _)| kind != File::NodeState || !kind.is_written(key) || new.get(key).is_some());
+    for (key, value) in new.0.iter().filter(|(key, _)| old.0.is_empty() || kind.is_written(key)) {
+        match file.0.iter_mut().find(|(own, _)| own == key) {
+            Some((_, own)) => value.clone_into(own),
+            None => file.push(key, value),
+        }
     }
     file
 }
@@ -139,45 +193,16 @@ pub fn brick(volume: &Volume, brick: &Brick, facts: &BrickFacts) -> StoreFile {
     file
 }
 
-/// Keys of `info` that are no options of the volume.
-const FIELDS: [&str; 23] = [
-    "type",
-    "count",
-    "status",
-    "sub_count",
-    "stripe_count",
-    "replica_count",
-    "arbiter_count",
-    "thin_arbiter_count",
-    "disperse_count",
-    "redundancy_count",
-    "version",
-    "transport-type",
-    "volume-id",
-    "username",
-    "password",
-    "op-version",
-    "client-op-version",
-    "quota-version",
-    "tier-enabled",
-    "parent_volname",
-    "restored_from_snap",
-    "snap-max-hard-limit",
-    "caps",
-];
-
 /// The other way round: a volume from its `info` and the files of its bricks.
 ///
 /// # Errors
-/// If something is missing, or is of a kind that is not served here.
+/// If something is missing. [`Volume::findings`] tells whether it can be served.
 pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result<Volume, Refusal> {
     let missing = |key: &str| Refusal(format!("vols/{name}/info: `{key}=` is missing or is not of its kind"));
     let number =
         |key: &str| info.get(key).and_then(|value| value.parse::<u32>().ok()).ok_or_else(|| missing(key));
     let text = |key: &str| info.get(key).map(str::to_owned).ok_or_else(|| missing(key));
-    if !matches!(number("type")?, 0 | 2) {
-        return Refusal::new(format!("vols/{name}/info: dispersed volumes are not served"));
-    }
+    number("type")?;
     let find = |line: &str| {
         bricks.iter().find(|file| {
             let (host, path) = (file.get("hostname").unwrap_or(""), file.get("path").unwrap_or(""));
@@ -205,14 +230,13 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
             id: value("brick-id")?,
         });
     }
-    let is_option = |key: &str| !FIELDS.contains(&key) && !key.starts_with("brick-");
     let mut volume = Volume {
         name: name.to_owned(),
         id: Uuid::try_parse(&text("volume-id")?).map_err(|_| missing("volume-id"))?,
         replicas: number("replica_count")?.max(1),
         has_arbiter: info.get("arbiter_count").is_some_and(|count| count != "0"),
         bricks: found,
-        options: info.0.iter().filter(|(key, _)| is_option(key)).cloned().collect(),
+        options: info.0.iter().filter(|(key, _)| !File::Info.has_field(key)).cloned().collect(),
         user: text("username")?,
         password: text("password")?,
         state: match number("status")? {
@@ -222,7 +246,11 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
         },
         version: number("version")?,
         task: None,
+        preserved: preserved_fields(info),
     };
+    if volume.preserved == preserved_fields(&standard_fields(&volume)) {
+        volume.preserved.clear();
+    }
     if !leaving.is_empty() {
         // Upstream's removal can be committed or stopped, but is not continued: its mover may still run.
         volume.task = Some(Task { is_stopped: true, ..Task::new(&volume, volume.id, Mode::Force, leaving) });

@@ -75,7 +75,12 @@ fn volfiles_of_clients() {
 #[test]
 fn volfile_of_a_brick() {
     let (_, volume) = web_data();
-    let place = BrickPlace { directory: "/var/lib/glusterd", shared_bricks: 1, listens_at: None };
+    let place = BrickPlace {
+        directory: "/var/lib/glusterd",
+        shared_bricks: 1,
+        listens_at: None,
+        has_simple_quota: false,
+    };
     assert_eq!(
         graph::brick(&volume, &volume.bricks[0], &place),
         captured!("webData.gluster-00-servers.exports-glusterlv00.vol")

@@ -9,7 +9,7 @@ use crate::Malformed;
 pub struct StoreFile(pub Vec<(String, String)>);
 
 impl StoreFile {
-    /// Reads one.
+    /// Reads one. Blank lines and `#` comments are skipped, and lines may end in CRLF.
     ///
     /// # Errors
     /// If a line is no `key=value`.
@@ -23,7 +23,9 @@ impl StoreFile {
                 expected: "key=value",
             }),
         };
-        text.split('\n').filter(|line| !line.is_empty()).map(pair).collect::<Result<_, _>>().map(Self)
+        let lines = text.split('\n').map(|line| line.trim_end_matches('\r'));
+        let settings = lines.filter(|line| !line.trim().is_empty() && !line.trim_start().starts_with('#'));
+        settings.map(pair).collect::<Result<_, _>>().map(Self)
     }
 
     /// The value of a key.

@@ -184,5 +184,8 @@ fn words(text: &str) -> Result<Vec<Word>, Malformed> {
             }
         }
     }
-    Ok(words)
+    match words.iter().find(|word| word.text.contains(char::REPLACEMENT_CHARACTER)) {
+        Some(word) => Err(word.unexpected("UTF-8 outside comments")),
+        None => Ok(words),
+    }
 }

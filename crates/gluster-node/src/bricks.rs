@@ -3,6 +3,7 @@
 mod access;
 mod care;
 mod grace;
+mod groups;
 #[cfg(test)]
 mod hostile;
 mod orders;
@@ -125,7 +126,7 @@ impl Bricks {
         served.set_terms(Arc::clone(&terms));
         for connection in self.users(number) {
             let Some(choice) = connection.session().choice.get() else { continue };
-            if choice.has_leases && terms.squash.is_on() {
+            if choice.has_leases && terms.maps_callers() {
                 tracing::info!(
                     "client {} at {:?} has to go on without leases",
                     connection.id,
@@ -269,8 +270,8 @@ impl Bricks {
                 format!("subdirectory for mount \"{}\" is not found", directory.escape_ascii()),
             ));
         }
-        // What a squashed user may see and open only the brick can tell.
-        let has_leases = asked.contains(lease::AGREEMENT) && !served.terms().squash.is_on() && is_whole;
+        // What a mapped user may see and open only the brick can tell.
+        let has_leases = asked.contains(lease::AGREEMENT) && !served.terms().maps_callers() && is_whole;
         Ok(Choice { number, brick, is_trusted: asked.text("username").is_some(), has_leases, directory })
     }
 
@@ -292,8 +293,8 @@ impl Bricks {
         };
         let nobody = Caller::default();
         let caller = call.caller.as_ref().unwrap_or(&nobody);
-        let squashed = self.bricks[*number].served.terms().squash.apply(caller, *is_trusted);
-        let caller = squashed.as_ref().unwrap_or(caller);
+        let mapped: Option<Caller<'_>> = self.bricks[*number].served.terms().map(caller, *is_trusted);
+        let caller = mapped.as_ref().unwrap_or(caller);
         let asked = gluster_brick::Call { caller, client: &session.client };
         let begun = Instant::now();
         let answer = brick.serve(&asked, call.xid, &request, from.rest());

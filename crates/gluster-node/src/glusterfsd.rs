@@ -97,7 +97,7 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
     rustix::process::umask(rustix::fs::Mode::empty());
     let mut bricks = Vec::new();
     for path in &arguments.volfiles {
-        let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
+        let text: String = read_volfile(path)?;
         let (served, options, policy) =
             Served::of(&text, &hostname).with_context(|| path.display().to_string())?;
         let options = Options { server: arguments.server_id, ..options };
@@ -139,10 +139,14 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn read_volfile(path: &Path) -> anyhow::Result<String> {
+    std::fs::read(path).map(|bytes| conf::decode(&bytes)).with_context(|| path.display().to_string())
+}
+
 /// Goes on as the volfiles say now.
 fn reload(bricks: &Bricks, volfiles: &[PathBuf], hostname: &str) -> anyhow::Result<()> {
     volfiles.iter().enumerate().try_for_each(|(number, path)| {
-        let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
+        let text: String = read_volfile(path)?;
         bricks.reload(number, &text, hostname).with_context(|| path.display().to_string())
     })
 }

@@ -39,6 +39,7 @@ fn volume() -> Volume {
         user: String::new(),
         password: String::new(),
         task: None,
+        preserved: Vec::new(),
         state: State::Started,
         version: 3,
     }

@@ -1,6 +1,6 @@
 //! What serves a brick.
 
-use super::{Graph, set};
+use super::{Graph, set, set_tls};
 use crate::options;
 use crate::pool::{Brick, Volume};
 
@@ -13,6 +13,8 @@ pub struct BrickPlace<'a> {
     pub shared_bricks: usize,
     /// The address that `glusterd` was told to listen at, if it was.
     pub listens_at: Option<&'a str>,
+    /// The brick was GlusterFS 11's, whose running process must not lose that translator from its graph.
+    pub has_simple_quota: bool,
 }
 
 /// The volfile of a brick.
@@ -51,6 +53,15 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, place: &BrickPlace<'_
         graph.add("features/access-control", &[]);
     }
     graph.add("features/locks", &[]);
+    if place.has_simple_quota {
+        let value = |key: &str, default: &'a str| options::value(set_options, key).unwrap_or(default);
+        let node = graph.add("features/simple-quota", &[]);
+        if volume.sets() == 1 {
+            set(node, "no-distribute", "true");
+        }
+        set(node, "pass-through", value("feature.simple-quota-pass-through", "true"));
+        set(node, "use-backend", value("feature.simple-quota.use-backend", "false"));
+    }
     graph.add("features/worm", &[]);
     graph.add("features/read-only", &[("read-only", "off")]);
     graph.add("features/leases", &[]);
@@ -58,7 +69,11 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, place: &BrickPlace<'_
     graph.add("performance/io-threads", &[]);
     graph.add("features/selinux", &[]);
     let stamp = format!("{}/vols/{}/marker.tstamp", place.directory, volume.name);
-    graph.add("features/marker", &[("volume-uuid", &id), ("timestamp-file", &stamp), ("quota-version", "0")]);
+    let quota_version: &str = volume.field("quota-version").unwrap_or("0");
+    graph.add(
+        "features/marker",
+        &[("volume-uuid", &id), ("timestamp-file", &stamp), ("quota-version", quota_version)],
+    );
     graph.add("features/barrier", &[]);
     let (indices, pending) = (format!("{path}/.glusterfs/indices"), format!("trusted.afr.{}-", volume.name));
     graph.add(
@@ -97,12 +112,19 @@ impl Graph<'_> {
         if place.listens_at.is_some() {
             set(node, "transport.socket.bind-address", &brick.host);
         }
+        set_tls(node, volume);
         if let Some(family) = value("transport.address-family") {
             set(node, "transport.address-family", family);
         }
         set(node, &format!("auth.login.{path}.allow"), &volume.user);
         set(node, &format!("auth.login.{}.password", volume.user), &volume.password);
         set(node, "auth-path", path);
+        if volume.name == "gluster_shared_storage" {
+            set(node, "strict-auth-accept", "true");
+        }
+        if let Some((_, names)) = volume.options.iter().find(|(key, _)| key == "auth.ssl-allow") {
+            set(node, &format!("auth.login.{path}.ssl-allow"), names);
+        }
         for word in ["allow", "reject"] {
             if let Some(addresses) = value(&format!("auth.{word}")) {
                 set(node, &format!("auth.addr.{path}.{word}"), addresses);

@@ -1,6 +1,6 @@
 //! What a client runs, and the self-heal daemon, which is one.
 
-use super::{Graph, Reader, set};
+use super::{Graph, Reader, set, set_tls};
 use crate::options;
 use crate::pool::Volume;
 
@@ -108,6 +108,7 @@ impl Graph<'_> {
                 set(node, "username", &volume.user);
                 set(node, "password", &volume.password);
             }
+            set_tls(node, volume);
         }
     }
 

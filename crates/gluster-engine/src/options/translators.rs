@@ -143,6 +143,7 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("protocol/client", "remote-host", Implemented),
     ("protocol/client", "remote-subvolume", Implemented),
     ("protocol/client", "username", Implemented),
+    ("protocol/server", "strict-auth-accept", Implemented),
     ("protocol/server", "auth-path", FIXED_PLACE),
     ("protocol/server", "auth.addr.*.allow", Implemented),
     ("protocol/server", "auth.addr.*.reject", Implemented),

@@ -98,6 +98,7 @@ impl Pool {
             user: new.user.clone(),
             password: new.password.clone(),
             task: None,
+            preserved: Vec::new(),
             state: State::Created,
             version: 1,
         });

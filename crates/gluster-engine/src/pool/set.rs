@@ -4,7 +4,7 @@ use super::create::standard_options;
 use super::{Healing, Pool, State, Volume};
 use crate::Refusal;
 use crate::graph;
-use crate::options::{self, MAX_OP_VERSION, OF_ALL, TABLE, VolumeOption};
+use crate::options::{self, MAX_OP_VERSION, OF_ALL, SINCE_11, TABLE, VolumeOption};
 use crate::store::OP_VERSION;
 
 /// Both are on while a volume is profiled (`glusterd_is_profile_on`).
@@ -75,12 +75,18 @@ impl Pool {
     }
 
     pub(super) fn reset(&mut self, name: &str, typed: Option<&str>) -> Result<(), Refusal> {
+        let stored = self.volume(name).map_or(&self.options, |volume| &volume.options);
+        let is_unknown_but_stored = typed
+            .is_some_and(|typed| options::key(typed).is_err() && stored.iter().any(|(key, _)| key == typed));
         let key = typed.map(|typed| {
+            if is_unknown_but_stored {
+                return Ok(typed);
+            }
             options::key(typed).map_err(|refusal| Refusal(refusal.0.replacen("option : ", "Option ", 1)))
         });
         let key = key.transpose()?;
         if name == "all" {
-            if key.is_some_and(|key| !is_of_all(key)) {
+            if key.is_some_and(|key| !is_of_all(key)) && !is_unknown_but_stored {
                 return Refusal::new("Not a valid option for all volumes");
             }
             self.options.retain(|(own, _)| key.is_some_and(|key| own != key));
@@ -160,6 +166,7 @@ fn check_for(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> {
     if is_of_all(key) {
         return Refusal::new("Not a valid option for single volume");
     }
+    SINCE_11.iter().filter(|option| option.key == key).try_for_each(|option| option.check(value))?;
     let copies = volume.replicas;
     match key {
         "cluster.metadata-self-heal"

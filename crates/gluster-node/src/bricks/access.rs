@@ -1,15 +1,16 @@
 //! Who may use a brick: by address, or by the volume's user and password, which only trusted volfiles have.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use gluster_format::dict::Dict;
 use gluster_format::handshake::SUBDIRECTORY_KEY;
 use gluster_format::rpc::Caller;
+use ipnet::IpNet;
 
 /// What `protocol/server` was told.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Access {
-    /// `auth.addr.BRICK.allow`: patterns with `*`, or `/DIRECTORY(PATTERN|PATTERN)`; all if there are none.
+    /// `auth.addr.BRICK.allow`: host names, addresses, networks and shell patterns, or `/DIRECTORY(PATTERN|PATTERN)`; all if there are none.
     pub allow: Vec<String>,
     /// `auth.addr.BRICK.reject`: they count more.
     pub reject: Vec<String>,
@@ -17,6 +18,8 @@ pub struct Access {
     pub logins: Vec<(String, String)>,
     /// `rpc-auth-allow-insecure off`: an address counts only with a source port that takes root to bind.
     pub needs_privileged_port: bool,
+    /// `strict-auth-accept`: no address is enough.
+    pub needs_login: bool,
 }
 
 impl Access {
@@ -33,17 +36,15 @@ impl Access {
 
     /// Whether somebody who knows no password may mount this directory of the brick.
     pub fn admits_from(&self, peer: Option<SocketAddr>, directory: &[u8]) -> bool {
-        if self.needs_privileged_port
-            && peer.is_some_and(|peer| !capabilities::is_privileged_port(peer.port()))
+        if self.needs_login
+            || self.needs_privileged_port
+                && peer.is_some_and(|peer| !capabilities::is_privileged_port(peer.port()))
         {
             return false;
         }
-        let address = peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
+        let address: Option<IpAddr> = peer.map(|peer| peer.ip().to_canonical());
         let is_in = |entries: &[String]| {
-            entries
-                .iter()
-                .flat_map(|entry| patterns(entry, directory))
-                .any(|pattern| matches(pattern, &address))
+            is_listed(entries.iter().flat_map(|entry| patterns(entry, directory)), address)
         };
         !is_in(&self.reject) && (self.allow.is_empty() || is_in(&self.allow))
     }
@@ -104,14 +105,24 @@ fn is_same(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
 }
 
-/// As fnmatch(3) with `*`, the only thing that addresses are written with.
-fn matches(pattern: &str, address: &str) -> bool {
-    match pattern.split_once('*') {
-        None => pattern == address,
-        Some((start, rest)) => address
-            .strip_prefix(start)
-            .is_some_and(|tail| (0..=tail.len()).any(|at| matches(rest, &tail[at..]))),
-    }
+/// Whether a list names an address, by the rules of GlusterFS's `auth/addr`, so that a takeover admits the same
+/// clients. There a `!` negates its pattern and all later ones, but never a host name or a plain address.
+fn is_listed<'a>(mut patterns: impl Iterator<Item = &'a str>, address: Option<IpAddr>) -> bool {
+    let text: Vec<char> = address.map(|address| address.to_string()).unwrap_or_default().chars().collect();
+    let mut is_negated = false;
+    patterns.any(|pattern| {
+        is_negated |= pattern.starts_with('!');
+        let pattern: &str = pattern.strip_prefix('!').unwrap_or(pattern);
+        if pattern.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c)) {
+            let found = (pattern, 0).to_socket_addrs();
+            return found.is_ok_and(|mut found| found.any(|host| Some(host.ip().to_canonical()) == address));
+        }
+        let fits: bool = match pattern.parse::<IpNet>() {
+            Ok(network) => address.is_some_and(|address| network.contains(&address)),
+            Err(_) => conf::include::name_matches(&pattern.chars().collect::<Vec<char>>(), &text),
+        };
+        fits != is_negated
+    })
 }
 
 #[cfg(test)]
@@ -137,6 +148,32 @@ mod tests {
         let access = Access { reject: vec!["10.*".into()], ..Access::default() };
         assert!(!access.admits(from("10.0.0.1"), &Dict::default()));
         assert!(access.admits(from("11.0.0.1"), &Dict::default()));
+    }
+
+    #[test]
+    fn every_form_of_a_rule_rejects() {
+        let admits = |rule: &str, address: &str| {
+            let access = Access { reject: vec![rule.into()], ..Access::default() };
+            access.admits_from(format!("{address}:1023").parse().ok(), b"/")
+        };
+        for (rule, rejected, admitted) in [
+            ("localhost", "127.0.0.1", "10.0.0.1"),
+            ("10.0.0.0/23", "10.0.1.9", "10.0.2.9"),
+            ("fd00::/64", "[fd00::7]", "[fd01::7]"),
+            ("10.0.0.?", "10.0.0.7", "10.0.0.17"),
+            ("10.0.0.[1-3]", "10.0.0.2", "10.0.0.4"),
+            ("!10.0.*", "10.1.0.1", "10.0.0.1"),
+        ] {
+            assert!(!admits(rule, rejected) && admits(rule, admitted), "{rule}");
+        }
+    }
+
+    #[test]
+    fn shared_storage_needs_the_login() {
+        let access =
+            Access { needs_login: true, logins: vec![("u".into(), "p".into())], ..Access::default() };
+        let peer = "10.0.0.1:1023".parse().ok();
+        assert!(access.admits(peer, &login("u", "p")) && !access.admits(peer, &Dict::default()));
     }
 
     #[test]

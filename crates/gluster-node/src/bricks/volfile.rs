@@ -5,30 +5,21 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use gluster_brick::{Modes, Options, Policy, Reserve};
-use gluster_engine::options::{boolean, seconds, size_bytes};
+use gluster_engine::Refusal;
+use gluster_engine::options::{self, Check, boolean, seconds, size_bytes};
 use gluster_format::Malformed;
+use gluster_format::rpc::Caller;
 use gluster_format::volfile::{self, Volume};
+use support::{Risk, Support, Unsupported};
 use uuid::Uuid;
 
+use super::groups::Groups;
 use super::{Access, Squash};
 
 const SERVER: &str = "protocol/server";
 const POSIX: &str = "storage/posix";
 const LOCKS: &str = "features/locks";
 const UPCALL: &str = "features/upcall";
-
-/// What some volumes have on, and bricks of ours do not do: files are served all the same.
-const IDLE: [(&str, &str, &str); 9] = [
-    ("features/trash", "trash", "keeping what is removed (`features.trash`)"),
-    ("features/quota", "server-quota", "limiting how large directories get (`features.quota`)"),
-    ("features/changelog", "changelog", "recording changes for georeplication (`changelog.changelog`)"),
-    ("features/marker", "xtime", "marking changes for georeplication (`geo-replication.indexing`)"),
-    ("features/worm", "worm-file-level", "retaining single files (`features.worm-file-level`)"),
-    ("features/leases", "leases", "leases (`features.leases`)"),
-    ("features/locks", "enforce-mandatory-lock", "mandatory locks (`features.enforce-mandatory-lock`)"),
-    ("features/bitrot-stub", "bitrot", "looking for bits that rot (`features.bitrot`)"),
-    (SERVER, "manage-gids", "looking up the groups of users (`server.manage-gids`)"),
-];
 
 /// A brick as clients know it.
 #[derive(Debug)]
@@ -47,6 +38,23 @@ pub struct Terms {
     pub access: Access,
     /// Who counts as somebody else.
     pub squash: Squash,
+    /// With `manage-gids`: where the supplementary groups of callers come from.
+    groups: Option<Groups>,
+}
+
+impl Terms {
+    /// Whether a caller may be served with other credentials than it sends.
+    pub const fn maps_callers(&self) -> bool {
+        self.squash.is_on() || self.groups.is_some()
+    }
+
+    /// The credentials to serve a caller with, if they are not its own.
+    pub fn map<'a>(&self, caller: &Caller<'a>, is_trusted: bool) -> Option<Caller<'a>> {
+        let squashed: Option<Caller<'a>> = self.squash.apply(caller, is_trusted);
+        let Some(groups) = &self.groups else { return squashed };
+        let caller: Caller<'a> = squashed.unwrap_or_else(|| caller.clone());
+        Some(Caller { groups: groups.of(caller.uid, caller.gid), ..caller })
+    }
 }
 
 /// Why a volfile describes no brick.
@@ -56,8 +64,10 @@ pub enum VolfileError {
     Malformed(Malformed),
     /// Something is not in it.
     Missing(&'static str),
-    /// It asks for something without which clients would be served wrongly, and which is not here.
-    Unserved(&'static str),
+    /// It asks for something that Lockstep lacks, and ignoring that would be unsafe.
+    Unsupported(Unsupported),
+    /// A switch is neither on nor off.
+    Invalid(Refusal),
 }
 
 impl std::error::Error for VolfileError {}
@@ -66,9 +76,8 @@ impl std::fmt::Display for VolfileError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Malformed(error) => error.fmt(f),
-            Self::Unserved(what) => {
-                write!(f, "{what} is not there in this program: the brick is not served without it")
-            }
+            Self::Unsupported(setting) => setting.fmt(f),
+            Self::Invalid(refusal) => refusal.fmt(f),
             Self::Missing(what) => write!(f, "the volfile of a brick has {what}, this one has not"),
         }
     }
@@ -98,19 +107,8 @@ impl Served {
         let id = posix.get("volume-id").and_then(|id| Uuid::try_parse(id).ok());
         let volume_id = id.ok_or(VolfileError::Missing("`option volume-id` with an identifier"))?;
         let name = server.subvolumes.first().ok_or(VolfileError::Missing("subvolumes below the server"))?;
-        let is_on = |volume: &Volume, key: &str| volume.get(key).and_then(boolean) == Some(true);
-        if is_on(server, "transport.socket.ssl-enabled") {
-            return Err(VolfileError::Unserved("encryption of what clients and bricks say (`server.ssl`)"));
-        }
-        if find("features/cdc").is_some() {
-            return Err(VolfileError::Unserved("compression of what clients send (`network.compression`)"));
-        }
-        for (kind, key, what) in IDLE {
-            if find(kind).is_some_and(|volume| is_on(volume, key)) {
-                tracing::warn!("brick {name}: {what} is on, and this program does not do it");
-            }
-        }
-        let terms = Terms { access: access(server, name), squash: squash(server) };
+        check_support(&volumes, name)?;
+        let terms = Terms { access: access(server, name), squash: squash(server), groups: groups(server) };
         let served = Self { name: name.clone(), volume_id, terms: RwLock::new(Arc::new(terms)) };
         let options = Options {
             directory: PathBuf::from(directory),
@@ -121,6 +119,37 @@ impl Served {
         };
         Ok((served, options, policy(&volumes)))
     }
+}
+
+/// Refuses a volfile that is unsafe to serve, and logs what else in it has no effect.
+fn check_support(volumes: &[Volume], brick: &str) -> Result<(), VolfileError> {
+    const OF_CLIENTS: Support =
+        Support::Unsupported(Risk::Unsafe, "a brick cannot run a client's translator");
+    let mut found: Vec<Unsupported> = Vec::new();
+    for volume in volumes {
+        if volume.kind.starts_with("cluster/") || volume.kind == "protocol/client" {
+            found.extend(OF_CLIENTS.check(&volume.kind));
+        }
+        found.extend(options::unsupported_in(volume));
+        let switches = options::all().filter(|option| {
+            option.translator == volume.kind
+                && option.support == Support::Implemented
+                && matches!(option.check, Check::Boolean)
+        });
+        for option in switches {
+            volume
+                .get(option.name)
+                .map_or(Ok(()), |value| option.check(value))
+                .map_err(VolfileError::Invalid)?;
+        }
+    }
+    if let Some(setting) = found.iter().find(|setting| setting.risk == Risk::Unsafe) {
+        return Err(VolfileError::Unsupported(setting.clone()));
+    }
+    for setting in found {
+        tracing::warn!("brick {brick} ignores a setting: {setting}");
+    }
+    Ok(())
 }
 
 /// What the options of the translators come to.
@@ -173,6 +202,11 @@ fn reserve(value: &str) -> Option<Reserve> {
     }
 }
 
+fn groups(server: &Volume) -> Option<Groups> {
+    let timeout_s: u64 = server.get("gid-timeout").and_then(|seconds| seconds.parse().ok()).unwrap_or(300);
+    (server.flag("manage-gids") == Some(true)).then(|| Groups::new(Duration::from_secs(timeout_s)))
+}
+
 fn squash(server: &Volume) -> Squash {
     /// `nfsnobody`.
     const NOBODY: u32 = 65_534;
@@ -195,5 +229,6 @@ fn access(server: &Volume, brick: &str) -> Access {
         reject: list(format!("auth.addr.{brick}.reject")),
         logins: list(format!("auth.login.{brick}.allow")).into_iter().filter_map(login).collect(),
         needs_privileged_port: server.get("rpc-auth-allow-insecure").and_then(boolean) == Some(false),
+        needs_login: server.flag("strict-auth-accept") == Some(true),
     }
 }

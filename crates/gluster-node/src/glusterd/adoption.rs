@@ -28,7 +28,8 @@ pub fn likeness(pool: &Pool) -> [u8; 32] {
     volumes.sort_by_key(|volume| &volume.name);
     let mut digest = Sha256::new();
     for volume in volumes {
-        let text = store::volume(volume).to_string();
+        // An earlier release has no preserved fields, and must arrive at the same.
+        let text = store::volume(&Volume { preserved: Vec::new(), ..volume.clone() }).to_string();
         // Servers keep options in orders of their own.
         let mut lines: Vec<&str> = text.lines().collect();
         lines.sort_unstable();
@@ -49,11 +50,15 @@ impl Glusterd {
         if pool.is_handed_back {
             self.consensus().propose(Change::Adopt)?;
         } else if !self.consensus().is_member() {
+            self.check_adoptable(&pool)?;
             let mut own_name = None;
             let mut trouble = Vec::new();
             for peer in &others {
                 match self.invite(peer, true) {
                     Ok(Welcome::Joined { caller, .. }) => own_name = own_name.or(Some(caller)),
+                    Ok(Welcome::Refused(refusal)) => {
+                        trouble.extend(refusal.0.lines().map(|line| format!("{}: {line}", peer.name())));
+                    }
                     Ok(_) => trouble.push(format!(
                         "{}: it knows other volumes than this server, or is of another pool",
                         peer.name()
@@ -85,6 +90,7 @@ impl Glusterd {
             let outcome = match self.invite(peer, false) {
                 Ok(Welcome::Member { .. }) => Ok(()),
                 Ok(Welcome::Joined { .. }) => self.consensus().propose(Change::AddPeer(peer.clone())),
+                Ok(Welcome::Refused(refusal)) => Err(refusal),
                 Ok(_) => Refusal::new("it is of another pool"),
                 Err(error) => Refusal::new(error.to_string()),
             };

@@ -2,20 +2,22 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use gluster_engine::admin::Maker;
+use gluster_engine::findings::{self, Finding, Part};
 use gluster_engine::graph::{self, BrickPlace, Reader};
 use gluster_engine::pool::{Brick, Change, Pool, State, Volume};
-use gluster_engine::store::{self, BrickFacts};
+use gluster_engine::store::{self, BrickFacts, File};
+use gluster_format::store::StoreFile;
 
 use super::consensus::{News, write_whole};
 use super::newcomers::Blanks;
 use super::processes::Processes;
 use super::server::Glusterd;
-use super::{disks, settings};
+use super::{disks, settings, store_files};
 
 /// Follows the configuration until the other end is gone.
 pub fn follow(glusterd: &Glusterd, news: &Receiver<News>) {
@@ -35,10 +37,15 @@ pub fn follow(glusterd: &Glusterd, news: &Receiver<News>) {
         for volume in pool.volumes.iter().filter(|volume| volume.state == State::Started) {
             let is_asked = because.is_empty() || because.iter().any(|change| starts(change, &volume.name));
             let old = before.volumes.iter().find(|old| old.id == volume.id);
+            let is_asked: bool =
+                is_asked || old.is_some_and(|old| old.is_held(Part::Bricks) && !volume.is_held(Part::Bricks));
             match old.map_or(Ok(()), |old| glusterd.introduce(old, volume, &because)) {
                 Ok(()) if is_asked => blanks.start_bricks(glusterd, old, volume, &because),
                 Ok(()) => {}
                 Err(error) => tracing::error!("volume {}: not served: {error:#}", volume.name),
+            }
+            if volume.is_held(Part::Clients) {
+                continue;
             }
             if volume.wants_self_heal() && volume.bricks.iter().any(|brick| brick.server == glusterd.id) {
                 glusterd.processes.start_self_heal(volume, glusterd.id);
@@ -46,7 +53,7 @@ pub fn follow(glusterd: &Glusterd, news: &Receiver<News>) {
                 glusterd.processes.stop_self_heal(volume);
             }
         }
-        glusterd.watchers.tell(&pool);
+        glusterd.watchers.tell(|key, is_local| glusterd.client_volfile(&pool, key, is_local));
         glusterd.survey.followed(&pool);
         glusterd.progress.followed();
         observe::refresh();
@@ -107,6 +114,14 @@ impl Glusterd {
         maker: Maker,
         port: Option<u16>,
     ) -> io::Result<()> {
+        let holds: Vec<Finding> = volume.holds(Part::Bricks);
+        if maker == Maker::Lockstep && !holds.is_empty() {
+            return Err(io::Error::other(findings::lines(&holds)));
+        }
+        let _alone = self.claim_server_quorum(volume, brick)?;
+        if self.processes.brick(&volume.name, brick).is_some() {
+            return Ok(());
+        }
         let running = self.processes.start_brick(&volume.name, brick, maker, port)?;
         tracing::info!("brick {brick}: process {}, port {}", running.pid, running.port);
         self.write_brick(volume, brick, running.port)
@@ -120,16 +135,36 @@ impl Glusterd {
             let _ = std::fs::remove_file(peers.join(peer.id.to_string()));
         }
         for peer in pool.peers.iter().filter(|peer| peer.id != self.id) {
-            write(&peers.join(peer.id.to_string()), &store::peer(peer).to_string())?;
+            store_files::merge(&peers.join(peer.id.to_string()), File::Peer, &store::peer(peer))?;
         }
-        write(&self.settings.directory.join("options"), &store::options(pool).to_string())?;
+        if let Some(version) = pool.op_version {
+            let mut identity = StoreFile::default();
+            identity.push("UUID", self.id);
+            identity.push("operating-version", version);
+            store_files::merge(&self.settings.directory.join("glusterd.info"), File::Identity, &identity)?;
+        }
+        store_files::replace(&self.settings.directory.join("options"), &store::options(pool))?;
         pool.volumes.iter().try_for_each(|volume| self.write_volume(volume))
     }
 
     fn write_volume(&self, volume: &Volume) -> io::Result<()> {
+        // The files of a held volume stay as they are until the pool agrees on a change, such as a repair.
+        let is_stored = || {
+            let info =
+                store_files::read(&self.settings.volume(&volume.name).join("info")).unwrap_or_default();
+            info.get("version") == Some(&volume.version.to_string())
+                && info.get("volume-id") == Some(&volume.id.to_string())
+        };
+        if !volume.is_held(Part::Mounts) || !is_stored() {
+            self.write_files(volume)?;
+        }
+        self.tend_mover(&volume.name)
+    }
+
+    /// Writes a volume's volfiles and store files. `info` comes last, so that its version vouches for the others.
+    pub(super) fn write_files(&self, volume: &Volume) -> io::Result<()> {
         let directory = self.settings.volume(&volume.name);
         std::fs::create_dir_all(directory.join("bricks"))?;
-        write(&directory.join("info"), &store::volume(volume).to_string())?;
         let name = &volume.name;
         let client = |reader| graph::client(volume, reader);
         write(&directory.join(format!("{name}.tcp-fuse.vol")), &client(Reader::Anybody))?;
@@ -146,7 +181,7 @@ impl Glusterd {
                 Processes::reload(running);
             }
         }
-        self.tend_mover(name)
+        store_files::replace(&directory.join("info"), &store::volume(volume))
     }
 
     fn write_brick(&self, volume: &Volume, brick: &Brick, port: u16) -> io::Result<()> {
@@ -156,11 +191,13 @@ impl Glusterd {
             (facts.real_path, facts.mount_directory, facts.file_system) =
                 disks::place(Path::new(&brick.path));
         }
-        write(
-            &self.settings.brick_store(&volume.name, brick),
-            &store::brick(volume, brick, &facts).to_string(),
-        )?;
-        Ok(())
+        let path: PathBuf = self.settings.brick_store(&volume.name, brick);
+        let mut file: StoreFile = store::brick(volume, brick, &facts);
+        if brick.server != self.id && path.exists() {
+            // Only the brick's own server knows these.
+            file.0.retain(|(key, _)| !["real_path", "listen-port", "brick-fsid"].contains(&key.as_str()));
+        }
+        store_files::merge(&path, File::Brick, &file)
     }
 
     /// The volfile of a brick.
@@ -171,10 +208,17 @@ impl Glusterd {
             if brick.server == self.id { self.own_bricks(volume).filter(shares).count() } else { 0 };
         let bind = self.settings.bind.map(|address| address.to_string());
         let directory = self.settings.directory.to_string_lossy();
+        let stored = store_files::text(&self.settings.brick_volfile(&volume.name, brick));
+        let has_simple_quota: bool = stored.is_ok_and(|text| text.contains("type features/simple-quota"));
         graph::brick(
             volume,
             brick,
-            &BrickPlace { directory: &directory, shared_bricks, listens_at: bind.as_deref() },
+            &BrickPlace {
+                directory: &directory,
+                shared_bricks,
+                listens_at: bind.as_deref(),
+                has_simple_quota,
+            },
         )
     }
 

@@ -105,6 +105,9 @@ impl Glusterd {
         if !is_same && !is_free && !is_adopted && !is_returning {
             return Welcome::Taken;
         }
+        if is_adopted && let found @ [_, ..] = &self.server_findings()[..] {
+            return Welcome::Refused(Refusal(gluster_engine::findings::lines(found)));
+        }
         if let Some(address) = from {
             self.has_seen(number(invitation.from), address.to_canonical());
         }

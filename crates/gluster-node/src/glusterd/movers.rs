@@ -9,13 +9,15 @@ use std::process::{Command, Stdio};
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use gluster_engine::findings::Part;
 use gluster_engine::pool::{State, Volume};
 use gluster_engine::rebalance::{NodeState, Status, Task};
-use gluster_engine::{graph, options};
+use gluster_engine::{graph, options, store};
 
 use super::keeper::write;
 use super::processes::{end, process, spawn_apart, watch};
 use super::server::Glusterd;
+use super::store_files;
 
 /// How soon a dead mover is restarted.
 const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
@@ -55,7 +57,7 @@ impl Glusterd {
     }
 
     fn stored_node_state(&self, volume: &Volume) -> NodeState {
-        NodeState::read(&fs::read_to_string(self.node_state_path(volume)).unwrap_or_default())
+        NodeState::read(&store_files::text(&self.node_state_path(volume)).unwrap_or_default())
     }
 
     /// This server's progress in the volume's task.
@@ -81,9 +83,11 @@ impl Glusterd {
         // A pid file that outlives its process may come to name another one.
         let _ = fs::remove_file(self.mover_pid_path(volume));
         let state = self.node_state(volume);
-        write(&self.node_state_path(volume), &state.store().to_string())?;
+        store_files::merge(&self.node_state_path(volume), store::File::NodeState, &state.store())?;
         match active {
-            Some(task) if state.status == Status::InProgress => self.start_mover(volume, task),
+            Some(task) if state.status == Status::InProgress && !volume.is_held(Part::Clients) => {
+                self.start_mover(volume, task)
+            }
             _ => Ok(()),
         }
     }

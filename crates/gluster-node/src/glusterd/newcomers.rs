@@ -144,6 +144,7 @@ mod tests {
             user: String::new(),
             password: String::new(),
             task: None,
+            preserved: Vec::new(),
             state: gluster_engine::pool::State::Started,
             version: 1,
         }

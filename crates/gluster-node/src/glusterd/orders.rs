@@ -13,7 +13,7 @@ use super::peers::{Question, Reply};
 use super::replicas::Loss;
 use super::server::Glusterd;
 use super::signals::BrickSignal;
-use super::{disks, folders, names, volfiles};
+use super::{disks, folders, names};
 
 /// How long `volume start` and `volume stop` wait for the bricks.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -53,6 +53,7 @@ impl Glusterd {
     fn carry_out(&self, request: Request, loss: Loss) -> Result<Answer, Refusal> {
         let pool = self.pool();
         self.check_no_mover(&pool, &request)?;
+        super::holding::check_not_held(&pool, &request)?;
         match request {
             Request::AcceptingLoss(request) => return self.carry_out(*request, Loss::Accepted),
             Request::Sync { host, volume } => self.sync(&host, volume.as_deref())?,
@@ -76,7 +77,7 @@ impl Glusterd {
                 return Ok(Answer::Done { remark: Some(self.settings.directory.display().to_string()) });
             }
             Request::Volfile { volume } => {
-                let text = volfiles::of(&pool, &volume, true);
+                let text = self.client_volfile(&pool, &volume, true);
                 let text = text.ok_or_else(|| Refusal(format!("Volume {volume} does not exist")))?;
                 return Ok(Answer::Done { remark: Some(text) });
             }
@@ -105,8 +106,8 @@ impl Glusterd {
                 }
                 self.propose(&pool, Change::Delete { volume })?;
             }
-            Request::Set { volume, options } => self.propose(&pool, Change::Set { volume, options })?,
-            Request::Reset { volume, key } => self.propose(&pool, Change::Reset { volume, key })?,
+            Request::Set { volume, options } => return self.set_options(&pool, volume, options),
+            Request::Reset { volume, key } => return self.reset_option(&pool, volume, key),
             Request::Profile { volume, is_on } => self.propose(&pool, Change::Profile { volume, is_on })?,
             Request::RotateLogs { volume, brick } => {
                 let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -258,7 +259,7 @@ impl Glusterd {
         outcome
     }
 
-    /// `volume start` is done when the bricks listen that can.
+    /// `volume start` succeeds when the bricks of all servers that answer listen.
     fn start(&self, pool: &Pool, name: String, force: bool) -> Result<(), Refusal> {
         let change = Change::Start { volume: name.clone(), force };
         pool.clone().apply(&change)?;
@@ -271,7 +272,17 @@ impl Glusterd {
         }
         self.commit(change)?;
         self.wait_for(&name, |process| process.pid.is_some());
-        Ok(())
+        let processes: Vec<ProcessStatus> = self.processes_of(self.pool().volume(&name)?, false);
+        let down = processes.iter().filter_map(|process| match &process.role {
+            Role::Brick(brick) if process.pid.is_none() => Some(brick.to_string()),
+            _ => None,
+        });
+        match down.collect::<Vec<String>>().join(", ") {
+            down if down.is_empty() => Ok(()),
+            down => Refusal::new(format!(
+                "The volume is started, but these bricks do not run: {down}. The glusterd log on their servers says why"
+            )),
+        }
     }
 
     /// `volume stop` is done when no brick runs any more.
@@ -391,7 +402,7 @@ impl Glusterd {
     pub fn answer(&self, question: Question) -> Reply {
         let done = |outcome: Result<(), Refusal>| outcome.map_or_else(Reply::Refused, |()| Reply::Done);
         match question {
-            Question::Ping => Reply::Done,
+            Question::Ping | Question::KnowsAllKeys => Reply::Done,
             Question::DownBricks => Reply::Bricks(self.down_bricks(&self.pool())),
             Question::PrepareBrick { path, host, volume_id, force } => {
                 let directory = self.settings.directory.to_string_lossy();

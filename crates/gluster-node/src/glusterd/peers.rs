@@ -113,7 +113,7 @@ pub enum Welcome {
     Taken,
     /// The one that asked is this very server.
     Yourself,
-    /// It is on the roster, and cannot take its place now.
+    /// It cannot take its place now, or its own files use something unsupported.
     Refused(Refusal),
 }
 
@@ -122,6 +122,8 @@ pub enum Welcome {
 pub enum Question {
     /// Whether it is there.
     Ping,
+    /// Whether it can set the options of GlusterFS 11 and reset unknown keys. An earlier release does not answer.
+    KnowsAllKeys,
     /// Which of its bricks should run and do not.
     DownBricks,
     /// A folder is to become a brick of a volume.

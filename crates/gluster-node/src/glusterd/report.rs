@@ -3,10 +3,12 @@
 use std::collections::HashMap;
 
 use gluster_client::Quorum;
+use gluster_engine::findings::{Finding, Part};
 use gluster_engine::pool::{Pool, State, Volume};
 use gluster_engine::rebalance::Status;
 use observe::text::{bytes, count};
 use observe::{Kind, Subject, condition, metric};
+use support::{Risk, Unsupported};
 use uuid::Uuid;
 
 use super::server::Glusterd;
@@ -27,6 +29,8 @@ impl Glusterd {
 
     fn describe_pool(&self, pool: &Pool, servers: &Servers) -> Subject {
         let mut subject = Subject::new(Kind::Pool, "gluster", "not adopted");
+        let findings = pool.findings().into_iter().chain(self.server_findings());
+        name_settings(&mut subject, findings, pool.unknown_keys());
         if !self.consensus().is_member() {
             subject.raise(&condition::POOL_NOT_ADOPTED, "bricks on other servers are assumed to be up");
             return subject;
@@ -59,13 +63,17 @@ impl Glusterd {
         subject.set("status", volume.state);
         subject.set("type", volume.kind());
         subject.measure(&metric::VOLUME_STARTED, volume.state == State::Started);
+        name_settings(&mut subject, volume.findings(), volume.unknown_keys());
         if volume.state != State::Started {
             subject.raise(&condition::VOLUME_STOPPED, "it is not started");
             return subject;
         }
         check_bricks(&mut subject, volume, servers);
-        let needs_healer =
-            |volume: &Volume| volume.wants_self_heal() && self.own_bricks(volume).next().is_some();
+        let needs_healer = |volume: &Volume| {
+            volume.wants_self_heal()
+                && !volume.is_held(Part::Clients)
+                && self.own_bricks(volume).next().is_some()
+        };
         if self.survey.is_due(volume, needs_healer) && self.processes.self_heal(volume).is_none() {
             subject.raise(&condition::VOLUME_SELF_HEAL_DOWN, "glustershd is not running on this server");
         }
@@ -90,6 +98,30 @@ impl Glusterd {
     }
 }
 
+/// Raises a condition for each setting that Lockstep does not serve.
+fn name_settings(
+    subject: &mut Subject,
+    findings: impl IntoIterator<Item = Finding>,
+    unknown: Vec<Unsupported>,
+) {
+    for Finding { setting, part } in findings {
+        let held: &str = match part {
+            Part::Management => "volfiles are not sent to other hosts",
+            Part::Mounts => "Lockstep does not mount the volume",
+            Part::Clients => "Lockstep does not mount, heal or rebalance the volume",
+            Part::Bricks => "Lockstep starts no process for the volume",
+        };
+        let (condition, reason) = match setting.risk {
+            Risk::Unsafe => (&condition::SETTING_HELD, format!("{setting}; {held}")),
+            Risk::Degraded => (&condition::SETTING_UNSUPPORTED, setting.to_string()),
+        };
+        subject.raise_for(condition, &setting.setting, reason);
+    }
+    for setting in unknown {
+        subject.raise_for(&condition::SETTING_UNSUPPORTED, &setting.setting, setting.to_string());
+    }
+}
+
 fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &Servers) {
     let mut up = Vec::new();
     for brick in &volume.bricks {
@@ -106,6 +138,9 @@ fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &Servers) {
     }
     let count_up = |bricks: &[bool]| bricks.iter().filter(|is_up| **is_up).count();
     subject.state += &format!(", {} of {} up", count_up(&up), count(up.len() as u64, "brick"));
+    if volume.has_foreign_layout() {
+        return;
+    }
     let option = |key| volume.options.iter().find(|(set, _)| set == key).map(|(_, value)| &**value);
     let replicas = volume.replicas.max(1) as usize;
     let quorum = Quorum::of(option("cluster.quorum-type"), option("cluster.quorum-count"), replicas);

@@ -14,6 +14,7 @@ use super::consensus::{Audience, Consensus, News, number};
 use super::names;
 use super::peers::{self, Link, Links, Question, Reply, Route, Secret, Ways};
 use super::processes::Processes;
+use super::server_quorum::Withheld;
 use super::settings::Settings;
 use super::survey::Survey;
 use super::watchers::Watchers;
@@ -66,6 +67,8 @@ pub struct Glusterd {
     pub(super) tending: Mutex<()>,
     /// Held while an invitation is answered.
     pub(super) joining: Mutex<()>,
+    /// The bricks that wait for server quorum. Locked while a brick is started.
+    pub(super) withheld: Mutex<Withheld>,
     pool: RwLock<Arc<Pool>>,
     consensus: OnceLock<Consensus>,
     news: Mutex<Sender<News>>,
@@ -93,6 +96,7 @@ impl Glusterd {
             secret: RwLock::new(secret),
             tending: Mutex::default(),
             joining: Mutex::default(),
+            withheld: Mutex::default(),
             pool: RwLock::default(),
             consensus: OnceLock::new(),
             news: Mutex::new(news),

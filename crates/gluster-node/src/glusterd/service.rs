@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::consensus::number;
 use super::peers::{self, Seal, random, read_parts, write_parts};
 use super::server::Glusterd;
-use super::{local_user, names, volfiles};
+use super::{local_user, names};
 use gluster_rpc::{Connection, Offer, Outcome, Service};
 
 /// What is served, as upstream calls it. Bricks and mounts ask for the first three; nobody else asks for the fourth.
@@ -26,6 +26,9 @@ const OFFER: Offer = Offer(&[
 
 /// `ENOENT`.
 const NOT_THERE: i32 = 2;
+
+/// `EACCES`.
+const FORBIDDEN: i32 = 13;
 
 /// What a caller has shown.
 #[derive(Default)]
@@ -62,12 +65,15 @@ impl Programs {
     ) -> Result<Outcome, Malformed> {
         let request = GetSpec::read(&mut from)?;
         let key = String::from_utf8_lossy(&request.key).into_owned();
+        if !is_local(connection) && self.0.withholds_volfiles() {
+            return Ok(written(&GetSpecReply { result: -1, errno: FORBIDDEN, ..GetSpecReply::default() }));
+        }
         let (pool, is_local) = (self.0.pool(), is_local_root(connection));
         let brick = self.0.brick_of_volfile(&pool, &key).filter(|_| is_local);
         let text = match brick {
-            Some((volume, brick)) => Some(self.0.brick_volfile(volume, brick)),
+            Some((volume, brick)) => self.0.served_brick_volfile(volume, brick),
             None => {
-                let text = volfiles::of(&pool, &key, is_local);
+                let text = self.0.client_volfile(&pool, &key, is_local);
                 self.0.watchers.add(connection, &key, is_local, text.clone());
                 text
             }

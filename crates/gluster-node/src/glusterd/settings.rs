@@ -4,7 +4,9 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use gluster_engine::findings::Finding;
 use gluster_engine::pool::{Brick, Volume};
+use gluster_engine::store::File;
 use gluster_format::volfile;
 use xxhash_rust::xxh64::xxh64;
 
@@ -27,6 +29,8 @@ pub struct Settings {
     pub port: u16,
     /// `base-port` and `max-port`: where bricks listen.
     pub brick_ports: (u16, u16),
+    /// The options that Lockstep does not serve.
+    pub findings: Vec<Finding>,
 }
 
 impl Default for Settings {
@@ -39,6 +43,7 @@ impl Default for Settings {
             bind: None,
             port: 24007,
             brick_ports: (49152, 60999),
+            findings: Vec::new(),
         }
     }
 }
@@ -50,8 +55,9 @@ impl Settings {
     /// If one of them cannot be.
     pub fn read(file: &Path, words: &[String]) -> anyhow::Result<Self> {
         let mut settings = Self::default();
-        match std::fs::read_to_string(file) {
-            Ok(text) => {
+        match std::fs::read(file) {
+            Ok(bytes) => {
+                let text: String = conf::decode(&bytes);
                 let volumes = volfile::parse(&text).with_context(|| file.display().to_string())?;
                 for (key, value) in volumes.iter().flat_map(|volume| &volume.options) {
                     settings.set(key, value).with_context(|| file.display().to_string())?;
@@ -82,8 +88,7 @@ impl Settings {
                 let mut found = (value, 0).to_socket_addrs().with_context(|| format!("{key}: {value}"))?;
                 self.bind = found.next().map(|address| address.ip());
             }
-            // Upstream's own affairs: how it keeps connections alive, with how many threads.
-            _ => tracing::debug!("option {key} has no effect here"),
+            _ => self.findings.extend(Finding::of(File::Daemon, key, value)),
         }
         if self.brick_ports.0 > self.brick_ports.1 {
             bail!("base-port {} is beyond max-port {}", self.brick_ports.0, self.brick_ports.1);

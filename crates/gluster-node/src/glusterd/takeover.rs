@@ -12,11 +12,7 @@ use uuid::Uuid;
 
 use super::consensus::write_whole;
 use super::settings::Settings;
-
-fn read(path: &Path) -> anyhow::Result<StoreFile> {
-    let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
-    StoreFile::parse(&text).with_context(|| path.display().to_string())
-}
+use super::store_files::read;
 
 /// `MYUUID`: the one that is there, or a new one.
 pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
@@ -42,7 +38,7 @@ pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
 /// The pool that is in the store, if there is more in it than this server.
 ///
 /// # Errors
-/// If it cannot be read, or has what is not served here. Nothing is changed.
+/// If it cannot be read, or if bricks share a process, so that the running ones cannot be told apart. Nothing is changed.
 pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     let files = |directory: &Path| -> Vec<_> {
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
@@ -63,20 +59,21 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     for path in files(&settings.directory.join("peers")) {
         peers.push(store::read_peer(&read(&path)?).with_context(|| path.display().to_string())?);
     }
-    if volumes.is_empty() && peers.len() == 1 {
-        return Ok(None);
-    }
     let path = settings.directory.join("options");
     let file = if path.exists() { read(&path)? } else { StoreFile::default() };
     let (options, options_version) = store::read_options(&file);
+    if volumes.is_empty() && peers.len() == 1 && options.is_empty() {
+        return Ok(None);
+    }
     if options.iter().any(|(key, value)| key == "cluster.brick-multiplex" && boolean(value) == Some(true)) {
         bail!(
-            "{}: bricks that share a process are not taken over: have GlusterFS's glusterd set cluster.brick-multiplex off, and start \
-             the volumes anew",
+            "{}: cluster.brick-multiplex is unsupported: switch it off with GlusterFS's glusterd, and restart the volumes",
             path.display()
         );
     }
-    Ok(Some(Pool { peers, volumes, options, options_version, is_handed_back: false }))
+    let identity: StoreFile = read(&settings.directory.join("glusterd.info"))?;
+    let op_version: Option<u32> = identity.get("operating-version").and_then(|version| version.parse().ok());
+    Ok(Some(Pool { peers, volumes, options, options_version, is_handed_back: false, op_version }))
 }
 
 #[cfg(test)]

@@ -1,16 +1,45 @@
 //! Volfiles by the names under which they are asked for.
+//!
+//! Before `adopt`, and for a held volume, they are the stored files: a generated one could lack a translator or an
+//! option that GlusterFS's running bricks and clients rely on.
 
+use std::path::Path;
+
+use gluster_engine::findings::Part;
 use gluster_engine::graph::{self, Reader};
-use gluster_engine::pool::Pool;
+use gluster_engine::pool::{Brick, Pool, Volume};
 
-/// The volfile of a client or of a self-heal daemon. User and password are told to root on this server only.
-pub fn of(pool: &Pool, key: &str, is_local: bool) -> Option<String> {
-    let key = key.trim_start_matches('/');
-    if let Some(name) = key.strip_prefix("shd/") {
-        let volume = pool.volume(name).ok().filter(|volume| is_local && volume.is_replicated())?;
-        return Some(graph::self_heal(volume));
+use super::server::Glusterd;
+use super::store_files;
+
+impl Glusterd {
+    /// The volfile of a client or of a self-heal daemon. User and password are told to root on this server only.
+    pub(super) fn client_volfile(&self, pool: &Pool, key: &str, is_local: bool) -> Option<String> {
+        let key = key.trim_start_matches('/');
+        if let Some(name) = key.strip_prefix("shd/") {
+            let is_healed = |volume: &&Volume| volume.is_replicated() || volume.has_foreign_layout();
+            let volume = pool.volume(name).ok().filter(|volume| is_local && is_healed(volume))?;
+            let path = self.settings.volume(name).join(format!("{name}-shd.vol"));
+            return self.stored_or(volume, &path, || graph::self_heal(volume));
+        }
+        let name = key.strip_suffix(".tcp-fuse").unwrap_or(key);
+        let volume = pool.volume(name).ok()?;
+        let (reader, prefix) = if is_local { (Reader::Trusted, "trusted-") } else { (Reader::Anybody, "") };
+        let path = self.settings.volume(name).join(format!("{prefix}{name}.tcp-fuse.vol"));
+        self.stored_or(volume, &path, || graph::client(volume, reader))
     }
-    let name = key.strip_suffix(".tcp-fuse").unwrap_or(key);
-    let reader = if is_local { Reader::Trusted } else { Reader::Anybody };
-    pool.volume(name).ok().map(|volume| graph::client(volume, reader))
+
+    /// The volfile that one of GlusterFS's bricks fetches.
+    pub(super) fn served_brick_volfile(&self, volume: &Volume, brick: &Brick) -> Option<String> {
+        let path = self.settings.brick_volfile(&volume.name, brick);
+        self.stored_or(volume, &path, || self.brick_volfile(volume, brick))
+    }
+
+    fn stored_or(&self, volume: &Volume, path: &Path, generate: impl FnOnce() -> String) -> Option<String> {
+        let is_held: bool = volume.is_held(Part::Mounts);
+        if !is_held && self.consensus().is_member() {
+            return Some(generate());
+        }
+        store_files::text(path).ok().or_else(|| (!is_held).then(generate))
+    }
 }

@@ -3,11 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use gluster_engine::pool::Pool;
 use gluster_format::program::Callback;
 
 use super::service::Session;
-use super::volfiles;
 use gluster_rpc::Connection;
 
 /// A client and what it has fetched.
@@ -45,9 +43,9 @@ impl Watchers {
     }
 
     /// Tells those whose volfile has changed to fetch it again.
-    pub fn tell(&self, pool: &Pool) {
+    pub fn tell(&self, volfile: impl Fn(&str, bool) -> Option<String>) {
         for watcher in self.all().values_mut() {
-            let text = volfiles::of(pool, &watcher.key, watcher.is_local);
+            let text = volfile(&watcher.key, watcher.is_local);
             if text == watcher.text {
                 continue;
             }

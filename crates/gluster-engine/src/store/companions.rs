@@ -1,0 +1,88 @@
+//! The classes of the other files in `glusterd`'s working directory. Lockstep changes none of them.
+
+use support::Risk::Degraded;
+use support::Support::{self, Implemented, NoEffect, Unsupported};
+
+use crate::findings::{Finding, Part};
+use crate::options::class;
+
+/// A kind of file, by its path below the working directory.
+#[derive(Clone, Copy, Debug)]
+pub struct Companion {
+    /// A shell pattern.
+    pub pattern: &'static str,
+    /// What Lockstep does about such a file.
+    pub support: Support,
+    /// Whether a file with this name and text asks for anything.
+    is_in_use: fn(name: &str, text: &str) -> bool,
+}
+
+const fn present(pattern: &'static str, support: Support) -> Companion {
+    Companion { pattern, support, is_in_use: |_, _| true }
+}
+
+/// All of them.
+pub const COMPANIONS: &[Companion] = &[
+    present("secure-access", class::TLS),
+    present("snaps/*/info", class::SNAPSHOTS),
+    // The keys of the session in the volume's `info` hold the volume.
+    present("geo-replication/*/gsyncd.conf", Unsupported(Degraded, "Lockstep has no geo-replication")),
+    present("glusterfind/*/*/status", class::CHANGELOG),
+    Companion {
+        pattern: "hooks/1/*/*/S*",
+        support: Unsupported(Degraded, "Lockstep does not run glusterd's hook scripts"),
+        is_in_use: is_site_hook,
+    },
+    Companion {
+        pattern: "events/webhooks.json",
+        support: Unsupported(Degraded, "Lockstep sends no events to glustereventsd"),
+        is_in_use: |_, text| text.contains("://"),
+    },
+    present("groups/*", Implemented),
+    present("vols/*/quota.conf", class::FOR_QUOTA),
+    present("vols/*/quota.cksum", class::FOR_QUOTA),
+    present("vols/*/snapd.info", class::FOR_SNAPSHOTS),
+    present("vols/*/marker.tstamp", class::FOR_CHANGELOG),
+    present("vols/*/cksum", NoEffect("GlusterFS computes it again when it starts")),
+];
+
+/// The hooks of GlusterFS's packages. Most act only on options that have a class of their own.
+const PACKAGED_HOOKS: [&str; 11] = [
+    "S10selinux-del-fcontext",
+    "S10selinux-label-brick",
+    "S13create-subdir-mounts",
+    "S28Quota-enable-root-xattr-heal",
+    "S30samba-set",
+    "S30samba-start",
+    "S30samba-stop",
+    "S31ganesha-start",
+    "S32gluster_enable_shared_storage",
+    "S56glusterd-geo-rep-create-post",
+    "S57glusterfind-delete-post",
+];
+
+/// Whether an administrator added or configured a hook.
+fn is_site_hook(name: &str, text: &str) -> bool {
+    let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
+    match stem {
+        // GlusterFS skips these too.
+        _ if ["rpmsave", "rpmnew"].contains(&extension) => false,
+        // They are idle until the name of CTDB's lock volume is edited into them.
+        "S29CTDBsetup" | "S29CTDB-teardown" => !text.contains("META=\"all\""),
+        _ => !PACKAGED_HOOKS.contains(&stem),
+    }
+}
+
+impl Companion {
+    /// The kinds that are worth looking for.
+    pub fn unsupported() -> impl Iterator<Item = &'static Self> {
+        COMPANIONS.iter().filter(|kind| matches!(kind.support, Unsupported(..)))
+    }
+
+    /// The finding for a file of this kind, whose `path` is relative to the working directory.
+    pub fn check(&self, path: &str, text: &str) -> Option<Finding> {
+        let name: &str = path.rsplit('/').next().unwrap_or(path);
+        let setting = self.support.check(path).filter(|_| (self.is_in_use)(name, text))?;
+        Some(Finding { setting, part: Part::Management })
+    }
+}

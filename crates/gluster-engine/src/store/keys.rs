@@ -1,0 +1,195 @@
+//! The classes of the keys in `glusterd`'s store files and in glusterd.vol.
+//!
+//! Lockstep writes an implemented key from its own state. Every other key keeps the value that it was found with.
+
+use gluster_format::volfile::boolean;
+use support::Risk::{Degraded, Unsafe};
+use support::Support::{self, Implemented, NoEffect, Unsupported};
+
+use crate::options::{self, NEUTRAL, class, fits};
+
+/// A kind of file with keys and values.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum File {
+    /// `vols/VOLUME/info`, which also has the volume's options.
+    Info,
+    /// `vols/VOLUME/bricks/HOST:-PATH`.
+    Brick,
+    /// `vols/VOLUME/node_state.info`.
+    NodeState,
+    /// `glusterd.info`.
+    Identity,
+    /// `options`, which also has the options of the whole pool.
+    Options,
+    /// `peers/UUID`.
+    Peer,
+    /// The options in /etc/glusterfs/glusterd.vol.
+    Daemon,
+}
+
+/// A key, in which `*` stands for any text; its class; and the values with which an unsupported key is accepted.
+type Row = (&'static str, Support, &'static [&'static str]);
+
+const FOR_GLUSTERFS: Support = NoEffect("it is kept for GlusterFS, and Lockstep does not need it");
+const FOR_TIERING: Support = NoEffect("it applies only to tiered volumes");
+const NO_RDMA: Support = NoEffect("GlusterFS 10 has no RDMA transport either");
+const ANY_PORT: Support = Unsupported(Unsafe, "Lockstep's glusterd answers clients on any source port");
+
+const INFO: &[Row] = &[
+    ("type", Unsupported(Unsafe, "Lockstep serves only distributed and replicated volumes"), &["0", "2"]),
+    ("count", Implemented, &[]),
+    ("status", Implemented, &[]),
+    ("sub_count", Implemented, &[]),
+    ("replica_count", Implemented, &[]),
+    ("arbiter_count", Implemented, &[]),
+    ("version", Implemented, &[]),
+    ("volume-id", Implemented, &[]),
+    ("username", Implemented, &[]),
+    ("password", Implemented, &[]),
+    ("brick-*", Implemented, &[]),
+    ("stripe_count", Unsupported(Unsafe, "Lockstep has no striped volumes"), &["0", "1"]),
+    ("disperse_count", class::DISPERSE, &["0"]),
+    ("redundancy_count", class::FOR_DISPERSE, &[]),
+    ("thin_arbiter_count", class::THIN_ARBITER, &["0"]),
+    // Without the count, which an earlier release dropped at `adopt`, the volume already runs as a plain replica.
+    ("ta-brick-*", Unsupported(Degraded, "Lockstep has no thin arbiter"), &[]),
+    ("transport-type", class::TRANSPORT, &["0"]),
+    ("op-version", FOR_GLUSTERFS, &[]),
+    ("client-op-version", FOR_GLUSTERFS, &[]),
+    ("quota-version", class::FOR_QUOTA, &[]),
+    ("tier-enabled", FOR_TIERING, &[]),
+    ("parent_volname", class::FOR_SNAPSHOTS, &[]),
+    ("restored_from_snap*", class::FOR_SNAPSHOTS, &[]),
+    ("snap-max-hard-limit", class::FOR_SNAPSHOTS, &[]),
+    ("snap_plugin", class::FOR_SNAPSHOTS, &[]),
+    ("secondary*", class::GEO_REPLICATION, &[]),
+    ("slave*", class::GEO_REPLICATION, &[]),
+    ("caps", class::OBSOLETE, &[]),
+    ("port", class::OBSOLETE, &[]),
+];
+
+const BRICK: &[Row] = &[
+    ("uuid", Implemented, &[]),
+    ("hostname", Implemented, &[]),
+    ("path", Implemented, &[]),
+    ("real_path", Implemented, &[]),
+    ("listen-port", Implemented, &[]),
+    ("decommissioned", Implemented, &[]),
+    ("brick-id", Implemented, &[]),
+    ("brick-fsid", Implemented, &[]),
+    ("rdma.listen-port", NO_RDMA, &[]),
+    ("device_path", class::FOR_SNAPSHOTS, &[]),
+    ("fs-type", class::FOR_SNAPSHOTS, &[]),
+    ("mnt-opts", class::FOR_SNAPSHOTS, &[]),
+    ("mount_dir", class::FOR_SNAPSHOTS, &[]),
+    ("origin_path", class::FOR_SNAPSHOTS, &[]),
+    ("snap-status", class::FOR_SNAPSHOTS, &[]),
+    ("snap-type", class::FOR_SNAPSHOTS, &[]),
+    ("vg", class::OBSOLETE, &[]),
+];
+
+const NODE_STATE: &[Row] = &[
+    ("rebalance_status", Implemented, &[]),
+    ("status", Implemented, &[]),
+    ("rebalance_op", Implemented, &[]),
+    ("rebalance-id", Implemented, &[]),
+    ("rebalanced-files", Implemented, &[]),
+    ("size", Implemented, &[]),
+    ("scanned", Implemented, &[]),
+    ("failures", Implemented, &[]),
+    ("skipped", Implemented, &[]),
+    ("run-time", Implemented, &[]),
+    ("time-left", Implemented, &[]),
+    ("count", Implemented, &[]),
+    ("brick*", Implemented, &[]),
+    ("migrat*", FOR_TIERING, &[]),
+    ("rb_*", class::OBSOLETE, &[]),
+];
+
+const IDENTITY: &[Row] = &[
+    ("UUID", Implemented, &[]),
+    ("operating-version", Implemented, &[]),
+    ("snap-max-*", class::FOR_SNAPSHOTS, &[]),
+];
+
+const OPTIONS: &[Row] = &[
+    ("global-option-version", Implemented, &[]),
+    ("auto-delete", class::FOR_SNAPSHOTS, &[]),
+    ("snap-*", class::FOR_SNAPSHOTS, &[]),
+    ("nfs-ganesha", class::GANESHA, &["off"]),
+];
+
+const PEER: &[Row] =
+    &[("uuid", Implemented, &[]), ("state", Implemented, &[]), ("hostname*", Implemented, &[])];
+
+const DAEMON: &[Row] = &[
+    ("working-directory", Implemented, &[]),
+    ("run-directory", Implemented, &[]),
+    ("logging-directory", Implemented, &[]),
+    ("glusterd-sockfile", Implemented, &[]),
+    ("base-port", Implemented, &[]),
+    ("max-port", Implemented, &[]),
+    ("transport.socket.listen-port", Implemented, &[]),
+    ("transport.socket.bind-address", Implemented, &[]),
+    ("transport.socket.ssl-enabled", class::TLS, &["off"]),
+    ("transport.socket.ssl-*", class::TLS_PARAMETER, &[]),
+    ("transport.address-family", NoEffect("glusterd listens on IPv4 and IPv6"), &[]),
+    ("transport.rdma.*", NO_RDMA, &[]),
+    ("transport-type", NO_RDMA, &[]),
+    ("transport.*", class::CONNECTIONS, &[]),
+    ("ping-timeout", class::CONNECTIONS, &[]),
+    ("bind-insecure", class::CONNECTIONS, &[]),
+    ("client-bind-insecure", class::CONNECTIONS, &[]),
+    ("rpc.outstanding-rpc-limit", class::CONNECTIONS, &[]),
+    ("rpc-auth-allow-insecure", ANY_PORT, &["on"]),
+    ("rpc-auth.*", Unsupported(Unsafe, "Lockstep's glusterd has no access rules for clients"), &["on", "*"]),
+    ("event-threads", class::THREADS, &[]),
+    ("lock-timer", NoEffect("changes are ordered by a log, without pool-wide locks"), &[]),
+    ("mgmt-v3-lock-timeout", NoEffect("changes are ordered by a log, without pool-wide locks"), &[]),
+    ("server-quorum-*", NoEffect("GlusterFS also takes it only from `volume set`"), &[]),
+    ("upgrade", NoEffect("volfiles are brought up to date at every start"), &[]),
+    ("downgrade", NoEffect("volfiles are brought up to date at every start"), &[]),
+    ("cluster-test-mode", class::LOGGING, &[]),
+    ("snap-brick-path", class::FOR_SNAPSHOTS, &[]),
+    ("run-with-valgrind", Unsupported(Degraded, "Lockstep does not start bricks under Valgrind"), &["off"]),
+    ("mountbroker*", Unsupported(Degraded, "Lockstep has no geo-replication"), &[]),
+    ("geo-replication-log-group", class::FOR_CHANGELOG, &[]),
+    ("*", Unsupported(Degraded, "Lockstep does not know this option"), &[]),
+];
+
+impl File {
+    /// The first row that fits a key.
+    fn row(self, key: &str) -> Option<&'static Row> {
+        let rows: &[Row] = match self {
+            Self::Info => INFO,
+            Self::Brick => BRICK,
+            Self::NodeState => NODE_STATE,
+            Self::Identity => IDENTITY,
+            Self::Options => OPTIONS,
+            Self::Peer => PEER,
+            Self::Daemon => DAEMON,
+        };
+        rows.iter().find(|(pattern, ..)| fits(pattern, key))
+    }
+
+    /// Whether the key belongs to the file's own structure, and so is neither an option nor unknown.
+    pub fn has_field(self, key: &str) -> bool {
+        self.row(key).is_some()
+    }
+
+    /// Whether Lockstep writes the key from its own state.
+    pub fn is_written(self, key: &str) -> bool {
+        self.row(key).is_some_and(|(_, support, _)| *support == Implemented)
+    }
+
+    /// The class of a key with this value, if the key is known.
+    pub fn support(self, key: &str, value: &str) -> Option<Support> {
+        let Some((_, support, accepted)) = self.row(key) else {
+            return options::support(key, value).filter(|_| matches!(self, Self::Info | Self::Options));
+        };
+        // Words only: the numbers in these files are counts, not switches.
+        let is_same =
+            |word: &&str| *word == value || ["on", "off"].contains(word) && boolean(word) == boolean(value);
+        Some(if accepted.iter().any(is_same) { NEUTRAL } else { *support })
+    }
+}

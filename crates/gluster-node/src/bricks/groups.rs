@@ -1,0 +1,62 @@
+//! `server.manage-gids`: a caller's supplementary groups come from this server's user database, not from the client.
+
+use std::collections::HashMap;
+use std::mem::MaybeUninit;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Users that are remembered. Clients choose the ids, so the cache is emptied when it is full.
+const USERS_MAX: usize = 4096;
+
+/// Room for the strings of one entry of the user database.
+const ENTRY_BYTES_MAX: usize = 64 << 10;
+
+/// `NGROUPS_MAX` of Linux.
+const GROUPS_MAX: usize = 65_536;
+
+/// When a user's groups were looked up, and what they were.
+type Entry = (Instant, Vec<u32>);
+
+/// The groups of users, each remembered for `server.gid-timeout`.
+#[derive(Debug)]
+pub struct Groups {
+    timeout: Duration,
+    cache: Mutex<HashMap<(u32, u32), Entry>>,
+}
+
+impl Groups {
+    pub fn new(timeout: Duration) -> Self {
+        Self { timeout, cache: Mutex::default() }
+    }
+
+    /// The groups of a user with this primary group. A user that this server does not know has none.
+    pub fn of(&self, uid: u32, gid: u32) -> Vec<u32> {
+        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, groups)) = cache().get(&(uid, gid)).filter(|(at, _)| at.elapsed() < self.timeout) {
+            return groups.clone();
+        }
+        // Not under the lock: a directory server may take seconds.
+        let groups: Vec<u32> = look_up(uid, gid).unwrap_or_default();
+        let mut cache = cache();
+        if cache.len() >= USERS_MAX {
+            cache.clear();
+        }
+        cache.insert((uid, gid), (Instant::now(), groups.clone()));
+        groups
+    }
+}
+
+fn look_up(uid: u32, gid: u32) -> Option<Vec<u32>> {
+    let mut entry = MaybeUninit::<libc::passwd>::uninit();
+    let mut strings: Vec<libc::c_char> = vec![0; ENTRY_BYTES_MAX];
+    let mut found: *mut libc::passwd = std::ptr::null_mut();
+    // SAFETY: all pointers are to live, writable memory, and `strings` has the length that is passed.
+    unsafe { libc::getpwuid_r(uid, entry.as_mut_ptr(), strings.as_mut_ptr(), strings.len(), &raw mut found) };
+    // SAFETY: `found` is null, or points to `entry`, which the call has then filled.
+    let name: *const libc::c_char = unsafe { found.as_ref() }?.pw_name;
+    let mut groups: Vec<u32> = vec![0; GROUPS_MAX];
+    let mut count = GROUPS_MAX as libc::c_int;
+    // SAFETY: `name` is a C string inside `strings`, and `groups` has room for `count` ids.
+    unsafe { libc::getgrouplist(name, gid, groups.as_mut_ptr(), &raw mut count) };
+    groups.get(..usize::try_from(count).ok()?).map(<[u32]>::to_vec)
+}

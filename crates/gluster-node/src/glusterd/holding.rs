@@ -1,0 +1,98 @@
+//! What a stored unsupported setting prevents: adoption, changes to a held volume, and handing out volfiles.
+
+use std::path::{Path, PathBuf};
+
+use gluster_engine::Refusal;
+use gluster_engine::admin::{Maker, Request};
+use gluster_engine::findings::{self, Finding, Part};
+use gluster_engine::pool::{Pool, Volume};
+use gluster_engine::rebalance::RemovalStep;
+use gluster_engine::store::Companion;
+use support::Risk;
+
+use super::server::Glusterd;
+use super::store_files;
+
+impl Glusterd {
+    /// What glusterd.vol and the files beside the store use that Lockstep does not serve. Removing such a file takes
+    /// effect at once.
+    pub(super) fn server_findings(&self) -> Vec<Finding> {
+        let directory: &Path = &self.settings.directory;
+        let mut found: Vec<Finding> = self.settings.findings.clone();
+        for kind in Companion::unsupported() {
+            let paths: Vec<PathBuf> =
+                conf::include::matches(&conf::FileSystem, &directory.join("options"), kind.pattern)
+                    .unwrap_or_default();
+            found.extend(paths.iter().filter_map(|path| {
+                let name = path.strip_prefix(directory).unwrap_or(path).to_string_lossy();
+                kind.check(&name, &store_files::text(path).unwrap_or_default())
+            }));
+        }
+        found
+    }
+
+    /// Whether GlusterFS would restrict who gets a volfile in a way that Lockstep cannot.
+    pub(super) fn withholds_volfiles(&self) -> bool {
+        self.server_findings().iter().any(|finding| finding.setting.risk == Risk::Unsafe)
+    }
+
+    /// Refuses to adopt a pool that uses anything unsupported. The other servers check their own files when invited.
+    pub(super) fn check_adoptable(&self, pool: &Pool) -> Result<(), Refusal> {
+        let own = pool.findings().into_iter().chain(self.server_findings());
+        let mut lines: Vec<String> = own.map(|finding| finding.setting.to_string()).collect();
+        for volume in &pool.volumes {
+            let named = |finding: Finding| format!("volume {}: {}", volume.name, finding.setting);
+            lines.extend(volume.findings().into_iter().map(named));
+        }
+        if lines.is_empty() {
+            return Ok(());
+        }
+        Refusal::new(format!(
+            "nothing is taken over, because Lockstep would not serve all of the pool:\n{}",
+            lines.join("\n")
+        ))
+    }
+}
+
+/// Refuses a request that would change a held volume, or have Lockstep serve it. Stopping and deleting it stay
+/// possible, and so does giving a brick to GlusterFS's program. `option_changes` decides about its options.
+pub fn check_not_held(pool: &Pool, request: &Request) -> Result<(), Refusal> {
+    let (name, part): (&str, Part) = match request {
+        Request::Start { volume, .. } => (volume, Part::Bricks),
+        Request::AddBricks { volume, .. }
+        | Request::ReplaceBrick { volume, .. }
+        | Request::ResetBrick { volume, .. }
+        | Request::CommitBrick { volume, .. }
+        | Request::RemoveBricks {
+            volume,
+            step: RemovalStep::Start | RemovalStep::Commit | RemovalStep::Force,
+            ..
+        }
+        | Request::StartRebalance { volume, .. }
+        | Request::SetHealing { volume, .. }
+        | Request::Profile { volume, .. } => (volume, Part::Clients),
+        Request::Exchange { brick, maker: Maker::Lockstep, .. } => {
+            let has_it =
+                |volume: &&Volume| volume.bricks.iter().any(|own| own.to_string() == brick.to_string());
+            // GlusterFS's brick serves even a setting that is safe to ignore, and would be lost.
+            let mut found: Vec<Finding> =
+                pool.volumes.iter().filter(has_it).flat_map(Volume::findings).collect();
+            found.retain(|finding| finding.part == Part::Bricks);
+            return if found.is_empty() { Ok(()) } else { Refusal::new(findings::lines(&found)) };
+        }
+        _ => return Ok(()),
+    };
+    pool.volume(name).map_or(Ok(()), |volume| check_volume(volume, part))
+}
+
+/// Refuses if this part of Lockstep must not serve the volume.
+pub fn check_volume(volume: &Volume, part: Part) -> Result<(), Refusal> {
+    match &volume.holds(part)[..] {
+        [] => Ok(()),
+        holds => Refusal::new(format!(
+            "Volume {} is held as it is. Remove these settings with 'gluster volume reset', or hand the pool back:\n{}",
+            volume.name,
+            findings::lines(holds)
+        )),
+    }
+}

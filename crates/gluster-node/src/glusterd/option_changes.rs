@@ -1,0 +1,131 @@
+//! `volume set` and `volume reset`: nothing unsupported comes in, and what is stored can always be removed.
+
+use gluster_engine::Refusal;
+use gluster_engine::admin::Answer;
+use gluster_engine::findings::{self, Finding, Part};
+use gluster_engine::options::{self, SINCE_11};
+use gluster_engine::pool::{Change, Pool};
+use gluster_engine::store;
+use support::Support;
+
+use super::consensus::Kept;
+use super::orders::PATIENCE;
+use super::peers::{Question, Reply};
+use super::server::Glusterd;
+use super::{holding, state_path, store_files};
+
+/// GlusterFS switches these with commands that Lockstep does not have, and refuses them in `volume set`.
+const SWITCHED_ELSEWHERE: [&str; 3] = ["features.quota", "features.inode-quota", "features.bitrot"];
+
+/// Whether `typed` names an option that is unsupported with some value.
+fn is_unsupported(typed: &str) -> bool {
+    let is_it = |key: &str| {
+        options::all().any(|option| option.key == key && matches!(option.support, Support::Unsupported(..)))
+    };
+    options::key(typed).is_ok_and(is_it)
+}
+
+/// The findings of a volume, or of the pool for `all`.
+fn findings_of(pool: &Pool, name: &str) -> Vec<Finding> {
+    pool.volume(name).map_or_else(|_| pool.findings(), |volume| volume.findings())
+}
+
+impl Glusterd {
+    /// `volume set`: all of the options, or none.
+    pub(super) fn set_options(
+        &self,
+        pool: &Pool,
+        name: String,
+        typed: Vec<(String, String)>,
+    ) -> Result<Answer, Refusal> {
+        let volume = if name == "all" { None } else { Some(pool.volume(&name)?) };
+        findings::check_set(&typed)?;
+        if let (Some(volume), [(key, value)]) = (volume, &typed[..])
+            && let Ok(key) = options::key(key)
+            && SWITCHED_ELSEWHERE.contains(&key)
+            && options::is_on(&volume.options, key)
+            && options::boolean(value) == Some(false)
+        {
+            return self.reset_option(pool, name, Some(key.to_owned()));
+        }
+        // A held brick does not reload its volfile, so any other option would be accepted without effect.
+        if let Some(volume) = volume.filter(|_| !typed.iter().all(|(key, _)| is_unsupported(key))) {
+            holding::check_volume(volume, Part::Clients)?;
+        }
+        let keys: Vec<String> = typed.iter().map(|(key, _)| key.clone()).collect();
+        self.change_options(pool, &name, &keys, Change::Set { volume: name.clone(), options: typed })
+    }
+
+    /// `volume reset`.
+    pub(super) fn reset_option(
+        &self,
+        pool: &Pool,
+        name: String,
+        key: Option<String>,
+    ) -> Result<Answer, Refusal> {
+        self.change_options(
+            pool,
+            &name,
+            key.as_slice(),
+            Change::Reset { volume: name.clone(), key: key.clone() },
+        )
+    }
+
+    fn change_options(
+        &self,
+        pool: &Pool,
+        name: &str,
+        keys: &[String],
+        change: Change,
+    ) -> Result<Answer, Refusal> {
+        let mut changed: Pool = pool.clone();
+        changed.apply(&change)?;
+        if !self.consensus().is_member() {
+            if findings_of(&changed, name).len() < findings_of(pool, name).len() {
+                return self.repair_before_adoption(changed, name);
+            }
+        } else if let Some(key) = keys
+            .iter()
+            .find(|key| options::key(key).map_or(true, |key| SINCE_11.iter().any(|new| new.key == key)))
+        {
+            self.check_all_know(pool, key)?;
+        }
+        self.propose(pool, change).map(|()| Answer::Done { remark: None })
+    }
+
+    /// An earlier release would refuse this change when it applies it, and then differ from the other servers.
+    fn check_all_know(&self, pool: &Pool, key: &str) -> Result<(), Refusal> {
+        let replies = self.ask_all(pool.peers.iter().map(|peer| peer.id), |_| Question::KnowsAllKeys);
+        let silent = replies.iter().find(|(_, reply)| !matches!(reply, Ok(Reply::Done)));
+        match silent.and_then(|(id, _)| pool.peer(*id)) {
+            None => Ok(()),
+            Some(peer) => Refusal::new(format!(
+                "{key} can be changed only while all servers are up and run this release; {} does not",
+                peer.name()
+            )),
+        }
+    }
+
+    /// Removes an unsupported setting from this server's store. There is no log yet that could carry the change to the
+    /// others; `adopt` checks that all of them have made it.
+    fn repair_before_adoption(&self, changed: Pool, name: &str) -> Result<Answer, Refusal> {
+        let written = match changed.volume(name) {
+            Ok(volume) if volume.has_foreign_layout() => {
+                return Refusal::new(format!(
+                    "Only GlusterFS's glusterd can change volume {name}:\n{}",
+                    findings::lines(&volume.findings())
+                ));
+            }
+            Ok(volume) => self.write_files(volume),
+            Err(_) => {
+                store_files::replace(&self.settings.directory.join("options"), &store::options(&changed))
+            }
+        };
+        written.map_err(|error| Refusal(format!("{}: {error}", self.settings.directory.display())))?;
+        let remark: Option<String> = (changed.peers.len() > 1)
+            .then(|| "The pool is not adopted yet, so only this server changed. Run the same command on each of the others.".into());
+        self.consensus().become_member(Kept::waiting(&state_path(&self.settings), self.id, changed));
+        self.progress.wait(PATIENCE);
+        Ok(Answer::Done { remark })
+    }
+}

@@ -1,0 +1,71 @@
+//! Reads and writes the files of `glusterd`'s store without losing what GlusterFS or an administrator put there.
+
+use std::collections::HashMap;
+use std::io;
+use std::path::Path;
+
+use anyhow::Context;
+use gluster_engine::store::{self, File};
+use gluster_format::store::StoreFile;
+
+use super::consensus::write_whole;
+
+/// The text of a file, however it was saved.
+pub fn text(path: &Path) -> io::Result<String> {
+    std::fs::read(path).map(|bytes| conf::decode(&bytes))
+}
+
+/// The keys and values of a file.
+pub fn read(path: &Path) -> anyhow::Result<StoreFile> {
+    let text: String = text(path).with_context(|| path.display().to_string())?;
+    StoreFile::parse(&text).with_context(|| path.display().to_string())
+}
+
+/// Brings Lockstep's own keys in a file up to date, and leaves the others.
+pub fn merge(path: &Path, kind: File, new: &StoreFile) -> io::Result<()> {
+    replace(path, &store::merged(kind, &read(path).unwrap_or_default(), new))
+}
+
+/// Makes a file say `new`. One that does so already, in any order, is not touched.
+pub fn replace(path: &Path, new: &StoreFile) -> io::Result<()> {
+    let sorted = |mut file: StoreFile| {
+        file.0.sort();
+        file
+    };
+    if read(path).is_ok_and(|old| sorted(old) == sorted(new.clone())) {
+        return Ok(());
+    }
+    // A value that is not UTF-8 was changed by decoding, so its line is copied.
+    let old: Vec<u8> = std::fs::read(path).unwrap_or_default();
+    let lines = old.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+    let foreign: HashMap<String, &[u8]> =
+        lines.filter(|line| str::from_utf8(line).is_err()).map(|line| (conf::decode(line), line)).collect();
+    let mut bytes: Vec<u8> = Vec::new();
+    for line in new.to_string().split_terminator('\n') {
+        bytes.extend(foreign.get(line).copied().unwrap_or(line.as_bytes()));
+        bytes.push(b'\n');
+    }
+    write_whole(path, &bytes, 0o600)
+}
+
+#[cfg(test)]
+mod tests {
+    use gluster_engine::store::File;
+    use gluster_format::store::StoreFile;
+
+    use super::{merge, read};
+
+    #[test]
+    fn foreign_keys_and_bytes_survive() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("brick");
+        let saved: &[u8] = b"# gr\xfc\xdf\r\nlisten-port=1\r\n\r\nfs-type=xfs\r\nlabel=caf\xe9";
+        std::fs::write(&path, saved).expect("written");
+        assert_eq!(read(&path).expect("it reads").get("fs-type"), Some("xfs"));
+        let port = |port: u16| StoreFile::parse(&format!("listen-port={port}\nfs-type=\n")).expect("pairs");
+        merge(&path, File::Brick, &port(1)).expect("merged");
+        assert_eq!(std::fs::read(&path).expect("read"), saved);
+        merge(&path, File::Brick, &port(2)).expect("merged");
+        assert_eq!(std::fs::read(&path).expect("read"), b"listen-port=2\nfs-type=xfs\nlabel=caf\xe9\n");
+    }
+}
