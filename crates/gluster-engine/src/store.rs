@@ -12,7 +12,7 @@ use crate::pool::{Brick, Peer, Pool, State, Volume};
 use crate::rebalance::{Mode, Task};
 
 pub use companions::{COMPANIONS, Companion};
-pub use keys::File;
+pub use keys::{File, Row};
 
 /// `GD_OP_VERSION_10_0`.
 pub const OP_VERSION: u32 = 100_000;

@@ -4,6 +4,7 @@
 const HELP: &[(&str, &str)] = &[
     ("auth.allow", "Clients that may connect; `/DIRECTORY(HOST)` confines one to a directory"),
     ("auth.reject", "Clients that may not connect"),
+    ("client.bind-insecure", "With `off`, clients connect from a port below 1024"),
     ("cluster.background-self-heal-count", "Heals that a mount runs at once"),
     ("cluster.choose-local", "Prefer to read from a brick on the client's machine"),
     ("cluster.data-self-heal", "Let mounts heal file contents"),
@@ -16,9 +17,11 @@ const HELP: &[(&str, &str)] = &[
     ("cluster.heal-timeout", "Longest pause between self-heal crawls, in seconds"),
     ("cluster.heal-wait-queue-length", "Heals that a mount queues"),
     ("cluster.lookup-optimize", "In a balanced directory, look for a name only where it hashes"),
+    ("cluster.max-op-version", "The highest operating version; it cannot be set"),
     ("cluster.metadata-self-heal", "Let mounts heal owners, modes and attributes"),
     ("cluster.min-free-disk", "Place new files elsewhere when a brick has less free space"),
     ("cluster.min-free-inodes", "Place new files elsewhere when a brick has fewer free inodes"),
+    ("cluster.op-version", "The operating version of the pool; it cannot be raised"),
     ("cluster.quorum-count", "Replicas required when cluster.quorum-type is `fixed`"),
     ("cluster.quorum-type", "How many replicas must be up; `auto` if unset with more than two"),
     ("cluster.randomize-hash-range-by-gfid", "Derive a directory's layout from its gfid"),
@@ -29,10 +32,15 @@ const HELP: &[(&str, &str)] = &[
     ("cluster.rsync-hash-regex", "Hash only the part of a name that this pattern captures"),
     ("cluster.self-heal-daemon", "Let the self-heal daemon heal"),
     ("cluster.self-heal-window-size", "Heal block size in units of 128 KiB; at most 8 are used"),
+    ("cluster.server-quorum-ratio", "The share of the servers that server quorum needs; a majority if unset"),
+    ("cluster.server-quorum-type", "With `server`, a server without server quorum stops the volume's bricks"),
     ("cluster.shd-max-threads", "Inodes that the self-heal daemon heals at once; 16 if unset"),
     ("cluster.subvols-per-directory", "Spread a directory over at most this many subvolumes"),
     ("cluster.use-anonymous-inode", "Keep renamed files in a hidden directory while healing"),
     ("cluster.weighted-rebalance", "Size hash ranges by brick capacity"),
+    ("ctime.noatime", "With `off`, bricks record the access times that clients send"),
+    ("diagnostics.count-fop-hits", "Set by `volume profile start`"),
+    ("diagnostics.latency-measurement", "Set by `volume profile start`"),
     ("features.cache-invalidation", "Notify clients of changes to inodes they have used"),
     ("features.cache-invalidation-timeout", "For how many seconds after use a client is notified"),
     ("features.ctime", "Keep file times in an attribute, so that replicas agree"),
@@ -43,8 +51,11 @@ const HELP: &[(&str, &str)] = &[
     ("features.worm", "Make the whole volume write-once"),
     ("network.ping-timeout", "How long a brick may be silent before a client disconnects"),
     ("server.all-squash", "Map all users to the anonymous user"),
+    ("server.allow-insecure", "With `off`, bricks admit addresses only from a port below 1024"),
     ("server.anongid", "The anonymous group id"),
     ("server.anonuid", "The anonymous user id"),
+    ("server.gid-timeout", "Seconds for which a brick remembers a user's groups"),
+    ("server.manage-gids", "Take a user's groups from the server's user database, not from the client"),
     ("server.root-squash", "Map root to the anonymous user"),
     ("storage.create-directory-mask", "Permission bits that directories may have"),
     ("storage.create-mask", "Permission bits that files may have"),
@@ -56,6 +67,7 @@ const HELP: &[(&str, &str)] = &[
     ("storage.owner-gid", "Group of the bricks' root directories"),
     ("storage.owner-uid", "Owner of the bricks' root directories"),
     ("storage.reserve", "Space to keep free on each brick"),
+    ("transport.address-family", "The address family that clients try first"),
 ];
 
 /// What the volume option `key` does, if Lockstep implements it.
@@ -66,7 +78,11 @@ pub fn option_help(key: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn all_help_belongs_to_known_options() {
+    fn exactly_the_implemented_options_have_help() {
+        for option in gluster_engine::options::all() {
+            let is_implemented = option.support == support::Support::Implemented;
+            assert_eq!(super::option_help(option.key).is_some(), is_implemented, "{}", option.key);
+        }
         for (key, _) in super::HELP {
             assert!(gluster_engine::options::key(key).is_ok(), "{key}");
         }

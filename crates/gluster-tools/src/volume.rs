@@ -81,6 +81,9 @@ fn tell(gluster: &Gluster, request: &Request, words: &Words<'_>) -> Result<Strin
         });
     }
     match outcome {
+        Ok(Some(remark)) if matches!(request, Request::Set { .. } | Request::Reset { .. }) => {
+            Ok(format!("{}{remark}\n", words.done))
+        }
         Ok(_) => Ok(words.done.to_owned()),
         Err(refusal) => Err(Failure::Refused(format!("{}: failed: {refusal}", words.command))),
     }

@@ -28,7 +28,7 @@ pub enum File {
 }
 
 /// A key, in which `*` stands for any text; its class; and the values with which an unsupported key is accepted.
-type Row = (&'static str, Support, &'static [&'static str]);
+pub type Row = (&'static str, Support, &'static [&'static str]);
 
 const FOR_GLUSTERFS: Support = NoEffect("it is kept for GlusterFS, and Lockstep does not need it");
 const FOR_TIERING: Support = NoEffect("it applies only to tiered volumes");
@@ -158,9 +158,26 @@ const DAEMON: &[Row] = &[
 ];
 
 impl File {
-    /// The first row that fits a key.
-    fn row(self, key: &str) -> Option<&'static Row> {
-        let rows: &[Row] = match self {
+    /// All kinds.
+    pub const ALL: [Self; 7] =
+        [Self::Info, Self::Brick, Self::NodeState, Self::Identity, Self::Options, Self::Peer, Self::Daemon];
+
+    /// Where such a file is, relative to the working directory.
+    pub const fn path(self) -> &'static str {
+        match self {
+            Self::Info => "vols/VOLUME/info",
+            Self::Brick => "vols/VOLUME/bricks/BRICK",
+            Self::NodeState => "vols/VOLUME/node_state.info",
+            Self::Identity => "glusterd.info",
+            Self::Options => "options",
+            Self::Peer => "peers/UUID",
+            Self::Daemon => "/etc/glusterfs/glusterd.vol",
+        }
+    }
+
+    /// Its table.
+    pub const fn keys(self) -> &'static [Row] {
+        match self {
             Self::Info => INFO,
             Self::Brick => BRICK,
             Self::NodeState => NODE_STATE,
@@ -168,8 +185,12 @@ impl File {
             Self::Options => OPTIONS,
             Self::Peer => PEER,
             Self::Daemon => DAEMON,
-        };
-        rows.iter().find(|(pattern, ..)| fits(pattern, key))
+        }
+    }
+
+    /// The first row that fits a key.
+    fn row(self, key: &str) -> Option<&'static Row> {
+        self.keys().iter().find(|(pattern, ..)| fits(pattern, key))
     }
 
     /// Whether the key belongs to the file's own structure, and so is neither an option nor unknown.

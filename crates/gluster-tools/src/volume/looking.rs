@@ -2,7 +2,7 @@
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::{Answer, Request};
-use gluster_engine::options::{self, Check, Default, TABLE};
+use gluster_engine::options::{self, Check, Default};
 use gluster_engine::pool::Volume;
 
 use crate::conversation::{Failure, Gluster, out_of_turn};
@@ -73,9 +73,9 @@ pub fn get(gluster: &Gluster, name: &str, typed: &str) -> Result<String, Failure
     }
 }
 
-/// `volume set help`: each option, its default, and what it takes.
+/// `volume set help`: each option, its default, what it takes, and its class.
 pub fn set_help() -> String {
-    let documented = TABLE.iter().filter(|option| option.default != Default::Unlisted);
+    let documented = options::all().filter(|option| option.default != Default::Unlisted);
     let entries = documented.map(|option| {
         let default = match option.default {
             Default::Graph(value) | Default::Own(value) => value,
@@ -101,8 +101,8 @@ pub fn set_help() -> String {
         };
         let translator = option.translator;
         format!(
-            "Option: {}\nDefault Value: {default}\nDescription: {takes}. Of {translator}.\n\n",
-            option.key
+            "Option: {}\nDefault Value: {default}\nDescription: {takes}. Of {translator}. {}\n\n",
+            option.key, option.support
         )
     });
     entries.collect()

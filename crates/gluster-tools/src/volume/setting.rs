@@ -15,7 +15,7 @@ const GROUPS: &str = "/var/lib/glusterd/groups";
 pub fn set(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Failure> {
     let options = match words {
         ["group", group] => of_group(group)?,
-        words => typed(gluster, words)?,
+        words => typed(words)?,
     };
     let words = Words {
         command: "volume set",
@@ -27,7 +27,7 @@ pub fn set(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Fail
     tell(gluster, &Request::Set { volume: name.to_owned(), options }, &words)
 }
 
-fn typed(gluster: &Gluster, words: &[&str]) -> Result<Vec<(String, String)>, Failure> {
+fn typed(words: &[&str]) -> Result<Vec<(String, String)>, Failure> {
     if words.is_empty() || !words.len().is_multiple_of(2) {
         return Err(misused());
     }
@@ -40,10 +40,6 @@ fn typed(gluster: &Gluster, words: &[&str]) -> Result<Vec<(String, String)>, Fai
         if value.is_empty() || key == "group" {
             return Err(misused());
         }
-        if (key.as_str(), value.as_str()) == ("nfs.disable", "off") {
-            let question = "Gluster NFS is being deprecated in favor of NFS-Ganesha Enter \"yes\" to continue using Gluster NFS";
-            gluster.confirm(question).map_err(|_| Failure::Refused("Aborted by user.".into()))?;
-        }
         options.push((key, value));
     }
     Ok(options)
@@ -51,14 +47,19 @@ fn typed(gluster: &Gluster, words: &[&str]) -> Result<Vec<(String, String)>, Fai
 
 fn of_group(group: &str) -> Result<Vec<(String, String)>, Failure> {
     let path = format!("{GROUPS}/{}", group.trim());
-    let text = std::fs::read_to_string(&path).map_err(|error| {
+    let bytes: Vec<u8> = std::fs::read(&path).map_err(|error| {
         let error = error.to_string();
         let reason = error.split_once(" (os error").map_or(error.as_str(), |(words, _)| words);
         Failure::Refused(format!("Unable to open file '{path}'. Error: {reason}"))
     })?;
-    let lines = text.lines().filter(|line| !line.starts_with('#'));
+    let text: String = conf::decode(&bytes);
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let options: Option<Vec<(String, String)>> = lines
-        .map(|line| line.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())))
+        .map(|line| {
+            line.split_once('=')
+                .filter(|_| !line.contains(conf::NOT_UTF8))
+                .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
+        })
         .collect();
     options
         .filter(|options| !options.is_empty())

@@ -2,8 +2,9 @@
 
 use std::net::Ipv4Addr;
 
-use gluster_engine::options::{boolean, seconds};
-use gluster_engine::store::path_in_name;
+use gluster_engine::findings::Finding;
+use gluster_engine::options::{OF_ALL, boolean, seconds};
+use gluster_engine::store::{File, path_in_name};
 
 use super::hosts::corrected;
 use super::survival::Layout;
@@ -23,6 +24,7 @@ pub fn check(system: &System, report: &mut Report) {
         if !volume.bricks.is_empty() {
             redundancy(volume, &Layout::of(volume, system), report);
         }
+        unsupported(volume, report);
         access(volume, system, report);
         brick_directories(volume, system, report);
     }
@@ -31,6 +33,17 @@ pub fn check(system: &System, report: &mut Report) {
             let reason =
                 format!("peer {} is rejected, and gets no configuration changes", peer.names.join("/"));
             report.add(Code::GlusterPeerRejected, &state.at, reason);
+        }
+    }
+}
+
+fn unsupported(volume: &Volume, report: &mut Report) {
+    for (key, value) in &volume.settings {
+        // Options of the whole pool are noted once, where they are read.
+        let is_noted: bool = OF_ALL.iter().any(|(of_all, _)| of_all == key)
+            || key == "type" && volume.count("disperse_count").is_some();
+        if let Some(finding) = Finding::of(File::Info, key, &value.text).filter(|_| !is_noted) {
+            report.add(Code::Unsupported, &value.at, format!("volume {}: {}", volume.name, finding.setting));
         }
     }
 }
@@ -49,13 +62,8 @@ fn redundancy(volume: &Volume, layout: &Layout<'_>, report: &mut Report) {
             report.add(Code::GlusterReplicasOnOneServer, &brick.at, reason);
         }
     }
-    if let Some(count) = volume.settings.get("disperse_count").filter(|count| count.text != "0") {
-        report.add(
-            Code::Unsupported,
-            &count.at,
-            format!("{name} is a dispersed volume, which Lockstep does not serve"),
-        );
-    } else if layout.can_split_brain() && volume.count("thin_arbiter_count").is_none() {
+    let is_replicated: bool = volume.count("disperse_count").is_none();
+    if is_replicated && layout.can_split_brain() && volume.count("thin_arbiter_count").is_none() {
         let reason = format!(
             "{name}: this volume can split brain, because its {size} replicas accept writes without a majority"
         );

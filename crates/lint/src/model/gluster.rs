@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use gluster_engine::store::path_in_name;
+use gluster_engine::findings::Finding;
+use gluster_engine::store::{Companion, File, path_in_name};
 use gluster_format::store::StoreFile;
 
 use super::{Value, is_within_limit};
@@ -86,6 +87,11 @@ pub fn read(root: &Root, report: &mut Report) -> Pool {
         let mut records = volfile.as_ref()?.records();
         records.find_map(|(_, words)| words.strip_prefix(&["option", name])?.first().map(ToString::to_string))
     };
+    for (at, words) in volfile.iter().flat_map(|volfile| volfile.records()) {
+        if let ["option", key, value, ..] = words[..] {
+            note(Finding::of(File::Daemon, key, value.trim_matches('"')), &at, report);
+        }
+    }
     let port = |name, default| option(name).and_then(|port| port.parse().ok()).unwrap_or(default);
     let mut pool = Pool {
         volumes: Vec::new(),
@@ -101,6 +107,10 @@ pub fn read(root: &Root, report: &mut Report) -> Pool {
     };
     let Some(directory) = directories.find(has_state).map(Path::new) else { return pool };
     let global = root.document(directory.join("options")).and_then(|file| settings(&file, report));
+    for (key, value) in global.iter().flatten() {
+        note(Finding::of(File::Options, key, &value.text), &value.at, report);
+    }
+    companions(root, directory, report);
     for path in root.glob(directory.join("vols/*/info")) {
         pool.volumes.extend(volume(root, &path, report).map(|mut volume| {
             volume.settings.extend(global.clone().unwrap_or_default());
@@ -114,6 +124,24 @@ pub fn read(root: &Root, report: &mut Report) -> Pool {
         pool.peers.push(Peer { names: names.collect(), state });
     }
     pool
+}
+
+fn note(finding: Option<Finding>, at: &Location, report: &mut Report) {
+    if let Some(finding) = finding {
+        report.add(Code::Unsupported, at, finding.setting.to_string());
+    }
+}
+
+/// Notes the files beside the store that ask for something Lockstep lacks.
+fn companions(root: &Root, directory: &Path, report: &mut Report) {
+    for kind in Companion::unsupported() {
+        for path in root.glob(directory.join(kind.pattern)) {
+            let file = root.optional(&path);
+            let text: String = file.iter().flat_map(|file| file.lines()).map(|(_, line)| line).collect();
+            let name = path.strip_prefix(directory).unwrap_or(&path).to_string_lossy();
+            note(kind.check(&name, &text), &root.location(&path), report);
+        }
+    }
 }
 
 fn settings(document: &Document, report: &mut Report) -> Option<BTreeMap<String, Value>> {

@@ -8,6 +8,9 @@ use crate::input::Location;
 use crate::model::Value;
 use crate::model::gluster::{Brick, Volume};
 
+/// GlusterFS's option groups that switch sharding on.
+const SHARDED_GROUPS: [&str; 3] = ["virt", "distributed-virt", "gluster-block"];
+
 pub fn created(commands: &[Command], report: &mut Report) -> Vec<Volume> {
     let mut volumes = BTreeMap::new();
     for command in commands {
@@ -16,10 +19,22 @@ pub fn created(commands: &[Command], report: &mut Report) -> Vec<Volume> {
         };
         match (verb, rest) {
             ("create", _) => volumes.extend(create(name, rest, &command.at).map(|volume| (name, volume))),
-            ("set", [key, value]) => {
-                if let Some(volume) = volumes.get_mut(name) {
+            ("set", words) => {
+                let pairs: &[&str] = match words {
+                    ["group", group] if SHARDED_GROUPS.contains(group) => &["features.shard", "on"],
+                    words => words,
+                };
+                let Some(volume) = volumes.get_mut(name) else { continue };
+                for [key, value] in pairs.as_chunks::<2>().0 {
                     let key = gluster_engine::options::key(key).unwrap_or(key);
                     volume.settings.insert(key.into(), Value::new(value, command.at.clone()));
+                }
+            }
+            ("quota" | "bitrot", [switch @ ("enable" | "disable")]) => {
+                if let Some(volume) = volumes.get_mut(name) {
+                    volume
+                        .settings
+                        .insert(format!("features.{verb}"), Value::new(switch, command.at.clone()));
                 }
             }
             // Nothing is predicted of a volume whose layout changes on the way.

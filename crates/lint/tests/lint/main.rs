@@ -9,3 +9,4 @@ mod right;
 mod scratch;
 mod takeover;
 mod tutorial;
+mod volumes;

@@ -1,13 +1,18 @@
 //! The page of volume options, from the table that validates them.
 
-use gluster_engine::options::{Check, Default, TABLE, VolumeOption};
+use gluster_engine::options::{self, Check, Default, VolumeOption};
+use gluster_engine::store::{COMPANIONS, File};
+use support::{Risk, Support};
 
-use super::page::Page;
+use super::page::{Block, Page};
 
 pub fn write(page: &mut Page) {
     page.heading("Description");
-    page.text("Set an option with `gluster volume set VOLUME KEY VALUE`. Keys, values and defaults are those of GlusterFS 10.3.");
-    let mut options = TABLE.to_vec();
+    page.text(
+        "Set an option with `gluster volume set VOLUME KEY VALUE`. Keys, values and defaults are those of GlusterFS \
+         10.3 and 11.1. Keys that start with `user.` are only stored.",
+    );
+    let mut options: Vec<&VolumeOption> = options::all().collect();
     options.sort_by_key(|option| option.key);
     options.dedup_by_key(|option| option.key);
     page.heading("Options that Lockstep implements");
@@ -16,15 +21,50 @@ pub fn write(page: &mut Page) {
             page.define(option.key, format!("{help}. {}", values(option)));
         }
     }
-    page.heading("Other options");
+    page.heading("Options that need no effect");
     page.text(
-        "These are validated, stored and written into volfiles, for the GlusterFS clients and bricks of a mixed \
-         volume. Do not rely on Lockstep's own client or bricks to act on them. A brick refuses to start with \
-         `server.ssl` or `network.compression`, and the client refuses to mount with `features.shard`.",
+        "These are validated, stored and written into volfiles, for GlusterFS's own clients and bricks.",
     );
-    for option in options.iter().filter(|option| gluster_tools::option_help(option.key).is_none()) {
-        page.define(option.key, format!("For the translator {}. {}", option.translator, values(option)));
+    for option in &options {
+        if let Support::NoEffect(_) = option.support {
+            page.define(option.key, format!("{} {}", option.support, values(option)));
+        }
     }
+    page.heading("Unsupported options");
+    page.text("`volume set` and `gluster adopt` refuse these. `lockstep status` names a stored one, and `volume reset` removes it.");
+    for option in &options {
+        if let Support::Unsupported(..) = option.support {
+            page.define(option.key, describe(option.support, option.neutral_value().as_slice()));
+        }
+    }
+    store(page);
+}
+
+/// The keys and files of glusterd's own configuration.
+fn store(page: &mut Page) {
+    page.heading("Files of glusterd");
+    page.text("A key that is not implemented keeps its value. `*` stands for any text; the first key that fits counts.");
+    for file in File::ALL {
+        page.push(Block::Subheading(file.path().to_owned()));
+        for (key, support, accepted) in file.keys() {
+            page.define(*key, describe(*support, accepted));
+        }
+    }
+    page.push(Block::Subheading("Other files in the working directory".to_owned()));
+    for kind in COMPANIONS {
+        page.define(kind.pattern, describe(kind.support, &[]));
+    }
+}
+
+fn describe(support: Support, accepted: &[&str]) -> String {
+    let mut text: String = support.to_string();
+    if !accepted.is_empty() {
+        text += &format!(" Accepted: `{}`.", accepted.join("`, `"));
+    }
+    if let Support::Unsupported(Risk::Unsafe, _) = support {
+        text += " If it is stored, what it affects is held.";
+    }
+    text
 }
 
 fn values(option: &VolumeOption) -> String {

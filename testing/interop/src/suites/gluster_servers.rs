@@ -110,6 +110,7 @@ const BRICKS: &[Scenario<Ground>] = &[
     scenario("taken-over-under-load", false, |_| exchange(Maker::Original, Maker::Ours, Setup::default())),
     scenario("handed-back-under-load", false, |_| exchange(Maker::Ours, Maker::Original, Setup::default())),
     scenario("a-pool-taken-over-and-handed-back", false, |_| takeover::there_and_back()),
+    scenario("options-have-classes", true, |_| options::have_classes()),
     scenario("options-while-served", true, |_| follows_options(Maker::Ours)),
     scenario("options-while-served-by-the-original", false, |_| follows_options(Maker::Original)),
     scenario("pool-of-ours", true, |_| bricks_outlive_glusterd(Maker::Ours)),

@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::ensure;
 
 use super::cases::transcript;
+use super::pool::Pool;
 use super::volume::{Maker, Setup, Volume};
 use super::{Ground, NEEDS, shell};
 use crate::scenario::{Need, Scenario};
@@ -89,6 +90,22 @@ pub const TRIALS: &[Scenario<Ground>] = trials![
         "true",
         include_str!("acl.sh");
 ];
+
+/// Every option that the installed GlusterFS lists has a class.
+pub fn have_classes() -> anyhow::Result<()> {
+    let pool = Pool::start(&[Maker::Original])?;
+    let keys: String = pool.run(
+        0,
+        "set -e; gluster --mode=script volume create v gluster-00-servers:/srv/b force > /dev/null
+         for volume in v all; do gluster volume get $volume all | awk 'NR > 2 && NF { print $1 }'; done
+         gluster volume set help | sed -n 's/^Option: //p'",
+    )?;
+    ensure!(keys.lines().count() > 500, "the original lists only:\n{keys}");
+    let unclassified: Vec<&str> =
+        keys.lines().filter(|key| gluster_engine::options::support(key, "").is_none()).collect();
+    ensure!(unclassified.is_empty(), "these options have no class: {unclassified:?}");
+    Ok(())
+}
 
 /// Changes of one client that another one sees, although it believes for minutes what it knows.
 pub fn told_of_changes(maker: Maker) -> anyhow::Result<()> {
