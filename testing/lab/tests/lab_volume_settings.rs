@@ -67,7 +67,8 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
     lab.within(PATIENCE, "a", &runs("kept"));
     let refused = lab.refused("a", "touch /var/lib/glusterd/secure-access && gluster adopt", 1);
     assert!(refused.contains("secure-access is unsupported"), "{refused}");
-    lab.refused("b", "mkdir /v && mount -t glusterfs 10.1.0.2:/plain /v", 1);
+    let refused = lab.refused("b", "mkdir /v && mount -t glusterfs 10.1.0.2:/plain /v", 32);
+    assert!(refused.contains("Permission denied"), "{refused}");
     lab.inside("a", "rm /var/lib/glusterd/secure-access && gluster adopt");
 
     let info = lab.inside("a", "gluster volume info plain");
