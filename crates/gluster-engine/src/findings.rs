@@ -38,7 +38,7 @@ impl Finding {
         let setting: Unsupported = file.support(key, value)?.check(format_args!("{key}={value}"))?;
         let part: Part = match (file, key) {
             (File::Daemon | File::Options, _) => Part::Management,
-            (_, "features.shard" | "client.strict-locks") => Part::Mounts,
+            (_, "features.shard") => Part::Mounts,
             (_, "client.ssl" | "cluster.dht-xattr-name" | "thin_arbiter_count") => Part::Clients,
             _ => Part::Bricks,
         };

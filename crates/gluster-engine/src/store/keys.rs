@@ -142,7 +142,7 @@ const DAEMON: &[Row] = &[
     ("client-bind-insecure", class::CONNECTIONS, &[]),
     ("rpc.outstanding-rpc-limit", class::CONNECTIONS, &[]),
     ("rpc-auth-allow-insecure", ANY_PORT, &["on"]),
-    ("rpc-auth.*", Unsupported(Unsafe, "Lockstep's glusterd has no access rules for clients"), &["on", "*"]),
+    ("rpc-auth.*", Unsupported(Unsafe, "Lockstep's glusterd has no access rules for clients"), &["on"]),
     ("event-threads", class::THREADS, &[]),
     ("lock-timer", NoEffect("changes are ordered by a log, without pool-wide locks"), &[]),
     ("mgmt-v3-lock-timeout", NoEffect("changes are ordered by a log, without pool-wide locks"), &[]),
