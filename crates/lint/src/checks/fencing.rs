@@ -1,9 +1,12 @@
 //! What keeps two nodes that have lost each other from both writing.
 
+use cluster_resources::{Copies, Takeover};
+
 use crate::model::cib::{Cib, Primitive};
 use crate::model::drbd::Resource;
 use crate::model::network::{is_address, is_same_host};
 use crate::model::{System, Value};
+use crate::text::list;
 use crate::{Code, Report};
 
 /// Agents for tests: they cannot turn off a node that does not respond.
@@ -37,13 +40,21 @@ fn node_fencing(system: &System, report: &mut Report) -> Option<String> {
         );
         report.add(Code::FencingTestAgent, &device.at, reason);
     }
-    let has_substitute = has_substitute(system);
+    // The lease protects the mirrors even where other resources need a device.
+    let has_lease: bool = has_lease(system);
+    let unleased: Vec<&str> = if has_lease { unleased(cib, system) } else { Vec::new() };
+    let has_substitute: bool = has_substitute(system) || has_lease && unleased.is_empty();
+    let exposed: String = format!("the write lease does not cover {}", list(unleased.iter().copied()));
     let disabled =
         cib.property("stonith-enabled").or(cib.property("fencing-enabled")).filter(|value| !value.is_on());
     if let Some(disabled) = disabled {
-        let reason = "fencing is disabled: the cluster takes over from a node that may still be writing";
+        let mut reason: String =
+            "fencing is disabled: the cluster takes over from a node that may still be writing".into();
+        if !unleased.is_empty() {
+            reason = format!("{reason}, and {exposed}");
+        }
         report.add(Code::FencingDisabled, &disabled.at, reason).note_if(has_substitute);
-        return (!has_substitute).then(|| "stonith-enabled is false".into());
+        return (!has_substitute && !has_lease).then(|| "stonith-enabled is false".into());
     }
     if let Some(device) = fake.first() {
         return Some(format!("stonith:{} fences nothing", device.agent));
@@ -56,18 +67,41 @@ fn node_fencing(system: &System, report: &mut Report) -> Option<String> {
         coverage(cib, &real, system, report);
         return None;
     }
+    if let Some(first) = cib.primitives.iter().find(|primitive| unleased.contains(&&*primitive.id)) {
+        let reason = format!(
+            "there is no fence device, and {exposed}: a failover waits for `lockstep cluster confirm-off`"
+        );
+        report.add(Code::FencingMissing, &first.at, reason);
+        return None;
+    }
     let reason =
         "there is no fence device, so Pacemaker will not start resources or recover from the loss of a node";
     report.add(Code::FencingMissing, &cib.primitives.first()?.at, reason);
     Some("there is no fence device".into())
 }
 
+/// Whether a majority lets Lockstep's write lease expire on a lost node.
+fn has_lease(system: &System) -> bool {
+    system.uses_lockstep() && system.cluster().is_some_and(|cluster| cluster.votes() > 2)
+}
+
+/// The resources whose failover needs fencing in spite of the lease. A clone that runs on every node has no failover.
+fn unleased<'a>(cib: &'a Cib, system: &System) -> Vec<&'a str> {
+    let Some(configuration) = &cib.configuration else { return Vec::new() };
+    let needing_fencing = Takeover::new(configuration).needing_fencing();
+    let nodes: usize = system.node_names().len();
+    let moving =
+        configuration.units.iter().filter(|unit| !matches!(unit.copies, Copies::Clone(max) if max >= nodes));
+    let ids =
+        moving.flat_map(|unit| &unit.members).map(|member| configuration.primitives[*member].id.as_str());
+    ids.filter(|id| needing_fencing.contains(id)).collect()
+}
+
 /// Whether something other than Pacemaker's fence devices stops a lost node from writing.
 fn has_substitute(system: &System) -> bool {
-    let has_majority = system.cluster().is_some_and(|cluster| cluster.votes() > 2);
     let mut agents = system.cman.iter().flat_map(|cman| &cman.nodes).flat_map(|node| &node.fence_agents);
     system.node_names().len() == 1
-        || system.uses_lockstep() && (has_majority || agents.any(|agent| agent != "fence_pcmk"))
+        || system.uses_lockstep() && agents.any(|agent| agent != "fence_pcmk")
         || !system.drbd.is_empty() && system.drbd.iter().all(Resource::has_quorum) && !system.uses_dlm()
 }
 

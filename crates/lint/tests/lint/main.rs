@@ -1,6 +1,7 @@
 //! `lockstep lint` on the roots in ../roots, and on copies of them with one change.
 
 mod command;
+mod fencing;
 mod inputs;
 mod mistakes;
 mod mount_options;
