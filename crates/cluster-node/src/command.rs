@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use cluster_conf::{Settings, Witness, WitnessPlace};
+use cluster_conf::{AUTHKEY, Settings, Witness, WitnessPlace};
 use cluster_engine::admin::{Reply, Request};
 use cluster_format::History;
 use conf::{FileSystem, Sources};
@@ -18,14 +18,13 @@ use control::{Client, Server, readiness};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::key::{self, AUTHKEY};
 use crate::locks::Locks;
 use crate::memory::Memory;
 use crate::node::Node;
 use crate::resources::{Leader, Member};
 use crate::wire::Envelope;
 use crate::witness_disk::{self, Disk};
-use crate::{fence, mirrors, roles, watchdog};
+use crate::{fence, key, mirrors, roles, watchdog};
 
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -288,7 +287,7 @@ fn prepare(root: &Path) -> Result<(Settings, Envelope), String> {
         Settings::read(&mut sources, &FileSystem, root).map_err(|why| why.render(&sources, false))?;
     settings.remarks.iter().for_each(|remark| eprint!("{}", remark.render(&sources, false)));
     let key = if settings.is_secured {
-        Some(key::read(&root.join(AUTHKEY.trim_start_matches('/')))?)
+        Some(key::read(&root.join(settings.key_file.strip_prefix("/").unwrap_or(&settings.key_file)))?)
     } else {
         tracing::warn!("`secauth: off`: whoever can send a packet here can take part in the cluster");
         None

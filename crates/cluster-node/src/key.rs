@@ -7,9 +7,6 @@ use std::path::Path;
 
 use sha2::{Digest, Sha256};
 
-/// Where corosync has it.
-pub const AUTHKEY: &str = "/etc/corosync/authkey";
-
 /// What corosync-keygen(8) writes.
 const KEY_BYTES: usize = 256;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -43,10 +43,8 @@ pub enum StartError {
 }
 
 /// The address behind a name, with the cluster's port.
-pub fn resolve(name: &str, port: u16) -> Result<SocketAddr, StartError> {
-    let found = (name, port).to_socket_addrs().and_then(|mut found| {
-        found.next().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "it has no address"))
-    });
+pub fn resolve(name: &str, settings: &Settings) -> Result<SocketAddr, StartError> {
+    let found = settings.ip_version.resolve(name, settings.port);
     found.map_err(|source| StartError::Name { name: name.to_owned(), source })
 }
 
@@ -96,7 +94,7 @@ impl Links {
     ) -> Result<(u32, Self), StartError> {
         let (mut others, mut own) = (BTreeMap::new(), None);
         for node in &settings.nodes {
-            let named = node.addresses.iter().map(|name| resolve(name, settings.port));
+            let named = node.addresses.iter().map(|name| resolve(name, settings));
             let addresses = named.collect::<Result<Vec<_>, _>>()?;
             let links = open(&addresses, has_beats)?;
             if own.is_some() || links.is_empty() {
@@ -111,7 +109,7 @@ impl Links {
         }
         let witness = settings.witness.as_ref().filter(|_| has_beats);
         if let Some(Witness { place: WitnessPlace::Machine(host), .. }) = witness {
-            others.insert(WITNESS, vec![resolve(host, settings.port)?]);
+            others.insert(WITNESS, vec![resolve(host, settings)?]);
         }
         let (id, own) = own.ok_or_else(|| {
             let names: Vec<_> = settings.nodes.iter().flat_map(|node| &node.addresses).cloned().collect();

@@ -18,6 +18,7 @@ use std::time::Duration;
 pub use absences::{Fate, Fates};
 pub use fencing::{NO_WAY, STARTUP_PATIENCE};
 
+use cluster_cib::Finding;
 use cluster_conf::Settings;
 use cluster_engine::admin::{NodeStatus, Reply, Request, Seen, Status};
 use cluster_engine::{Action, Event, Lease, Membership, Permit, View, corosync as engine};
@@ -104,6 +105,8 @@ struct State {
     is_in_maintenance: bool,
     /// `startup-fencing=false`.
     trusts_unseen_nodes: bool,
+    /// What the stored CIB has that is not served.
+    findings: Vec<Finding>,
 }
 
 impl Node {
@@ -142,6 +145,7 @@ impl Node {
             awaited: BTreeSet::new(),
             is_in_maintenance: false,
             trusts_unseen_nodes: false,
+            findings: Vec::new(),
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
         let (is_silent, devices) = (AtomicBool::new(false), Mutex::default());

@@ -40,7 +40,7 @@ pub fn run(
     let mut witness = Witness::new(settings.config(), life(), now(), served);
     // One whose name has no address here is heard all the same.
     let addresses = settings.nodes.iter().flat_map(|node| &node.addresses);
-    let nodes = addresses.filter_map(|address| resolve(address, settings.port).ok());
+    let nodes = addresses.filter_map(|address| resolve(address, settings).ok());
     let mut ear = Ear::new(nodes);
     let mut datagram = [0; DATAGRAM_BYTES_MAX];
     let heard = Arc::new(Mutex::new(Heard::default()));

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path};
 
-use crate::configuration::{Configuration, Copies, INFINITY, Kind, Primitive};
+use crate::configuration::{Configuration, Copies, INFINITY, Kind, Primitive, Side};
 
 /// OCF agents that keep no data of their own: addresses and web servers.
 const STATELESS_AGENTS: &[&str] =
@@ -71,14 +71,14 @@ impl<'a> Takeover<'a> {
                 dependencies[pair[1]].push(Dependency { on: pair[0], is_mandatory: true });
             }
         }
-        let orders = configuration.orders.iter();
-        let orders = orders.map(|order| (order.then.unit, order.first.unit, order.kind == Kind::Mandatory));
+        let orders =
+            configuration.orders.iter().map(|order| (order.then, order.first, order.kind == Kind::Mandatory));
         let together = configuration.colocations.iter().filter(|colocation| colocation.score >= INFINITY);
-        let together = together.map(|colocation| (colocation.what.unit, colocation.with.unit, true));
-        for (upper, lower, is_mandatory) in orders.chain(together).filter(|(upper, lower, _)| upper != lower)
-        {
-            let [upper, lower] = [upper, lower].map(|unit| &configuration.units[unit].members);
-            if let (Some(&first), Some(&on)) = (upper.first(), lower.last()) {
+        let together = together.map(|colocation| (colocation.what, colocation.with, true));
+        for (upper, lower, is_mandatory) in orders.chain(together) {
+            let members = |side: Side| configuration.units[side.unit].members.iter().copied();
+            let first: Option<usize> = upper.member.or(members(upper).next());
+            if let (Some(first), Some(on)) = (first, lower.member.or(members(lower).next_back())) {
                 dependencies[first].push(Dependency { on, is_mandatory });
             }
         }

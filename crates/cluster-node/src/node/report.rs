@@ -1,7 +1,9 @@
 //! The cluster as `lockstep status` shows it.
 
+use cluster_cib::Finding;
 use cluster_engine::admin::NodeStatus;
 use observe::{EventType, Kind, Subject, condition, metric};
+use support::Risk;
 
 use super::{Node, State};
 use crate::clock::now;
@@ -37,11 +39,32 @@ impl Node {
         if status.witness_votes.is_some() && !status.has_witness && matches!(state.party, Party::Own(_)) {
             subject.raise(&condition::CLUSTER_WITNESS_DOWN, "this node does not have the witness's vote");
         }
+        self.check_settings(&mut subject, state);
         subject.measure(&metric::CLUSTER_QUORATE, is_quorate);
         subject.measure(&metric::CLUSTER_VOTES, votes);
         subject.measure(&metric::CLUSTER_QUORUM_VOTES, needed);
         subject.measure(&metric::CLUSTER_FENCED_NODES, state.fenced_count);
         subject
+    }
+
+    /// Takes what the stored CIB has that is not served, instead of what was told before.
+    pub fn learn_findings(&self, findings: Vec<Finding>) {
+        self.state().findings = findings;
+    }
+
+    fn check_settings(&self, subject: &mut Subject, state: &State) {
+        // A real Corosync implements its own file.
+        for finding in self.settings.unsupported.iter().filter(|_| matches!(state.party, Party::Own(_))) {
+            let unsupported = &finding.unsupported;
+            subject.raise_for(&condition::SETTING_UNSUPPORTED, &unsupported.setting, unsupported.to_string());
+        }
+        for finding in &state.findings {
+            let code = match finding.risk() {
+                Risk::Unsafe => &condition::SETTING_HELD,
+                Risk::Degraded => &condition::SETTING_UNSUPPORTED,
+            };
+            subject.raise_for(code, finding.setting(), finding.to_string());
+        }
     }
 
     pub(super) fn report_fenced(&self, name: &str) {

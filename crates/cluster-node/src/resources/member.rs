@@ -14,7 +14,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cluster_cib::{Element, meaning};
+use cluster_cib::{Element, Told, meaning};
 use cluster_resources::admin::{Reply, Request, Status};
 use cluster_resources::{
     Command, Condition, Configuration, Instance, Operation, Primitive, Recurring, Report, Role,
@@ -110,9 +110,7 @@ impl Member {
         agent::offer_tools().map_err(|why| format!("what agents need: {why}"))?;
         let store = Store::new(Path::new(CIB));
         let cib = store.read()?;
-        let configuration = meaning(&cib).configuration.on_node(node.own_name());
-        node.learn_devices(Devices::of(&configuration));
-        node.learn_properties(&configuration);
+        let configuration: Configuration = apply(&cib, &node);
         let directory = orphans::directory();
         let orphans = Orphans::find(&directory).map_err(|why| format!("{}: {why}", directory.display()))?;
         let state = State {
@@ -310,9 +308,7 @@ impl Member {
     fn keep(&self, state: &mut State, cib: String) -> Result<(), String> {
         let element = Element::parse(&cib).map_err(|why| why.to_string())?;
         self.store.write(&cib).map_err(|why| why.to_string())?;
-        state.configuration = meaning(&element).configuration.on_node(self.node.own_name());
-        self.node.learn_devices(Devices::of(&state.configuration));
-        self.node.learn_properties(&state.configuration);
+        state.configuration = apply(&element, &self.node);
         state.is_stale = false;
         state.cib.clone_from(&cib);
         state.outbox.push_back(Word::Has { cib, is_stale: false });
@@ -501,6 +497,16 @@ impl Member {
             before = now;
         }
     }
+}
+
+/// What a CIB means on this node. The node is told the parts that concern membership.
+fn apply(cib: &Element, node: &Node) -> Configuration {
+    let Told { configuration, findings, .. } = meaning(cib);
+    let configuration: Configuration = configuration.on_node(node.own_name());
+    node.learn_devices(Devices::of(&configuration));
+    node.learn_properties(&configuration);
+    node.learn_findings(findings);
+    configuration
 }
 
 impl State {

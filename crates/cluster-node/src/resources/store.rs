@@ -56,19 +56,7 @@ impl Store {
 }
 
 fn parse(bytes: &[u8]) -> Result<Element, String> {
-    let cib = Element::parse(&conf::decode(bytes)).map_err(|why| why.to_string())?;
-    // The next change would save the replacement character, and the original bytes would be gone.
-    let is_damaged =
-        |element: &&Element| element.attributes.iter().any(|(_, value)| value.contains(conf::NOT_UTF8));
-    if std::str::from_utf8(bytes).is_err()
-        && let Some(element) = [&cib].into_iter().chain(cib.descendants()).find(is_damaged)
-    {
-        return Err(format!(
-            "<{} id=\"{}\"> has a value that is not UTF-8: convert the file",
-            element.name,
-            element.id()
-        ));
-    }
+    let cib = Element::from_bytes(bytes).map_err(|why| why.to_string())?;
     if cib.name != "cib" {
         return Err(format!("the document is <{}>, and should be <cib>", cib.name));
     }
@@ -85,7 +73,7 @@ mod tests {
         assert!(clean.is_ok());
         assert_eq!(parse(b"\xef\xbb\xbf<cib>\r\n<!-- gr\xfc\xdf --><configuration id='a'/></cib>"), clean);
         let why = parse(b"<cib><nvpair id='pw' value='gr\xfc\xdf'/></cib>").unwrap_err();
-        assert!(why.starts_with("<nvpair id=\"pw\"> has a value that is not UTF-8"), "{why}");
+        assert!(why.contains("is not UTF-8"), "{why}");
         for damaged in [&b""[..], b"<cib><configuration>", b"<resources/>"] {
             assert!(parse(damaged).is_err());
         }

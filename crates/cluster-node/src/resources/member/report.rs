@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_resources::admin::{Reply, Request, Status};
-use cluster_resources::{Condition, Copies, Instance, Report, Role, Unit};
+use cluster_resources::{Condition, Copies, Instance, Primitive, Report, Role, Unit};
 use observe::{Kind, Subject, condition, metric};
 
 use super::{Member, State};
@@ -61,9 +61,11 @@ impl Member {
             others.remove(self.node.own_name());
             let mut state = self.state();
             state.survey.others = others;
-            let missing = state.primitives().filter(|(unit, id)| state.missing_role(unit, id).is_some());
+            let missing =
+                state.primitives().filter(|(unit, primitive)| state.missing_role(unit, primitive).is_some());
             let count = |id: &str| state.survey.misses.get(id).map_or(1, |count| count.saturating_add(1));
-            state.survey.misses = missing.map(|(_, id)| (id.to_owned(), count(id))).collect();
+            state.survey.misses =
+                missing.map(|(_, primitive)| (primitive.id.clone(), count(&primitive.id))).collect();
             state.publish();
         }
     }
@@ -75,12 +77,12 @@ impl State {
     }
 
     fn subjects(&self) -> Vec<Subject> {
-        self.primitives().map(|(unit, id)| self.describe(unit, id)).collect()
+        self.primitives().map(|(unit, primitive)| self.describe(unit, primitive)).collect()
     }
 
-    fn primitives(&self) -> impl Iterator<Item = (&Unit, &str)> {
+    fn primitives(&self) -> impl Iterator<Item = (&Unit, &Primitive)> {
         let (units, primitives) = (&self.configuration.units, &self.configuration.primitives);
-        units.iter().flat_map(move |unit| unit.members.iter().map(move |at| (unit, &*primitives[*at].id)))
+        units.iter().flat_map(move |unit| unit.members.iter().map(move |at| (unit, &primitives[*at])))
     }
 
     /// A primitive on each member, by the node's name.
@@ -90,15 +92,16 @@ impl State {
     }
 
     /// The role that a primitive should have somewhere, if no node has it or is working on it.
-    fn missing_role(&self, unit: &Unit, id: &str) -> Option<Role> {
+    fn missing_role(&self, unit: &Unit, primitive: &Primitive) -> Option<Role> {
         let highest =
             if matches!(unit.copies, Copies::Promotable(_, 1..)) { Role::Promoted } else { Role::Started };
-        let wanted = unit.target.min(highest);
+        let wanted = primitive.target.min(highest);
         let provides = |instance: &&Instance| instance.at_least() >= wanted || instance.running.is_some();
-        (wanted > Role::Stopped && !self.instances(id).values().any(provides)).then_some(wanted)
+        (wanted > Role::Stopped && !self.instances(&primitive.id).values().any(provides)).then_some(wanted)
     }
 
-    fn describe(&self, unit: &Unit, id: &str) -> Subject {
+    fn describe(&self, unit: &Unit, primitive: &Primitive) -> Subject {
+        let id: &str = &primitive.id;
         let (instances, mut subject) = (self.instances(id), Subject::new(Kind::Resource, id, "stopped"));
         let mut places = Vec::new();
         for (role, word) in [(Role::Promoted, "promoted"), (Role::Started, "started")] {
@@ -110,11 +113,18 @@ impl State {
         if !places.is_empty() {
             subject.state = places.join(", ");
         }
+        let is_on_paused_node = |(node, instance): (&&str, &&Instance)| {
+            instance.role > Role::Stopped && self.configuration.is_paused(id, node)
+        };
         if self.configuration.is_in_maintenance {
             subject.raise(&condition::RESOURCE_UNMANAGED, "the cluster is in maintenance-mode");
-        } else if !unit.is_managed {
+        } else if primitive.is_held {
+            subject.raise(&condition::RESOURCE_UNMANAGED, "it is held because of an unsupported setting");
+        } else if primitive.is_in_maintenance || instances.iter().any(is_on_paused_node) {
+            subject.raise(&condition::RESOURCE_UNMANAGED, "it or its node has maintenance=true");
+        } else if !primitive.is_managed {
             subject.raise(&condition::RESOURCE_UNMANAGED, "it has is-managed=false");
-        } else if let Some(role) = self.missing_role(unit, id)
+        } else if let Some(role) = self.missing_role(unit, primitive)
             && self.survey.misses.get(id) >= Some(&MISSES_MIN)
         {
             subject.raise(&condition::RESOURCE_STOPPED, format!("no member has it in the role {role:?}"));

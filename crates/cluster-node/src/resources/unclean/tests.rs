@@ -63,6 +63,7 @@ fn only_what_obeys_the_lease_is_taken_over_from_a_lost_node() {
         (format!("{MIRROR}\n{SAN}\n{DB} params datadir=/srv/san/db\ngroup site fs ip web san db"), "db san"),
         (format!("{MIRROR}\n{SAN}\ngroup site fs ip web\norder o 0: san site"), "fs ip san web"),
         (format!("{MIRROR}\n{SAN}\ngroup site fs ip web\norder o inf: san disks"), "disk fs ip san web"),
+        (format!("{MIRROR}\n{SAN}\ngroup site fs ip web\norder o inf: san web"), "san web"),
         (format!("{MIRROR}\ngroup site fs web"), "ip"),
         (format!("{MIRROR}\ngroup site fs ip web").replace("lockstep", "linbit"), "disk fs ip web"),
         (gfs2.to_owned(), ""),
