@@ -1,4 +1,4 @@
-//! A resource that obeys no lease starts nowhere while a node that may run it is neither fenced nor known to have left.
+//! Resources start nowhere while an unclean node may run them, or while the stored CIB cannot be served.
 
 use std::time::Duration;
 
@@ -56,7 +56,9 @@ fn cluster(name: &str, running: usize) -> TestLab {
 #[track_caller]
 fn waits_for(lab: &TestLab, server: &str, node: &str) {
     let reported = format!("lockstep status | grep -q '{node} (nodeid .) may still.*cluster-node-unclean'");
-    lab.within(PATIENCE, server, &format!("{reported} && crm -w resource cleanup db"));
+    lab.within(PATIENCE, server, &reported);
+    lab.within(PATIENCE, server, &format!("crm status | grep -q 'Node {node}: UNCLEAN'"));
+    lab.within(PATIENCE, server, "timeout 20 crm -w resource cleanup db");
     lab.inside(server, "sleep 0.5; test ! -e /run/db");
 }
 
@@ -157,4 +159,29 @@ fn one_of_two_takes_over_when_fencing_is_disabled() {
     lab.within(PATIENCE, "b", "lockstep status | grep -q cluster-node-unclean");
     lab.inside("b", "! pgrep -fx '/bin/sleep 600' && crm configure property stonith-enabled=false");
     lab.within(PATIENCE, "b", "pgrep -fx '/bin/sleep 600'");
+}
+
+#[test]
+fn a_stored_configuration_is_reported_or_refused_but_never_replaced() {
+    if !can_run("a_stored_configuration_is_reported_or_refused_but_never_replaced") {
+        return;
+    }
+    let lab = TestLab::pair("stored-cib");
+    cluster::configure_with_witness(&lab, &NODES[..1], None);
+    let file = "/var/lib/pacemaker/cib/cib.xml";
+    let start =
+        r#"<cib epoch="1" admin_epoch="0" num_updates="0" validate-with="pacemaker-3.0"><configuration>"#;
+    lab.inside("a", &format!("mkdir -p $(dirname {file}); echo '{start}' > {file}"));
+    let said = lab.refused("a", "lockstep cluster daemon", 1);
+    assert!(said.contains(file), "{said}");
+    assert_eq!(lab.inside("a", &format!("cat {file}")), format!("{start}\n"));
+
+    let rest = r#"<crm_config/><nodes/>
+        <resources><primitive id="db" class="ocf" provider="heartbeat" type="Dummy"/></resources>
+        <constraints><rsc_ticket id="site" rsc="db" ticket="site"/></constraints></configuration></cib>"#;
+    lab.inside("a", &format!("echo '{rest}' >> {file}"));
+    cluster::daemon(&lab, "a", "cluster daemon");
+    lab.within(PATIENCE, "a", "lockstep status | grep -A2 'rsc_ticket site' | grep -q setting-held");
+    lab.within(PATIENCE, "a", "crm node standby a");
+    lab.inside("a", "crm configure delete site && ! lockstep status | grep setting-held");
 }

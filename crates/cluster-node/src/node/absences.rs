@@ -13,6 +13,8 @@ pub const UNKNOWN_LIFE: u64 = 0;
 pub enum Fate {
     /// Nothing is known: it may run anything.
     Unseen,
+    /// The same, during maintenance: it may have left with its mirrors running and no longer bound by a permit.
+    UnseenInMaintenance,
     /// It stopped answering.
     Lost,
     /// It left in order, or another node has fenced it.
@@ -21,6 +23,13 @@ pub enum Fate {
     Detached(BTreeSet<String>),
     /// It was fenced, or an administrator has confirmed that it is off.
     Off,
+}
+
+impl Fate {
+    /// Whether no member has seen the node go.
+    pub fn is_unseen(&self) -> bool {
+        *self < Self::Lost
+    }
 }
 
 /// By absent node.

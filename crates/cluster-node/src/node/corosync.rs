@@ -134,10 +134,10 @@ impl Node {
     fn miss_absent(&self) {
         let is_trusting: bool = self.state().trusts_unseen_nodes;
         for (node, fate) in self.standing().fates {
-            match fate {
-                Fate::Unseen if is_trusting => self.know_off(Member { node, life: UNKNOWN_LIFE }),
-                Fate::Unseen | Fate::Lost => self.have_fenced(node),
-                _ => {}
+            if fate.is_unseen() && is_trusting {
+                self.know_off(Member { node, life: UNKNOWN_LIFE });
+            } else if fate <= Fate::Lost {
+                self.have_fenced(node);
             }
         }
     }

@@ -88,11 +88,14 @@ impl Holds {
         let mut may_run_anything: bool = situation.has_left_over;
         for (&node, fate) in situation.fates.iter().filter(|_| !configuration.is_fencing_disabled) {
             let is_unknown: bool =
-                *fate == Fate::Lost || *fate == Fate::Unseen && !configuration.trusts_unseen_nodes;
+                *fate == Fate::Lost || fate.is_unseen() && !configuration.trusts_unseen_nodes;
             let abandoned: Vec<&str> = situation.abandoned(node, fate);
             holds.unclean.extend((is_unknown || !abandoned.is_empty()).then_some(node));
             may_run_anything |= is_unknown;
             waiting.extend(abandoned);
+            if is_unknown && *fate == Fate::UnseenInMaintenance {
+                waiting.extend(Takeover::new(configuration).needing_permit());
+            }
         }
         if may_run_anything {
             waiting.extend(Takeover::new(configuration).needing_fencing());

@@ -36,7 +36,7 @@ impl Lead<'_> {
         may_act: bool,
     ) {
         let names: BTreeMap<NodeId, &str> = self.leader.node.names().collect();
-        let fates: Fates = self.pooled_fates(&names);
+        let fates: Fates = self.pooled_fates(&names, configuration.is_in_maintenance);
         if may_act && !fates.is_empty() {
             self.verdict.accounted.observe(configuration, members);
         }
@@ -52,8 +52,7 @@ impl Lead<'_> {
             self.standing.may_fence && (holds.affects_resources() || self.standing.waits_for_fencing);
         let mut absent = Absent::default();
         absent.awaited.extend(holds.unclean().iter().filter(|_| is_awaited));
-        for node in absent.awaited.difference(&self.verdict.logged).filter(|node| fates[node] != Fate::Unseen)
-        {
+        for node in absent.awaited.difference(&self.verdict.logged).filter(|node| !fates[node].is_unseen()) {
             tracing::warn!(node = names[node], "unclean: its resources start nowhere until it is fenced");
         }
         self.verdict.logged.clone_from(&absent.awaited);
@@ -61,7 +60,7 @@ impl Lead<'_> {
         if may_act {
             let has_waited: bool =
                 self.verdict.acts_since.get_or_insert_with(Instant::now).elapsed() >= STARTUP_PATIENCE;
-            let due = holds.unclean().iter().filter(|node| has_waited || fates[node] != Fate::Unseen);
+            let due = holds.unclean().iter().filter(|node| has_waited || !fates[node].is_unseen());
             due.for_each(|node| self.leader.node.have_fenced(*node));
             let running = |(name, report): (&String, &Report)| {
                 (self.leader.id_of(name), left_running(configuration, name, report))
@@ -79,10 +78,11 @@ impl Lead<'_> {
         }
     }
 
-    fn pooled_fates(&self, names: &BTreeMap<NodeId, &str>) -> Fates {
+    fn pooled_fates(&self, names: &BTreeMap<NodeId, &str>, is_in_maintenance: bool) -> Fates {
+        let least: Fate = if is_in_maintenance { Fate::UnseenInMaintenance } else { Fate::Unseen };
         let best = |node: &NodeId| {
             let known = self.followers.values().filter_map(|follower| follower.fates.as_ref()?.get(node));
-            known.max().cloned().unwrap_or(Fate::Unseen)
+            known.fold(&least, Ord::max).clone()
         };
         let absent = names.iter().filter(|(_, name)| !self.followers.contains_key(**name));
         absent.map(|(node, _)| (*node, best(node))).collect()

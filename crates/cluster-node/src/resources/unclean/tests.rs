@@ -110,6 +110,8 @@ fn fates_and_properties_decide_which_node_is_unclean() {
 fn a_mirror_that_was_left_running_has_no_lease() {
     let site = format!("{MIRROR}\ngroup site fs ip web");
     assert_eq!(held(&site, Fate::Detached(["disk", "fs"].map(str::to_owned).into())), "disk fs");
+    assert_eq!(held(&site, Fate::UnseenInMaintenance), "disk");
+    assert_eq!(held(&site, Fate::Unseen), "");
 }
 
 #[test]
