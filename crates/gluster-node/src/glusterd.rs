@@ -1,6 +1,7 @@
 //! `glusterd`: manages the volumes of a pool of servers.
 
 mod adoption;
+mod answers;
 mod brick_ops;
 mod consensus;
 mod disks;

@@ -112,6 +112,41 @@ fn the_only_current_copy_stays() {
     refuses(&lab, "volume reset-brick v a:/bricks/3 start", "its files have no replica");
 }
 
+/// Runs a command that takes the brick away, and runs `write` after its first check: a suspended brick ends only when it is
+/// continued.
+fn races(lab: &TestLab, brick: &str, words: &str, write: &str) -> String {
+    let script = format!(
+        "pid=$(cat /var/run/gluster/vols/v/a-bricks-{brick}.pid); kill -STOP $pid; {GLUSTER} {words} & \
+         timeout 20 sh -c \"until grep -q '^ShdPnd:.*4000$' /proc/$pid/status; do sleep 0.02; done\"; {write}; kill -CONT $pid; wait $!"
+    );
+    let said = lab.refused("a", &script, 1);
+    lab.inside("a", &format!("gluster volume status v | grep 'a:/bricks/{brick} .* Y '"));
+    said
+}
+
+#[test]
+fn a_write_after_the_check_keeps_its_brick() {
+    if !can_run("a_write_after_the_check_keeps_its_brick") {
+        return;
+    }
+    let lab = servers("races", &["a"]);
+    gluster(&lab, "a", "volume create v replica 2 a:/bricks/1 a:/bricks/2 a:/bricks/3 a:/bricks/4 force");
+    gluster(&lab, "a", "volume heal v disable");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && mkdir /v/d && umount /v");
+
+    let removal = "volume remove-brick v a:/bricks/3 a:/bricks/4";
+    gluster(&lab, "a", &format!("{removal} start"));
+    lab.within(PATIENCE, "a", &format!("{GLUSTER} {removal} status | grep completed"));
+    let said = races(&lab, "3", &format!("{removal} commit"), "echo late > /bricks/3/d/f");
+    assert!(said.contains("/bricks/3/d/f has not been migrated"), "{said}");
+    gluster(&lab, "a", &format!("{removal} force"));
+
+    let blame = "setfattr -n trusted.afr.v-client-1 -v 0x000000000000000000000001 /bricks/1";
+    let said = races(&lab, "1", "volume replace-brick v a:/bricks/1 a:/bricks/5 commit force", blame);
+    assert!(said.contains("a:/bricks/2 lacks changes to 1 file (/)"), "{said}");
+}
+
 #[test]
 fn an_empty_replica_resolves_no_split_brain() {
     if !can_run("an_empty_replica_resolves_no_split_brain") {

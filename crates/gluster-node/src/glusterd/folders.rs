@@ -119,7 +119,7 @@ pub fn require_mark(path: &str, volume_id: Uuid, force: bool) -> anyhow::Result<
     if volume_id_of(path) == Err(Errno::NODATA) {
         anyhow::ensure!(
             force,
-            "it has no {VOLUME_ID}. Mount its disk, or use 'gluster volume reset-brick' if the disk is new"
+            "it has no {VOLUME_ID}. Mount its disk, or use 'gluster volume start VOLUME force' if the disk is new"
         );
         rustix::fs::lsetxattr(path, VOLUME_ID, volume_id.as_bytes(), XattrFlags::empty())?;
     }

@@ -1,0 +1,142 @@
+//! What this server does when a server of the pool asks.
+
+use std::path::Path;
+
+use gluster_engine::Refusal;
+use gluster_engine::admin::{ProcessStatus, Role};
+
+use super::peers::{Question, Reply};
+use super::server::Glusterd;
+use super::{brick_ops, disks, folders};
+
+/// Files that a brick has noted because others lack something of them: names in its index but for the one that all are links to.
+fn noted(brick: &str) -> Option<usize> {
+    let index = std::fs::read_dir(Path::new(brick).join(".glusterfs/indices/xattrop")).ok()?;
+    let names = index.filter_map(|entry| Some(entry.ok()?.file_name()));
+    Some(names.filter(|name| !name.as_encoded_bytes().starts_with(b"xattrop-")).count())
+}
+
+impl Glusterd {
+    /// What this server has of a volume.
+    fn own_status(&self, name: &str, in_depth: bool) -> Result<Vec<ProcessStatus>, Refusal> {
+        let pool = self.pool();
+        let volume = pool.volume(name)?;
+        let host = pool.peer(self.id).map_or("", |peer| peer.name()).to_owned();
+        let own = volume.bricks.iter().filter(|brick| brick.server == self.id);
+        let mut processes: Vec<ProcessStatus> = own
+            .map(|brick| {
+                let running = self.processes.brick(name, brick);
+                let clients = if in_depth && running.is_some() {
+                    let socket = self.settings.brick_socket(name, brick);
+                    brick_ops::clients(&socket, &brick.path).unwrap_or_else(|error| {
+                        tracing::warn!("brick {brick}: {}: {error}", socket.display());
+                        Vec::new()
+                    })
+                } else {
+                    Vec::new()
+                };
+                ProcessStatus {
+                    role: Role::Brick(brick.into()),
+                    server: self.id,
+                    host: host.clone(),
+                    pid: running.map(|running| running.pid),
+                    port: running.map_or(0, |running| running.port),
+                    disk: disks::status(Path::new(&brick.path)),
+                    clients,
+                    noted: if in_depth { noted(&brick.path) } else { None },
+                }
+            })
+            .collect();
+        if volume.wants_self_heal() && !processes.is_empty() {
+            let pid = self.processes.self_heal(volume);
+            processes.push(ProcessStatus {
+                role: Role::SelfHeal,
+                server: self.id,
+                host,
+                pid,
+                port: 0,
+                disk: None,
+                clients: Vec::new(),
+                noted: None,
+            });
+        }
+        Ok(processes)
+    }
+
+    /// What another server of the pool, or this one, wants done here.
+    pub fn answer(&self, question: Question) -> Reply {
+        let done = |outcome: Result<(), Refusal>| outcome.map_or_else(Reply::Refused, |()| Reply::Done);
+        match question {
+            Question::Ping | Question::KnowsAllKeys => Reply::Done,
+            Question::DownBricks => Reply::Bricks(self.down_bricks(&self.pool())),
+            Question::PrepareBrick { path, host, volume_id, force } => {
+                let directory = self.settings.directory.to_string_lossy();
+                if Path::new(&path).starts_with(&*directory) {
+                    return Reply::Refused(Refusal(
+                        "Brick isn't allowed to be created inside glusterd's working directory.".into(),
+                    ));
+                }
+                done(folders::prepare(&path, &host, volume_id, force))
+            }
+            Question::ForgetBrick { path, volume_id } => {
+                folders::forget(&path, volume_id);
+                Reply::Done
+            }
+            Question::CheckBricks { volume } => {
+                done(self.pool().volume(&volume).and_then(|volume| folders::check_marks(volume, self.id)))
+            }
+            Question::Status { volume, in_depth } => {
+                self.own_status(&volume, in_depth).map_or_else(Reply::Refused, Reply::Status)
+            }
+            Question::Statistics { volume, wanted } => {
+                self.own_statistics(&volume, &wanted).map_or_else(Reply::Refused, Reply::Statistics)
+            }
+            Question::Signal { volume, path, signal } => {
+                done(self.signal_own(&volume, path.as_deref(), signal))
+            }
+            Question::Heal { volume, sets, is_full } => done(self.heal_own(&volume, &sets, is_full)),
+            Question::Crawls { volume } => {
+                self.own_crawls(&volume).map_or_else(Reply::Refused, Reply::Crawls)
+            }
+            Question::NodeState { volume } => self
+                .pool()
+                .volume(&volume)
+                .map_or_else(Reply::Refused, |volume| Reply::NodeState(self.node_state(volume))),
+            Question::CheckDrained { volume, path } => done(self.check_drained(&volume, &path)),
+            Question::InspectBrick { volume, volume_id, brick, set } => {
+                self.inspect_own(&volume, volume_id, &brick, &set)
+            }
+            Question::FenceBrick { volume, path } => done(self.set_fence(&volume, &path, true)),
+            Question::ResumeBrick { volume, path } => done(self.set_fence(&volume, &path, false)),
+            Question::Log => self
+                .consensus()
+                .copy()
+                .map_or_else(|| Reply::Refused(Refusal("it has no log".into())), Reply::Log),
+            Question::StopBrick { volume, path } => {
+                let pool = self.pool();
+                let known = pool.volume(&volume).ok().and_then(|volume| {
+                    volume.bricks.iter().find(|brick| brick.server == self.id && brick.path == path)
+                });
+                if let Some(brick) = known {
+                    self.processes.stop_brick(&volume, brick);
+                }
+                Reply::Done
+            }
+            Question::Exchange { volume, path, maker, force } => {
+                self.exchange_own(&volume, &path, maker, force).map_or_else(Reply::Refused, |()| Reply::Done)
+            }
+            Question::HandBack => {
+                let pool = self.pool();
+                match self.write_store(&pool, &pool) {
+                    Ok(()) if pool.is_handed_back => Reply::Done,
+                    Ok(()) => Reply::Refused(Refusal("it has not heard of it".into())),
+                    Err(error) => Reply::Refused(Refusal(error.to_string())),
+                }
+            }
+            Question::Leave => {
+                self.leave();
+                Reply::Done
+            }
+        }
+    }
+}
