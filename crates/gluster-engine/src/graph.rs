@@ -98,7 +98,7 @@ impl<'a> Graph<'a> {
         set_options: &[(String, String)],
         special: impl Fn(&str) -> Option<&'static str>,
     ) {
-        for option in TABLE {
+        for option in options::all() {
             let own = set_options.iter().find(|(key, _)| key == option.key).map(|(_, value)| value.as_str());
             let value = match (own, option.default) {
                 (Some(value), _) | (None, Default::Graph(value)) => value,

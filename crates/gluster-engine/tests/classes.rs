@@ -189,8 +189,9 @@ fn fields_that_lockstep_does_not_derive_survive() {
 }
 
 #[test]
-fn tls_options_reach_the_volfiles_of_glusterfs() {
-    let volume = with("auth.ssl-allow=web\nssl.cipher-list=HIGH");
+fn options_for_glusterfs_reach_its_volfiles() {
+    let volume = with("auth.ssl-allow=web\nssl.cipher-list=HIGH\ncluster.rmdir-optimize=off");
+    assert!(graph::client(&volume, Reader::Anybody).contains("option rmdir-optimize off\n"));
     assert!(brick_volfile(&volume, false).contains("option auth.login./exports/glusterlv00.ssl-allow web\n"));
     assert!(
         graph::client(&volume, Reader::Anybody).contains("option transport.socket.ssl-cipher-list HIGH\n")

@@ -54,13 +54,12 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, place: &BrickPlace<'_
     }
     graph.add("features/locks", &[]);
     if place.has_simple_quota {
-        let value = |key: &str, default: &'a str| options::value(set_options, key).unwrap_or(default);
         let node = graph.add("features/simple-quota", &[]);
         if volume.sets() == 1 {
             set(node, "no-distribute", "true");
         }
-        set(node, "pass-through", value("feature.simple-quota-pass-through", "true"));
-        set(node, "use-backend", value("feature.simple-quota.use-backend", "false"));
+        set(node, "pass-through", "true");
+        set(node, "use-backend", "false");
     }
     graph.add("features/worm", &[]);
     graph.add("features/read-only", &[("read-only", "off")]);

@@ -412,7 +412,7 @@ pub const TABLE: &[VolumeOption] = &[
     row("rebalance.ensure-durability", "cluster/distribute", "ensure-durability", Own("on"), Boolean, Clients(100000), class::ALWAYS_DURABLE),
 ];
 
-/// The options that GlusterFS 11 added. Volfiles and `volume get VOLUME all` stay those of 10.3, and leave them out.
+/// The options that GlusterFS 11 added. `volume get VOLUME all` stays that of 10.3, and leaves them out.
 #[rustfmt::skip]
 pub const SINCE_11: &[VolumeOption] = &[
     row("cluster.rmdir-optimize", "cluster/distribute", "rmdir-optimize", Own("on"), Boolean, Clients(110000), class::LOOKUPS),

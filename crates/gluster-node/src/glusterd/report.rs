@@ -107,7 +107,9 @@ fn name_settings(
     for Finding { setting, part } in findings {
         let held: &str = match part {
             Part::Management => "volfiles are not sent to other hosts",
-            Part::Mounts => "Lockstep does not mount the volume",
+            Part::Mounts => {
+                "GlusterFS's client can mount the volume. Keep the setting if files already depend on it"
+            }
             Part::Clients => "Lockstep does not mount, heal or rebalance the volume",
             Part::Bricks => "Lockstep starts no process for the volume",
         };
