@@ -62,10 +62,21 @@ fn invalid(kind: &str, name: &str, value: &str) -> Option<String> {
     option.check(value).err().map(|refusal| refusal.0)
 }
 
+/// The volume option that adds an unsupported translator, which is what an administrator has to reset.
+fn switch_of(kind: &str) -> Option<&'static str> {
+    let is_switch =
+        |it: &&VolumeOption| it.translator == kind && matches!(it.support, Support::Unsupported(..));
+    options::all().find(is_switch).map(|option| option.key)
+}
+
 /// What one translator of a client's volfile asks for that Lockstep does not do.
 pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
     if !STORING.contains(&base(&node.kind)) {
-        return options::unsupported_in(node);
+        let name = |found: Unsupported| match switch_of(&found.setting) {
+            Some(key) => Unsupported { setting: format!("{key} ({})", found.setting), ..found },
+            None => found,
+        };
+        return options::unsupported_in(node).into_iter().map(name).collect();
     }
     let translator: Option<Unsupported> =
         translator_support(&node.kind).and_then(|class| class.check(&node.kind));
@@ -127,7 +138,7 @@ mod tests {
     #[test]
     fn what_could_change_the_stored_data_is_unsafe() {
         for (kind, name, value, setting) in [
-            ("features/shard", "shard-block-size", "4MB", "features/shard"),
+            ("features/shard", "shard-block-size", "4MB", "features.shard (features/shard)"),
             ("encryption/crypt", "master-key", "secret", "encryption/crypt"),
             (REPLICATE, "thin-arbiter", "c:/ta", "option thin-arbiter of cluster/replicate"),
             (REPLICATE, "arbiter-count", "2", "option arbiter-count of cluster/replicate"),

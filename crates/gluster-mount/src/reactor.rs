@@ -12,9 +12,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
+use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::StreamExt;
 use gluster_client::Task;
 use rustc_hash::FxHashMap;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};

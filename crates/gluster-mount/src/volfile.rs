@@ -220,7 +220,7 @@ mod tests {
         for (text, start) in [
             (
                 format!("{PAIR}volume s type features/shard subvolumes v-replicate-0 end-volume"),
-                "features/shard",
+                "features.shard (features/shard)",
             ),
             (
                 format!("{PAIR}volume w type features/locks subvolumes v-replicate-0 end-volume"),

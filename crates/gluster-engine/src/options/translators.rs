@@ -59,6 +59,7 @@ const TRANSLATORS: &[(&str, Support)] = &[
     ("performance/quick-read", class::CACHES),
     ("performance/read-ahead", class::CACHES),
     ("performance/readdir-ahead", class::CACHES),
+    ("performance/stat-prefetch", class::CACHES),
     ("performance/write-behind", class::CACHES),
     ("protocol/client", Implemented),
     ("protocol/server", Implemented),

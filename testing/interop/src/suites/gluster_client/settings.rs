@@ -61,6 +61,7 @@ fn tuning() -> anyhow::Result<()> {
     {
         gluster(&pool, &format!("set v {option} on"))?;
     }
+    gluster(&pool, "set v ctime.noatime off")?;
     call(&pool, "tuned_volfile")
 }
 

@@ -12,7 +12,7 @@ def unservable_volfile():
     fcntl.lockf(locked, fcntl.LOCK_EX)
     assert os.pread(cached, 9, 0) == b'text'
     Path('/run/shard-on').touch()
-    until(lambda: 'features/shard is unsupported' in health(place))
+    until(lambda: 'features.shard (features/shard) is unsupported' in health(place))
     def is_held():
         for call in [lambda: os.pread(cached, 9, 0), lambda: os.write(locked, b'x'), lambda: os.listdir(place),
                      lambda: os.stat(place / 'f'), lambda: open(place / 'new', 'w')]:
@@ -27,7 +27,7 @@ def unservable_volfile():
     until(lambda: health(spare) != 'healthy')
     sh(f'umount {spare}')
     code, said = refused(f'mount -t glusterfs {SERVER}:/v {spare}')
-    assert code == 32 and 'features/shard is unsupported' in said, said
+    assert code == 32 and 'features.shard (features/shard) is unsupported' in said, said
     Path('/run/shard-off').touch()
     until(lambda: health(place) == 'healthy')
     assert os.pread(cached, 9, 0) == b'text' and os.write(locked, b'x') == 1
@@ -44,6 +44,9 @@ def tuned_volfile():
             os.rename(maker / 'new', maker / f'{maker.name}-{number}')
         assert [(reader / f'{maker.name}-{number}').read_text() for number in range(20)] == [str(n) for n in range(20)]
     assert sorted(os.listdir(ours)) == sorted(os.listdir(real)) and len(os.listdir(ours)) == 40
+    os.utime(ours / 'v-0', (5, 5))
+    (ours / 'v-0').read_text()
+    assert sh(f'stat --cached=never -c %X {mount("fresh")}/v-0') != '5\n', 'ctime.noatime is off'
     said = status()
     assert health(ours) == 'healthy' and 'setting-unsupported' in said and 'snapview-client' in said, said
 
