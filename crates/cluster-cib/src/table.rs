@@ -3,6 +3,9 @@
 mod options;
 mod schema;
 
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
 use support::Support;
 
 use crate::value::{boolean, duration};
@@ -24,6 +27,8 @@ pub enum Scope<'a> {
     FenceParameter,
     /// A resource agent, as `class:provider:type`.
     Agent,
+    /// The same in a promotable clone, where it differs.
+    PromotableAgent,
     /// A value of this option or attribute, written as `name` or `element/name`.
     Value(&'a str),
 }
@@ -79,14 +84,17 @@ impl Row {
         if self.accepted().any(equals) { Support::Implemented } else { self.support }
     }
 
-    fn covers(&self, scope: Scope<'_>) -> bool {
-        use Scope::{Attribute, Child, Meta, Value};
-        match (self.scope, scope) {
-            (Child(all), Child(one))
-            | (Attribute(all), Attribute(one))
-            | (Meta(all), Meta(one))
-            | (Value(all), Value(one)) => all.split(' ').any(|context| context == one),
-            (own, other) => own == other,
+    /// Its scope, for each of its contexts.
+    fn scopes(&self) -> Vec<Scope<'static>> {
+        let each = |contexts: &'static str, scope: fn(&'static str) -> Scope<'static>| {
+            contexts.split(' ').map(scope).collect()
+        };
+        match self.scope {
+            Scope::Child(all) => each(all, Scope::Child),
+            Scope::Attribute(all) => each(all, Scope::Attribute),
+            Scope::Meta(all) => each(all, Scope::Meta),
+            Scope::Value(all) => each(all, Scope::Value),
+            other => vec![other],
         }
     }
 
@@ -104,9 +112,21 @@ pub fn rows() -> impl Iterator<Item = &'static Row> {
     options::ROWS.iter().chain(schema::ROWS)
 }
 
+fn rows_of(scope: Scope<'_>) -> Vec<&'static Row> {
+    static INDEX: LazyLock<HashMap<Scope<'static>, Vec<&'static Row>>> = LazyLock::new(|| {
+        let mut index: HashMap<Scope<'static>, Vec<&'static Row>> = HashMap::new();
+        for row in rows() {
+            row.scopes().into_iter().for_each(|scope| index.entry(scope).or_default().push(row));
+        }
+        index
+    });
+    let index: &HashMap<Scope<'_>, Vec<&'static Row>> = &INDEX;
+    index.get(&scope).cloned().unwrap_or_default()
+}
+
 /// The row of a name. An element that is not implemented stands for everything in it.
 pub fn find(scope: Scope<'_>, name: &str) -> Option<&'static Row> {
-    rows().find(|row| row.covers(scope) && row.has(name))
+    rows_of(scope).into_iter().find(|row| row.has(name))
 }
 
 /// The row of a value of an option, or of an attribute of `element`.
@@ -116,7 +136,7 @@ pub fn find_value(element: &str, name: &str, value: &str) -> Option<&'static Row
 
 /// The rows that enumerate the values of a setting; empty if it has no enumeration.
 pub(crate) fn values_of(element: &str, name: &str) -> Vec<&'static Row> {
-    let of = |key: &str| rows().filter(|row| row.covers(Scope::Value(key))).collect::<Vec<_>>();
+    let of = |key: &str| rows_of(Scope::Value(key));
     Some(of(&format!("{element}/{name}"))).filter(|rows| !rows.is_empty()).unwrap_or_else(|| of(name))
 }
 
@@ -136,7 +156,7 @@ pub(crate) fn misspelt(scope: Scope<'_>, name: &str) -> Option<&'static str> {
     }
     let plain = |name: &str| name.to_ascii_lowercase().replace('_', "-");
     let allowed: usize = if name.len() < LONG_BYTES { 1 } else { 2 };
-    let known = rows().filter(|row| row.covers(scope)).flat_map(Row::names).filter(|own| !own.ends_with('*'));
+    let known = rows_of(scope).into_iter().flat_map(Row::names).filter(|own| !own.ends_with('*'));
     let distances = known.map(|own| (conf::errors_between(&plain(own), &plain(name)), own));
     distances.filter(|(errors, _)| *errors <= allowed).min().map(|(_, own)| own)
 }

@@ -189,6 +189,9 @@ const CASES: &[(&str, &str, &str, &str)] = &[
      "primitive w Dummy\nprimitive x Dummy\nprimitive y Dummy meta target-role=Stopped\ngroup g x y\norder o inf: g w", "a:", "start x on a"),
     ("an asymmetrical order stops nothing", "primitive x Dummy meta target-role=Stopped\nprimitive y Dummy\norder o inf: x y symmetrical=false",
      "a: y=Started", ""),
+    ("an interleaved clone needs the first on its own node",
+     "primitive x Dummy\nclone c x\nprimitive y Dummy\nclone d y meta interleave=true\norder o inf: c d\nlocation l c -inf: a",
+     "a:\nb:", "start x on b | start y on b"),
     ("an ordered clone", "primitive x Dummy\nclone c x meta ordered=true", "a:\nb:", "start x on a | start x on b"),
     ("priority", "primitive x Dummy\nprimitive y Dummy meta priority=1", "a:\nb:", "start x on b, start y on a"),
     ("the stack begins", STACK, "a:\nb:",
@@ -260,6 +263,16 @@ fn on_fail_decides_what_follows_a_failure() {
         assert_eq!(decide(&configuration, &nodes).to_fence.contains("a"), is_fenced, "{options}");
         assert_eq!(plays(&configuration, &mut nodes), played, "{options}");
     }
+}
+
+#[test]
+fn inherited_parameters_restart_a_resource_unless_its_node_cannot_pass_them() {
+    let text = "primitive x Dummy params a=1\ngroup g x";
+    let (before, after) = (configuration(text), configuration(&format!("{text} params b=2")));
+    let mut nodes = nodes(&before, "a: x=Started");
+    assert_eq!(plays(&after, &mut nodes), "", "a node of the first release reports no full fingerprint");
+    nodes.get_mut("a").unwrap().get_mut("x").unwrap().runs_as(&before.primitives[0]);
+    assert_eq!(decide(&after, &nodes).commands[0].operation, Operation::Stop);
 }
 
 /// Whatever happens while things are done: what is to run once is never up twice, and nothing is promoted twice.

@@ -45,7 +45,8 @@ pub fn redacted(mut reply: Reply, role: Role) -> Reply {
     status.cib = cib.to_string();
     for (id, instance) in status.reports.values_mut().flatten() {
         // A fingerprint would confirm a guessed password. Clients only need to know whether it is the current one.
-        let is_current = real.primitive(id).is_some_and(|real| real.fingerprint() == instance.fingerprint);
+        let is_current = real.primitive(id).is_some_and(|real| instance.is_current(real));
+        instance.full_fingerprint = None;
         instance.fingerprint =
             shown.primitive(id).filter(|_| is_current).map_or(0, |shown| shown.fingerprint());
         if let Some(failure) = &mut instance.failure {

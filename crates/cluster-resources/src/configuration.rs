@@ -40,6 +40,8 @@ pub struct Configuration {
     pub is_fencing_disabled: bool,
     /// `startup-fencing=false`.
     pub trusts_unseen_nodes: bool,
+    /// `dc-deadtime`: how long nodes get to appear before they are fenced.
+    pub startup_patience: Option<Duration>,
 }
 
 /// One resource.
@@ -55,6 +57,8 @@ pub struct Primitive {
     pub agent: String,
     /// What the agent is told.
     pub parameters: BTreeMap<String, String>,
+    /// The parameters that its own sets spell out, which is all that nodes of the first release pass.
+    pub own_parameters: BTreeMap<String, String>,
     /// How long an operation may take, where that is not `default-action-timeout`.
     pub timeouts: BTreeMap<Operation, Duration>,
     /// How it is watched.
@@ -134,6 +138,8 @@ pub struct Unit {
     pub is_managed: bool,
     /// `ordered=true` of a clone: its instances start and stop one at a time.
     pub is_ordered: bool,
+    /// `interleave=true` of a clone: an instance that is ordered after another clone needs that one on its own node.
+    pub is_interleaved: bool,
     /// `priority`: units with a higher one are placed first.
     pub priority: i32,
 }
@@ -326,10 +332,19 @@ impl Primitive {
     }
 
     /// What would make a running one another one: its agent and what that is told.
+    pub fn full_fingerprint(&self) -> u64 {
+        self.hash(&self.parameters)
+    }
+
+    /// The same as nodes of the first release compute it.
     pub fn fingerprint(&self) -> u64 {
+        self.hash(&self.own_parameters)
+    }
+
+    fn hash(&self, parameters: &BTreeMap<String, String>) -> u64 {
         // FNV-1a: nodes with different releases have to agree.
         let words = [&self.class, &self.agent].into_iter().chain(&self.provider);
-        let words = words.chain(self.parameters.iter().flat_map(|(name, value)| [name, value]));
+        let words = words.chain(parameters.iter().flat_map(|(name, value)| [name, value]));
         words.flat_map(|word| word.bytes().chain([0])).fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
         })

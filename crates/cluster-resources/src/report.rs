@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::configuration::INFINITY;
+use crate::configuration::{INFINITY, Primitive};
 
 /// What a node says of each primitive, by name. One that is not in it has never been looked for.
 pub type Report = BTreeMap<String, Instance>;
@@ -113,6 +113,9 @@ pub struct Instance {
     pub promotion_score: Option<i32>,
     /// Of the configuration that it was started with.
     pub fingerprint: u64,
+    /// The same with inherited and referenced parameters. Nodes of the first release do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub full_fingerprint: Option<u64>,
 }
 
 impl Operation {
@@ -139,6 +142,20 @@ impl Operation {
 }
 
 impl Instance {
+    /// Records the definition that it runs with.
+    pub fn runs_as(&mut self, primitive: &Primitive) {
+        (self.fingerprint, self.full_fingerprint) =
+            (primitive.fingerprint(), Some(primitive.full_fingerprint()));
+    }
+
+    /// Whether it was started with this definition.
+    pub fn is_current(&self, primitive: &Primitive) -> bool {
+        match self.full_fingerprint {
+            Some(full) => full == primitive.full_fingerprint(),
+            None => self.fingerprint == primitive.fingerprint(),
+        }
+    }
+
     /// The most that it can be at this moment.
     pub fn at_most(&self) -> Role {
         match self.condition {

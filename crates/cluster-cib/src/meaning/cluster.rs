@@ -29,6 +29,8 @@ pub fn properties<'a>(
     configuration.is_in_maintenance = reader.flag(&pairs, "maintenance-mode") == Some(true);
     configuration.is_opt_in = reader.flag(&pairs, "symmetric-cluster") == Some(false);
     configuration.trusts_unseen_nodes = reader.flag(&pairs, "startup-fencing") == Some(false);
+    configuration.startup_patience =
+        reader.take(&pairs, "dc-deadtime").and_then(|time| reader.duration(time));
     configuration.is_fencing_disabled =
         fencing(reader, &pairs, "enabled").and_then(|on| reader.boolean(on)) == Some(false);
     configuration.fence_action =

@@ -43,7 +43,7 @@ struct CloneOptions<'a> {
     promoted_max: Option<usize>,
     notifies: Option<bool>,
     is_ordered: Option<bool>,
-    not_interleaved: Option<Setting<'a>>,
+    interleave: Option<(bool, Setting<'a>)>,
 }
 
 struct Resources<'a, 'r> {
@@ -128,17 +128,15 @@ impl<'a> CloneOptions<'a> {
             })
         };
         let [max, promoted_max, master_max] = ["clone-max", "promoted-max", "master-max"].map(count);
-        let not_interleaved = match reader.take(pairs, "interleave") {
-            Some(setting) => (reader.boolean(setting) == Some(false)).then_some(setting),
-            None => self.not_interleaved,
-        };
+        let interleave =
+            reader.take(pairs, "interleave").and_then(|setting| Some((reader.boolean(setting)?, setting)));
         Self {
             max: max.or(self.max),
             is_promotable: reader.flag(pairs, "promotable").or(self.is_promotable),
             promoted_max: promoted_max.or(master_max).or(self.promoted_max),
             notifies: reader.flag(pairs, "notify").or(self.notifies),
             is_ordered: reader.flag(pairs, "ordered").or(self.is_ordered),
-            not_interleaved,
+            interleave: interleave.or(self.interleave),
         }
     }
 }
@@ -155,6 +153,7 @@ impl<'a> Resources<'a, '_> {
             target: Role::Stopped,
             is_managed: false,
             is_ordered: false,
+            is_interleaved: false,
             priority: 0,
         };
         let (mut inherited, mut parameters) = (self.defaults.clone(), Pairs::default());
@@ -168,7 +167,11 @@ impl<'a> Resources<'a, '_> {
                 false => Copies::Clone(max),
             };
             (unit.is_ordered, notifies) = (options.is_ordered == Some(true), options.notifies == Some(true));
-            self.names.not_interleaved.extend(options.not_interleaved.map(|setting| (index, setting)));
+            match options.interleave {
+                Some((true, _)) => unit.is_interleaved = true,
+                Some((false, setting)) => drop(self.names.not_interleaved.insert(index, setting)),
+                None => {}
+            }
             inner =
                 element.children.iter().find(|child| ["primitive", "group"].contains(&child.name.as_str()));
             inner.inspect(|inner| self.reader.enter(inner));
@@ -233,7 +236,7 @@ impl<'a> Resources<'a, '_> {
     ) -> (Primitive, i32) {
         let pairs: Pairs<'a> = meta(self.reader, element);
         let options: Inherited<'a> = inherited.overridden(self.reader, &pairs);
-        let (class, provider, agent) = self.agent(element);
+        let (class, provider, agent) = self.agent(element, copies);
         let scope = (class == "stonith").then_some(Scope::FenceParameter);
         let parameters: Pairs<'a> =
             self.reader.pairs(element, "instance_attributes", scope).before(parameters);
@@ -248,7 +251,13 @@ impl<'a> Resources<'a, '_> {
         let is_in_maintenance = options.is_in_maintenance == Some(true);
         // Lockstep's own DRBD agent relies on notifications, whether or not the clone asks for them.
         let is_notified = notifies || provider == Some("lockstep");
+        let own_parameters: Vec<(&str, &str)> = element.pairs("instance_attributes").collect();
         let primitive = Primitive {
+            own_parameters: own_parameters
+                .into_iter()
+                .rev()
+                .map(|(name, value)| (name.into(), value.into()))
+                .collect(),
             id: element.id().to_owned(),
             class: class.to_owned(),
             provider: provider.map(str::to_owned),
@@ -279,7 +288,7 @@ impl<'a> Resources<'a, '_> {
     }
 
     /// Class, provider and type.
-    fn agent(&mut self, element: &'a Element) -> (&'a str, Option<&'a str>, &'a str) {
+    fn agent(&mut self, element: &'a Element, copies: Copies) -> (&'a str, Option<&'a str>, &'a str) {
         self.reader.required(element, "id");
         if element.get("template").is_some() {
             return ("", None, "");
@@ -291,7 +300,9 @@ impl<'a> Resources<'a, '_> {
         let [class, agent] = [class, agent].map(|setting| setting.map_or("", |setting| setting.value));
         let name: String =
             [Some(class), provider, Some(agent)].into_iter().flatten().collect::<Vec<_>>().join(":");
-        match table::find(Scope::Agent, &name).filter(|_| is_known).map(Row::support) {
+        let promotable =
+            table::find(Scope::PromotableAgent, &name).filter(|_| matches!(copies, Copies::Promotable(..)));
+        match promotable.or(table::find(Scope::Agent, &name)).filter(|_| is_known).map(Row::support) {
             Some(Support::Unsupported(risk, reason)) => self.reader.unsupported(element, name, risk, reason),
             Some(Support::NoEffect(_)) => {
                 self.reader.warn(

@@ -3,25 +3,27 @@
 use support::Risk::{Degraded, Unsafe};
 use support::Support::{Implemented, NoEffect, Unsupported};
 
-use super::Scope::{Agent, FenceParameter, Meta, NodeAttribute, Property, Value};
+use super::Scope::{Agent, FenceParameter, Meta, NodeAttribute, PromotableAgent, Property, Value};
 use super::{Row, Scope, row};
 
 const RESOURCE: Scope<'static> = Meta("primitive group clone master rsc_defaults");
 const CLONE: Scope<'static> = Meta("clone master rsc_defaults");
 
 const REMOTE: &str = "there are no remote or guest nodes";
+const ELECTION: &str =
+    "it finds the current copy of its data through attributes, which agents cannot read or set here";
 const HEALTH: &str = "node health is not tracked";
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     row(Property, "maintenance-mode symmetric-cluster stop-all-resources no-quorum-policy stonith-enabled fencing-enabled \
-        stonith-action fencing-action stonith-timeout fencing-timeout startup-fencing accepts-data-loss", Implemented),
+        stonith-action fencing-action stonith-timeout fencing-timeout startup-fencing dc-deadtime accepts-data-loss", Implemented),
     row(Property, "dc-version cluster-infrastructure cluster-name have-watchdog last-lrm-refresh",
         NoEffect("Pacemaker records this for information")),
     row(Property, "cluster-delay batch-limit migration-limit load-threshold node-action-limit cluster-recheck-interval \
         transition-delay crmd-transition-delay transition-idle-timeout concurrent-fencing pe-error-series-max pe-warn-series-max pe-input-series-max",
         NoEffect("it tunes Pacemaker's transitions, and Lockstep decides anew after every change")),
-    row(Property, "dc-deadtime election-timeout shutdown-escalation join-integration-timeout join-finalization-timeout \
+    row(Property, "election-timeout shutdown-escalation join-integration-timeout join-finalization-timeout \
         crmd-integration-timeout crmd-finalization-timeout cluster-ipc-limit node-pending-timeout",
         NoEffect("it tunes the protocols between Pacemaker's daemons")),
     row(Property, "stonith-max-attempts fencing-max-attempts", NoEffect("fencing is repeated until it succeeds")),
@@ -108,5 +110,9 @@ pub(super) const ROWS: &[Row] = &[
     row(Agent, "ocf:pacemaker:ping ocf:pacemaker:pingd ocf:pacemaker:attribute ocf:pacemaker:ifspeed ocf:pacemaker:SysInfo \
         ocf:pacemaker:Health* ocf:heartbeat:pingd ocf:heartbeat:ethmonitor ocf:heartbeat:SysInfo ocf:heartbeat:NodeUtilization",
         Unsupported(Degraded, "it sets node attributes, which agents cannot do here")),
+    row(Agent, "ocf:heartbeat:galera ocf:heartbeat:rabbitmq-cluster ocf:heartbeat:pgsqlms ocf:heartbeat:SAPHana* ocf:suse:SAPHana*",
+        Unsupported(Unsafe, ELECTION)),
+    row(PromotableAgent, "ocf:heartbeat:pgsql ocf:heartbeat:mysql ocf:heartbeat:mariadb ocf:heartbeat:redis ocf:heartbeat:db2",
+        Unsupported(Unsafe, ELECTION)),
     row(Agent, "ocf:* systemd:* service:* lsb:*", Implemented),
 ];

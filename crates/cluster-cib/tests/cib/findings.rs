@@ -56,6 +56,7 @@ const STATEMENTS: &[(&str, &str, &str)] = &[
     ("primitive db Dummy op monitor interval=5s op monitor interval=5", "the same name and interval", ""),
     ("primitive db upstart:db", "class=upstart", "db web"),
     ("primitive db ocf:pacemaker:ping", "ocf:pacemaker:ping", ""),
+    ("primitive db mysql\nms dbs db", "ocf:heartbeat:mysql", "db web"),
     ("primitive f stonith:fence_scsi", "stonith:fence_scsi", "f"),
     ("primitive f stonith:fence_x params pcmk_hostlist=a", "did you mean pcmk_host_list?", "f"),
     ("clone dbs db meta globally-unique=true", "globally-unique=true", "db web"),

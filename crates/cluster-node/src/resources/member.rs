@@ -365,7 +365,7 @@ impl Member {
             _ => {}
         }
         if matches!(operation, Operation::Start | Operation::Monitor) {
-            instance.fingerprint = primitive.fingerprint();
+            instance.runs_as(primitive);
             state.started.insert(id.clone(), primitive.clone());
         }
         state.say();

@@ -322,12 +322,17 @@ impl<'a> Placement<'a> {
         loop {
             let mut changed = false;
             for order in configuration.orders.iter().filter(|order| order.kind == Kind::Mandatory) {
-                if nodes.iter().any(|node| self.is_there(order.first, node, true)) {
-                    continue;
-                }
+                let is_somewhere: bool = nodes.iter().any(|node| self.is_there(order.first, node, true));
+                let is_local: bool = configuration.units[order.then.unit].is_interleaved
+                    && configuration.units[order.first.unit].copies != Copies::Once;
                 let begin =
                     order.then.member.or(configuration.units[order.then.unit].members.first().copied());
                 for node in &nodes {
+                    // With interleaving, the first clone must be on this node. Its promotion may be on any.
+                    let started = Side { role: Role::Started, ..order.first };
+                    if is_somewhere && (!is_local || self.is_there(started, node, true)) {
+                        continue;
+                    }
                     // An asymmetrical order says nothing about stopping.
                     let is_up = begin.is_some_and(|member| self.role(member, node) >= order.then.role);
                     changed |= (order.is_symmetrical || !is_up) && self.withdraw(order.then, node);

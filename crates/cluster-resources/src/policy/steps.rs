@@ -137,8 +137,7 @@ impl<'a> Steps<'a> {
                 let Some(instance) = self.instance(primitive, node) else { continue };
                 let goal = self.goal(primitive, node);
                 let is_broken = instance.condition == Condition::Failed;
-                let is_another =
-                    instance.role > Role::Stopped && instance.fingerprint != definition.fingerprint();
+                let is_another = instance.role > Role::Stopped && !instance.is_current(definition);
                 if is_broken || (is_twice && instance.role > Role::Stopped) || is_another {
                     down.insert((primitive, node), Role::Stopped);
                 } else if instance.role > goal {

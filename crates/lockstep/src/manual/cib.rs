@@ -16,6 +16,32 @@ const HEADINGS: [&str; 8] = [
     "Values",
 ];
 
+const DIFFERENCES: &[(&str, &str)] = &[
+    (
+        "notify",
+        "An agent is notified only after a peer has started or was lost, and before a node without quorum demotes it.",
+    ),
+    (
+        "interleave",
+        "An instance waits only for the instance of an earlier clone on its own node, if there is one, even by default.",
+    ),
+    (
+        "promotion",
+        "An instance is promoted only if its agent has set a promotion score. A location score alone is not enough.",
+    ),
+    ("op monitor", "Without a role it also monitors a promoted instance."),
+    ("lsb", "An init script is run through systemd, which may not notice that its daemon has died."),
+    (
+        "fence devices",
+        "Any member runs any device, so a location constraint disables one only if it bans it from all nodes. \
+      The default timeout is 120 seconds.",
+    ),
+    (
+        "crm_verify",
+        "Pacemaker's check also demands a fence device or `stonith-enabled=false`. Lockstep adds neither.",
+    ),
+];
+
 pub fn write(page: &mut Page) {
     page.heading("Description");
     page.text(
@@ -28,6 +54,8 @@ pub fn write(page: &mut Page) {
          meta-attributes and node attributes may have names of your own, unless a name is a misspelling of one below. \
          The attributes of `op` also apply in `op_defaults`. A final `*` stands for any ending.",
     );
+    page.heading("Differences from Pacemaker");
+    DIFFERENCES.iter().for_each(|(setting, difference)| page.define(*setting, *difference));
     for (index, heading) in HEADINGS.into_iter().enumerate() {
         page.heading(heading);
         for row in table::rows() {
@@ -51,6 +79,7 @@ fn place(scope: Scope<'static>) -> (usize, &'static str, &'static str) {
         Scope::Meta(elements) => (2, "of", elements),
         Scope::FenceParameter => (3, "", ""),
         Scope::Agent => (4, "", ""),
+        Scope::PromotableAgent => (4, "if", "promotable"),
         Scope::Child(parents) => (5, "in", parents),
         Scope::Attribute(elements) => (6, "of", elements),
         Scope::Value(settings) => (7, "for", settings),

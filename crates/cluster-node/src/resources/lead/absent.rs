@@ -58,8 +58,8 @@ impl Lead<'_> {
         self.verdict.logged.clone_from(&absent.awaited);
         // Before that, a member may not yet know that the others went on without it, and that its knowledge is stale.
         if may_act {
-            let has_waited: bool =
-                self.verdict.acts_since.get_or_insert_with(Instant::now).elapsed() >= STARTUP_PATIENCE;
+            let has_waited: bool = self.verdict.acts_since.get_or_insert_with(Instant::now).elapsed()
+                >= configuration.startup_patience.unwrap_or(STARTUP_PATIENCE);
             let due = holds.unclean().iter().filter(|node| has_waited || !fates[node].is_unseen());
             due.for_each(|node| self.leader.node.have_fenced(*node));
             let running = |(name, report): (&String, &Report)| {
