@@ -331,7 +331,7 @@ location l ip 100: a
 location m disks rule $role=Master 50: #uname eq a
 colocation c inf: site disks:Master
 order o Mandatory: disks:promote site:start symmetrical=true
-order p Mandatory: ip ( site disk ) disks:promote
+order p Mandatory: ip ( site fence ) disks:promote
 property cib-bootstrap-options: \\
 \tstonith-enabled=false
 rsc_defaults rsc-options: \\
