@@ -89,7 +89,7 @@ fn schema_needed(element: &Element) -> Option<(u32, u32)> {
         |(name, value): &(String, String)| match (element.name.as_str(), name.as_str(), value.as_str()) {
             ("acl_target" | "acl_group", "name", _) => Some((3, 8)),
             (_, role, "Promoted" | "Unpromoted") if role.ends_with("role") => Some((3, 7)),
-            ("rsc_colocation", "influence", _) => Some((3, 5)),
+            ("rsc_colocation", "influence", _) => Some((3, 6)),
             _ => None,
         };
     element.attributes.iter().filter_map(needs).max()
@@ -126,13 +126,18 @@ pub(crate) fn respell(element: &mut Element, changes: &mut Vec<String>) {
                 element.set("value", "corosync");
             }
         }
-        "cluster_property_set" => {
-            let count: usize = element.children.len();
-            element.children.retain(|pair| pair.get("name") != Some("expected-quorum-votes"));
-            changes.extend(
-                (element.children.len() < count).then(|| "expected-quorum-votes is removed".to_owned()),
-            );
+        "nvpair"
+            if element.get("name") == Some("stonith-action") && element.get("value") == Some("poweroff") =>
+        {
+            element.set("value", "off");
         }
+        "cluster_property_set" => element.children.retain(|pair| {
+            let name: &str = pair.get("name").unwrap_or_default();
+            let is_empty = pair.get("value") == Some("") && table::find(Scope::Property, name).is_some();
+            let is_rejected = is_empty || name == "expected-quorum-votes";
+            changes.extend(is_rejected.then(|| format!("the property {name} is removed")));
+            !is_rejected
+        }),
         _ => {}
     }
     if element.attributes != before {

@@ -41,15 +41,33 @@ pub struct Row {
     names: &'static str,
     support: Support,
     accepted: &'static str,
+    syntax: Syntax,
+}
+
+/// What the value of a setting without effect must look like for `crm_verify`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Syntax {
+    Text,
+    Boolean,
+    Number,
+    Duration,
 }
 
 const fn row(scope: Scope<'static>, names: &'static str, support: Support) -> Row {
-    Row { scope, names, support, accepted: "" }
+    Row { scope, names, support, accepted: "", syntax: Syntax::Text }
 }
 
 impl Row {
     const fn except(self, accepted: &'static str) -> Self {
         Self { accepted, ..self }
+    }
+
+    const fn of(self, syntax: Syntax) -> Self {
+        Self { syntax, ..self }
+    }
+
+    pub(crate) fn syntax(&self) -> Syntax {
+        self.syntax
     }
 
     /// Where its names occur.

@@ -49,13 +49,14 @@ pub fn device<'a>(
     };
     let port_parameter: Option<String> = port_parameter.filter(|name| !parameters.contains_key(name));
     let check: Option<Setting<'a>> = reader.take(pairs, "pcmk_host_check");
+    let has_fixed_port = ["plug", "port", "uuid"].iter().any(|name| parameters.contains_key(*name));
     let is_listed = list.is_some() || map.is_some();
-    let targets: Option<BTreeSet<String>> = match check.map(|check| (check, reader.word(check))) {
-        Some((_, Some("none"))) => None,
-        Some((_, Some("static-list"))) => Some(listed),
-        Some((check, Some(_))) if !is_listed && port_parameter.is_none() => {
-            let reason = "a device with a fixed port needs pcmk_host_list, because it is not asked which nodes it can fence";
-            reader.unsupported(check.element, check, Risk::Unsafe, reason);
+    let targets: Option<BTreeSet<String>> = match check.and_then(|check| reader.word(check)) {
+        Some("none") => None,
+        Some("static-list") => Some(listed),
+        _ if !is_listed && (has_fixed_port || check.is_some() && port_parameter.is_none()) => {
+            let reason = "it would act on the same port for every node; add pcmk_host_list";
+            reader.unsupported(element, "a fence device without a host list", Risk::Unsafe, reason);
             None
         }
         _ => is_listed.then_some(listed),

@@ -4,7 +4,8 @@ use support::{Risk, Support};
 
 use super::reader::{Reader, Setting};
 use crate::element::Element;
-use crate::table::{self, Row, Scope};
+use crate::table::{self, Row, Scope, Syntax};
+use crate::value;
 
 pub fn report<'a>(reader: &mut Reader<'a>, cib: &'a Element) {
     inside(reader, cib);
@@ -54,7 +55,7 @@ fn attribute<'a>(reader: &mut Reader<'a>, setting: Setting<'a>) {
             let reason: String = format!("this {} cannot have it besides what else it has", element.name);
             reader.invalid(element, name, Risk::Unsafe, reason);
         }
-        Some(_) => {}
+        Some(_) => check_syntax(reader, scope, setting),
         None => {
             let hint: String = table::misspelt(scope, name)
                 .map(|known| format!("; did you mean {known}?"))
@@ -78,7 +79,7 @@ fn pair<'a>(reader: &mut Reader<'a>, scope: Scope<'a>, setting: Setting<'a>) {
         match (row.support(), row.support_of(value)) {
             (_, Support::Unsupported(risk, reason)) => reader.unsupported(element, setting, risk, reason),
             (Support::Implemented, _) => reader.warn(element, name, "it has no effect in this place"),
-            _ => {}
+            _ => check_syntax(reader, scope, setting),
         }
         return;
     }
@@ -105,6 +106,15 @@ fn pair<'a>(reader: &mut Reader<'a>, scope: Scope<'a>, setting: Setting<'a>) {
         (None, _) => {
             reader.warn(element, name, "it is not an option of the cluster manager, and is only stored")
         }
+    }
+}
+
+fn check_syntax<'a>(reader: &mut Reader<'a>, scope: Scope<'a>, setting: Setting<'a>) {
+    match table::find(scope, setting.name).map(Row::syntax) {
+        Some(Syntax::Boolean) => drop(reader.parse(setting, Risk::Degraded, "true or false", value::boolean)),
+        Some(Syntax::Number) => drop(reader.score(setting, Risk::Degraded)),
+        Some(Syntax::Duration) => drop(reader.duration(setting)),
+        Some(Syntax::Text) | None => {}
     }
 }
 

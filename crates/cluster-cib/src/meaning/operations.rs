@@ -104,9 +104,7 @@ pub fn read<'a>(
     for op in list.map(|list| reader.children(list, "op")).unwrap_or_default() {
         let options: Options<'a> = defaults.overridden(reader, op);
         let pairs: Pairs<'a> = reader.pairs(op, "instance_attributes", Some(OP));
-        let is_parameter =
-            |name: &str| table::find(OP, name).is_none() && table::misspelt(OP, name).is_none();
-        let parameters: BTreeMap<String, String> = reader.take_all(&pairs, is_parameter);
+        let parameters: BTreeMap<String, String> = parameters(reader, op, &pairs);
         let role = reader.choice(op, "role").and_then(value::role);
         let interval = reader.attribute(op, "interval").and_then(|interval| reader.duration(interval));
         let (Some(name), Some(interval)) = (reader.required(op, "name"), interval) else { continue };
@@ -140,6 +138,19 @@ pub fn read<'a>(
         operations.options.insert((operation, interval), OperationOptions { on_fail, parameters });
     }
     operations
+}
+
+/// The parameters of an operation. Misspelt options are left to be reported.
+fn parameters<'a>(reader: &mut Reader<'a>, op: &'a Element, pairs: &Pairs<'a>) -> BTreeMap<String, String> {
+    for name in reader.take_all(pairs, |name| table::find(OP, name).is_some()).into_keys() {
+        reader.invalid(
+            op,
+            name,
+            Risk::Degraded,
+            "it is an option of the operation, not a parameter".to_owned(),
+        );
+    }
+    reader.take_all(pairs, |name| table::misspelt(OP, name).is_none() && table::find(OP, name).is_none())
 }
 
 /// An agent may have actions of its own, which the cluster never calls.

@@ -25,13 +25,13 @@ pub struct Names<'a> {
 /// The meta-attributes that a resource passes on to those in it, unless they have their own.
 #[derive(Clone, Default)]
 struct Inherited<'a> {
-    target: Option<Role>,
+    target: Option<(Role, Setting<'a>)>,
     is_managed: Option<bool>,
     is_in_maintenance: Option<bool>,
     stickiness: Option<i32>,
     migration_threshold: Option<i32>,
     failure_timeout: Option<Duration>,
-    requires: Option<&'static str>,
+    requires: Option<(&'static str, Setting<'a>)>,
     priority: Option<i32>,
     meta: BTreeMap<&'a str, &'a str>,
 }
@@ -92,14 +92,13 @@ impl<'a> Inherited<'a> {
             |name: &str| reader.take(pairs, name).and_then(|setting| reader.score(setting, Risk::Degraded));
         let [stickiness, threshold, priority] =
             ["resource-stickiness", "migration-threshold", "priority"].map(&mut score);
-        let target =
-            reader.take(pairs, "target-role").and_then(|role| reader.word(role)).and_then(
-                |role| match role {
-                    // Only Unpromoted forbids promotion.
-                    "Started" | "default" => Some(Role::Promoted),
-                    role => value::role(role),
-                },
-            );
+        let target = reader.take(pairs, "target-role").and_then(|setting| match reader.word(setting)? {
+            // Only Unpromoted forbids promotion.
+            "Started" | "default" => Some((Role::Promoted, setting)),
+            role => Some((value::role(role)?, setting)),
+        });
+        let requires =
+            reader.take(pairs, "requires").and_then(|setting| Some((reader.word(setting)?, setting)));
         let failure_timeout =
             reader.take(pairs, "failure-timeout").and_then(|timeout| reader.duration(timeout));
         Self {
@@ -109,12 +108,30 @@ impl<'a> Inherited<'a> {
             stickiness: stickiness.or(self.stickiness),
             migration_threshold: threshold.or(self.migration_threshold),
             failure_timeout: failure_timeout.or(self.failure_timeout),
-            requires: reader
-                .take(pairs, "requires")
-                .and_then(|requires| reader.word(requires))
-                .or(self.requires),
+            requires: requires.or(self.requires),
             priority: priority.or(self.priority),
             meta: self.meta.clone().into_iter().chain(pairs.effective()).collect(),
+        }
+    }
+
+    /// Reports what cannot apply to the primitive that has inherited it.
+    fn check(&self, reader: &mut Reader<'a>, copies: Copies, is_fencing_disabled: bool) {
+        let names_a_rank =
+            |role: &str| !["started", "stopped", "default"].contains(&&*role.to_ascii_lowercase());
+        if let Some((_, setting)) = self.target
+            && names_a_rank(setting.value)
+            && !matches!(copies, Copies::Promotable(..))
+        {
+            reader.invalid(
+                setting.element,
+                setting,
+                Risk::Degraded,
+                "only a promotable clone has this role".to_owned(),
+            );
+        }
+        if let Some(("fencing", setting)) = self.requires.filter(|_| is_fencing_disabled) {
+            let reason = "it needs stonith-enabled=true";
+            reader.unsupported(setting.element, setting, Risk::Degraded, reason);
         }
     }
 }
@@ -242,7 +259,8 @@ impl<'a> Resources<'a, '_> {
             self.reader.pairs(element, "instance_attributes", scope).before(parameters);
         let is_fencing_disabled: bool = self.configuration.is_fencing_disabled;
         let operations = operations::read(self.reader, element, &self.op_defaults, is_fencing_disabled);
-        let target: Role = options.target.unwrap_or(Role::Promoted);
+        let target: Role = options.target.map_or(Role::Promoted, |(role, _)| role);
+        options.check(self.reader, copies, is_fencing_disabled);
         if class == "stonith" {
             let device = fencing::device(self.reader, element, &parameters, self.properties.fence_timeout);
             let is_usable = target > Role::Stopped && agent.starts_with("fence_") && !is_fencing_disabled;
@@ -277,7 +295,7 @@ impl<'a> Resources<'a, '_> {
                 .filter(|limit| *limit < INFINITY)
                 .map_or(0, |limit| limit.max(0).unsigned_abs()),
             failure_timeout: options.failure_timeout.filter(|timeout| !timeout.is_zero()),
-            requires_fencing: !matches!(options.requires, Some("nothing" | "quorum")),
+            requires_fencing: !matches!(options.requires, Some(("nothing" | "quorum", _))),
             target: if self.properties.stops_all { Role::Stopped } else { target },
             is_managed: options.is_managed != Some(false) && !is_in_maintenance,
             is_in_maintenance,
@@ -300,6 +318,14 @@ impl<'a> Resources<'a, '_> {
         let [class, agent] = [class, agent].map(|setting| setting.map_or("", |setting| setting.value));
         let name: String =
             [Some(class), provider, Some(agent)].into_iter().flatten().collect::<Vec<_>>().join(":");
+        if is_known && class != "ocf" && matches!(copies, Copies::Promotable(..)) {
+            self.reader.invalid(
+                element,
+                &name,
+                Risk::Degraded,
+                "only an OCF agent can be promoted".to_owned(),
+            );
+        }
         let promotable =
             table::find(Scope::PromotableAgent, &name).filter(|_| matches!(copies, Copies::Promotable(..)));
         match promotable.or(table::find(Scope::Agent, &name)).filter(|_| is_known).map(Row::support) {

@@ -4,7 +4,7 @@ use support::Risk::{Degraded, Unsafe};
 use support::Support::{Implemented, NoEffect, Unsupported};
 
 use super::Scope::{Agent, FenceParameter, Meta, NodeAttribute, PromotableAgent, Property, Value};
-use super::{Row, Scope, row};
+use super::{Row, Scope, Syntax, row};
 
 const RESOURCE: Scope<'static> = Meta("primitive group clone master rsc_defaults");
 const CLONE: Scope<'static> = Meta("clone master rsc_defaults");
@@ -12,24 +12,30 @@ const CLONE: Scope<'static> = Meta("clone master rsc_defaults");
 const REMOTE: &str = "there are no remote or guest nodes";
 const ELECTION: &str =
     "it finds the current copy of its data through attributes, which agents cannot read or set here";
+const RECORD: &str = "Pacemaker records this for information";
+const TRANSITIONS: &str = "it tunes Pacemaker's transitions, and Lockstep decides anew after every change";
+const PROTOCOLS: &str = "it tunes the protocols between Pacemaker's daemons";
 const HEALTH: &str = "node health is not tracked";
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     row(Property, "maintenance-mode symmetric-cluster stop-all-resources no-quorum-policy stonith-enabled fencing-enabled \
         stonith-action fencing-action stonith-timeout fencing-timeout startup-fencing dc-deadtime accepts-data-loss", Implemented),
-    row(Property, "dc-version cluster-infrastructure cluster-name have-watchdog last-lrm-refresh",
-        NoEffect("Pacemaker records this for information")),
-    row(Property, "cluster-delay batch-limit migration-limit load-threshold node-action-limit cluster-recheck-interval \
-        transition-delay crmd-transition-delay transition-idle-timeout concurrent-fencing pe-error-series-max pe-warn-series-max pe-input-series-max",
-        NoEffect("it tunes Pacemaker's transitions, and Lockstep decides anew after every change")),
+    row(Property, "dc-version cluster-infrastructure cluster-name last-lrm-refresh", NoEffect(RECORD)),
+    row(Property, "have-watchdog", NoEffect(RECORD)).of(Syntax::Boolean),
+    row(Property, "cluster-delay cluster-recheck-interval transition-delay crmd-transition-delay transition-idle-timeout",
+        NoEffect(TRANSITIONS)).of(Syntax::Duration),
+    row(Property, "batch-limit migration-limit node-action-limit pe-error-series-max pe-warn-series-max pe-input-series-max",
+        NoEffect(TRANSITIONS)).of(Syntax::Number),
+    row(Property, "concurrent-fencing", NoEffect(TRANSITIONS)).of(Syntax::Boolean),
+    row(Property, "load-threshold", NoEffect(TRANSITIONS)),
     row(Property, "election-timeout shutdown-escalation join-integration-timeout join-finalization-timeout \
-        crmd-integration-timeout crmd-finalization-timeout cluster-ipc-limit node-pending-timeout",
-        NoEffect("it tunes the protocols between Pacemaker's daemons")),
-    row(Property, "stonith-max-attempts fencing-max-attempts", NoEffect("fencing is repeated until it succeeds")),
-    row(Property, "shutdown-lock-limit", NoEffect("it applies only with shutdown-lock")),
+        crmd-integration-timeout crmd-finalization-timeout node-pending-timeout", NoEffect(PROTOCOLS)).of(Syntax::Duration),
+    row(Property, "cluster-ipc-limit", NoEffect(PROTOCOLS)).of(Syntax::Number),
+    row(Property, "stonith-max-attempts fencing-max-attempts", NoEffect("fencing is repeated until it succeeds")).of(Syntax::Number),
+    row(Property, "shutdown-lock-limit", NoEffect("it applies only with shutdown-lock")).of(Syntax::Duration),
     row(Property, "node-health-base node-health-green node-health-yellow node-health-red",
-        NoEffect("it applies only with a node-health-strategy")),
+        NoEffect("it applies only with a node-health-strategy")).of(Syntax::Number),
     row(Property, "node-health-strategy", Unsupported(Degraded, HEALTH)).except("none"),
     row(Property, "placement-strategy", Unsupported(Degraded, "placement disregards utilization")).except("default"),
     row(Property, "start-failure-is-fatal",
@@ -49,7 +55,7 @@ pub(super) const ROWS: &[Row] = &[
     row(Property, "is-managed-default", Unsupported(Unsafe, "Pacemaker 2 removed it; set is-managed in rsc_defaults")),
     row(Property, "default-resource-stickiness default-resource-failure-stickiness default-migration-threshold default-action-timeout",
         Unsupported(Degraded, "Pacemaker 2 removed it; use rsc_defaults or op_defaults")),
-    row(Property, "expected-quorum-votes", NoEffect("Pacemaker 1 recorded this for information")),
+    row(Property, "expected-quorum-votes", NoEffect("Pacemaker 1 recorded it, and it is removed because Pacemaker 2 rejects it")),
     row(Property, "notification-agent notification-recipient",
         Unsupported(Degraded, "Pacemaker 2 removed it")),
     row(Value("stonith-action fencing-action"), "reboot off poweroff", Implemented),
@@ -106,6 +112,8 @@ pub(super) const ROWS: &[Row] = &[
     row(Agent, "stonith:fence_*", Implemented),
     row(Agent, "stonith:null", NoEffect("it is a placeholder that fences no node; crm warns of this")),
     row(Agent, "stonith:*", Unsupported(Unsafe, "the plug-ins of Linux-HA are not run; use a fence_* agent")),
+    row(Agent, "ocf:linbit:drbd",
+        Unsupported(Unsafe, "it needs the kernel's DRBD and all of Pacemaker's notifications; use ocf:lockstep:drbd")),
     row(Agent, "ocf:pacemaker:remote", Unsupported(Unsafe, REMOTE)),
     row(Agent, "ocf:pacemaker:ping ocf:pacemaker:pingd ocf:pacemaker:attribute ocf:pacemaker:ifspeed ocf:pacemaker:SysInfo \
         ocf:pacemaker:Health* ocf:heartbeat:pingd ocf:heartbeat:ethmonitor ocf:heartbeat:SysInfo ocf:heartbeat:NodeUtilization",

@@ -4,7 +4,7 @@ use support::Risk::{Degraded, Unsafe};
 use support::Support::{Implemented, NoEffect, Unsupported};
 
 use super::Scope::{Attribute, Child, Value};
-use super::{Row, row};
+use super::{Row, Syntax, row};
 
 const SETS: &str = "cluster_property_set instance_attributes meta_attributes utilization";
 const RULES: &str = "a rule can only compare #uname or #kind, with eq, ne, defined or not_defined";
@@ -63,7 +63,7 @@ pub(super) const ROWS: &[Row] = &[
     row(Attribute("group clone master"), "id", Implemented),
     row(Attribute("operations"), "id id-ref", Implemented),
     row(Attribute("op"), "id name interval timeout role enabled on-fail", Implemented),
-    row(Attribute("op"), "record-pending", NoEffect("operations in progress are always shown")),
+    row(Attribute("op"), "record-pending", NoEffect("operations in progress are always shown")).of(Syntax::Boolean),
     row(Attribute("op"), "start-delay",
         Unsupported(Degraded, "an operation starts at once, and a recurring one after its interval, so only a shorter delay is accepted")).except("0"),
     row(Attribute("op"), "interval-origin", Unsupported(Degraded, "an interval counts from the end of the last run")),

@@ -36,7 +36,8 @@ const STATEMENTS: &[&str] = &[
     "order o inf: % % symmetrical=no",
     "order p 0: % % %",
     "node & attributes #site=1 utilization cpu=2",
-    "property cluster-infrastructure=cman expected-quorum-votes=2 stonith-action=off",
+    "property cluster-infrastructure=cman expected-quorum-votes=2 stonith-action=poweroff",
+    "property cib-bootstrap-options: maintenance-mode= batch-limit=9",
     "property 1st: x/y=1",
     "rsc_defaults resource-stickiness=1",
     "op_defaults timeout=9",
@@ -74,7 +75,11 @@ fn change(cib: &mut Element, random: &mut fastrand::Rng) -> Result<(), String> {
         }
         "edit" => crm::replace(cib, statements(&crm::show(cib, &[]).replace("a=1", "a=2")).unwrap()),
         "delete" => crm::delete(cib, &[&id]),
-        "stop" => adjust(cib, &Adjustment::TargetRole(id, Some("Stopped".into())), &nodes),
+        "stop" => adjust(
+            cib,
+            &Adjustment::TargetRole(id, Some(pick(&["Stopped", "Started", "Master"]).into())),
+            &nodes,
+        ),
         "manage" => adjust(cib, &Adjustment::Managed(id, false), &nodes),
         "move" => adjust(cib, &Adjustment::Move(id, Some(Move::From(node))), &nodes),
         _ => adjust(cib, &Adjustment::Standby(node, true), &nodes),

@@ -70,7 +70,16 @@ fn keys_that_pcs_writes_are_known() {
 
 #[test]
 fn what_lockstep_lacks_is_a_note() {
-    Scratch::of("three-nodes").expect(Code::Unsupported, "quorum majority");
+    let root = Scratch::of("three-nodes");
+    root.expect(Code::Unsupported, "stonith:external/sbd");
+    root.replace("crm.conf", "external/sbd", "fence_sbd");
+    root.expect(Code::Unsupported, "quorum majority");
+    let root = Scratch::of("pair");
+    root.replace("crm.conf", "linbit", "lockstep");
+    assert!(
+        root.lint().findings.iter().any(|finding| finding.line == 13 && finding.reason.contains("pingd"))
+    );
+    Scratch::of("single-primary").expect(Code::Unsupported, "linbit");
     Scratch::of("gluster").expect(Code::Unsupported, "disperse_count");
 }
 

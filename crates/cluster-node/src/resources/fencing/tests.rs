@@ -55,6 +55,7 @@ fn a_disabled_or_doubtful_device_is_not_used() {
         "params pcmk_host_lst=a",
         "params pcmk_host_map=a",
         "params action=status",
+        "params plug=1",
         "meta target-role=Stopped",
         "meta provides=unfencing",
         "\nproperty stonith-enabled=false",
@@ -70,8 +71,8 @@ fn a_disabled_or_doubtful_device_is_not_used() {
 fn all_devices_of_a_level_are_off_before_any_is_on() {
     let text = |second: &str| {
         format!(
-            "primitive x stonith:fence_x params plug=1\nprimitive y stonith:fence_x params plug=2 {second}\n\
-             primitive z stonith:fence_x params plug=3 rc=1\nfencing_topology b: x,y z"
+            "primitive x stonith:fence_x params pcmk_host_list=b plug=1\nprimitive y stonith:fence_x params pcmk_host_list=b plug=2 {second}\n\
+             primitive z stonith:fence_x params pcmk_host_list=b plug=3 rc=1\nfencing_topology b: x,y z"
         )
     };
     let (is_fenced, told) = fence(&text(""), "b");
