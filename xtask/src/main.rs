@@ -7,6 +7,7 @@ mod demo;
 mod install;
 mod packages;
 mod process;
+mod release;
 mod setup;
 mod staging;
 mod suite;
@@ -62,25 +63,12 @@ enum Command {
         #[arg(long, value_name = "PROGRAM")]
         lockstep: Option<PathBuf>,
     },
-    /// Our side against the originals
+    /// Our side against the originals, or against earlier releases
     Interop {
         /// Suite; see `cargo xtask interop --list`
         name: Option<String>,
-        /// The selection that `test` runs
-        #[arg(long)]
-        quick: bool,
-        /// Only list
-        #[arg(long)]
-        list: bool,
-        /// Scenarios whose name contains this
-        #[arg(long, value_name = "PATTERN")]
-        only: Option<String>,
-        /// The original's source tree, for `gluster-tests`
-        #[arg(long, value_name = "DIR")]
-        source: Option<PathBuf>,
-        /// Only this part of them: 1/2 and 2/2 may run side by side
-        #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
-        partition: String,
+        #[command(flatten)]
+        options: suite::InteropOptions,
     },
     /// Several nodes of the real engine on a seeded clock, network and disk
     Sim {
@@ -199,10 +187,7 @@ fn run(command: Command) -> anyhow::Result<bool> {
         Command::Test { no_setup } => verify::run(&workspace, no_setup),
         Command::Book { lockstep } => book::run(&workspace, lockstep),
         Command::Tidy => tidy::run(&workspace),
-        Command::Interop { name, quick, list, only, source, partition } => {
-            let options = suite::InteropOptions { quick, list, only, source, partition };
-            suite::interop(&workspace, name.as_deref(), &options)
-        }
+        Command::Interop { name, options } => suite::interop(&workspace, name.as_deref(), &options),
         Command::Sim { engine, seeds, from, jobs, state, seed } => match seed {
             Some(seed) => suite::sim_seed(&workspace, &engine, seed),
             None => suite::sim(&workspace, &engine, from, seeds.unwrap_or_default(), jobs, state.as_deref()),

@@ -156,6 +156,12 @@ pub const NEEDS: &[Need] = &[
         crates: &[],
     },
     Need {
+        what: "interop-release",
+        packages: &["git", "python3", "attr", "gfs2-utils"],
+        includes: &["lab"],
+        crates: &[],
+    },
+    Need {
         what: "bench",
         packages: &["fio", "qemu-utils", "nbdkit", "fuse2fs", "nginx"],
         includes: &["lab", "interop-drbd", "interop-cluster", "gluster"],
@@ -195,6 +201,7 @@ pub const NEEDS: &[Need] = &[
             "interop-nbd",
             "interop-cluster",
             "interop-locks",
+            "interop-release",
             "gluster",
             "book",
             "package",

@@ -3,11 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use anyhow::ensure;
+
 use crate::process;
+use crate::release::RELEASES;
 use crate::setup;
 use crate::workspace::{Profile, Workspace};
 
-/// Suites of `interop` and the row of setup that each needs.
+/// The suite that `test` leaves out, because it builds every release.
+const RELEASE: &str = "release";
+
+/// The other suites of `interop`, and the row of setup that each needs.
 pub const INTEROP: &[(&str, &str)] = &[
     ("drbdmeta", "interop-drbdmeta"),
     ("gfs2-tools", "interop-gfs2-tools"),
@@ -32,25 +38,74 @@ fn program(workspace: &Workspace, name: &str, also: &[&str]) -> anyhow::Result<C
 }
 
 /// Which scenarios of a suite, as typed.
+#[derive(clap::Args)]
 pub struct InteropOptions {
-    /// The selection that `test` runs.
-    pub quick: bool,
-    /// Only list.
-    pub list: bool,
-    /// Those whose name contains this.
-    pub only: Option<String>,
-    /// The original's source tree.
-    pub source: Option<PathBuf>,
-    /// Only this part of them.
-    pub partition: String,
+    /// The selection that `test` runs
+    #[arg(long)]
+    quick: bool,
+    /// Only list
+    #[arg(long)]
+    list: bool,
+    /// Scenarios whose name contains this
+    #[arg(long, value_name = "PATTERN")]
+    only: Option<String>,
+    /// The original's source tree, for `gluster-tests`
+    #[arg(long, value_name = "DIR")]
+    source: Option<PathBuf>,
+    /// For `release`: take this lockstep as the old one, instead of building each release
+    #[arg(long, value_name = "PROGRAM")]
+    old: Option<PathBuf>,
+    /// For `release`: replace the stored state that the default tests open
+    #[arg(long, conflicts_with = "old")]
+    write_fixtures: bool,
+    /// Only this part of them: 1/2 and 2/2 may run side by side
+    #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
+    partition: String,
 }
 
-/// Runs scenarios against an original.
+/// Runs scenarios against an original, or against earlier releases.
 pub fn interop(workspace: &Workspace, name: Option<&str>, options: &InteropOptions) -> anyhow::Result<bool> {
-    let InteropOptions { quick, list, only, source, partition } = options;
-    if !list && let Some((_, what)) = INTEROP.iter().find(|(suite, _)| Some(*suite) == name) {
+    let is_release: bool = name == Some(RELEASE);
+    ensure!(
+        is_release || (options.old.is_none() && !options.write_fixtures),
+        "--old and --write-fixtures are options of `interop {RELEASE}`"
+    );
+    if is_release && !options.list {
+        return releases(workspace, options);
+    }
+    if !options.list
+        && let Some((_, what)) = INTEROP.iter().find(|(suite, _)| Some(*suite) == name)
+    {
         setup::quietly(what)?;
     }
+    process::succeeds(&mut scenarios(workspace, name, options)?)
+}
+
+/// Runs the suite `release` once for each release.
+fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<bool> {
+    ensure!(!options.quick, "`interop {RELEASE}` has no quick selection: use --only");
+    setup::quietly("interop-release")?;
+    if let Some(old) = &options.old {
+        return process::succeeds(scenarios(workspace, Some(RELEASE), options)?.arg("--old").arg(old));
+    }
+    let mut passed = true;
+    for release in RELEASES {
+        let old: PathBuf =
+            release.program(workspace.root(), workspace.metadata.target_directory.as_std_path())?;
+        let mut interop: Command = scenarios(workspace, Some(RELEASE), options)?;
+        interop.arg("--old").arg(old);
+        if options.write_fixtures {
+            interop.arg("--write-fixtures").arg(release.fixtures(workspace.root()));
+        }
+        println!("-- release {}", release.name());
+        passed &= process::succeeds(&mut interop)?;
+    }
+    Ok(passed)
+}
+
+/// The command that runs the selected scenarios of a suite.
+fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions) -> anyhow::Result<Command> {
+    let InteropOptions { quick, list, only, source, partition, .. } = options;
     // The writer of its scenarios is the mirror's tests'.
     let mut interop = program(workspace, "interop", &["lockstep", "mirror"])?;
     interop.args(name).args(["--partition", partition]);
@@ -66,7 +121,7 @@ pub fn interop(workspace: &Workspace, name: Option<&str>, options: &InteropOptio
     if let Some(source) = source {
         interop.arg("--source").arg(source);
     }
-    process::succeeds(&mut interop)
+    Ok(interop)
 }
 
 /// Runs seeds of a simulation.

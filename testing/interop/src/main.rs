@@ -29,6 +29,12 @@ struct Cli {
     /// The original's source tree, for `gluster-tests`
     #[arg(long, value_name = "DIR")]
     source: Option<PathBuf>,
+    /// The program of an earlier release, for `release`
+    #[arg(long, value_name = "PROGRAM")]
+    old: Option<PathBuf>,
+    /// Keep the state that it stores in this directory
+    #[arg(long, value_name = "DIR", requires = "old")]
+    write_fixtures: Option<PathBuf>,
     /// Only this part of them: processes for 1/3, 2/3 and 3/3 may run side by side
     #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
     partition: Partition,
@@ -92,8 +98,8 @@ fn main() -> ExitCode {
         eprintln!("interop: unknown suite `{name}`; there are {}", names.join(", "));
         return ExitCode::from(2);
     };
-    let Cli { quick, list, only, source, partition, .. } = cli;
-    let selection = Selection { quick, list, only, source, partition };
+    let Cli { quick, list, only, source, old, write_fixtures, partition, .. } = cli;
+    let selection = Selection { quick, list, only, source, old, write_fixtures, partition };
     match (suite.run)(&selection) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,

@@ -62,6 +62,10 @@ pub struct Selection {
     pub only: Option<String>,
     /// The source tree of the original, for suites that are in it.
     pub source: Option<PathBuf>,
+    /// The program of an earlier release, for the suite `release`.
+    pub old: Option<PathBuf>,
+    /// Where that suite keeps the state that the earlier release stores.
+    pub write_fixtures: Option<PathBuf>,
     /// Of all that the part that is this process's.
     pub partition: Partition,
 }

@@ -12,6 +12,7 @@ pub mod gluster_servers;
 mod gluster_tests;
 mod locks;
 mod nbd;
+pub mod release;
 
 use crate::scenario::Selection;
 
@@ -79,4 +80,9 @@ pub const SUITES: &[Suite] = &[
         run: cluster::run,
     },
     Suite { name: "drbd", against: "the kernel's DRBD in User Mode Linux, as peer", run: drbd::run },
+    Suite {
+        name: "release",
+        against: "an earlier release of Lockstep: its stored state, upgrades from it, and its nodes and tools",
+        run: release::run,
+    },
 ];

@@ -1,0 +1,97 @@
+//! An earlier release against this build: what it stored opens whole, servers are upgraded one by one under writers, and old and new
+//! nodes, clients and tools work together.
+
+mod cluster;
+mod gfs2;
+mod gluster;
+mod mirror;
+mod site;
+pub mod stored;
+mod writer;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, ensure};
+
+use crate::lockstep;
+use crate::scenario::{self, Need, Scenario, Selection};
+
+const NEEDS: &[Need] = &[
+    Need::Root,
+    Need::Path("/dev/fuse"),
+    Need::Path("/lib/systemd/systemd"),
+    Need::Program("python3"),
+    Need::Program("getfattr"),
+    Need::Program("fsck.gfs2"),
+];
+
+/// The two programs, and where stored state is kept.
+struct Release {
+    old: PathBuf,
+    current: PathBuf,
+    fixtures: Option<PathBuf>,
+}
+
+impl Release {
+    fn new(selection: &Selection) -> anyhow::Result<Self> {
+        let old: PathBuf = selection
+            .old
+            .clone()
+            .context("no old release: run `cargo xtask interop release`, or give `--old PROGRAM`")?;
+        let current: PathBuf = lockstep::path();
+        let read = |path: &Path| std::fs::read(path).with_context(|| path.display().to_string());
+        ensure!(
+            read(&old)? != read(&current)?,
+            "{} is the program under test, not an old one",
+            old.display()
+        );
+        Ok(Self { old, current, fixtures: selection.write_fixtures.clone() })
+    }
+
+    fn stored(&self, kind: &stored::Kind) {
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let directory: &Path = self.fixtures.as_deref().unwrap_or(scratch.path());
+        kind.store(&self.old, directory);
+        kind.open(directory);
+    }
+}
+
+/// The lab reports a failure by a panic, whose message has been printed.
+macro_rules! scenario {
+    ($name:literal, |$release:ident| $body:expr) => {
+        Scenario {
+            name: $name,
+            quick: false,
+            needs: NEEDS,
+            run: |$release| catch_unwind(AssertUnwindSafe(|| $body)).map_err(|_| anyhow!("see above")),
+        }
+    };
+}
+
+/// In a `mixed` scenario, server `a` runs the version that the name has first. It has the lowest node id, so it leads the cluster.
+const SCENARIOS: &[Scenario<Release>] = &[
+    scenario!("stored-drbd", |r| r.stored(&stored::DRBD)),
+    scenario!("stored-gfs2", |r| r.stored(&stored::GFS2)),
+    scenario!("stored-pool", |r| r.stored(&stored::POOL)),
+    scenario!("stored-pool-unsupported", |r| r.stored(&stored::POOL_UNSUPPORTED)),
+    scenario!("stored-cluster", |r| r.stored(&stored::CLUSTER)),
+    scenario!("stored-cib-unsupported", |r| r.stored(&stored::CIB_UNSUPPORTED)),
+    scenario!("upgrade-mirror", |r| mirror::upgrade(&r.old, &r.current)),
+    scenario!("upgrade-cluster", |r| cluster::upgrade(&r.old, &r.current)),
+    scenario!("upgrade-shared-gfs2", |r| gfs2::upgrade(&r.old, &r.current)),
+    scenario!("upgrade-gluster", |r| gluster::upgrade(&r.old, &r.current)),
+    scenario!("mixed-mirror-old-new", |r| mirror::mixed(&r.old, &r.current)),
+    scenario!("mixed-mirror-new-old", |r| mirror::mixed(&r.current, &r.old)),
+    scenario!("mixed-cluster-old-new", |r| cluster::mixed(&r.old, &r.current)),
+    scenario!("mixed-cluster-new-old", |r| cluster::mixed(&r.current, &r.old)),
+    scenario!("mixed-gfs2-old-new", |r| gfs2::mixed(&r.old, &r.current)),
+    scenario!("mixed-gfs2-new-old", |r| gfs2::mixed(&r.current, &r.old)),
+    scenario!("mixed-gluster-old-new", |r| gluster::mixed(&r.old, &r.current)),
+    scenario!("mixed-gluster-new-old", |r| gluster::mixed(&r.current, &r.old)),
+];
+
+/// The suite.
+pub(super) fn run(selection: &Selection) -> anyhow::Result<bool> {
+    scenario::run(SCENARIOS, selection, || Release::new(selection))
+}

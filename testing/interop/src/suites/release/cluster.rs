@@ -1,0 +1,154 @@
+//! The site of docs/cluster.md: two nodes, a witness, and a service that writes to a mirrored disk.
+
+use std::path::Path;
+
+use testing_lab::cluster::{self, Witness};
+
+use super::mirror::{self, PAIR};
+use super::site::{Init, OTHER, Server, Site};
+use super::writer::{self, Acknowledged};
+
+pub const SERVERS: &[&str] = &["a", "b", "w"];
+
+const DATA: &str = "/srv/data";
+
+/// Gives all servers the configuration and the key.
+pub fn configure(site: &Site) {
+    let witness = Witness { server: "w", address: "10.1.0.4" };
+    cluster::configure_with_witness(site.lab(), &[("a", "10.1.0.2"), ("b", "10.1.0.3")], Some(&witness));
+    // Corosync's default: the old release is an unoptimised build, and no scenario measures failover.
+    site.all("sed -i 's/token: .*/token: 3000/' /etc/corosync/corosync.conf");
+}
+
+/// Starts a server's daemon, for good where systemd runs.
+pub fn start(server: Server<'_>) {
+    let (unit, command) =
+        if server.name() == "w" { ("lockstep-witness", "witness") } else { ("corosync", "cluster daemon") };
+    server.run(&format!(
+        "if test -d /run/systemd/system; then
+            systemctl enable --now {unit}
+        else
+            setsid lockstep {command} < /dev/null >> /var/log/cluster 2>&1 &
+        fi"
+    ));
+}
+
+/// Starts all daemons and waits for the cluster to form.
+#[track_caller]
+pub fn start_all(site: &Site) {
+    SERVERS.iter().rev().for_each(|name| start(site.server(name)));
+    await_members(site);
+}
+
+#[track_caller]
+pub fn await_members(site: &Site) {
+    for name in PAIR {
+        site.server(name).wait_for("crm_mon -1", &["with quorum", "Online: [ a b ]"]);
+    }
+}
+
+/// Starts the site, with the service on `a`.
+fn set_up(site: &Site) {
+    writer::install(site);
+    configure(site);
+    start_all(site);
+    mirror::configure(site, 0, 64, mirror::FENCING);
+    mirror::create(site);
+    site.on(PAIR, &format!("mkdir {DATA}"));
+    let a: Server<'_> = site.server("a");
+    a.run("drbdadm primary r0; mkfs.ext4 -q /dev/drbd0");
+    a.wait("drbdadm secondary r0");
+    // The writer needs no fencing, because it writes only to the mirror.
+    let (program, log) = (writer::PROGRAM, writer::LOG);
+    a.run(&format!(
+        "crm -w configure << END
+primitive disk ocf:lockstep:drbd params drbd_resource=r0 op monitor interval=2s
+ms disks disk meta notify=true
+primitive fs ocf:lockstep:Filesystem params device=/dev/drbd0 directory={DATA} fstype=ext4 op monitor interval=2s
+primitive ip ocf:lockstep:IPaddr2 params ip=10.1.0.99 cidr_netmask=24 op monitor interval=2s
+primitive writer ocf:lockstep:anything params binfile=python3 cmdline_options='-S {program} {DATA}' logfile={log} meta requires=quorum op monitor interval=2s
+group site fs ip writer
+colocation site-with-data inf: site disks:Master
+order data-before-site inf: disks:promote site:start
+END"
+    ));
+    move_site(site, a, "lockstep", a);
+}
+
+/// Moves the service with the tools `program` of the server `from`.
+#[track_caller]
+fn move_site(site: &Site, from: Server<'_>, program: &str, to: Server<'_>) {
+    let name: &str = to.name();
+    from.run(&format!("{program} crm -w resource move site {name}"));
+    writer::progresses(to, DATA);
+    from.run(&format!("{program} crm -w resource clear site"));
+    assert_whole(site, to);
+}
+
+/// Both nodes are in the cluster and agree that the service runs on `active`, where nothing is lost.
+#[track_caller]
+fn assert_whole(site: &Site, active: Server<'_>) {
+    await_members(site);
+    mirror::await_sync(site);
+    let nodes: Vec<Server<'_>> = PAIR.iter().map(|name| site.server(name)).collect();
+    for node in &nodes {
+        node.wait_for("crm resource status site", &[&format!("running on: {}", active.name())]);
+    }
+    assert_eq!(nodes[0].run("cibadmin -Q"), nodes[1].run("cibadmin -Q"), "the nodes' configurations differ");
+    writer::progresses(active, DATA);
+    Acknowledged::of(&nodes, DATA).assert_in(active, DATA);
+}
+
+/// Each node is upgraded and rebooted while it runs the service; the witness is restarted in between.
+pub fn upgrade(old: &Path, current: &Path) {
+    let site = Site::boot(SERVERS, Init::Systemd);
+    let [a, b, w] = ["a", "b", "w"].map(|name| site.server(name));
+    site.install(old);
+    set_up(&site);
+    let upgrade = |node: Server<'_>, peer: Server<'_>| {
+        node.install(current);
+        node.prints(3, "lockstep upgrade", &["not upgraded: DRBD daemon", "not upgraded: cluster daemon"]);
+        // The old daemons now run under the new units, and get their commands from the new tools.
+        assert_whole(&site, node);
+        node.reboot();
+        writer::progresses(peer, DATA);
+        assert_whole(&site, peer);
+    };
+    upgrade(a, b);
+    w.install(current);
+    w.prints(3, "lockstep upgrade", &["not upgraded: witness"]);
+    w.run("systemctl restart lockstep-witness");
+    upgrade(b, a);
+    site.all("lockstep upgrade --check");
+}
+
+/// Commands from either node and either version's tools, then a power cut of each node in turn.
+pub fn mixed(first: &Path, second: &Path) {
+    let site = Site::boot(SERVERS, Init::Tiny);
+    let [a, b, w] = ["a", "b", "w"].map(|name| site.server(name));
+    a.install(first);
+    b.install(second);
+    w.install(second);
+    a.add_other_tools(second);
+    set_up(&site);
+
+    a.both_tools_print("crm_mon -1", &["Online: [ a b ]", "Promoted: [ a ]"]);
+    a.both_tools_print("crm configure show", &["group site fs ip writer"]);
+    a.both_tools_print("corosync-quorumtool -s", &["Quorate:", "Yes"]);
+    a.both_tools_print("corosync-cfgtool -s", &["10.1.0.2"]);
+    a.both_tools_report(&["r0", "writer"]);
+    move_site(&site, a, OTHER, b);
+    b.run("crm -w node standby b");
+    writer::progresses(a, DATA);
+    a.run(&format!("{OTHER} crm -w node online b; {OTHER} crm -w resource cleanup"));
+    assert_whole(&site, a);
+
+    for (lost, program, survivor) in [(a, first, b), (b, second, a)] {
+        lost.power_cut();
+        writer::progresses(survivor, DATA);
+        lost.power_on();
+        lost.install(program);
+        start(lost);
+        assert_whole(&site, survivor);
+    }
+}

@@ -1,0 +1,113 @@
+//! One GFS2 that both nodes of a cluster have mounted, on a mirror with two primaries.
+
+use std::path::Path;
+
+use super::cluster::{self, SERVERS};
+use super::mirror::{self, PAIR};
+use super::site::{Init, OTHER, Server, Site};
+use super::writer::{self, Acknowledged};
+
+const SHARED: &str = "/srv/shared";
+
+const TWO_PRIMARIES: &str =
+    "net { allow-two-primaries yes; after-sb-0pri discard-zero-changes; after-sb-1pri discard-secondary; }";
+
+/// Returns with a writer on each node.
+fn set_up(site: &Site) {
+    writer::install(site);
+    cluster::configure(site);
+    cluster::start_all(site);
+    mirror::configure(site, 0, 128, &format!("{}\n{TWO_PRIMARIES}", mirror::FENCING));
+    mirror::create(site);
+    site.server("a").run(
+        "crm configure primitive dlm ocf:pacemaker:controld op monitor interval=60s
+        crm -w configure clone dlms dlm meta interleave=true
+        drbdadm primary r0; mkfs.gfs2 -O -K -J 8 -j 2 -p lock_dlm -t lab:shared /dev/drbd0",
+    );
+    PAIR.iter().for_each(|name| join(site, site.server(name)));
+}
+
+/// Mounts the file system on a node whose cluster daemon runs, and starts its writer.
+#[track_caller]
+fn join(site: &Site, node: Server<'_>) {
+    cluster::await_members(site);
+    node.run("drbdadm adjust r0");
+    mirror::await_sync(site);
+    node.wait_for("crm_mon -1", &["Started: [ a b ]"]);
+    node.run(&format!("drbdadm primary r0; mkdir -p {SHARED}; mount -t gfs2 -o noatime /dev/drbd0 {SHARED}"));
+    writer::start(node, SHARED);
+}
+
+/// Both write, and each sees all that either has written.
+#[track_caller]
+fn assert_shared(nodes: [Server<'_>; 2]) {
+    nodes.iter().for_each(|node| writer::progresses(*node, SHARED));
+    let acknowledged = Acknowledged::of(&nodes, SHARED);
+    // Against two writers, the reader would have to win the directory's lock back for each file.
+    let signal = |name: &str| nodes.map(|node| node.run(&format!("pkill -{name} -x python3")));
+    signal("STOP");
+    nodes.iter().for_each(|node| acknowledged.assert_in(*node, SHARED));
+    signal("CONT");
+}
+
+#[track_caller]
+fn unmount_and_check(nodes: [Server<'_>; 2]) {
+    for node in nodes {
+        writer::stop(node);
+        node.run(&format!("umount {SHARED}"));
+    }
+    nodes[0].run("fsck.gfs2 -n /dev/drbd0");
+}
+
+/// Each node is upgraded and rebooted while both write.
+pub fn upgrade(old: &Path, current: &Path) {
+    let site = Site::boot(SERVERS, Init::Systemd);
+    let (a, b) = (site.server("a"), site.server("b"));
+    site.install(old);
+    set_up(&site);
+    for (node, peer) in [(b, a), (a, b)] {
+        node.install(current);
+        let kept =
+            ["not upgraded: DRBD daemon", "not upgraded: GFS2 on /dev/drbd0", "not upgraded: cluster daemon"];
+        node.prints(3, "lockstep upgrade", &kept);
+        assert_shared([a, b]);
+        // drbd.service takes the resource down at shutdown; this one was brought up by hand.
+        node.run("systemctl start drbd");
+        node.reboot();
+        writer::progresses(peer, SHARED);
+        join(&site, node);
+        assert_shared([a, b]);
+        node.run("lockstep upgrade --check");
+    }
+    unmount_and_check([a, b]);
+}
+
+/// Two versions share locks, and the second recovers the journal of the first.
+pub fn mixed(first: &Path, second: &Path) {
+    let site = Site::boot(SERVERS, Init::Tiny);
+    let (a, b) = (site.server("a"), site.server("b"));
+    a.install(first);
+    b.install(second);
+    a.add_other_tools(second);
+    set_up(&site);
+    assert_shared([a, b]);
+
+    a.both_tools_print("dlm_tool ls", &["shared"]);
+    a.both_tools_report(&[SHARED]);
+    a.run(&format!("{OTHER} gfs2 freeze {SHARED}; {OTHER} gfs2 thaw {SHARED}"));
+    a.run(&format!(
+        "setsid flock {SHARED}/lock sh -c 'touch /run/locked; sleep 1d' < /dev/null > /dev/null 2>&1 &"
+    ));
+    a.wait("test -e /run/locked");
+    b.expect(1, &format!("flock --nonblock {SHARED}/lock true"));
+
+    a.power_cut();
+    b.run(&format!("flock {SHARED}/lock true"));
+    writer::progresses(b, SHARED);
+    a.power_on();
+    a.install(first);
+    cluster::start(a);
+    join(&site, a);
+    assert_shared([a, b]);
+    unmount_and_check([a, b]);
+}

@@ -1,0 +1,197 @@
+//! A pool of three servers, each with a brick of the replicated volume `data`, and a mount of it.
+
+use std::path::Path;
+
+use super::mirror::upgrade_under_holders;
+use super::site::{Init, OTHER, Server, Site};
+use super::writer::{self, Acknowledged};
+
+pub const SERVERS: &[&str] = &["a", "b", "c"];
+
+pub const DATA: &str = "/srv/data";
+
+pub const BRICK: &str = "/bricks/data";
+
+/// Bricks on the root file system need `force`.
+pub const CREATE: &str = "gluster volume create data replica 3 {a,b,c}:/bricks/data force";
+
+/// Mounts a volume of the server itself at /srv/VOLUME.
+#[track_caller]
+pub fn mount(server: Server<'_>, volume: &str) {
+    server.run(&format!("mkdir -p /srv/{volume}; mount -t glusterfs $HOSTNAME:/{volume} /srv/{volume}"));
+}
+
+/// Waits until a volume has so many bricks online.
+#[track_caller]
+pub fn await_bricks(server: Server<'_>, volume: &str, count: usize) {
+    server.wait(&format!(
+        "test $(gluster volume status {volume} | tee /dev/stderr | grep -c '^Brick .* Y ') = {count}"
+    ));
+}
+
+/// Waits until a volume's bricks are online and have no pending heal.
+#[track_caller]
+pub fn await_heal(server: Server<'_>, volume: &str, bricks: usize) {
+    await_bricks(server, volume, bricks);
+    server.wait(&format!(
+        "gluster volume heal {volume}
+        test $(gluster volume heal {volume} info | tee /dev/stderr | grep -cx 'Number of entries: 0') = {bricks}"
+    ));
+}
+
+/// All servers come to have the volumes and options that this one has.
+#[track_caller]
+pub fn assert_agreement(site: &Site, server: Server<'_>) {
+    let info: String = server.run("gluster volume info");
+    for other in site.servers() {
+        other.wait_for("gluster volume info", &[&info]);
+    }
+}
+
+/// Changes the pool and waits for all servers: the next command may fail on one that has not applied this one.
+#[track_caller]
+pub fn change(site: &Site, server: Server<'_>, script: &str) {
+    server.run(script);
+    assert_agreement(site, server);
+}
+
+/// Stops the writers. Every mount and every brick has all that was acknowledged.
+#[track_caller]
+fn assert_nothing_lost(site: &Site) {
+    let servers: Vec<Server<'_>> = site.servers().collect();
+    servers.iter().for_each(|server| writer::stop(*server));
+    await_heal(servers[0], "data", 3);
+    let acknowledged = Acknowledged::of(&servers, DATA);
+    for server in servers {
+        acknowledged.assert_in(server, DATA);
+        acknowledged.assert_in(server, BRICK);
+    }
+}
+
+/// Starts `data`, and a writer on each server's mount of it.
+fn start_writers(site: &Site) {
+    site.server("a").run("gluster volume start data");
+    writer::install(site);
+    await_bricks(site.server("a"), "data", 3);
+    for server in site.servers() {
+        mount(server, "data");
+        writer::start(server, DATA);
+    }
+}
+
+/// Server by server: the mount's worker and `glusterd`, then the brick, with a change of the configuration after each.
+pub fn upgrade(old: &Path, current: &Path) {
+    let site = Site::boot(SERVERS, Init::Systemd);
+    site.install(old);
+    site.all("mkdir /bricks; systemctl enable --now glusterd");
+    change(&site, site.server("a"), &format!("gluster peer probe b; gluster peer probe c; {CREATE}"));
+    start_writers(&site);
+    let all_progress = || site.servers().for_each(|server| writer::progresses(server, DATA));
+    for (timeout_s, server) in (50..).zip(site.servers()) {
+        server.install(current);
+        upgrade_under_holders(server, 3, &["GlusterFS mount /srv/data", "glusterd"]);
+        all_progress();
+        server.prints(0, "lockstep upgrade --bricks", &["upgraded: brick data"]);
+        server.wait(&format!("gluster volume set data network.ping-timeout {timeout_s}"));
+        assert_agreement(&site, server);
+        all_progress();
+    }
+    site.all("lockstep upgrade --check");
+    // The old holder must also take back what the new worker has stored with it.
+    site.server("a").run("pkill -KILL -f '[m]ount.glusterfs --worker'");
+    all_progress();
+    assert_nothing_lost(&site);
+}
+
+/// `a` founds the pool and leads it; `b` and `c` run the other version.
+pub fn mixed(first: &Path, second: &Path) {
+    let site = Site::boot(SERVERS, Init::Tiny);
+    let [a, b, c] = ["a", "b", "c"].map(|name| site.server(name));
+    a.install(first);
+    b.install(second);
+    c.install(second);
+    a.add_other_tools(second);
+    site.all("mkdir /bricks; glusterd");
+    a.run("gluster peer probe b");
+    b.run("gluster peer probe c");
+    change(&site, a, &format!("{OTHER} {CREATE}"));
+    start_writers(&site);
+
+    a.both_tools_print("gluster pool list", &["b", "c", "Connected"]);
+    a.both_tools_print("gluster volume info data", &["Status: Started", "Brick3: c:/bricks/data"]);
+    a.both_tools_print("gluster volume status data detail", &["Brick c:/bricks/data"]);
+    a.both_tools_print("gluster volume get data network.ping-timeout", &["42"]);
+    a.both_tools_print("gluster volume heal data info", &["Brick c:/bricks/data", "Status: Connected"]);
+    a.both_tools_report(&["data"]);
+    b.wait_for("gluster volume status data clients", &["a:/bricks/data"]);
+
+    change_options(&site);
+    rebalance(&site);
+    replace_brick(&site);
+
+    // The other version's bricks record what this one misses, and it is healed.
+    a.power_cut();
+    writer::progresses(b, DATA);
+    writer::progresses(c, DATA);
+    b.wait("gluster volume set data network.ping-timeout 50");
+    a.power_on();
+    a.install(first);
+    a.run("glusterd");
+    assert_agreement(&site, b);
+    await_bricks(a, "data", 3);
+    mount(a, "data");
+    writer::start(a, DATA);
+    assert_nothing_lost(&site);
+}
+
+/// The versions accept different options, but every server applies a change that one has accepted.
+fn change_options(site: &Site) {
+    let (a, b) = (site.server("a"), site.server("b"));
+    change(site, b, "gluster volume create spare {a,b}:/bricks/spare force");
+    for server in [a, b] {
+        for option in ["server.ssl on", "nfs.disable off", "performance.parallel-readdir on"] {
+            let is_set: bool =
+                server.attempt(&format!("gluster --mode=script volume set spare {option}")).status == Some(0);
+            let info: String = server.run("gluster volume info spare");
+            assert_eq!(info.contains(&option.replace(' ', ": ")), is_set, "{option}:\n{info}");
+            assert_agreement(site, server);
+        }
+        change(site, server, "gluster volume reset spare");
+    }
+}
+
+/// Each version's mover migrates files to the other's brick.
+fn rebalance(site: &Site) {
+    let (a, b) = (site.server("a"), site.server("b"));
+    change(site, a, "gluster volume create spread a:/bricks/spread force; gluster volume start spread");
+    await_bricks(b, "spread", 1);
+    mount(b, "spread");
+    b.run("cd /srv/spread; for i in {1..16}; do echo $i > $i; done");
+    let check = "cd /srv/spread; test $(ls | wc -l) = 16; for i in {1..16}; do test $(< $i) = $i; done";
+    change(site, b, "gluster volume add-brick spread b:/bricks/spread force");
+    await_bricks(b, "spread", 2);
+    b.run("gluster volume rebalance spread start force");
+    a.wait("test $(gluster volume rebalance spread status | tee /dev/stderr | grep -c completed) = 2");
+    b.run(&format!("find /bricks/spread/* -size +0 | grep .; {check}"));
+    let remove = "gluster --mode=script volume remove-brick spread b:/bricks/spread";
+    a.run(&format!("{remove} start"));
+    b.wait_for(&format!("{remove} status"), &["completed"]);
+    change(site, a, &format!("{remove} commit"));
+    b.run(check);
+    a.run(&check.replace("/srv/", "/bricks/"));
+}
+
+/// One version orders a new replica on the other, which then replaces it by a brick of the first.
+fn replace_brick(site: &Site) {
+    let [a, b, c] = ["a", "b", "c"].map(|name| site.server(name));
+    let await_copy = |server: Server<'_>| {
+        await_heal(server, "spread", 2);
+        server.wait("cd /bricks/copy; for i in {1..16}; do test $(< $i) = $i; done");
+    };
+    change(site, a, "gluster --mode=script volume add-brick spread replica 2 b:/bricks/copy force");
+    await_copy(b);
+    change(site, b, "gluster volume replace-brick spread a:/bricks/spread c:/bricks/copy commit force");
+    await_copy(c);
+    change(site, a, "gluster volume replace-brick spread b:/bricks/copy a:/bricks/copy commit force");
+    await_copy(a);
+}

@@ -1,0 +1,257 @@
+//! Lab servers, each with the version of Lockstep that a scenario installs.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use testing_lab::TestLab;
+
+use crate::program::{Finished, finish};
+
+/// The limit of one script, and of waiting for a state.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+const POLL: Duration = Duration::from_millis(400);
+
+/// Replaces the program and its units as dpkg would: by a rename, so that running daemons keep the old file.
+const INSTALL: &str = r#"cd /usr/local/bin
+    if mountpoint -q lockstep; then umount --lazy lockstep; fi
+    cat > lockstep.new; chmod 755 lockstep.new; mv lockstep.new lockstep
+    if test -d /run/systemd/system; then
+        for unit in $(lockstep --units); do lockstep --units $unit > /usr/local/lib/systemd/system/$unit; done
+        systemctl daemon-reload
+    fi"#;
+
+/// A server's root is an overlay of the host's, whose state must not get into a scenario or a fixture.
+const FORGET_HOST: &str = "rm -rf /etc/drbd.d/*.res /etc/corosync /var/lib/{drbd,glusterd,corosync,pacemaker} /var/log/{lockstep,glusterfs}";
+
+const LOGS: &str = "timeout 5 lockstep status; test -d /run/systemd/system && journalctl --lines 60 --output cat
+    tail -n 30 /root/writer.log /var/log/cluster /var/log/lockstep/*.log /var/log/glusterfs/{,bricks/}*.log 2> /dev/null";
+
+/// Where [`Server::add_other_tools`] puts a second version.
+pub const OTHER: &str = "/opt/other/lockstep";
+
+/// Process 1 of the servers.
+#[derive(Clone, Copy)]
+pub enum Init {
+    /// Starts nothing.
+    Tiny,
+    /// For scenarios in which the units take part.
+    Systemd,
+}
+
+/// Servers on one network, from 10.1.0.2 on, which know each other by name.
+pub struct Site {
+    lab: TestLab,
+    names: &'static [&'static str],
+}
+
+impl Site {
+    /// Boots them with the program under test.
+    pub fn boot(names: &'static [&'static str], init: Init) -> Self {
+        let lab = TestLab::new("release");
+        lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+        let init: &str = match init {
+            Init::Tiny => "tiny",
+            Init::Systemd => "systemd",
+        };
+        for name in names {
+            let boot = "boot --flavor 4 --no-public --no-service-net --nic net-id=net --init";
+            lab.nova(&Vec::from_iter(boot.split(' ').chain([init, "--image", "This system", name])));
+        }
+        let hosts: String = (2..).zip(names).map(|(host, name)| format!("10.1.0.{host} {name}\n")).collect();
+        let site = Self { lab, names };
+        site.on(names, &format!("{FORGET_HOST}; echo '127.0.0.1 localhost\n{hosts}' > /etc/hosts"));
+        site
+    }
+
+    pub fn lab(&self) -> &TestLab {
+        &self.lab
+    }
+
+    pub fn server(&self, name: &'static str) -> Server<'_> {
+        Server { lab: &self.lab, name }
+    }
+
+    pub fn servers(&self) -> impl Iterator<Item = Server<'_>> {
+        self.names.iter().map(|name| self.server(name))
+    }
+
+    /// Runs a script on several servers at once, because some commands wait for the peer.
+    pub fn on(&self, names: &[&'static str], script: &str) {
+        std::thread::scope(|scope| {
+            for name in names {
+                scope.spawn(|| self.server(name).run(script));
+            }
+        });
+    }
+
+    /// [`Self::on`] all servers.
+    pub fn all(&self, script: &str) {
+        self.on(self.names, script);
+    }
+
+    /// Installs one version on all servers.
+    pub fn install(&self, program: &Path) {
+        self.servers().for_each(|server| server.install(program));
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for name in self.names {
+                let logs =
+                    finish(&mut self.lab.command("nova", &["ssh", name, LOGS]), Duration::from_secs(20));
+                eprintln!("--- {name}\n{}", logs.map_or_else(|error| error.to_string(), |logs| logs.stdout));
+            }
+        }
+    }
+}
+
+/// One server of a [`Site`].
+#[derive(Clone, Copy)]
+pub struct Server<'a> {
+    lab: &'a TestLab,
+    name: &'static str,
+}
+
+impl Server<'_> {
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn command(&self, script: &str) -> Command {
+        let strict: String = format!("exec bash -eo pipefail -c '{}'", script.replace('\'', r"'\''"));
+        self.lab.command("nova", &["ssh", self.name, &strict])
+    }
+
+    /// Runs a script up to its first failing command.
+    #[track_caller]
+    pub fn attempt(&self, script: &str) -> Finished {
+        match finish(&mut self.command(script), PATIENCE) {
+            Ok(finished) => finished,
+            Err(error) => panic!("{}# {script}\n{error:#}", self.name),
+        }
+    }
+
+    /// Runs a script that must end with this status, and returns its standard output.
+    #[track_caller]
+    pub fn expect(&self, status: i32, script: &str) -> String {
+        let Finished { status: found, stdout, stderr } = self.attempt(script);
+        assert_eq!(found, Some(status), "{}# {script}\n{stdout}{stderr}", self.name);
+        stdout
+    }
+
+    /// Runs a script that must succeed.
+    #[track_caller]
+    pub fn run(&self, script: &str) -> String {
+        self.expect(0, script)
+    }
+
+    /// Runs a script that must end with this status and print all these texts.
+    #[track_caller]
+    pub fn prints(&self, status: i32, script: &str, texts: &[&str]) {
+        let output: String = self.expect(status, script);
+        for text in texts {
+            assert!(output.contains(text), "{}# {script}\nno {text:?} in\n{output}", self.name);
+        }
+    }
+
+    /// Repeats a script until it succeeds.
+    #[track_caller]
+    pub fn wait(&self, script: &str) {
+        self.wait_for(script, &[]);
+    }
+
+    /// Repeats a script until it succeeds and prints all these texts.
+    #[track_caller]
+    pub fn wait_for(&self, script: &str, texts: &[&str]) {
+        let deadline: Instant = Instant::now() + PATIENCE;
+        loop {
+            let Finished { status, stdout, stderr } = self.attempt(script);
+            if status == Some(0) && texts.iter().all(|text| stdout.contains(text)) {
+                return;
+            }
+            let name: &str = self.name;
+            assert!(Instant::now() < deadline, "{name}# {script}\nwaited for {texts:?}\n{stdout}{stderr}");
+            std::thread::sleep(POLL);
+        }
+    }
+
+    /// Runs a script with a file of the host as its standard input.
+    #[track_caller]
+    pub fn upload(&self, file: &Path, script: &str) {
+        let input = File::open(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        let status = self.command(script).stdin(input).status().expect("nova starts");
+        assert!(status.success(), "{}# {script}\n{status}", self.name);
+    }
+
+    /// Runs a script with a file of the host as its standard output.
+    #[track_caller]
+    pub fn download(&self, script: &str, file: &Path) {
+        let output = File::create(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        let status = self.command(script).stdout(output).status().expect("nova starts");
+        assert!(status.success(), "{}# {script}\n{status}", self.name);
+    }
+
+    /// Creates or replaces a text file.
+    #[track_caller]
+    pub fn write(&self, path: &str, text: &str) {
+        self.run(&format!("install -D -m 644 /dev/stdin {path} << 'END_OF_FILE'\n{text}\nEND_OF_FILE"));
+    }
+
+    /// Installs a version until the next boot, which always brings the program under test. Daemons keep running.
+    pub fn install(&self, program: &Path) {
+        self.upload(program, INSTALL);
+    }
+
+    /// Installs a second version as [`OTHER`].
+    pub fn add_other_tools(&self, program: &Path) {
+        self.upload(program, &format!("install -D /dev/stdin {OTHER}"));
+    }
+
+    /// Both versions' tools succeed with these arguments and print these texts.
+    #[track_caller]
+    pub fn both_tools_print(&self, arguments: &str, texts: &[&str]) {
+        for program in ["lockstep", OTHER] {
+            self.wait_for(&format!("{program} {arguments}"), texts);
+        }
+    }
+
+    /// Both versions' `status` and `metrics` understand the daemons' reports, which have these subjects.
+    #[track_caller]
+    pub fn both_tools_report(&self, subjects: &[&str]) {
+        // Status 1 is a warning, such as a cluster without a fence device. An unreadable report gives 3.
+        self.both_tools_print("status --json || test $? = 1", subjects);
+        self.both_tools_print("metrics", subjects);
+    }
+
+    /// Attaches a disk, on which `DEVICE1` is a partition of this size. It loses unflushed writes in a power cut.
+    pub fn add_disk(&self, device: &str, size_mib: u32) {
+        let volume: String = format!("{}{}", self.name, device.replace('/', "-"));
+        self.lab.nova(&["volume-create", "--display-name", &volume, "--volume-type", "volatile", "1"]);
+        self.lab.nova(&["volume-attach", self.name, &volume, device]);
+        self.run(&format!("printf 'n\\np\\n1\\n2048\\n+{size_mib}M\\nw\\n' | fdisk {device}"));
+        self.wait(&format!("test -b {device}1"));
+    }
+
+    pub fn power_cut(&self) {
+        self.lab.fault(&["power-cut", self.name]);
+    }
+
+    pub fn power_on(&self) {
+        self.lab.fault(&["power-on", self.name]);
+    }
+
+    /// An orderly reboot, in which no unit may fail or time out.
+    #[track_caller]
+    pub fn reboot(&self) {
+        self.lab.nova(&["reboot", self.name]);
+        let journal: String = self.run("journalctl --boot -1 --output cat");
+        for bad in ["timed out. ", ".service: Failed", "ordering cycle"] {
+            assert!(!journal.contains(bad), "the journal of {} has {bad:?}:\n{journal}", self.name);
+        }
+    }
+}

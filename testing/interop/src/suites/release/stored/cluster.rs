@@ -1,0 +1,131 @@
+//! A cluster's state: the CIB, and the views that its nodes and its witness remember.
+
+use std::path::Path;
+
+use super::super::cluster::{self, SERVERS};
+use super::super::site::{Server, Site};
+use super::{Kind, RECORDED, assert_recorded, crash, record};
+
+const PATHS: &str = "etc/corosync var/lib/corosync var/lib/pacemaker";
+
+/// Two nodes and a witness, after several changes of membership and configuration.
+pub const CLUSTER: Kind = Kind { name: "cluster", servers: SERVERS, paths: PATHS, write, check };
+
+/// The same servers, with a CIB whose settings the old release accepted without effect.
+pub const CIB_UNSUPPORTED: Kind = Kind {
+    name: "cib-unsupported",
+    servers: SERVERS,
+    paths: PATHS,
+    write: write_unsupported,
+    check: check_unsupported,
+};
+
+const SLEEP: &str = "ocf:lockstep:anything params binfile=/bin/sleep";
+
+const CONFIGURATION: &str = "cibadmin -Q | sed -n '/<configuration>/,/<.configuration>/p'";
+
+/// A sed script: what 0432d6f wrote and Pacemaker's schema forbids, and what it is corrected to when it is read.
+const CORRECTIONS: &str = r#"s/id="2-instance_attributes/id="nodes-2/
+    /<rsc_order /s/ score="INFINITY"\(.*\)\/>/\1 kind="Mandatory"\/>/"#;
+
+/// The highest view number that a server has stored.
+fn last_view(server: Server<'_>) -> u64 {
+    let number: String =
+        server.run("tail -qn +2 /var/lib/corosync/lockstep-* | cut -d ' ' -f 1 | sort -n | tail -n 1");
+    number.trim().parse().expect("a view's number")
+}
+
+/// Waits until exactly these services, named by their `sleep` arguments, run on a node.
+#[track_caller]
+fn await_services(node: Server<'_>, services: &str) {
+    node.wait_for(
+        "echo \"[$(ps -C sleep -o args= | cut -d ' ' -f 2 | sort | xargs)]\"",
+        &[&format!("[{services}]")],
+    );
+}
+
+fn write(site: &Site, _old: &Path) {
+    let (a, b) = (site.server("a"), site.server("b"));
+    cluster::configure(site);
+    cluster::start_all(site);
+    a.run(&format!(
+        "crm -w configure << END
+primitive first {SLEEP} cmdline_options=1d op monitor interval=5s timeout=30s
+primitive second {SLEEP} cmdline_options=2d
+primitive moved {SLEEP} cmdline_options=3d
+primitive stopped {SLEEP} cmdline_options=4d
+primitive everywhere {SLEEP} cmdline_options=5d
+group pair first second
+clone all everywhere meta interleave=true
+location pair-on-b pair 100: b
+order all-first inf: all pair
+property no-quorum-policy=stop
+rsc_defaults resource-stickiness=0
+END
+        crm -w resource move moved a; crm -w resource stop stopped; crm -w node standby b; crm -w node online b"
+    ));
+    // A cluster that had forgotten its views would begin with a lower number than these leave.
+    for _ in 0..3 {
+        b.run("pkill -f '^lockstep cluster daemon'");
+        b.wait("test $(pgrep -cf '^lockstep cluster daemon') = 0");
+        cluster::start(b);
+        cluster::await_members(site);
+    }
+    record(a, "configuration", CONFIGURATION);
+    crash(site);
+}
+
+fn check(site: &Site) {
+    let (a, b) = (site.server("a"), site.server("b"));
+    let stored: u64 = site.servers().map(last_view).max().expect("three servers");
+    assert!(stored >= 6, "the stored views end at {stored}");
+    cluster::start_all(site);
+    await_services(a, "3d 5d");
+    await_services(b, "1d 2d 5d");
+    a.run(&format!("sed -i '{CORRECTIONS}' {RECORDED}/configuration"));
+    assert_recorded(a, "configuration", CONFIGURATION);
+    assert!(last_view(a) > stored && last_view(b) > stored, "view numbers are used again");
+
+    // Without the witness's vote, `b` would lose quorum when `a` leaves.
+    b.run("crm -w resource clear moved; crm -w resource start stopped");
+    a.run("pkill -f '^lockstep cluster daemon'");
+    await_services(b, "1d 2d 3d 4d 5d");
+    assert!(last_view(site.server("w")) > stored, "the witness has not voted");
+}
+
+fn write_unsupported(site: &Site, _old: &Path) {
+    let a = site.server("a");
+    cluster::configure(site);
+    cluster::start_all(site);
+    a.run(&format!(
+        "crm -w configure << END
+primitive plain {SLEEP} cmdline_options=1d
+primitive guarded {SLEEP} cmdline_options=2d op monitor interval=5s on-fail=standby
+primitive held {SLEEP} cmdline_options=3d meta multiple-active=block
+location held-on-a held 100: a
+location plain-on-a plain 100: a
+location guarded-on-a guarded 100: a
+END"
+    ));
+    record(a, "configuration", CONFIGURATION);
+    crash(site);
+}
+
+fn check_unsupported(site: &Site) {
+    let (a, b) = (site.server("a"), site.server("b"));
+    cluster::start_all(site);
+    // Ignoring `on-fail` is harmless enough to go on; ignoring `multiple-active` is not.
+    await_services(a, "1d 2d");
+    assert_recorded(a, "configuration", CONFIGURATION);
+    a.wait_for("lockstep status || test $? -le 2", &["on-fail", "multiple-active"]);
+    b.run("crm -w node standby a");
+    await_services(b, "1d 2d");
+    b.run(
+        "crm -w configure property maintenance-mode=true; crm -w configure property maintenance-mode=false",
+    );
+
+    b.run("crm configure show guarded held | sed 's/ on-fail=standby//; s/=block/=stop_start/' > /root/repaired");
+    b.run("crm -w configure load update /root/repaired; crm configure verify; crm -w node online a");
+    await_services(a, "1d 2d 3d");
+    a.wait("test $({ lockstep status || true; } | grep -c -e on-fail -e multiple-active) = 0");
+}

@@ -1,0 +1,134 @@
+//! The releases that this build must stay compatible with, and building them from the project's history.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, ensure};
+
+use crate::process;
+
+/// Every release, oldest first.
+pub const RELEASES: &[Release] = &[Release { commit: "0432d6f979e8b5a34c03da1da2367af9d1e05844" }];
+
+/// No optimisation and no debug information: the build takes longer than the scenarios do.
+const CHEAP_PROFILE: [(&str, &str); 2] = [("CARGO_PROFILE_DEV_DEBUG", "false"), ("CARGO_INCREMENTAL", "0")];
+
+/// One released commit.
+pub struct Release {
+    commit: &'static str,
+}
+
+impl Release {
+    /// The abbreviated commit, which names its directories.
+    pub fn name(&self) -> &'static str {
+        &self.commit[..7]
+    }
+
+    /// The state that it stored for the default tests, below the checkout's root.
+    pub fn fixtures(&self, root: &Path) -> PathBuf {
+        root.join("testing/interop/fixtures").join(self.name())
+    }
+
+    /// Its `lockstep`, which is built once and kept below the target directory.
+    pub fn program(&self, root: &Path, target: &Path) -> anyhow::Result<PathBuf> {
+        let cache: PathBuf = target.join("releases").join(self.name());
+        let program: PathBuf = cache.join("lockstep");
+        if program.exists() {
+            return Ok(program);
+        }
+        // An interrupted build resumes: extracted files have the commit's time, so cargo sees no change.
+        let source: PathBuf = cache.join("source");
+        self.extract(root, &source)?;
+        println!("building release {} in {}", self.name(), source.display());
+        let mut cargo: Command = process::cargo(&source);
+        cargo.args(["build", "--locked", "-p", "lockstep", "--target-dir", "target"]).envs(CHEAP_PROFILE);
+        process::run(&mut cargo)?;
+        fs::rename(source.join("target/debug/lockstep"), &program)
+            .with_context(|| format!("cannot keep {}", program.display()))?;
+        fs::remove_dir_all(&source).with_context(|| format!("cannot remove {}", source.display()))?;
+        Ok(program)
+    }
+
+    fn extract(&self, root: &Path, source: &Path) -> anyhow::Result<()> {
+        let git = || {
+            let mut git = Command::new("git");
+            git.arg("-C").arg(root);
+            git
+        };
+        ensure!(
+            process::succeeds(git().args(["cat-file", "-e", self.commit]).stderr(Stdio::null()))?,
+            "release {} is not in the git history of {}. In a shallow clone, run `git fetch --unshallow`; \
+             without a history, give the release's program with `--old PROGRAM`",
+            self.name(),
+            root.display()
+        );
+        fs::create_dir_all(source).with_context(|| format!("cannot create {}", source.display()))?;
+        let archive: PathBuf = source.join("source.tar");
+        process::run(git().args(["archive", "--output"]).arg(&archive).arg(self.commit))?;
+        process::run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(source))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::Path;
+    use std::process::Command;
+
+    use super::{RELEASES, Release};
+    use crate::process;
+
+    fn git(directory: &Path, words: &str) -> String {
+        let mut git = Command::new("git");
+        git.current_dir(directory).args(["-c", "user.name=Test", "-c", "user.email=test@example.org"]);
+        let (success, output) = process::output(git.args(words.split(' '))).unwrap();
+        assert!(success, "git {words}");
+        output.trim().to_owned()
+    }
+
+    /// A project whose program prints "old" in the release and "new" in the commit after it.
+    fn project(root: &Path) -> Release {
+        let package = "name = \"lockstep\"\nversion = \"0.1.0\"\n";
+        fs::create_dir_all(root.join("src")).unwrap();
+        fs::write(root.join("Cargo.toml"), format!("[workspace]\n[package]\n{package}edition = \"2024\"\n"))
+            .unwrap();
+        fs::write(root.join("Cargo.lock"), format!("version = 4\n\n[[package]]\n{package}")).unwrap();
+        git(root, "init --quiet");
+        for word in ["old", "new"] {
+            fs::write(root.join("src/main.rs"), format!("fn main() {{ print!(\"{word}\") }}")).unwrap();
+            git(root, "add .");
+            git(root, "commit --quiet --no-gpg-sign --message change");
+        }
+        Release { commit: git(root, "rev-parse HEAD~").leak() }
+    }
+
+    #[test]
+    fn a_release_is_built_from_history_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let (root, target) = (directory.path(), directory.path().join("target"));
+        let release = project(root);
+        let program = release.program(root, &target).unwrap();
+        assert_eq!(process::output(&mut Command::new(&program)).unwrap(), (true, "old".to_owned()));
+        fs::remove_dir_all(root.join(".git")).unwrap();
+        assert_eq!(release.program(root, &target).unwrap(), program);
+    }
+
+    #[test]
+    fn a_shallow_clone_is_told_what_to_do() {
+        let directory = tempfile::tempdir().unwrap();
+        let release = project(&directory.path().join("full"));
+        git(directory.path(), "clone --quiet --no-local --depth 1 full shallow");
+        let root = directory.path().join("shallow");
+        let error = release.program(&root, &root.join("target")).unwrap_err().to_string();
+        assert!(error.contains(release.name()) && error.contains("git fetch --unshallow"), "{error}");
+    }
+
+    #[test]
+    fn every_release_has_fixtures() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        for release in RELEASES {
+            assert!(release.fixtures(root).is_dir(), "run `cargo xtask interop release --write-fixtures`");
+        }
+    }
+}
