@@ -70,7 +70,7 @@ pub struct Standing {
     pub is_cut_off: bool,
     /// Of how many views the others went on without it.
     pub times_lost: u64,
-    /// It has quorum, or is one of a pair.
+    /// It has quorum, with the witness's vote or without, or is one of a pair.
     pub may_fence: bool,
     /// After a loss there is no permit until the lost node is off.
     pub waits_for_fencing: bool,
@@ -302,7 +302,7 @@ impl Node {
             is_agreed: state.party.is_agreed(),
             is_cut_off: state.party.is_cut_off(now, &state.permit),
             times_lost: state.times_lost,
-            may_fence: state.party.may_fence(),
+            may_fence: state.may_fence(),
             waits_for_fencing: state.party.waits_for_fencing(),
             fates: state.absences.fates(),
         }

@@ -22,6 +22,8 @@ const FENCE_AGENT: &str = "#!/bin/sh\ngrep -q action=reboot || exit 0\ntouch /ru
 
 const DEVICE: &str = "crm configure primitive power stonith:fence_test params pcmk_host_list='a b c'";
 
+const SLEEPER: &str = "ocf:lockstep:anything params binfile=/bin/sleep cmdline_options=600";
+
 const DAEMON: &str = "-f '[c]luster daemon'";
 
 /// Three servers, of which the first `running` have a daemon. `db` prefers a, then b.
@@ -146,14 +148,37 @@ fn a_crashed_daemon_finds_what_it_was_starting() {
 }
 
 #[test]
+fn a_node_with_the_witness_fences_the_other() {
+    if !can_run("a_node_with_the_witness_fences_the_other") {
+        return;
+    }
+    let lab = TestLab::pair("unclean-witness");
+    lab.boot("w", &["net"]);
+    cluster::start(&lab, &NODES[..2], Some(&cluster::Witness { server: "w", address: NODES[2].1 }));
+    for server in ["a", "b"] {
+        lab.inside(
+            server,
+            &format!("echo '{FENCE_AGENT}' > /usr/sbin/fence_test; chmod +x /usr/sbin/fence_test"),
+        );
+    }
+    lab.within(PATIENCE, "a", "crm status | grep -q 'Online: . a b'");
+    lab.within(PATIENCE, "a", DEVICE);
+    lab.within(PATIENCE, "a", &format!("crm configure primitive db {SLEEPER}"));
+    lab.within(PATIENCE, "a", "crm -w resource move db a && pgrep -fx '/bin/sleep 600'");
+    lab.fault(&["power-cut", "a"]);
+    lab.within(PATIENCE, "b", "test -e /run/asked && lockstep status | grep -q cluster-node-unclean");
+    lab.inside("b", "! pgrep -fx '/bin/sleep 600' && touch /run/works");
+    lab.within(PATIENCE, "b", "pgrep -fx '/bin/sleep 600'");
+}
+
+#[test]
 fn one_of_two_takes_over_when_fencing_is_disabled() {
     if !can_run("one_of_two_takes_over_when_fencing_is_disabled") {
         return;
     }
     let lab = TestLab::pair("unfenced-pair");
     cluster::start(&lab, &NODES[..2], None);
-    let resource = "ocf:lockstep:anything params binfile=/bin/sleep cmdline_options=600";
-    lab.within(PATIENCE, "a", &format!("crm configure primitive db {resource}"));
+    lab.within(PATIENCE, "a", &format!("crm configure primitive db {SLEEPER}"));
     lab.within(PATIENCE, "a", "crm -w resource move db a && pgrep -fx '/bin/sleep 600'");
     lab.fault(&["power-cut", "a"]);
     lab.within(PATIENCE, "b", "lockstep status | grep -q cluster-node-unclean");

@@ -16,7 +16,7 @@ use super::absences::UNKNOWN_LIFE;
 use super::{Fates, Node, State};
 use crate::agent;
 use crate::clock::now;
-use crate::party::Party;
+use crate::party::{Party, is_valid};
 use crate::resources::Devices;
 
 /// Between two attempts to turn a node off.
@@ -61,7 +61,7 @@ impl Node {
                 std::thread::sleep(FENCE_INTERVAL);
             } else if std::mem::take(&mut yields) {
                 std::thread::sleep(self.settings.token * 2);
-            } else if !self.state().party.may_fence() {
+            } else if !self.state().may_fence() {
                 std::thread::sleep(LOOK_INTERVAL);
             } else if let Err(why) = self.turn_off(&name) {
                 tracing::error!(node = name, why, "not fenced");
@@ -198,6 +198,11 @@ impl State {
         if let Some(member) = self.absences.life(node).filter(|member| self.to_fence.insert(*member)) {
             let _ = self.lost.as_ref().map(|lost| lost.send(member));
         }
+    }
+
+    /// The membership counts only the members' votes. A permit shows a majority that includes the witness.
+    pub(super) fn may_fence(&self) -> bool {
+        self.party.may_fence() || is_valid(self.party.view(), now(), &self.permit)
     }
 
     /// In maintenance a node is fenced only if this one's mirrors or locks are frozen until then.
