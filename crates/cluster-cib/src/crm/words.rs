@@ -49,6 +49,8 @@ struct Lexer<'a> {
 
 /// Cuts a text into statements.
 pub(super) fn statements(text: &str, file: FileId) -> Result<Vec<Vec<Word>>, Diagnostic> {
+    // A file whose lines end in CR alone would otherwise be one statement, or one comment. Offsets stay as they are.
+    let text: &str = &if text.contains("\r\n") { text.to_owned() } else { text.replace('\r', "\n") };
     let mut lexer = Lexer { text, file, chars: text.char_indices().peekable() };
     let (mut statements, mut words): (Vec<Vec<Word>>, Vec<Word>) = (Vec::new(), Vec::new());
     while let Some(&(start, c)) = lexer.chars.peek() {

@@ -56,6 +56,7 @@ fn saved_forms_of_crm_text_give_the_clean_result() {
     );
     for saved in [
         &b"\xef\xbb\xbf# r\xe9seau \\\r\nprimitive x Dummy \\\r\n params a='1 \"2\"' \\ \r\n op monitor interval=9 depth=0\r\nclone xs x meta clone-max=2"[..],
+        b"# CR\rprimitive x Dummy params a='1 \"2\"' \\\r op monitor interval=9 depth=0\rclone xs x meta clone-max=2\r",
         b"clone xs x clone-max=2\nprimitive x Dummy a=\"1 \\\"2\\\"\"\\\n op monitor interval=9 op_params depth=0\ncommit\n",
     ] {
         assert_eq!(crm::show(&cib(&conf::decode(saved)), &[]), crm::show(&clean, &[]));
