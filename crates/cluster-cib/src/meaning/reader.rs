@@ -299,7 +299,11 @@ impl<'a> Reader<'a> {
     }
 
     pub fn warn(&mut self, element: &'a Element, what: impl fmt::Display, remark: &str) {
-        self.warnings.push(format!("{}: {remark}", self.locate(element, what)));
+        self.remark(format!("{}: {remark}", self.locate(element, what)));
+    }
+
+    pub fn remark(&mut self, sentence: String) {
+        self.warnings.push(sentence);
     }
 
     /// `what`, followed by the object that has it. The text must not change with ids that a repair can replace.

@@ -331,11 +331,10 @@ impl<'a> Resources<'a, '_> {
         match promotable.or(table::find(Scope::Agent, &name)).filter(|_| is_known).map(Row::support) {
             Some(Support::Unsupported(risk, reason)) => self.reader.unsupported(element, name, risk, reason),
             Some(Support::NoEffect(_)) => {
-                self.reader.warn(
-                    element,
-                    name,
-                    "it turns nobody off: a node that is only cut off may go on writing",
-                );
+                let id: &str = element.id();
+                self.reader.remark(format!(
+                    "{id}: {name} turns nobody off: a node that is only cut off may go on writing"
+                ));
             }
             _ => {}
         }
