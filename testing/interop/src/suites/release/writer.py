@@ -25,5 +25,7 @@ for number in itertools.count(1):
     os.write(log, line)
     os.fsync(log)
     os.write(acked, f"{sys.argv[1]} {name}\n".encode())
-    if signal.sigtimedwait([signal.SIGTERM], 0.15):
+    # Not sigtimedwait(): Python returns a signal that never came when SIGSTOP has outlasted the timeout.
+    time.sleep(0.15)
+    if signal.SIGTERM in signal.sigpending():
         break
