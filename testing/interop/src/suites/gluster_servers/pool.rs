@@ -202,6 +202,15 @@ impl Pool {
     /// Starts a server's `glusterd`, on whatever the one before it has left.
     pub fn start_glusterd(&self, server: usize, maker: Maker) -> anyhow::Result<()> {
         let program = lockstep::path();
+        // The shell would pass over a dangling link and run the original in our place.
+        if matches!(maker, Maker::Ours) {
+            self.run(server, &format!("test -x {}", program.display())).with_context(|| {
+                format!(
+                    "{} is hidden in the server, which has its own /srv, /mnt and /run: copy it elsewhere and set LOCKSTEP",
+                    program.display()
+                )
+            })?;
+        }
         let programs = match maker {
             Maker::Ours => format!(
                 "for name in gluster glusterd glusterfsd; do ln -s {} /run/bin/$name; done",
