@@ -105,6 +105,8 @@ struct State {
     is_in_maintenance: bool,
     /// `startup-fencing=false`.
     trusts_unseen_nodes: bool,
+    /// `dc-deadtime`.
+    startup_patience: Duration,
     /// What the stored CIB has that is not served.
     findings: Vec<Finding>,
 }
@@ -145,6 +147,7 @@ impl Node {
             awaited: BTreeSet::new(),
             is_in_maintenance: false,
             trusts_unseen_nodes: false,
+            startup_patience: STARTUP_PATIENCE,
             findings: Vec::new(),
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());

@@ -10,7 +10,7 @@ use cluster_engine::corosync::News;
 use cluster_format::{Beat, Member};
 
 use super::absences::UNKNOWN_LIFE;
-use super::{Fate, Node, STARTUP_PATIENCE};
+use super::{Fate, Node};
 use crate::party::Party;
 use library::{Group, Process, Told};
 
@@ -82,7 +82,7 @@ impl Node {
         if known != self.id {
             return Err(format!("it knows this server as node {known}, and corosync.conf as {}", self.id));
         }
-        let (mut roll, mut waits_until) = (Roll::default(), Some(Instant::now() + STARTUP_PATIENCE));
+        let (mut roll, mut waits_since) = (Roll::default(), Some(Instant::now()));
         while !leaves.load(Relaxed) {
             for told in group.wait(self.settings.config().beat_interval)? {
                 match told {
@@ -109,7 +109,7 @@ impl Node {
             group.is_alive()?;
             self.hear(News::Quorate(roll.is_quorate()));
             self.say_unsaid(&group)?;
-            if waits_until.take_if(|until| Instant::now() >= *until).is_some() {
+            if waits_since.take_if(|since| since.elapsed() >= self.state().startup_patience).is_some() {
                 self.miss_absent();
             }
         }

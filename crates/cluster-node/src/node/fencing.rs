@@ -126,6 +126,7 @@ impl Node {
         let mut state = self.state();
         state.is_in_maintenance = configuration.is_in_maintenance;
         state.trusts_unseen_nodes = configuration.trusts_unseen_nodes;
+        state.startup_patience = configuration.startup_patience.unwrap_or(STARTUP_PATIENCE);
     }
 
     /// Takes what the coordinator says of absent nodes, and of what members would leave running.
