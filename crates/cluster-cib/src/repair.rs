@@ -237,7 +237,7 @@ impl Ids<'_> {
         let needs_none =
             element.get("id-ref").is_some() || element.name == "operations" && element.get("id").is_none();
         let is_wrong = match is_anonymous(element) {
-            true => !needs_none && !(is_valid_id(&old) && self.claimed.insert(old.clone())),
+            true => !(needs_none || is_valid_id(&old) && self.claimed.insert(old.clone())),
             false => is_constraint && !is_valid_id(&old),
         };
         if is_wrong {

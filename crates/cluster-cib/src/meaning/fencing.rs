@@ -189,7 +189,7 @@ fn is_allowed_somewhere(configuration: &Configuration, id: &str) -> bool {
             .filter(|location| location.nodes.contains(node));
         let scores: Vec<i64> = locations.map(|location| location.score.into()).collect();
         let is_banned = scores.contains(&(-INFINITY).into()) || scores.iter().sum::<i64>() < 0;
-        !is_banned && !(configuration.is_opt_in && scores.is_empty())
+        !(is_banned || configuration.is_opt_in && scores.is_empty())
     };
     // Nodes enter the CIB when they first join, so with fewer than two the list says too little.
     configuration.nodes.len() < 2 || configuration.nodes.iter().any(allows)
