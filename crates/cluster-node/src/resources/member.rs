@@ -296,9 +296,10 @@ impl Member {
                 self.node.learn_absent(fates, unmanaged, awaited)
             }
             Order::Answer(question, reply) => {
-                let asker = state.questions.remove(&question);
-                // He may have given up.
-                let _ = asker.map(|asker| asker.send(reply));
+                if let Some(asker) = state.questions.remove(&question) {
+                    // The client may have given up.
+                    let _ = asker.send(reply);
+                }
             }
         }
         self.changed.notify_all();
