@@ -18,6 +18,13 @@ fn is_old_target(word: StateWord) -> bool {
 }
 
 impl Resource {
+    /// A diskless Primary leaves a peer whose data are not of the generation that its front has seen.
+    fn refuse_other_data(&mut self, exposed: u64) {
+        self.turn
+            .log(Level::Error, format_args!("Can only connect to data with current UUID={exposed:016X}"));
+        self.stand_alone();
+    }
+
     pub(crate) fn uuids_received(&mut self, volume: u16, uuids: Uuids) {
         let Some(device) = self.devices.get_mut(&volume) else {
             return self.misbehaved("a volume that is not configured here");
@@ -29,9 +36,7 @@ impl Resource {
         if diskless_primary && introducing && device.exposed & !1 != uuids.current & !1 && device.exposed != 0
         {
             let exposed = device.exposed;
-            self.turn
-                .log(Level::Error, format_args!("Can only connect to data with current UUID={exposed:016X}"));
-            return self.stand_alone();
+            return self.refuse_other_data(exposed);
         }
         let skip = uuids.flags.0 & UuidFlags::SKIP_INITIAL_SYNC != 0
             && device.state.conn == C::Connected
@@ -75,6 +80,17 @@ impl Resource {
         let os = device.state;
         if os.conn <= C::TearDown {
             return;
+        }
+        // Our disk may have failed since the identifiers of the peer's new one came: then nothing has compared them.
+        let exposed = device.exposed;
+        if os.role == Role::Primary
+            && os.disk <= D::Failed
+            && os.pdsk == D::Diskless
+            && word.disk() == D::Negotiating
+            && exposed != 0
+            && device.peer_uuids.is_some_and(|uuids| uuids.current & !1 != exposed & !1)
+        {
+            return self.refuse_other_data(exposed);
         }
         let mut peer_disk = word.disk();
         if peer_disk == D::Negotiating {
