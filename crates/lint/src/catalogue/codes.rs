@@ -138,12 +138,12 @@ codes! {
          that node still writes. The ssh agents work only while the node is healthy."
         "replace it with an agent that cuts power or storage, such as fence_ipmilan, fence_sbd or fence_openstack";
     FencingDisabled "fencing-disabled" Warning "Fencing is disabled"
-        "Pacemaker then assumes that a silent node has stopped. This is a note where DRBD 9's quorum, or Lockstep's \
-         cluster with a third vote, stops that node from writing."
+        "Pacemaker then assumes that a silent node has stopped. This is a note where DRBD 9's quorum stops that node \
+         from writing, or Lockstep's write lease covers every resource."
         "configure a fence device and set stonith-enabled=true";
     FencingMissing "fencing-missing" Warning "A node cannot be fenced"
-        "Recovery waits until the lost node is known to be off. Watchdog fencing, and Lockstep's cluster with a third \
-         vote, need no device."
+        "Recovery waits until the lost node is known to be off. Watchdog fencing needs no device, nor do resources \
+         that obey Lockstep's write lease in a cluster with a third vote."
         "add a stonith resource that covers every node";
     CrmUnknownNode "crm-unknown-node" Warning "Pacemaker has a node that the cluster lacks"
         "The node was renamed or removed in corosync.conf or cluster.conf only."
