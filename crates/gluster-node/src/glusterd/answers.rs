@@ -1,6 +1,7 @@
 //! What this server does when a server of the pool asks.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::{ProcessStatus, Role};
@@ -8,6 +9,11 @@ use gluster_engine::admin::{ProcessStatus, Role};
 use super::peers::{Question, Reply};
 use super::server::Glusterd;
 use super::{brick_ops, disks, folders};
+
+/// How long this server may take to apply a change that the asking server has already applied.
+const LAG_MAX: Duration = Duration::from_secs(3);
+
+const LAG_POLL: Duration = Duration::from_millis(20);
 
 /// Files that a brick has noted because others lack something of them: names in its index but for the one that all are links to.
 fn noted(brick: &str) -> Option<usize> {
@@ -17,6 +23,14 @@ fn noted(brick: &str) -> Option<usize> {
 }
 
 impl Glusterd {
+    /// A majority commits `volume create`, so the `volume start` after it can arrive here before the volume does.
+    fn await_volume(&self, name: &str) {
+        let deadline: Instant = Instant::now() + LAG_MAX;
+        while self.pool().volume(name).is_err() && Instant::now() < deadline {
+            std::thread::sleep(LAG_POLL);
+        }
+    }
+
     /// What this server has of a volume.
     fn own_status(&self, name: &str, in_depth: bool) -> Result<Vec<ProcessStatus>, Refusal> {
         let pool = self.pool();
@@ -83,6 +97,7 @@ impl Glusterd {
                 Reply::Done
             }
             Question::CheckBricks { volume } => {
+                self.await_volume(&volume);
                 done(self.pool().volume(&volume).and_then(|volume| folders::check_marks(volume, self.id)))
             }
             Question::Status { volume, in_depth } => {
