@@ -26,7 +26,7 @@ const COPIED: &[(&str, &str)] = &[
     ("CHANGELOG.md", "usr/share/doc/lockstep/changelog"),
     ("crates/lockstep/debian/needrestart.conf", "etc/needrestart/conf.d/lockstep.conf"),
     ("crates/lockstep/debian/lintian-overrides", "usr/share/lintian/overrides/lockstep"),
-    ("crates/logging/lockstep.logrotate", "etc/logrotate.d/00-lockstep"),
+    ("crates/platform/logging/lockstep.logrotate", "etc/logrotate.d/00-lockstep"),
 ];
 
 /// How the package is made.

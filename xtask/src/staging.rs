@@ -15,7 +15,7 @@ pub const BINARY: &str = "bin/lockstep";
 
 /// Files and directories of the repository, and their places below the prefix.
 const COPIED: &[(&str, &str)] = &[
-    ("crates/lab/udev/50-lockstep-lab.rules", "lib/udev/rules.d/50-lockstep-lab.rules"),
+    ("crates/operations/lab/udev/50-lockstep-lab.rules", "lib/udev/rules.d/50-lockstep-lab.rules"),
     ("crates/lockstep/units/65-lockstep-drbd.rules", "lib/udev/rules.d/65-lockstep-drbd.rules"),
     ("crates/lockstep/units/lockstep.sysusers", "lib/sysusers.d/lockstep.conf"),
     ("docs/install.md", "share/doc/lockstep/install.md"),

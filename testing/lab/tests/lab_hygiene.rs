@@ -262,7 +262,8 @@ fn udev_does_not_probe_the_mirror() {
         eprintln!("skip udev_does_not_probe_the_mirror: no udevadm");
         return;
     }
-    let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/lab/udev/50-lockstep-lab.rules");
+    let rules =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/operations/lab/udev/50-lockstep-lab.rules");
     let backing = Backing::formatted();
     let device = PathBuf::from(backing.node.replace("/dev/", "/sys/block/"));
     let (with, without) = (udev_says(&device, &rules, "with"), udev_says(&device, &rules, "without"));
@@ -283,7 +284,8 @@ fn udev_leaves_volumes_alone() {
     }
     let lab = TestLab::new("udev");
     furnish(&lab);
-    let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/lab/udev/50-lockstep-lab.rules");
+    let rules =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/operations/lab/udev/50-lockstep-lab.rules");
     let mut bound = fs::read_dir("/sys/block").expect("sysfs").flatten().map(|entry| entry.path());
     let is_ours = |path: &PathBuf| {
         fs::read_to_string(path.join("loop/backing_file")).is_ok_and(|file| file.contains(lab.name()))

@@ -7,10 +7,13 @@ use super::{Files, captures, code_spans, pattern, rows, shipped};
 
 /// Patterns of source paths, and of the texts in them that the handbook must explain.
 const REQUIRED: &[(&str, &str)] = &[
-    ("drbd-format/src/names.rs", r#"= \d+, "(\w+)";"#),
-    ("drbd-tools/src/refusal.rs", r#"\s\(\s*[-\w]+,\s+"([^"]+)""#),
-    ("drbd-engine/", r#"Level::(?:Warn\w*|Error),\s*format_args!\(\s*"([^"]+)""#),
-    ("^crates/(drbd|cluster|gfs2|gluster|front)", r#"\b(?:warn|error)!\([^";]*"([^"]+)""#),
+    ("drbd/format/src/names.rs", r#"= \d+, "(\w+)";"#),
+    ("drbd/tools/src/refusal.rs", r#"\s\(\s*[-\w]+,\s+"([^"]+)""#),
+    ("drbd/engine/", r#"Level::(?:Warn\w*|Error),\s*format_args!\(\s*"([^"]+)""#),
+    (
+        "^crates/(drbd|cluster|gfs2|gluster|platform/front|platform/supervisor)",
+        r#"\b(?:warn|error)!\([^";]*"([^"]+)""#,
+    ),
 ];
 
 /// A shorter fragment could match by chance, and explains only a text that it equals.
@@ -56,8 +59,10 @@ mod tests {
     fn invented_and_unexplained_messages_are_found() {
         let code = r#"warn!(%why, "disk {name} has gone away"); error!("the peer is lost");"#;
         let page = "| Message | Meaning |\n|---|---|\n| `disk … has gone away`, `on fire` | `other` |\n";
-        let problems =
-            super::check(&files(&[("docs/failures.md", page)]), &files(&[("crates/front/a.rs", code)]));
+        let problems = super::check(
+            &files(&[("docs/failures.md", page)]),
+            &files(&[("crates/platform/front/a.rs", code)]),
+        );
         let quoted: Vec<_> = problems.iter().filter_map(|problem| problem.split('"').nth(1)).collect();
         assert_eq!(quoted, ["on fire", "the peer is lost"]);
     }

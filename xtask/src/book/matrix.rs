@@ -18,7 +18,7 @@ pub fn check(page: &str, sources: &Files) -> Vec<String> {
 
 fn exists(test: &str, sources: &Files) -> bool {
     let (module, definition) = match (test.split_once("::"), test.split_once('/')) {
-        (Some((krate, function)), _) => (format!("crates/{krate}"), format!("#[test]fn{function}()")),
+        (Some((krate, function)), _) => (crate_directory(krate), format!("#[test]fn{function}()")),
         (_, Some((suite, name))) => {
             (format!("testing/interop/src/suites/{}", suite.replace('-', "_")), format!("\"{name}\","))
         }
@@ -28,6 +28,11 @@ fn exists(test: &str, sources: &Files) -> bool {
         path.strip_prefix(&module).is_some_and(|rest| rest.starts_with(['/', '.']))
             && code.replace(char::is_whitespace, "").contains(&definition)
     })
+}
+
+/// The directory of a product's crate: `drbd-format` is in `crates/drbd/format`.
+fn crate_directory(name: &str) -> String {
+    format!("crates/{}", name.replacen('-', "/", 1))
 }
 
 #[cfg(test)]

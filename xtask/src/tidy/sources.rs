@@ -27,8 +27,7 @@ pub fn check(path: &str, content: &str, breaches: &mut Vec<String>) {
     if NAMELESS.contains(&stem) || folders.into_iter().any(|folder| NAMELESS.contains(&folder)) {
         breaches.push(format!("{path}: name the thing; `{}` name nothing", NAMELESS.join("`, `")));
     }
-    let crate_name = path.split('/').nth(1).unwrap_or_default();
-    let pure = floors::is_pure(crate_name) && path.contains("/src/") && stem != "tests";
+    let pure = floors::is_pure(&crate_name(path)) && path.contains("/src/") && stem != "tests";
     let mut in_tests = false;
     for (index, line) in content.lines().enumerate() {
         let at = format!("{path}:{}", index + 1);
@@ -48,6 +47,15 @@ pub fn check(path: &str, content: &str, breaches: &mut Vec<String>) {
                 ));
             }
         }
+    }
+}
+
+/// The crate of a file below `crates/GROUP/DIRECTORY`. A product's crates have the group as their prefix.
+fn crate_name(path: &str) -> String {
+    let mut components = path.split('/').skip(1);
+    match (components.next().unwrap_or_default(), components.next().unwrap_or_default()) {
+        ("platform" | "operations", name) => name.to_owned(),
+        (product, name) => format!("{product}-{name}"),
     }
 }
 
@@ -93,7 +101,7 @@ mod tests {
 
     #[test]
     fn engines_are_pure_and_shells_are_not() {
-        let engine = "crates/drbd-engine/src/resource.rs";
+        let engine = "crates/drbd/engine/src/resource.rs";
         assert_eq!(
             breaches(engine, "use std::time::Instant;\nuse std::net::SocketAddr; // not std::fs\n"),
             0
@@ -102,15 +110,18 @@ mod tests {
         assert_eq!(breaches(engine, "use std::net::TcpStream;\n"), 1);
         assert_eq!(breaches(engine, "let now = Instant::now();\n"), 1);
         assert_eq!(breaches(engine, "#[cfg(test)]\nmod tests { use std::fs; }\n"), 0);
-        assert_eq!(breaches("crates/drbd-node/src/shell.rs", "use std::fs;\nlet now = Instant::now();\n"), 0);
+        assert_eq!(breaches("crates/drbd/node/src/shell.rs", "use std::fs;\nlet now = Instant::now();\n"), 0);
     }
 
     #[test]
     fn nothing_nameless_or_unfinished() {
-        assert_eq!(breaches("crates/block/src/util.rs", ""), 1);
-        assert_eq!(breaches("crates/block/src/common/disk.rs", ""), 1);
-        assert_eq!(breaches("crates/block/src/disk.rs", &["#[", "ignore]\nfn f() {}"].concat()), 1);
-        assert_eq!(breaches("crates/block/src/disk.rs", "#[ignore = \"needs a disk that lies\"]\n"), 0);
-        assert_eq!(breaches("crates/block/src/disk.rs", &["todo", "!()"].concat()), 1);
+        assert_eq!(breaches("crates/platform/block/src/util.rs", ""), 1);
+        assert_eq!(breaches("crates/platform/block/src/common/disk.rs", ""), 1);
+        assert_eq!(breaches("crates/platform/block/src/disk.rs", &["#[", "ignore]\nfn f() {}"].concat()), 1);
+        assert_eq!(
+            breaches("crates/platform/block/src/disk.rs", "#[ignore = \"needs a disk that lies\"]\n"),
+            0
+        );
+        assert_eq!(breaches("crates/platform/block/src/disk.rs", &["todo", "!()"].concat()), 1);
     }
 }

@@ -5,7 +5,7 @@ use testing_lab::TestLab;
 
 use crate::PATIENCE;
 
-const LOGROTATE: &str = include_str!("../../../../crates/logging/lockstep.logrotate");
+const LOGROTATE: &str = include_str!("../../../../crates/platform/logging/lockstep.logrotate");
 
 /// Lists the daemons' processes, holders included.
 const DAEMONS: &str = "pgrep -f '^[^ ]*(gluster|lockstep (drbd|cluster|witness|mount|gluster))'";

@@ -1,0 +1,79 @@
+//! Counted packets: acknowledged as the kernel does it, and never lost, doubled or out of order.
+
+use std::collections::VecDeque;
+
+use cluster_engine::dlm::Line;
+use cluster_format::dlm::{Body, LockState, Message, MessageKind, Packet};
+use proptest::prelude::*;
+
+#[path = "../../format/tests/captures/read.rs"]
+mod read;
+
+#[test]
+fn packets_are_acknowledged_as_by_the_kernel() {
+    for node in [1, 2] {
+        let (mut line, mut ours, mut theirs) = (Line::new(node), Vec::new(), Vec::new());
+        for (_, _, packet) in read::captured("dlm-two-mount-gfs2") {
+            if packet.from == node {
+                theirs.extend(matches!(packet.body, Body::Ack(_)).then_some(packet));
+                continue;
+            }
+            if packet.sequence == Some(0) {
+                // Mounted again.
+                line = Line::new(node);
+            }
+            let is_counted = packet.sequence.is_some();
+            let (said, ack) = line.receive(packet.clone());
+            assert_eq!(said.is_some(), !matches!(packet.body, Body::Ack(_)), "{packet:?}");
+            assert_eq!(ack.is_some(), is_counted, "{packet:?}");
+            ours.extend(ack);
+        }
+        assert!(ours.len() > 700, "{}", ours.len());
+        // The kernel says it once for all that it has read at a time.
+        let mut ours = ours.into_iter();
+        assert!(theirs.iter().all(|ack| ours.any(|said| said == *ack)), "node {node}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// 0 sends, 1 and 2 deliver, 3 breaks the connection: what is on the way is lost.
+    #[test]
+    fn nothing_is_lost_doubled_or_out_of_order(steps in prop::collection::vec((0_usize..2, 0_u8..8), 1..200)) {
+        let mut ends = [Line::new(1), Line::new(2)];
+        let mut wires: [VecDeque<Packet>; 2] = Default::default();
+        let (mut sent, mut got) = ([0_u32; 2], [0_u32; 2]);
+        let mut deliver = |from: usize, ends: &mut [Line; 2], wires: &mut [VecDeque<Packet>; 2]| {
+            let Some(packet) = wires[from].pop_front() else { return false };
+            let (said, ack) = ends[1 - from].receive(packet);
+            if let Some(Body::Recovery { lockspace, .. } | Body::Message { lockspace, .. }) = said {
+                assert_eq!(lockspace, got[from]);
+                got[from] += 1;
+            }
+            wires[1 - from].extend(ack);
+            true
+        };
+        for (end, what) in steps {
+            match what {
+                0..=2 => {
+                    let body = Body::Message {
+                        lockspace: sent[end],
+                        message: Message { kind: MessageKind::Grant, lock: LockState::default(), extra: Vec::new() },
+                    };
+                    sent[end] += 1;
+                    wires[end].push_back(ends[end].send(body));
+                }
+                3 => {
+                    for (end, wire) in ends.iter().zip(&mut wires) {
+                        *wire = end.repeat().cloned().collect();
+                    }
+                }
+                _ => drop(deliver(end, &mut ends, &mut wires)),
+            }
+        }
+        while deliver(0, &mut ends, &mut wires) || deliver(1, &mut ends, &mut wires) {}
+        prop_assert_eq!(got, sent);
+        prop_assert!(ends.iter().all(|end| end.repeat().next().is_none()));
+    }
+}

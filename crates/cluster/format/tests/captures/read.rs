@@ -1,0 +1,27 @@
+//! Reads the files beside it; their README has the form.
+
+use std::io::Read;
+
+use cluster_format::NodeId;
+use cluster_format::dlm::Packet;
+
+/// All packets of a file in the order of time: who gets them, their bytes, and what they say.
+pub fn captured(name: &str) -> Vec<(NodeId, Vec<u8>, Packet)> {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../format/tests/captures");
+    let file = std::fs::File::open(format!("{folder}/{name}.packets.zst")).expect(name);
+    let mut all = Vec::new();
+    ruzstd::decoding::StreamingDecoder::new(file)
+        .expect("a zstd frame")
+        .read_to_end(&mut all)
+        .expect("complete");
+    let mut rest = &all[..];
+    let mut packets = Vec::new();
+    while let [to, tail @ ..] = rest {
+        let at = packets.len();
+        let packet = Packet::decode(tail).unwrap_or_else(|e| panic!("packet {at}: {e}"));
+        let (packet, length) = packet.expect("complete");
+        packets.push(((*to).into(), tail[..length].to_vec(), packet));
+        rest = &tail[length..];
+    }
+    packets
+}

@@ -1,0 +1,201 @@
+//! `lockstep hooks`: runs programs on events. It is a process of its own, so no hook can delay a daemon.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{self, Seek, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+use std::time::Duration;
+
+use clap::{CommandFactory, Parser};
+use observe::{Daemon, Endpoint, Event};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{MemfdFlags, Mode, memfd_create};
+use rustix::process::{Pid, PidfdFlags, Signal, geteuid, kill_process_group, pidfd_open};
+
+use crate::command::seconds;
+use crate::events::json;
+
+/// Run the programs in /etc/lockstep/hooks.d on every event
+///
+/// Hooks run one at a time, in the order of their names. Each gets the event as JSON on standard input, and in
+/// LOCKSTEP_EVENT, LOCKSTEP_SEVERITY, LOCKSTEP_KIND, LOCKSTEP_NAME, LOCKSTEP_MESSAGE, LOCKSTEP_CODE and LOCKSTEP_ITEM.
+/// A hook that another user could replace is refused. lockstep-hooks.service runs this command.
+#[derive(Parser)]
+#[command(name = "lockstep hooks")]
+struct Arguments {
+    /// Where the hooks are; it is read again for each event
+    #[arg(long, value_name = "DIR", default_value = "/etc/lockstep/hooks.d")]
+    directory: PathBuf,
+    /// Kill a hook and its process group after this long
+    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds)]
+    timeout: Duration,
+}
+
+/// The command line of `lockstep hooks`.
+pub fn command_line() -> clap::Command {
+    Arguments::command()
+}
+
+/// The personality `hooks`.
+pub fn hooks(args: Vec<OsString>) -> ExitCode {
+    let Err(error) = serve(&cli::parse(args, 2));
+    eprintln!("lockstep hooks: {error}");
+    ExitCode::FAILURE
+}
+
+fn at(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("{}: {error}", path.display())
+}
+
+fn serve(arguments: &Arguments) -> Result<Infallible, String> {
+    logging::Log::new("lockstep-hooks").start().map_err(|error| error.to_string())?;
+    let run = control::run_directory();
+    let (lock, cursor) = (run.join("hooks.lock"), run.join("hooks.json"));
+    control::create_socket_directory(&run).map_err(at(&run))?;
+    let only_one = File::options().create(true).append(true).mode(0o600).open(&lock).map_err(at(&lock))?;
+    only_one.try_lock().map_err(|_| format!("it is already running ({} is locked)", lock.display()))?;
+    let saved: Option<Vec<_>> = fs::read(&cursor).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    let mut seen = BTreeMap::from_iter(saved.unwrap_or_default());
+    let events = observe::resume(seen.clone()).map_err(at(&Endpoint::root()))?;
+    loop {
+        let event = events.recv().map_err(|_| "the stream of events has ended")?;
+        let mut failures = dispatch(arguments, &event);
+        seen.extend(event.sequence.map(|sequence| (event.daemon, sequence)));
+        failures.extend(save(&cursor, &mut seen).map_err(at(&cursor)).err());
+        failures.iter().for_each(|failure| tracing::warn!("{failure}"));
+    }
+}
+
+/// Records how far the events of running daemons are handled, so that a restart neither repeats nor skips them.
+fn save(cursor: &Path, seen: &mut BTreeMap<Daemon, u64>) -> io::Result<()> {
+    let running = Endpoint::list()?;
+    seen.retain(|daemon, _| running.iter().any(|endpoint| endpoint.daemon == *daemon));
+    let staged = cursor.with_extension("new");
+    fs::write(&staged, serde_json::to_vec(&Vec::from_iter(seen))?)?;
+    fs::rename(staged, cursor)
+}
+
+/// Runs all hooks for one event; returns what went wrong.
+fn dispatch(arguments: &Arguments, event: &Event) -> Vec<String> {
+    let mut hooks: Vec<PathBuf> = match fs::read_dir(&arguments.directory) {
+        Ok(entries) => entries.flatten().map(|entry| entry.path()).filter(|path| is_hook(path)).collect(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        Err(error) => return vec![at(&arguments.directory)(error)],
+    };
+    hooks.sort();
+    let run_trusted = |hook| {
+        // Whoever can write to the directory could link to any of root's programs.
+        trusted(&arguments.directory)?;
+        run(&trusted(hook)?, event, arguments.timeout)
+    };
+    hooks.iter().filter_map(|hook| run_trusted(hook).map_err(at(hook)).err()).collect()
+}
+
+/// An executable file that no editor or package manager has left behind.
+fn is_hook(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let is_leftover = name.starts_with(['.', '#']) || name.ends_with('~') || name.contains(".dpkg-");
+    !is_leftover && path.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0)
+}
+
+/// The path without symbolic links, if only root and this user can change what it names.
+fn trusted(path: &Path) -> io::Result<PathBuf> {
+    let real = path.canonicalize()?;
+    for part in real.ancestors() {
+        let file = part.symlink_metadata()?;
+        let mode = Mode::from_raw_mode(file.mode());
+        let is_sticky_parent = part != real && mode.contains(Mode::SVTX);
+        let fault = if file.uid() != 0 && file.uid() != geteuid().as_raw() {
+            "belongs to another user (chown root)"
+        } else if mode.intersects(Mode::WGRP | Mode::WOTH) && !is_sticky_parent {
+            "is writable by others (chmod go-w)"
+        } else {
+            continue;
+        };
+        return Err(io::Error::other(format!("not run: {} {fault}", part.display())));
+    }
+    Ok(real)
+}
+
+fn run(hook: &Path, event: &Event, timeout: Duration) -> io::Result<()> {
+    // Unlike a pipe, a file cannot block us when the hook does not read it.
+    let mut input = File::from(memfd_create("event", MemfdFlags::CLOEXEC)?);
+    writeln!(input, "{}", json(event))?;
+    input.rewind()?;
+    let (code, item) =
+        event.condition.as_ref().map_or(("", ""), |condition| (&condition.code, &condition.item));
+    let variables = [
+        ("LOCKSTEP_EVENT", &*event.event.to_string()),
+        ("LOCKSTEP_SEVERITY", &event.severity.to_string()),
+        ("LOCKSTEP_KIND", &event.kind.to_string()),
+        ("LOCKSTEP_NAME", &event.name),
+        ("LOCKSTEP_MESSAGE", &observe::text::printable(&event.message)),
+        ("LOCKSTEP_CODE", code),
+        ("LOCKSTEP_ITEM", item),
+    ];
+    let limit = timeout.try_into().map_err(io::Error::other)?;
+    let mut child =
+        Command::new(hook).envs(variables).current_dir("/").stdin(input).process_group(0).spawn()?;
+    let pid = Pid::from_child(&child);
+    let ended = pidfd_open(pid, PidfdFlags::empty())
+        .and_then(|fd| poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&limit)));
+    if ended != Ok(1) {
+        let killed = kill_process_group(pid, Signal::KILL);
+        // One that is stuck in the mount that the event is about may not die for a long time.
+        std::thread::spawn(move || child.wait());
+        ended.and(killed)?;
+        return Err(io::Error::other(format!("killed after {timeout:?}")));
+    }
+    let status = child.wait()?;
+    if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn hooks_that_hang_fail_or_are_unsafe_do_not_stop_the_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let chmod = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+        let log = "echo ${0##*/} $LOCKSTEP_EVENT $LOCKSTEP_NAME >> ${0%/*}/log";
+        for (name, mode, script) in [
+            ("1-hangs", 0o755, "sleep 600"),
+            ("2-fails", 0o755, "exit 7"),
+            ("3-unsafe", 0o775, log),
+            ("4-disabled", 0o644, log),
+            ("5-good.sh", 0o755, log),
+            ("5-good.sh~", 0o755, log),
+        ] {
+            fs::write(directory.path().join(name), format!("#!/bin/sh\n{script}\n")).unwrap();
+            chmod(&directory.path().join(name), mode);
+        }
+        let documented = include_str!("../../../../docs/events.md").split("```json").nth(1).unwrap();
+        let event = serde_json::from_str(documented.split("```").next().unwrap()).unwrap();
+        let arguments = Arguments { directory: directory.path().into(), timeout: Duration::from_secs(2) };
+        chmod(directory.path(), 0o755);
+        let failures =
+            dispatch(&arguments, &event).join("\n").replace(&format!("{}/", directory.path().display()), "");
+        assert_eq!(
+            Vec::from_iter(failures.lines()),
+            [
+                "1-hangs: killed after 2s",
+                "2-fails: exit status: 7",
+                "3-unsafe: not run: 3-unsafe is writable by others (chmod go-w)"
+            ]
+        );
+        chmod(directory.path(), 0o1777);
+        assert_eq!(dispatch(&arguments, &event).len(), 4);
+        assert_eq!(
+            fs::read_to_string(directory.path().join("log")).unwrap(),
+            "5-good.sh condition-raised r0/0\n"
+        );
+    }
+}

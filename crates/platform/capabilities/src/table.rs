@@ -1,0 +1,143 @@
+//! Who keeps which capability, and why. A test compares docs/security.md with this.
+
+use rustix::thread::CapabilitySet as Set;
+
+/// A long-running process.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Daemon {
+    /// The DRBD holder and worker.
+    Drbd,
+    /// Membership, locks and resources.
+    Cluster,
+    /// A cluster's tie-breaker.
+    Witness,
+    /// The holder and worker of a GFS2 mount.
+    Gfs2Mount,
+    /// GlusterFS management. It also keeps what its bricks need.
+    Glusterd,
+    /// A GlusterFS brick.
+    Brick,
+    /// The holder and worker of a GlusterFS mount.
+    GlusterMount,
+    /// Self-heal and rebalance, which reach bricks over the network only.
+    GlusterClient,
+    /// The health check of a GlusterFS mount.
+    MountHealth,
+}
+
+/// A capability, and what it is needed for.
+type Need = (Set, &'static str);
+
+const FILES: Need = (Set::DAC_OVERRIDE, "files and devices that root does not own");
+const LOW_PORTS: Need = (Set::NET_BIND_SERVICE, "ports below 1024, if configured");
+
+impl Daemon {
+    fn needs(self) -> &'static [Need] {
+        match self {
+            Self::Drbd => &[
+                FILES,
+                (Set::SYS_ADMIN, "FUSE mounts and loop devices"),
+                (Set::MKNOD, "/dev/drbdN"),
+                (Set::CHOWN, "giving /dev/drbdN to the group disk"),
+                (Set::IPC_LOCK, "mlockall and io_uring"),
+                (Set::SYS_RESOURCE, "PR_SET_IO_FLUSHER and oom_score_adj"),
+                (Set::NET_ADMIN, "sndbuf-size and rcvbuf-size above the system's limit"),
+                LOW_PORTS,
+            ],
+            Self::Cluster => &[
+                FILES,
+                (Set::CHOWN, "keeping cib.xml readable for Pacemaker's user"),
+                (Set::KILL, "ending timed-out agents that changed their user"),
+                LOW_PORTS,
+            ],
+            Self::Witness => &[LOW_PORTS],
+            Self::Gfs2Mount => &[
+                FILES,
+                (Set::SYS_ADMIN, "mounts, mount namespaces and block device ioctls"),
+                (Set::SYS_CHROOT, "entering the caller's mount namespace"),
+                (Set::SYS_PTRACE, "/proc/PID/ns of callers"),
+                (Set::IPC_LOCK, "io_uring"),
+            ],
+            Self::Glusterd => &[
+                (Set::SETPCAP, "letting its children reduce their bounding sets"),
+                (Set::SYS_PTRACE, "finding bricks when /proc has hidepid"),
+                (Set::IPC_LOCK, "io_uring in GlusterFS's own bricks"),
+            ],
+            Self::Brick => &[
+                FILES,
+                (Set::DAC_READ_SEARCH, "linking open files"),
+                (Set::CHOWN, "clients' chown"),
+                (Set::FOWNER, "modes, times and ACLs of clients' files"),
+                (Set::FSETID, "set-ID bits of clients' files"),
+                (Set::MKNOD, "clients' device nodes"),
+                (Set::SETFCAP, "clients' file capabilities"),
+                (Set::SETUID, "acting as the client's user"),
+                (Set::SETGID, "acting with the client's groups"),
+                (Set::SYS_ADMIN, "trusted.* attributes"),
+                (Set::SYS_RESOURCE, "raising the limit of open files"),
+                LOW_PORTS,
+            ],
+            Self::GlusterMount => &[
+                FILES,
+                (Set::SYS_ADMIN, "the FUSE mount"),
+                (Set::SYS_PTRACE, "callers' groups when /proc has hidepid"),
+                LOW_PORTS,
+            ],
+            Self::GlusterClient => &[FILES, LOW_PORTS],
+            Self::MountHealth => &[(Set::DAC_READ_SEARCH, "reaching the mount point"), LOW_PORTS],
+        }
+    }
+
+    /// The capabilities that it keeps, of those it was started with.
+    pub fn kept(self) -> Set {
+        let for_children = if self == Self::Glusterd {
+            Self::Brick.kept() | Self::GlusterClient.kept()
+        } else {
+            Set::empty()
+        };
+        self.needs().iter().fold(for_children, |kept, need| kept | need.0)
+    }
+
+    /// Whether it runs handlers or agents. Those may reboot, load modules or run set-user-ID programs, so the bounding set
+    /// stays and `no_new_privs` is not set.
+    pub fn runs_site_programs(self) -> bool {
+        matches!(self, Self::Drbd | Self::Cluster)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Drbd => "lockstep drbd daemon",
+            Self::Cluster => "lockstep cluster daemon",
+            Self::Witness => "lockstep witness",
+            Self::Gfs2Mount => "mount.gfs2",
+            Self::Glusterd => "glusterd",
+            Self::Brick => "glusterfsd",
+            Self::GlusterMount => "mount.glusterfs",
+            Self::GlusterClient => "glustershd, gluster-rebalance",
+            Self::MountHealth => "lockstep mount-health",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Daemon::*;
+
+    #[test]
+    fn the_manual_has_this_table() {
+        let mut table = String::new();
+        for daemon in
+            [Drbd, Cluster, Witness, Gfs2Mount, Glusterd, Brick, GlusterMount, GlusterClient, MountHealth]
+        {
+            let needs = daemon
+                .needs()
+                .iter()
+                .flat_map(|(set, why)| set.iter_names().map(move |(name, _)| format!("`{name}`: {why}")));
+            table += &format!("| {} | {} |\n", daemon.name(), needs.collect::<Vec<_>>().join("<br>"));
+        }
+        assert!(
+            include_str!("../../../../docs/security.md").contains(&table),
+            "docs/security.md must have:\n{table}"
+        );
+    }
+}
