@@ -3,7 +3,7 @@
 use anyhow::Context;
 use cargo_metadata::Metadata;
 
-/// A description, the licence, no publishing by accident, and the workspace's lints: `missing_docs` is one of them.
+/// A description, the licence, no publishing by accident, and the workspace's lints.
 pub fn check(metadata: &Metadata, breaches: &mut Vec<String>) -> anyhow::Result<()> {
     for package in metadata.workspace_packages() {
         let name = &package.name;

@@ -67,10 +67,7 @@ fn unfinished(code: &str) -> Option<&'static str> {
     if code.contains(concat!("todo", "!(")) || code.contains(concat!("unimplemented", "!(")) {
         return Some("nothing unfinished is committed");
     }
-    let undocumented =
-        ["allow", "expect"].iter().any(|level| code.contains(&format!("{level}(missing_docs")));
-    (undocumented && !code.contains("reason"))
-        .then_some("every public item is documented, or says why not: reason = \"…\"")
+    None
 }
 
 /// The first item of `std::net` on the line that is more than an address.

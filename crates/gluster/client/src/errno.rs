@@ -9,7 +9,7 @@ pub struct Errno(pub i32);
 macro_rules! errors {
     ($($name:ident = $number:literal,)*) => {
         impl Errno {
-            $(#[allow(missing_docs, reason = "errno(3)'s names")] pub const $name: Self = Self($number);)*
+            $(pub const $name: Self = Self($number);)*
         }
 
         impl fmt::Debug for Errno {

@@ -30,7 +30,6 @@ macro_rules! procedures {
             $(#[$doc])*
             #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
             #[repr(u32)]
-            #[allow(missing_docs, reason = "upstream's names")]
             pub enum $name { $($procedure = $number,)* }
 
             impl $name {

@@ -185,7 +185,6 @@ macro_rules! structures {
         $(
             $(#[$doc])*
             #[derive(Clone, Debug, Default, PartialEq)]
-            #[allow(missing_docs, reason = "upstream's fields in upstream's order, and their meaning")]
             pub struct $name $(<$life>)? { $($(#[$field_doc])* pub $field: $ty,)* }
 
             impl<'a> $crate::xdr::Xdr<'a> for $name $(<$life>)? {

@@ -31,7 +31,7 @@ macro_rules! opcodes {
     ($($name:ident = $value:literal,)*) => {
         /// `enum fuse_opcode`: the values that become an `Operation`.
         pub mod opcode {
-            $(#[allow(missing_docs, reason = "upstream's names, upstream's meaning")] pub const $name: u32 = $value;)*
+            $(pub const $name: u32 = $value;)*
 
             /// Its name, for people.
             pub const fn name(opcode: u32) -> &'static str {

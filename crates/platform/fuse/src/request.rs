@@ -110,7 +110,6 @@ pub struct Offer {
 /// ENOSYS as the answer tells the kernel not to ask again; it then does what suits a file system without the operation
 /// (no locks of its own, always readable, copying by READ and WRITE, …).
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs, reason = "each variant is the opcode of its name")]
 pub enum Operation<'a> {
     Access(&'a AccessIn),
     BatchForget(&'a [ForgetOne]),

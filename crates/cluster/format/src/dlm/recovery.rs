@@ -76,7 +76,6 @@ pub enum RecoveryBody {
 /// A lock for its new master, its value goes with it (`struct rcom_lock`). The fields are those of [`LockState`](super::LockState).
 #[derive(Clone, Copy, Debug, Eq, FromBytes, Immutable, IntoBytes, KnownLayout, PartialEq, Unaligned)]
 #[repr(C)]
-#[expect(missing_docs, reason = "as in `LockState`")]
 pub struct LockRecord {
     pub pid: U32,
     pub id: U32,

@@ -143,7 +143,6 @@ macro_rules! requests {
     ($($name:ident($body:ident),)*) => {
         /// A request of any procedure.
         #[derive(Clone, Debug, PartialEq)]
-        #[allow(missing_docs, reason = "the procedure of the name")]
         pub enum Request<'a> { $($name($body<'a>),)* }
 
         impl<'a> Request<'a> {

@@ -15,7 +15,6 @@ pub const FS_IOC_FSSETXATTR: u32 = 0x401c_5820;
 /// `struct fsxattr`; `xflags` are `FS_XFLAG_*`.
 #[derive(Clone, Copy, Debug, Default, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
-#[allow(missing_docs, reason = "upstream's field names without `fsx_`, upstream's meaning")]
 pub struct FsXattr {
     pub xflags: u32,
     pub extsize: u32,

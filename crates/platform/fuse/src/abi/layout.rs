@@ -7,7 +7,6 @@ macro_rules! layouts {
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, Default, FromBytes, Immutable, IntoBytes, KnownLayout)]
         #[repr(C)]
-        #[allow(missing_docs, reason = "upstream's field names, upstream's meaning")]
         pub struct $name { $(pub $field: $kind),* }
         const _: () = assert!(size_of::<$name>() == $bytes);
     )*};

@@ -8,7 +8,6 @@ pub const FITRIM: u32 = 0xc018_5879;
 /// `struct fstrim_range`, in bytes of the file system. The answer has what was discarded in `len`.
 #[derive(Clone, Copy, Debug, Default, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
-#[allow(missing_docs, reason = "upstream's field names and meaning")]
 pub struct TrimRange {
     pub start: u64,
     pub len: u64,
