@@ -15,7 +15,7 @@ const TICK: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
 
 pub struct Runner {
     pub timeout: Duration,
-    /// The signal that asked to stop, or 0.
+    /// The number of the signal that interrupted the collection, or 0.
     pub signal: Arc<AtomicUsize>,
 }
 
@@ -24,12 +24,13 @@ impl Runner {
         Some(self.signal.load(Ordering::Relaxed) as u8).filter(|signal| *signal != 0)
     }
 
-    /// Fails after an interruption.
+    /// Fails if a signal has interrupted the collection.
     pub fn check(&self) -> io::Result<()> {
         self.interruption().map_or(Ok(()), |_| Err(io::Error::other("interrupted; nothing was written")))
     }
 
-    /// Returns standard output and error together, and how the command ended.
+    /// Runs a command within the time and size limits. Returns its standard output and error together, and
+    /// its exit status.
     pub fn run(&self, command: Command, bytes_max: usize) -> (String, io::Result<ExitStatus>) {
         let mut output = Vec::new();
         let status = self.check().and_then(|()| spawn(command)).and_then(|(mut child, pipe)| {
@@ -71,7 +72,7 @@ impl Runner {
     }
 }
 
-/// Half a secret would not be recognised.
+/// Cuts off an incomplete last line, because redaction would not recognise half a secret.
 fn drop_partial_line(bytes: &mut Vec<u8>) {
     bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1));
 }

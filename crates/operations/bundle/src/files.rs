@@ -12,10 +12,11 @@ use crate::{ITEM_BYTES_MAX, Item};
 /// Parts of the names of files that hold nothing but a secret.
 const KEY_NAMES: &[&str] = &["authkey", "secret", "passw", "pwdfile", "credential", ".key", ".pem", ".p12"];
 
-/// Corosync's largest key.
+/// The size of Corosync's largest key.
 const KEY_BYTES_MAX: usize = 4096;
 
-/// The pool's Raft log holds volume passwords in an encoded form.
+/// The directory of the pool's Raft log, which holds volume passwords in an encoded form and is therefore
+/// left out.
 const POOL_STATE: &str = "var/lib/glusterd/lockstep";
 
 /// Prints every file whose path starts with `prefix`: `etc/fstab` includes `etc/fstab.bak`.

@@ -22,7 +22,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use child::Runner;
 
-/// Limit for one file or one command's output.
+/// The size limit for one file or one command's output.
 const ITEM_BYTES_MAX: usize = 2 << 20;
 
 /// Write a support archive with secrets removed
@@ -53,19 +53,19 @@ struct Arguments {
 struct Item {
     /// Path in the archive.
     name: String,
-    /// Absolute path or command line.
+    /// The file's absolute path, or the command line.
     source: String,
-    /// None if it is left out.
+    /// The contents, or `None` if the item is left out.
     text: Option<String>,
     /// The contents of a key file, to be searched for in the other items.
     key: Vec<u8>,
-    /// Why it is incomplete or left out.
+    /// Why the item is incomplete or left out.
     note: Option<String>,
-    /// It could not be read, or not in time; the user is warned.
+    /// Whether reading the item failed or timed out, which causes a warning.
     failed: bool,
 }
 
-/// The definition of the command line.
+/// The command line, for the manual page and completions.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
@@ -103,7 +103,7 @@ fn create(arguments: &Arguments, runner: &Runner) -> anyhow::Result<PathBuf> {
         signal_hook::flag::register_usize(signal, Arc::clone(&runner.signal), signal as usize)?;
     }
     let unwritable = || format!("cannot write {}", path.display());
-    // It has mode 0600, and is removed on every early return.
+    // The temporary file has mode 0600, and is removed on every early return.
     let file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path)).with_context(unwritable)?;
 
     let mut items = sources::collect(runner, arguments.root.as_deref())?;

@@ -23,7 +23,8 @@ const LEARNED_BYTES: Range<usize> = 4..32 << 10;
 /// Limit for all learned secrets together, which bounds the size of the automaton.
 const LEARNED_TOTAL_BYTES_MAX: usize = 8 << 20;
 
-/// Abbreviations in the rules. The names cover the parameters of Debian's fence agents.
+/// Placeholders in the rules, and the patterns that they expand to. `NAME` covers the parameters of Debian's
+/// fence agents.
 const MACROS: &[(&str, &str)] = &[
     (
         "NAME",
@@ -38,7 +39,7 @@ const MACROS: &[(&str, &str)] = &[
     ("UUID", r"([0-9a-f]{8}-[0-9a-f-]{27})"),
 ];
 
-/// In each match, the first group that took part is a secret.
+/// Patterns for secrets. In each match, the first group that took part is the secret.
 const SECRET_RULES: &[&str] = &[
     // drbd.conf: with comments before the value; commented out; without the semicolon.
     r"shared-secret(?:\s|#.*\n)*(?:QUOTED|([^\s;=#]+)\s*[;}])",
@@ -64,7 +65,8 @@ const SECRET_RULES: &[&str] = &[
     r"-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----((?s:.*?))(?:-----END|\z)",
 ];
 
-/// Removed where they stand but not elsewhere, because they may be common words.
+/// Patterns for secrets that are removed where they stand but not searched for elsewhere, because they may be
+/// common words.
 const LOCAL_RULES: &[&str] = &[
     r"\busername=([^\s,]+)",
     r",user=([^\s,]+)",
@@ -167,7 +169,8 @@ impl Redactor {
         })
     }
 
-    /// Replaces secrets. Line numbers stay the same, so that those in lint's findings hold.
+    /// Replaces every secret in `text`. Line numbers stay the same, so that those in lint's findings remain
+    /// valid.
     pub fn redact(&self, text: &str) -> String {
         let mut is_secret = vec![false; text.len()];
         let learned = self.learned.find_overlapping_iter(text).map(|found| found.range());

@@ -1,4 +1,4 @@
-//! What is collected.
+//! The files and command outputs that go into a bundle, and how they are collected.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,7 +14,7 @@ const DIRECTORY_BYTES_MAX: usize = 32 << 20;
 /// Limit for the key files that configurations refer to.
 const KEY_FILES_MAX: usize = 32;
 
-/// Path prefixes.
+/// The prefixes of the paths that are collected, relative to the root.
 const FILES: &[&str] = &[
     "etc/cluster",
     "etc/corosync",
@@ -35,7 +35,7 @@ const FILES: &[&str] = &[
     "var/log/pacemaker",
 ];
 
-/// File name and shell command. None of them changes anything.
+/// The commands that are run, each with the file name for its output. None of them changes anything.
 const COMMANDS: &[(&str, &str)] = &[
     ("version.txt", "lockstep --version; uname -a; uptime"),
     (
@@ -79,7 +79,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("firewall.txt", "iptables-save"),
 ];
 
-/// `$0` is this program. `tool` prefers what is installed, which is the original on a server not yet taken over.
+/// Shell functions for [`COMMANDS`]; `$0` is this program. `tool` prefers the installed command, which is the
+/// original on a server that is not yet taken over.
 const SHELL_FUNCTIONS: &str = r#"PATH=$PATH:/usr/sbin:/sbin
 lockstep() { "$0" "$@"; }
 tool() { if command -v "$1" >/dev/null; then "$@"; else lockstep "$@"; fi; }
@@ -92,7 +93,7 @@ struct Collector<'a> {
     root: &'a Path,
 }
 
-/// Collects everything, unredacted. With `root`, only files.
+/// Collects all items, unredacted. With `root`, it reads that directory's files and runs no commands.
 pub fn collect(runner: &Runner, root: Option<&Path>) -> io::Result<Vec<Item>> {
     let collector =
         Collector { runner, program: std::env::current_exe()?, root: root.unwrap_or(Path::new("/")) };
@@ -108,7 +109,7 @@ pub fn collect(runner: &Runner, root: Option<&Path>) -> io::Result<Vec<Item>> {
     Ok(items)
 }
 
-/// All at once, so that time-outs do not add up.
+/// Runs `work` on all inputs in parallel, so that timeouts do not add up.
 fn concurrently<T: Send>(
     inputs: impl IntoIterator<Item = T>,
     work: impl Fn(T) -> Vec<Item> + Sync,

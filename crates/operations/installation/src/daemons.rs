@@ -1,4 +1,4 @@
-//! The running daemons of this installation, found in /proc: that works whatever their version and state.
+//! Finds this installation's running daemons in /proc, which works whatever their version and state.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
@@ -9,28 +9,30 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::system::{retry, systemctl};
 
-/// What a process does. Upgrades go in this order: a device before the file systems on it, `glusterd` before its bricks.
+/// The kind of a daemon. Upgrades follow the order of the variants: a device before the file systems on it,
+/// and `glusterd` before its bricks.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Kind {
     /// The worker of the DRBD daemon.
     Drbd,
-    /// The worker of the GFS2 on this device.
+    /// The worker of the GFS2 mount on this device.
     Gfs2(String),
     /// The worker of the GlusterFS mount on this directory.
     GlusterMount(PathBuf),
     Glusterd,
     SelfHeal,
-    /// `glusterfsd`, by the name of its volfile.
+    /// A `glusterfsd` process, identified by the name of its volfile.
     Brick(String),
     Rebalance,
     Cluster,
     Witness,
-    /// A service that nothing depends on, by its command.
+    /// A monitoring service that no other daemon depends on, identified by its subcommand.
     Monitor(String),
 }
 
 impl Kind {
-    /// By the command line; none for tools, and for holders, which follow their workers.
+    /// Classifies a process by its NUL-separated command line. Returns `None` for tools, and for supervisors,
+    /// which exit with their workers.
     fn of(command_line: &str) -> Option<Self> {
         let mut words: Vec<&str> = command_line.split('\0').collect();
         words[0] = words[0].rsplit('/').next()?;
@@ -86,11 +88,12 @@ impl fmt::Display for Kind {
 pub struct Daemon {
     pub kind: Kind,
     pub pid: u32,
-    /// The file has been replaced since.
+    /// The binary has been replaced since the process started.
     pub is_outdated: bool,
 }
 
-/// All of them, sorted by kind. Those of containers and lab servers belong to other installations.
+/// Lists the running daemons, sorted by kind. Processes in other PID namespaces, such as containers and lab
+/// servers, are left out.
 pub fn running() -> anyhow::Result<Vec<Daemon>> {
     let program = std::env::current_exe().context("/proc/self/exe")?;
     let replaced = PathBuf::from(format!("{} (deleted)", program.display()));
@@ -107,7 +110,7 @@ pub fn running() -> anyhow::Result<Vec<Daemon>> {
     Ok(daemons)
 }
 
-/// Sends SIGTERM to the chosen daemons and waits until they have ended.
+/// Sends SIGTERM to the chosen daemons and waits until they have exited.
 pub fn terminate(is_chosen: impl Fn(&Daemon) -> bool) -> anyhow::Result<()> {
     let chosen: Vec<_> = running()?.into_iter().filter(is_chosen).collect();
     for pid in chosen.iter().filter_map(|daemon| Pid::from_raw(daemon.pid.cast_signed())) {
@@ -120,20 +123,20 @@ pub fn terminate(is_chosen: impl Fn(&Daemon) -> bool) -> anyhow::Result<()> {
 }
 
 impl Daemon {
-    /// False once it has exited, even if nobody has reaped it.
+    /// Whether the process is alive. A zombie is not.
     pub fn is_running(&self) -> bool {
         fs::read_link(format!("/proc/{}/exe", self.pid)).is_ok()
     }
 
-    /// Fails if it is still running after the time-out.
+    /// Waits for the process to exit, and fails after `system::TIMEOUT`.
     pub fn await_exit(&self) -> anyhow::Result<()> {
         retry(|| {
-            ensure!(!self.is_running(), "{} (process {}) does not end: see its log", self.kind, self.pid);
+            ensure!(!self.is_running(), "{} (process {}) did not exit in time: see its log", self.kind, self.pid);
             Ok(())
         })
     }
 
-    /// The systemd service whose main process it is.
+    /// The systemd service whose main process this daemon is, if any.
     pub fn service(&self) -> Option<String> {
         let cgroups = fs::read_to_string(format!("/proc/{}/cgroup", self.pid)).ok()?;
         let unit = cgroups.lines().find(|line| line.ends_with(".service"))?.rsplit('/').next()?;

@@ -26,7 +26,7 @@ pub fn add(path: &str) -> anyhow::Result<()> {
     spellings.iter().try_for_each(|spelling| divert("--add", spelling))
 }
 
-/// Puts it back.
+/// Removes the diversion that [`add`] made, which restores the other package's file.
 pub fn remove(path: &str) -> anyhow::Result<()> {
     spellings(path).iter().try_for_each(|spelling| divert("--remove", spelling))
 }

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// Exit status of a command line that cannot be understood.
+/// The exit status for an invalid command line.
 const USAGE: u8 = 2;
 
 /// Parses the arguments and runs the command; an error is printed and gives exit status 1.

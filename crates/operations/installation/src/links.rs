@@ -1,8 +1,8 @@
-//! `lockstep links`.
+//! `lockstep links`: makes the originals' command and unit names run Lockstep.
 //!
-//! The package keeps each product's files in a tree of its own. Enabling a product mirrors that tree in /usr/local,
-//! which shells, man(1) and systemd search first. The originals stay where they are: they call each other by absolute
-//! path, and `gluster hand-back` needs them.
+//! The package keeps each product's files in a tree of its own. Enabling a product mirrors that tree in
+//! /usr/local, which shells, man(1) and systemd search first. The originals stay where they are: they call
+//! each other by absolute path, and `gluster hand-back` needs them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -20,10 +20,10 @@ use walkdir::WalkDir;
 use crate::diversion;
 use crate::system::{has_systemd, require_root, systemctl};
 
-/// Has a directory for each product.
+/// The package's private directory, with one subdirectory for each product.
 const PRIVATE: &str = "/usr/lib/lockstep";
 
-/// Exists while a product is enabled.
+/// The saved [`Record`]. The file exists only while a product is enabled.
 const RECORD: &str = "/var/lib/lockstep/links.json";
 
 /// Make the originals' command and unit names run Lockstep, or undo that
@@ -43,7 +43,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Put Lockstep's names before the originals'
+    /// Make a product's command and unit names run Lockstep
     ///
     /// A product that `lockstep lint --takeover` rejects is refused, and nothing is changed.
     Enable {
@@ -53,7 +53,7 @@ enum Command {
         #[arg(long)]
         force: bool,
     },
-    /// Give the names back
+    /// Return a product's names to the original software
     Disable(Selection),
     /// Bring the enabled products' files up to date; the package does this when it is upgraded
     Refresh,
@@ -66,7 +66,7 @@ struct Selection {
     products: Vec<String>,
 }
 
-/// What this command has created, and therefore may remove.
+/// The files and directories that `lockstep links` has created, and therefore may remove.
 #[derive(Default, Deserialize, Serialize)]
 struct Record {
     products: BTreeSet<String>,
@@ -79,7 +79,7 @@ pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The personality `links`.
+/// Runs `lockstep links`.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     crate::run(args, |arguments| run(arguments).map(|()| ExitCode::SUCCESS))
 }
@@ -93,7 +93,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     require_root()?;
     let lock = fs::File::open(PRIVATE)?;
     lock.try_lock().context("another `lockstep links` is running")?;
-    // Everybody has to be able to search the new directories.
+    // All users must be able to search the new directories.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let mut record = Record::load()?;
     let before = &record.products & &known;
@@ -146,7 +146,7 @@ fn list(known: &BTreeSet<String>, as_json: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The public paths of these products' files, each with its private one.
+/// Maps the public path of each of these products' files to its path below [`PRIVATE`].
 fn files<'a>(products: impl IntoIterator<Item = &'a String>) -> anyhow::Result<BTreeMap<PathBuf, PathBuf>> {
     let mut files = BTreeMap::new();
     for tree in products.into_iter().map(|product| Path::new(PRIVATE).join(product)) {
@@ -186,7 +186,8 @@ impl Record {
         replace(Path::new(RECORD), &serde_json::to_vec_pretty(self)?)
     }
 
-    /// Checks everything first. Files are recorded before they are made, so an interrupted run can be repeated or undone.
+    /// Makes `products` the enabled set, after checking for conflicts. Files are recorded before they are
+    /// created, so an interrupted run can be repeated or undone.
     fn change_to(&mut self, products: &BTreeSet<String>) -> anyhow::Result<()> {
         let sources = files(products)?;
         let wanted: BTreeSet<PathBuf> = sources.keys().cloned().collect();
@@ -249,7 +250,8 @@ fn publish(path: &Path, source: &Path) -> anyhow::Result<()> {
 
 fn withdraw(path: &Path) -> anyhow::Result<()> {
     if as_unit(path).is_some() {
-        // systemd goes by a link's name: what enabled our unit would start the original at the next boot.
+        // systemd enables units by the link's name, so a link to Lockstep's unit would start the original at
+        // the next boot.
         for entry in WalkDir::new("/etc/systemd/system").into_iter().flatten() {
             if fs::read_link(entry.path()).is_ok_and(|target| target == path) {
                 fs::remove_file(entry.path())?;

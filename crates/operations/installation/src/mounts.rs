@@ -18,9 +18,10 @@ pub fn serves(daemon: &Daemon, mount: &Mount) -> bool {
     }
 }
 
-/// File systems that these daemons serve or that are on a mirror, and all that is stacked on them, in unmount order.
+/// The mounts that these daemons serve or that are on a DRBD device, and all mounts stacked on them, in
+/// unmount order.
 pub fn dependent(daemons: &[Daemon]) -> anyhow::Result<Vec<Mount>> {
-    // A mirror is a loop device on a file below this directory.
+    // A DRBD device is a loop device on a file below this directory.
     let mirrors = control::run_directory().join("drbd");
     let mut found: Vec<Mount> = Vec::new();
     for mount in mountinfo::own()? {
@@ -38,7 +39,8 @@ pub fn dependent(daemons: &[Daemon]) -> anyhow::Result<Vec<Mount>> {
     Ok(found)
 }
 
-/// Whether a block device in sysfs is a loop device on such a file, a partition of one, or mapped onto one (LVM, dm-crypt).
+/// Whether the sysfs block `device` is a loop device on a file that `is_wanted` accepts, a partition of one,
+/// or mapped onto one (LVM, dm-crypt).
 fn is_backed(device: &Path, is_wanted: &dyn Fn(&Path) -> bool) -> bool {
     let names_it = |entry: &&str| {
         fs::read_to_string(device.join(entry)).is_ok_and(|file| is_wanted(Path::new(file.trim_end())))

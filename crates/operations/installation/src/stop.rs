@@ -1,4 +1,4 @@
-//! `lockstep stop`.
+//! `lockstep stop`: stops mounts, bricks or all daemons in dependency order.
 
 use std::ffi::OsString;
 use std::fs;
@@ -29,7 +29,7 @@ enum Arguments {
     Mounts,
     /// Stop the brick, self-heal and rebalance processes, which outlive glusterd
     Bricks,
-    /// Stop all daemons; refused while a file system that depends on one is mounted, or a mirror is open
+    /// Stop all daemons; refused while a file system that depends on one is mounted, or a DRBD device is open
     Daemons,
 }
 
@@ -38,7 +38,7 @@ pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The personality `stop`.
+/// Runs `lockstep stop`.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     crate::run(args, |arguments| {
         require_root()?;
@@ -90,7 +90,8 @@ fn stop_mounts() -> anyhow::Result<()> {
     }
 }
 
-/// umount(2) returns before a mount's daemon has released its locks and left its lockspace.
+/// Waits until the daemons of unmounted file systems have exited. umount(2) returns before a daemon has
+/// released its locks and left its lockspace.
 fn await_unmounted(daemons: &[Daemon]) -> anyhow::Result<()> {
     let mounted = mounts::dependent(daemons)?;
     daemons
@@ -101,10 +102,12 @@ fn await_unmounted(daemons: &[Daemon]) -> anyhow::Result<()> {
         .try_for_each(Daemon::await_exit)
 }
 
-/// The cluster unmounts these itself, after it has stopped the resources that use them.
+/// The mount points of the cluster's `Filesystem` resources. The cluster unmounts them itself, after it has
+/// stopped the resources that use them.
 fn cluster_directories() -> Vec<PathBuf> {
     let cib = retry(|| match ask(&cluster_conf::resources_socket(), &Request::Status) {
-        // Both fail while the coordinator changes, as when it is shutting down, too.
+        // Both cases are retried: they occur while the coordinator changes, for example because it is
+        // shutting down too.
         Ok(Reply::Status(status)) => Element::parse(&status.cib).map(Some).ok().context("no CIB yet"),
         Ok(_) => bail!("no coordinator"),
         Err(_) => Ok(None),
@@ -123,7 +126,8 @@ fn other_units_are_stopping() -> bool {
     systemctl(&["list-jobs", "--no-legend", "--full"]).is_ok_and(|jobs| jobs.lines().any(is_other))
 }
 
-/// Another program that has a mirror open without mounting it, as a virtual machine does: its process id and the device.
+/// Finds another program that has a DRBD device open, as a virtual machine does. Returns its process id and
+/// the device.
 fn mirror_user() -> Option<(OsString, PathBuf)> {
     fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
         fs::read_to_string(process.path().join("comm")).ok().filter(|name| name != "lockstep\n")?;
@@ -154,7 +158,7 @@ fn stop_daemons() -> anyhow::Result<()> {
         words.extend(services.iter().map(String::as_str));
         systemctl(&words)?;
     }
-    // What was started by hand: managers first, or they would restart the rest.
+    // Stop what was started by hand. The managers go first, or they would restart the rest.
     daemons::terminate(|daemon| matches!(daemon.kind, Kind::Cluster | Kind::Glusterd))?;
     daemons::terminate(|_| true)
 }

@@ -1,4 +1,4 @@
-//! Running programs, asking daemons, and waiting.
+//! Helpers that run programs, query daemons and retry.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,10 +9,10 @@ use control::Client;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// For a daemon to answer, start or end.
+/// How long a daemon may take to reply, start or exit.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Between two checks of a condition.
+/// The pause between two checks of a condition.
 pub const POLL: Duration = Duration::from_millis(100);
 
 /// Fails unless this process is root, which alone sees and may signal the daemons.
@@ -26,7 +26,7 @@ pub fn has_systemd() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
-/// Runs a program and returns its trimmed output. The error has what it wrote to standard error.
+/// Runs a program and returns its trimmed standard output. If it fails, the error carries its standard error.
 pub fn output(program: &str, args: &[&str]) -> anyhow::Result<String> {
     let ended = Command::new(program).args(args).output().with_context(|| format!("cannot run {program}"))?;
     if !ended.status.success() {
@@ -37,12 +37,12 @@ pub fn output(program: &str, args: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&ended.stdout).trim().to_owned())
 }
 
-/// [`output`] of systemctl(1).
+/// Runs systemctl(1) and returns its output.
 pub fn systemctl(args: &[&str]) -> anyhow::Result<String> {
     output("systemctl", args)
 }
 
-/// Sends one request to a control socket.
+/// Sends one request to a control socket and returns the reply.
 pub fn ask<R: DeserializeOwned>(socket: &Path, request: &impl Serialize) -> anyhow::Result<R> {
     let mut client = Client::connect(socket, TIMEOUT)?;
     client.set_answer_timeout(Some(TIMEOUT))?;

@@ -1,4 +1,4 @@
-//! `lockstep upgrade`.
+//! `lockstep upgrade`: switches running daemons to the installed binary where applications see only a pause.
 
 mod brick;
 mod mirror;
@@ -16,7 +16,7 @@ use crate::system::{TIMEOUT, output, require_root, retry, systemctl};
 /// Exit status if a daemon still runs a replaced binary.
 const OUTDATED: u8 = 3;
 
-/// The first Linux with `FUSE_NOTIFY_RESEND`, without which a successor cannot take a mount over.
+/// The first Linux version with `FUSE_NOTIFY_RESEND`, which a new worker needs to take over a mount.
 const LINUX_MIN: [u32; 2] = [6, 9];
 
 /// Switch running daemons to the installed binary, keeping mounts
@@ -40,7 +40,7 @@ struct Arguments {
     json: bool,
 }
 
-/// What became of a daemon that was outdated.
+/// The result of upgrading one outdated daemon; also its entry in `--json`.
 #[derive(Serialize)]
 struct Outcome {
     name: String,
@@ -55,7 +55,7 @@ pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The personality `upgrade`.
+/// Runs `lockstep upgrade`.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     crate::run(args, run)
 }
@@ -88,10 +88,10 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(if outcomes.iter().all(|outcome| outcome.upgraded) { 0 } else { OUTDATED }))
 }
 
-/// Returns when a successor runs; the error says why there is none.
+/// Replaces one daemon, and returns when its successor is running. The error says why it was not replaced.
 fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
     match &daemon.kind {
-        // It was restarted together with glusterd.
+        // The self-heal daemon was already restarted together with glusterd.
         Kind::SelfHeal if !daemon.is_running() => {}
         _ if !daemon.is_running() => return Ok(()),
         Kind::Drbd => {
@@ -124,13 +124,13 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
         let is_successor = |other: &Daemon| other.kind == daemon.kind && !other.is_outdated;
         ensure!(
             daemons::running()?.iter().any(is_successor),
-            "it has ended and has no successor: see its log"
+            "the old process has exited and no new one has started: see the daemon's log"
         );
         Ok(())
     })
 }
 
-/// Runs a product's own upgrade command. A hung mount must not hang dpkg.
+/// Runs a product's own upgrade command with a timeout, so that a hung mount cannot hang dpkg.
 fn hand_over(words: &[&str]) -> anyhow::Result<()> {
     check_kernel(&rustix::system::uname().release().to_string_lossy())?;
     let (seconds, program) = (TIMEOUT.as_secs().to_string(), std::env::current_exe()?);

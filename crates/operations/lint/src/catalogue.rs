@@ -4,14 +4,14 @@ use std::fmt;
 
 use crate::Severity;
 
-/// One row of the table.
+/// The catalogue's description of one [`Code`].
 pub(crate) struct Entry {
     pub name: &'static str,
-    /// The highest that its findings have.
+    /// The highest severity that a finding with this code can have.
     pub severity: Severity,
     pub summary: &'static str,
     background: &'static str,
-    /// For findings that have no more specific advice.
+    /// The default advice, for findings that have none of their own.
     pub mend: &'static str,
 }
 
@@ -24,7 +24,7 @@ macro_rules! codes {
         }
 
         impl Code {
-            /// In the order of the reference.
+            /// Every code, in the order of the reference page.
             pub const ALL: &[Self] = &[$(Self::$code),*];
 
             pub(crate) fn entry(self) -> super::Entry {
@@ -47,7 +47,7 @@ mod codes;
 pub use codes::Code;
 
 impl Code {
-    /// What it means and what to do, in Markdown paragraphs.
+    /// Explains the code and what to do about it, in Markdown paragraphs.
     pub fn explanation(self) -> String {
         let Entry { severity, summary, background, mend, .. } = self.entry();
         format!("{summary} ({severity}).\n\n{background}\n\nMend: {mend}.\n")

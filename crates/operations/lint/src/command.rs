@@ -10,10 +10,11 @@ use clap::{CommandFactory, Parser};
 
 use crate::{Code, Finding, Host, Report, Severity};
 
-/// `EX_USAGE` of sysexits(3): clap's usual 2 would read as "errors found".
+/// The exit status for a wrong command line: `EX_USAGE` of sysexits(3). clap's usual 2 would read as "errors
+/// found".
 const EXIT_USAGE: u8 = 64;
 
-/// `EX_IOERR`.
+/// The exit status if the output cannot be written: `EX_IOERR` of sysexits(3).
 const EXIT_OUTPUT: u8 = 74;
 
 /// Width of wrapped text.
@@ -51,12 +52,12 @@ struct Arguments {
     list: bool,
 }
 
-/// The definition behind the help, the manual page and the completions.
+/// The command line, for the manual page and completions.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// `lockstep lint`, with the arguments after its name.
+/// Runs `lockstep lint` with the arguments after its name.
 pub fn lint(args: Vec<OsString>) -> ExitCode {
     let mut stdout = io::stdout();
     let (status, output) = run(args, stdout.is_terminal());
@@ -111,7 +112,7 @@ pub fn run(args: Vec<OsString>, is_terminal: bool) -> (u8, String) {
     (report.exit_status(), output)
 }
 
-/// Option names and paths stay in one piece.
+/// Options for wrapping text without breaking option names and paths.
 fn wrapping() -> textwrap::Options<'static> {
     textwrap::Options::new(COLUMNS)
         .break_words(false)
@@ -119,7 +120,7 @@ fn wrapping() -> textwrap::Options<'static> {
         .word_splitter(textwrap::WordSplitter::NoHyphenation)
 }
 
-/// Names from somebody else's files must not control the terminal.
+/// Replaces control characters, so that names from untrusted files cannot control the terminal.
 pub(crate) fn printable(text: &str) -> String {
     text.replace(char::is_control, "?")
 }

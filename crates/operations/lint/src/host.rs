@@ -28,14 +28,14 @@ impl Host {
         self.root.join(path.as_ref().strip_prefix("/").unwrap_or(path.as_ref()))
     }
 
-    /// None without /proc.
+    /// The running kernel's version, or `None` without /proc.
     pub(crate) fn kernel(&self) -> Option<Kernel> {
         let release = fs::read_to_string(self.path("/proc/sys/kernel/osrelease")).ok()?;
         let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse);
         Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
     }
 
-    /// Whether a path is known not to exist. One that the caller may not examine is not.
+    /// Whether a path is known not to exist. A path that the caller may not examine counts as present.
     pub(crate) fn lacks(&self, path: impl AsRef<Path>) -> bool {
         self.path(path).try_exists().is_ok_and(|exists| !exists)
     }

@@ -1,4 +1,4 @@
-//! What a PATH is, and bounded reading of the files in it.
+//! Classifies the path argument, and reads the files in it within size limits.
 
 mod document;
 mod root;
@@ -13,7 +13,7 @@ pub use root::Root;
 /// The largest file that is read.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Where files belong that are given outside a root.
+/// The usual paths of configuration files, for placing a file that is given outside a root.
 const USUAL_PATHS: &[&str] = &[
     "/etc/cib.xml",
     "/etc/cluster/cluster.conf",
@@ -29,15 +29,15 @@ const USUAL_PATHS: &[&str] = &[
     "/etc/sysconfig/iptables",
 ];
 
-/// What is checked.
+/// What the path argument names: a server's files, or a runbook.
 pub enum Input {
     Root(Root),
     Runbook(Document),
 }
 
 impl Input {
-    /// A directory with etc or var in it is a root, and any other stands for /etc. A file is configuration if it has
-    /// one of the usual names, else a runbook.
+    /// Classifies `path`. A directory with etc or var in it is a root, and any other stands for /etc. A file
+    /// is configuration if it has one of the usual names, and a runbook otherwise.
     pub fn open(path: &Path) -> io::Result<Self> {
         if !fs::metadata(path)?.is_dir() {
             return Self::of_file(path);
@@ -61,9 +61,9 @@ impl Input {
         let document = Document::new(path, &read_text(path)?);
         let Some(usual) = usual_path(path) else { return Ok(Self::Runbook(document)) };
         let mut root = match usual.as_str() {
-            // It can include anything beside it.
+            // drbd.conf can include any file beside it.
             "/etc/drbd.conf" => Root::on_disk("/etc", &path.with_file_name(".")),
-            // The resource inherits options from there.
+            // The resource inherits options from global_common.conf.
             _ if usual.ends_with(".res") => {
                 Root::on_disk("/etc/drbd.d/global_common.conf", &path.with_file_name("global_common.conf"))
             }
@@ -83,7 +83,8 @@ fn usual_path(file: &Path) -> Option<String> {
     }
 }
 
-/// Bytes that are not UTF-8 are replaced: old files have Latin-1 in their comments.
+/// Reads a regular text file of limited size. Bytes that are not UTF-8 are replaced, because old files have
+/// Latin-1 in their comments.
 fn read_text(path: &Path) -> io::Result<String> {
     // Opening a FIFO would block, and opening a device can have effects.
     if !fs::metadata(path)?.is_file() {

@@ -1,8 +1,11 @@
 //! `lockstep lint`: reads a server's storage and cluster configuration together and says what will go wrong.
 //!
-//! `input` finds the files, `model` parses them into facts with locations, and `checks` compares the facts. `runbook`
-//! checks the commands of a script or document and hands the files that it writes to the same checks. `takeover`
-//! adds the host's requirements, and turns the findings into a verdict for each product.
+//! `input` finds the files, `model` parses them into facts with locations, and `checks` compares the facts.
+//! `runbook` checks the commands of a script or document and hands the files that it writes to the same
+//! checks. `takeover` adds the host's requirements, and turns the findings into a verdict for each product.
+//!
+//! Invariants: lint queries no DNS and no daemon. Without `--takeover`, a feature that Lockstep lacks gives
+//! at most a note. No message quotes a secret, a whole line or a whole command.
 
 /// A regular expression that is compiled on first use.
 macro_rules! regex {
@@ -37,7 +40,7 @@ use conf::Files;
 use input::{Input, Location, Root};
 use model::System;
 
-/// Checks a root directory, a configuration file or a runbook. What cannot be read is a finding, too.
+/// Checks a root directory, a configuration file or a runbook. A file that cannot be read becomes a finding.
 pub fn check(path: &Path) -> Report {
     let mut report = Report::default();
     examine(path, None, &mut report);
@@ -45,7 +48,7 @@ pub fn check(path: &Path) -> Report {
     report
 }
 
-/// Checks the same, and whether Lockstep could take each product over on `host`.
+/// Like [`check`], and also decides whether Lockstep could take over each product on `host`.
 pub fn check_takeover(path: &Path, host: &Host) -> Report {
     let mut report = Report::default();
     if let Some(system) = examine(path, Some(host), &mut report) {
@@ -55,7 +58,7 @@ pub fn check_takeover(path: &Path, host: &Host) -> Report {
     report
 }
 
-/// What the files say; none if `path` cannot be opened.
+/// Parses and checks the files at `path`. Returns their model, or `None` if `path` cannot be opened.
 fn examine(path: &Path, takeover_on: Option<&Host>, report: &mut Report) -> Option<System> {
     match Input::open(path) {
         Ok(Input::Root(root)) => {

@@ -12,10 +12,10 @@ pub mod sshd;
 use crate::input::{Location, Root};
 use crate::{Code, Product, Report};
 
-/// Items of one kind that are compared with each other; many checks are quadratic.
+/// The limit on items of one kind, such as nodes or bricks, because many checks are quadratic.
 const ITEMS_MAX: usize = 1024;
 
-/// Everything that is known of a server.
+/// The parsed configuration of one server.
 pub struct System {
     pub drbd: Vec<drbd::Resource>,
     pub corosync: Option<cluster::Cluster>,
@@ -26,7 +26,7 @@ pub struct System {
     pub network: network::Network,
     pub firewalls: Vec<firewall::Firewall>,
     pub sshd: sshd::Sshd,
-    /// The files are from a runbook: they may be excerpts, and of different servers.
+    /// Whether the files come from a runbook, so that they may be excerpts, and from different servers.
     pub is_excerpt: bool,
 }
 
@@ -59,7 +59,8 @@ impl System {
         if self.uses_cman() { self.cman.as_ref() } else { self.corosync.as_ref() }
     }
 
-    /// The cluster's nodes, from the best source there is.
+    /// The names of the cluster's nodes: from the membership configuration, else from the CIB, else from
+    /// DRBD.
     pub fn node_names(&self) -> Vec<&str> {
         let sources: [Vec<&str>; 3] = [
             self.cluster().iter().flat_map(|cluster| &cluster.nodes).map(|node| &*node.name).collect(),
@@ -80,7 +81,7 @@ impl System {
                 .any(|primitive| primitive.provider == "lockstep")
     }
 
-    /// Whether something needs the lock manager.
+    /// Whether the CIB starts the lock manager, or a mount needs it.
     pub fn uses_dlm(&self) -> bool {
         self.cib.as_ref().is_some_and(|cib| cib.of_agent("controld").next().is_some())
             || self.mounts.iter().any(mounts::Mount::needs_dlm)
@@ -99,7 +100,7 @@ impl Value {
         Self { text: text.to_owned(), at }
     }
 
-    /// At most 32 bits, so that sums and products fit.
+    /// The value as a number of at most 32 bits, so that sums and products fit in a `u64`.
     pub fn number(&self) -> Option<u64> {
         self.text.parse::<u32>().ok().map(u64::from)
     }
@@ -109,7 +110,7 @@ impl Value {
     }
 }
 
-/// Whether there are few enough of something to check them; says so if not.
+/// Whether `count` items are few enough to check. Adds a finding if they are not.
 pub fn is_within_limit(count: usize, what: &str, at: &Location, report: &mut Report) -> bool {
     if count > ITEMS_MAX {
         let reason = format!("there are {count} {what}, more than the {ITEMS_MAX} that can be checked");

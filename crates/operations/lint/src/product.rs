@@ -8,7 +8,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Product {
-    /// Mirrors.
+    /// DRBD resources.
     Drbd,
     /// GFS2 mounts.
     Gfs2,
@@ -19,7 +19,7 @@ pub enum Product {
 }
 
 impl Product {
-    /// In the order of the verdicts.
+    /// All products, in the order of the verdicts.
     pub const ALL: [Self; 4] = [Self::Drbd, Self::Gfs2, Self::Gluster, Self::Cluster];
 
     /// The product with this name.
@@ -36,7 +36,7 @@ impl Product {
         }
     }
 
-    /// The product that reads a path.
+    /// The product whose configuration is at `path`.
     pub(crate) fn of_path(path: &str) -> Option<Self> {
         let owners: [(&[&str], Self); 3] = [
             (&["/etc/drbd"], Self::Drbd),

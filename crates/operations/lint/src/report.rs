@@ -9,7 +9,7 @@ use crate::input::Location;
 use crate::takeover::Verdict;
 use crate::{Code, Product};
 
-/// Findings of one code and severity that are kept. Only garbage produces more.
+/// The limit on findings of one code and severity. Only garbage input produces more.
 const SIMILAR_MAX: usize = 1000;
 
 /// How bad a finding is; the number is the exit status.
@@ -18,9 +18,9 @@ const SIMILAR_MAX: usize = 1000;
 pub enum Severity {
     /// A prediction, or advice about a legitimate choice.
     Note = 0,
-    /// It works until something fails or somebody attacks it.
+    /// The setup works until something fails or is attacked.
     Warning = 1,
-    /// It does not work, or it corrupts data.
+    /// The setup does not work, or corrupts data.
     Error = 2,
 }
 
@@ -37,19 +37,18 @@ impl fmt::Display for Severity {
 /// One mistake or prediction. The fields are those of `--json`.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub struct Finding {
-    /// What kind it is.
     pub code: Code,
-    /// That of the code, or a note where the files leave room for doubt.
+    /// The code's severity, or a note where the files leave room for doubt.
     pub severity: Severity,
     /// The file, starting with the path that was given.
     pub file: String,
-    /// From 1; 1 if the finding is about the whole file.
+    /// The line number, counting from 1; 1 if the finding is about the whole file.
     pub line: usize,
     /// What will happen, and why.
     pub reason: String,
-    /// What to change.
+    /// What to change in the configuration.
     pub mend: String,
-    /// The product whose configuration it is about.
+    /// The product whose configuration the finding is about.
     #[serde(skip)]
     pub(crate) product: Option<Product>,
 }
@@ -61,7 +60,7 @@ impl Finding {
         self
     }
 
-    /// Lowers it to a note.
+    /// Lowers the finding to a note if the configuration may be right after all.
     pub(crate) fn note_if(&mut self, may_be_right: bool) {
         if may_be_right {
             self.severity = Severity::Note;
@@ -72,7 +71,7 @@ impl Finding {
 /// The result of a check.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
-    /// Worst first, then by file and line.
+    /// The findings, worst first, then by file and line.
     pub findings: Vec<Finding>,
     /// The verdicts of `--takeover`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -80,10 +79,10 @@ pub struct Report {
     /// The files that were read.
     #[serde(skip)]
     pub files: Vec<String>,
-    /// How many findings there are of each kind, except for the last one.
+    /// The number of findings of each code and severity, not counting the last one added.
     #[serde(skip)]
     counts: std::collections::BTreeMap<(Code, Severity), usize>,
-    /// What new findings are about.
+    /// The product to which new findings are attributed.
     #[serde(skip)]
     product: Option<Product>,
 }
@@ -131,7 +130,8 @@ impl Report {
         self.findings.dedup();
     }
 
-    /// 0: nothing above notes, 1: warnings, 2: errors, 3: something could not be read or parsed.
+    /// The exit status: 0 for nothing above notes, 1 for warnings, 2 for errors, 3 if a file could not be
+    /// read or parsed.
     pub fn exit_status(&self) -> u8 {
         let status = |finding: &Finding| match (finding.code, finding.severity) {
             (Code::Unreadable | Code::Syntax, Severity::Error) => 3,

@@ -29,7 +29,7 @@ pub fn check(document: &Document, report: &mut Report) -> System {
     system
 }
 
-/// What root has typed is in the past and cannot be mended, so it yields notes only.
+/// Checks root's shell history. It yields only notes, because those commands have already run.
 pub fn check_history(root: &Root, report: &mut Report) {
     for history in ["/root/.bash_history", "/root/.zsh_history"].iter().filter_map(|path| root.optional(path))
     {

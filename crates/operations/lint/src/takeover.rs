@@ -14,13 +14,12 @@ use crate::{Code, Finding, Host, Product, Report, Severity};
 /// Whether one product can be taken over.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub struct Verdict {
-    /// The product.
     pub product: Product,
-    /// Whether the files configure it at all.
+    /// Whether the files configure the product at all.
     pub configured: bool,
-    /// Whether nothing stands in the way.
+    /// Whether no finding prevents the takeover.
     pub can_be_taken_over: bool,
-    /// What does: the reasons of the findings.
+    /// The reasons of the findings that prevent the takeover.
     pub reasons: Vec<String>,
 }
 
@@ -44,7 +43,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// The same without the files that the caller cannot read; none if there is no other reason.
+    /// Drops the obstacles that are only unreadable files. Returns `None` if no other obstacle remains.
     pub fn without_unreadable(mut self) -> Option<Self> {
         self.obstacles.retain(|finding| finding.code != Code::Unreadable);
         (!self.obstacles.is_empty()).then_some(self)
@@ -73,7 +72,8 @@ pub fn require(product: Product) -> Result<(), Refusal> {
     if obstacles.is_empty() { Ok(()) } else { Err(Refusal { product, obstacles }) }
 }
 
-/// Mistakes that the original suffers from in the same way, such as a blocked port, are no obstacle.
+/// The findings that prevent a takeover. Mistakes that affect the original in the same way, such as a blocked
+/// port, do not.
 fn obstacles(report: &Report, product: Product) -> impl Iterator<Item = &Finding> {
     report.findings.iter().filter(move |finding| {
         let is_obstacle = matches!(
@@ -170,7 +170,7 @@ pub(crate) fn check_cluster_files(
     }
 }
 
-/// Raises to errors what Lockstep would not serve, and adds the verdicts.
+/// Raises unsupported settings and missing programs to errors, and adds a verdict for each product.
 pub(crate) fn judge(configured: &[Product], report: &mut Report) {
     for finding in &mut report.findings {
         if matches!(finding.code, Code::Unsupported | Code::ProgramMissing) {

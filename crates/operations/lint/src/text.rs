@@ -1,9 +1,9 @@
 //! Formatting shared by messages.
 
-/// Items named before a list is cut short.
+/// The number of items that are named before a list is cut short.
 const LISTED_MAX: usize = 12;
 
-/// `a, b, c`, or `a, b and 20 more`.
+/// Joins items as `a, b, c`, or as `a, b and 20 more` if there are too many.
 pub fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     let mut items = items.into_iter();
     let named: Vec<_> = items.by_ref().take(LISTED_MAX).map(|item| item.to_string()).collect();
@@ -13,12 +13,12 @@ pub fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     }
 }
 
-/// A number with at most one decimal.
+/// Rounds to one decimal.
 pub fn rounded(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
 }
 
-/// `6.6 s`, `57 min`, `22.4 h`, `4.9 days`.
+/// Formats a duration, as in `6.6 s`, `57 min`, `22.4 h` or `4.9 days`.
 pub fn duration(seconds: f64) -> String {
     match seconds {
         ..180.0 => format!("{} s", rounded(seconds)),
@@ -28,7 +28,7 @@ pub fn duration(seconds: f64) -> String {
     }
 }
 
-/// `250 KiB`, `30 MiB`, `100 GiB`.
+/// Formats a size, as in `250 KiB`, `30 MiB` or `100 GiB`.
 pub fn size(kib: f64) -> String {
     match kib {
         ..1024.0 => format!("{} KiB", rounded(kib)),

@@ -14,7 +14,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// Chooses by an HTTP `Accept` header.
+    /// The format that an HTTP `Accept` header asks for.
     pub fn accepted(accept: &str) -> Self {
         if accept.contains("application/openmetrics-text") { Self::Openmetrics } else { Self::Prometheus }
     }
@@ -52,7 +52,7 @@ const REMAINING: Metric = gauge(
     "Estimated time left, if known; by `kind`, `name` and `activity`.",
 );
 
-/// Those derived here, then those that daemons measure.
+/// All metric families: those that this crate derives, then those that the daemons measure.
 pub fn families() -> impl Iterator<Item = &'static Metric> {
     [&SEVERITY, &CONDITION, &PROGRESS, &REMAINING, &UP, &START, &BUILD].into_iter().chain(metric::ALL)
 }

@@ -7,16 +7,17 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-/// For a whole request and response, so that trickling bytes does not extend it.
+/// The time limit for a whole request and response, so that a client cannot extend it by trickling bytes.
 pub const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// One more displaces the oldest, so that idle connections cannot lock out a scraper.
+/// The connection limit. A further connection displaces the oldest, so that idle clients cannot lock out a
+/// scraper.
 const CONNECTIONS_MAX: usize = 64;
 
 const REQUEST_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
 
-/// The pause when descriptors have run out.
+/// The pause before accept(2) is retried when the process is out of descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 pub struct Response {
@@ -39,7 +40,7 @@ struct Connection {
     stream: TcpStream,
     deadline: Instant,
     request: Vec<u8>,
-    /// Empty until the request is complete.
+    /// The response bytes that remain to be sent; empty until the request is complete.
     unsent: Vec<u8>,
 }
 
@@ -89,7 +90,7 @@ fn wait(listener: &TcpListener, connections: &VecDeque<Connection>) -> io::Resul
 }
 
 impl Connection {
-    /// Goes on until the exchange is over or the socket would block.
+    /// Reads the request and writes the response, until that is done or the socket would block.
     fn advance(&mut self, handle: &mut impl FnMut(&str, &str) -> Response) -> io::Result<()> {
         let mut buffer = [0; REQUEST_BYTES_MAX];
         while self.unsent.is_empty() {
@@ -107,7 +108,7 @@ impl Connection {
     }
 }
 
-/// None while the request is incomplete.
+/// Builds the HTTP response to the request in `bytes`, or returns `None` while the request is incomplete.
 fn respond(bytes: &[u8], handle: &mut impl FnMut(&str, &str) -> Response) -> Option<String> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);

@@ -20,10 +20,11 @@ use status::Reports;
 use exposition::Format;
 use http::Response;
 
-/// For each step of asking a daemon. All steps together stay below Prometheus's default `scrape_timeout` of 10 s.
+/// The timeout for each step of querying a daemon. All steps together stay below Prometheus's default
+/// `scrape_timeout` of 10 s.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// However many clients ask, the daemons are left alone for this long.
+/// How long collected reports are reused, so that many clients do not add load on the daemons.
 const CACHE_TIME: Duration = Duration::from_secs(1);
 
 /// Print or serve the daemons' metrics in OpenMetrics format
@@ -50,7 +51,7 @@ fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     text.parse().map_err(|_| "expected an IP address and a port, such as 127.0.0.1:9954 or [::]:9954")
 }
 
-/// The definition of the command line.
+/// The command line, for the manual page and completions.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
@@ -102,7 +103,7 @@ fn serve(address: SocketAddr) -> io::Result<()> {
     })
 }
 
-/// `PROGRAM` or `PROGRAM/INSTANCE`.
+/// A daemon's name in URLs and arguments: `PROGRAM` or `PROGRAM/INSTANCE`.
 fn name(daemon: &Daemon) -> String {
     format!("{}/{}", daemon.program, daemon.instance.trim_start_matches('/')).trim_end_matches('/').to_owned()
 }

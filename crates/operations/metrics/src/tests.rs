@@ -12,7 +12,7 @@ const ALERTS: &str = include_str!("../../../../monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../monitoring/dashboard.json");
 const DOCS: &str = include_str!("../../../../docs/metrics.md");
 
-/// Has every metric, under a name that needs escaping.
+/// A status with every metric, on a subject whose name needs escaping.
 fn status() -> Status {
     let mut subject = Subject::new(Kind::Mirror, "a\"b\\c\nd", "");
     metric::ALL.iter().for_each(|metric| subject.measure(metric, u64::MAX));

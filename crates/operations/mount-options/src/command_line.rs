@@ -41,20 +41,20 @@ pub fn command<S>(name: &'static str, source: &'static str, table: &Table<S>) ->
         .after_help(format!("{}\n\n{}", refused.join("\n\n"), crate::generic::help()))
 }
 
-/// What a helper was called with.
+/// The parsed arguments of a mount helper.
 pub struct Invocation<'m> {
-    /// What to mount.
+    /// The device or volume to mount.
     pub source: &'m str,
     /// The mount point.
     pub directory: &'m str,
-    /// Every `-o`, then `-r` or `-w`, joined by commas.
+    /// The values of all `-o` options, then `ro` or `rw` for `-r` or `-w`, joined by commas.
     pub options: String,
-    /// `-f`.
+    /// Whether `-f` asks to do everything except mount.
     pub is_fake: bool,
 }
 
 impl<'m> Invocation<'m> {
-    /// From the matches of a [`command`].
+    /// Extracts the arguments from the matches of a [`command`].
     pub fn new(matches: &'m ArgMatches) -> Self {
         let operand = |id| matches.get_one::<String>(id).map_or("", String::as_str);
         let lists = matches.get_many::<String>("OPTIONS").into_iter().flatten().map(String::as_str);

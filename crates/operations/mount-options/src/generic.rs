@@ -7,12 +7,12 @@ use crate::table::{Effect, Reading};
 
 const LABELS: [&str; 4] = ["context", "fscontext", "defcontext", "rootcontext"];
 
-/// `FLAGS` lacks this one because it is the default.
+/// An option that `FLAGS` lacks because it is the default.
 const NO_STRICT_ATIME: &str = "nostrictatime";
 
 const FOR_OTHERS: &str = "mount(8), the init system or another program acts on them";
 
-/// Reasons, each with its options.
+/// The generic options that need no effect, grouped by the reason.
 const NO_EFFECT: [(&str, &[&str]); 5] = [
     (
         FOR_OTHERS,
@@ -58,7 +58,7 @@ pub fn support(name: &str) -> Option<Support> {
     NO_EFFECT.iter().find(|(_, names)| names.iter().any(matches)).map(|(reason, _)| Support::NoEffect(reason))
 }
 
-/// `None` if the option is not a generic one.
+/// Parses a generic option. Returns `None` if the option is not a generic one.
 pub fn read<S>(option: &str) -> Option<Reading<S>> {
     let (name, value) = option.split_once('=').unwrap_or((option, ""));
     if support(name)? != Support::Implemented {
@@ -77,7 +77,7 @@ pub fn read<S>(option: &str) -> Option<Reading<S>> {
     Some(flag.map(|(_, flag, sets)| Some(Effect::Flag(flag, sets))).ok_or_else(|| "it takes no value".into()))
 }
 
-/// A paragraph for each class.
+/// The help text for the generic options, with one paragraph for each class.
 pub fn help() -> String {
     let flags = FLAGS.iter().map(|(word, ..)| *word).chain([NO_STRICT_ATIME]);
     let passed: Vec<&str> = flags.chain(LABELS).collect();

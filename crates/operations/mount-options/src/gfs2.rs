@@ -6,34 +6,34 @@ use support::Risk::{Degraded, Unsafe};
 
 use crate::table::{Row, Table, own};
 
-/// What an option sets.
+/// A setting that an option of `mount.gfs2` selects.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Setting {
-    /// `commit=`
+    /// `commit=`: the longest time between journal commits.
     Commit(Duration),
-    /// `discard`, `nodiscard`
+    /// `discard`, `nodiscard`: whether freed blocks are discarded.
     Discard(bool),
-    /// `errors=panic`, `errors=withdraw`
+    /// `errors=panic` (true) ends the mount on corruption; `errors=withdraw` (false) fails further requests.
     EndsOnDamage(bool),
-    /// `hostdata=jid=`
+    /// `hostdata=jid=`: the journal to use.
     Journal(u32),
-    /// `io_uring`
+    /// `io_uring`: receive FUSE requests through io_uring.
     OverIoUring,
-    /// `localflocks`
+    /// `localflocks`: keep flock(2) and fcntl(2) locks local to this node.
     LocalLocks,
-    /// `lockproto=lock_dlm`, `lockproto=lock_nolock`
+    /// `lockproto=`: true for `lock_dlm`, false for `lock_nolock`.
     Shared(bool),
-    /// `locktable=`
+    /// `locktable=`: overrides the superblock's `CLUSTER:NAME`.
     LockTable(String),
-    /// `memory=`
+    /// `memory=`: the size of the metadata cache.
     MemoryBytes(u64),
-    /// `nowait`
+    /// `nowait`: fail instead of waiting for quorum and the lock manager.
     NoWait,
-    /// `quota=`, `noquota`
+    /// `quota=`, `noquota`: how quotas are handled.
     Quota(Quota),
-    /// `remount`
+    /// `remount`: change the options of an existing mount.
     Remount,
-    /// `spectator`, `norecovery`
+    /// `spectator`, `norecovery`: mount read-only and replay no journal.
     Spectator,
 }
 
@@ -56,7 +56,7 @@ const GROUPS: &str = "it only chooses how the kernel caches resource groups";
 const COOKIES: &str = "directory positions have 56 bits here, and are the same on all nodes";
 const ASSERTIONS: &str = "it concerns assertions in the kernel's module; see errors=";
 
-/// Every option.
+/// Every option of `mount.gfs2`, with its class and help text.
 pub static TABLE: Table<Setting> = Table::new(&[
     Row::implemented("acl", "Enable access control lists (always on)", |_| Ok(None)),
     Row::implemented("barrier", "Flush the disk's cache at each commit (always on)", |_| Ok(None)),

@@ -8,77 +8,73 @@ use std::time::Duration;
 pub use servers::Source;
 pub use table::TABLE;
 
-/// What an option sets.
+/// A setting that an option of `mount.glusterfs` selects.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Setting {
-    /// `acl`
+    /// `acl`: whether POSIX access control lists are enabled.
     Acl(bool),
-    /// `attribute-timeout=`
+    /// `attribute-timeout=`: how long attributes are cached without a lease.
     AttributeTimeout(Duration),
-    /// `background-qlen=`
+    /// `background-qlen=`: how many background requests the kernel sends at once.
     BackgroundRequests(u16),
-    /// `backup-volfile-servers=`, `backupvolfile-server=`
+    /// `backup-volfile-servers=`, `backupvolfile-server=`: further servers to fetch the volfile from.
     BackupServers(Vec<String>),
-    /// `cache-size=`
+    /// `cache-size=`: the memory for names and attributes that are cached under leases.
     CacheBytes(usize),
-    /// `capability`
+    /// `capability`: whether file capabilities are enabled.
     Capabilities(bool),
-    /// `congestion-threshold=`
+    /// `congestion-threshold=`: the number of background requests at which the kernel stops reading ahead.
     CongestionThreshold(u16),
-    /// `direct-io-mode=`
+    /// `direct-io-mode=`: whether to bypass the page cache.
     DirectIo(bool),
-    /// `entry-timeout=`
+    /// `entry-timeout=`: how long names are cached without a lease.
     EntryTimeout(Duration),
-    /// `gid-timeout=`
+    /// `gid-timeout=`: how long a process's groups are cached.
     GroupTimeout(Duration),
-    /// `enable-ino32`
+    /// `enable-ino32`: report 32-bit inode numbers.
     Ino32,
-    /// `lru-limit=`
+    /// `lru-limit=`: how many unused inodes the kernel may keep; 0 is unlimited.
     InodesMax(usize),
-    /// `log-file=`
+    /// `log-file=`: the path of the log.
     LogFile(String),
-    /// `log-level=`
+    /// `log-level=`: the name of the log level.
     LogLevel(String),
-    /// `negative-timeout=`
+    /// `negative-timeout=`: how long failed lookups are cached without a lease.
     NegativeTimeout(Duration),
-    /// `oom-score-adj=`
+    /// `oom-score-adj=`: the daemon's `oom_score_adj`.
     OomScore(i16),
-    /// `server-port=`
+    /// `server-port=`: the port of glusterd.
     Port(u16),
-    /// `selinux`
+    /// `selinux`: whether SELinux labels and file capabilities are enabled.
     SeLinux(bool),
-    /// `xlator-option=transport.address-family=`
+    /// `xlator-option=transport.address-family=`: the family of server addresses to try first.
     ServerFamily(Family),
-    /// `subdir-mount=`
+    /// `subdir-mount=`: the directory of the volume to mount.
     Subdirectory(String),
-    /// `volume-name=`
+    /// `volume-name=`: the translator to mount instead of the volfile's last one.
     TopTranslator(String),
-    /// `xlator-option=`
+    /// `xlator-option=`: overrides an option in the volfile.
     Translator(TranslatorOption),
 }
 
-/// An option that overrides the volfile.
+/// A translator option from the command line, which overrides the volfile.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TranslatorOption {
     /// An fnmatch(3) pattern for the names of translators.
     pub pattern: String,
-    /// The option's name.
     pub name: String,
-    /// Its value.
     pub value: String,
 }
 
 /// A value of `transport.address-family`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Family {
-    /// `inet`
     V4,
-    /// `inet6`
     V6,
 }
 
 impl Family {
-    /// The family with this name.
+    /// Parses `inet` or `inet6`, in any case.
     pub fn named(name: &str) -> Option<Self> {
         match &*name.to_ascii_lowercase() {
             "inet" => Some(Self::V4),

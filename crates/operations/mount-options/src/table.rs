@@ -5,7 +5,7 @@ use support::{Risk, Support, Unsupported};
 
 use crate::generic;
 
-/// What an option asks of a helper whose own settings are `S`.
+/// The effect of one mount option. `S` is the type of the helper's own settings.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect<S> {
     /// Set or clear a flag of mount(2).
@@ -19,18 +19,18 @@ pub enum Effect<S> {
 /// Why an option is refused.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Mistake {
-    /// No table has it.
+    /// The option is in no table.
     #[error("unknown mount option `{0}`: it is misspelt or unsupported")]
     Unknown(String),
-    /// Lockstep does not implement it, or not with this value.
+    /// Lockstep does not implement the option, or this value of it.
     #[error("mount option {0}")]
     Unsupported(Unsupported),
-    /// Its value is invalid.
+    /// The option's value is invalid.
     #[error("mount option `{option}`: {expected}")]
     Value {
-        /// As it was given.
+        /// The option as it was given, with its value.
         option: String,
-        /// What it can be.
+        /// A description of the valid values.
         expected: String,
     },
 }
@@ -45,7 +45,7 @@ impl Mistake {
     }
 }
 
-/// What is wrong with a value.
+/// Why an option's value is refused.
 pub(crate) enum Fault {
     Expected(String),
     Unsupported(Risk, String),
@@ -57,7 +57,7 @@ impl From<&str> for Fault {
     }
 }
 
-/// The meaning of a value; `None` if it asks for what Lockstep does anyway.
+/// The result of parsing an option's value; `Ok(None)` if it asks for what Lockstep does anyway.
 pub(crate) type Reading<S> = Result<Option<Effect<S>>, Fault>;
 
 pub(crate) fn own<S>(setting: S) -> Reading<S> {
@@ -71,7 +71,7 @@ enum Class<S> {
 }
 
 pub(crate) struct Row<S> {
-    /// The name and what follows it, as in `commit=SECONDS`.
+    /// The option's name and the form of its value, as in `commit=SECONDS`.
     syntax: &'static str,
     class: Class<S>,
 }
@@ -141,7 +141,8 @@ impl<S> Table<S> {
         self.row(name).map(Row::support).or_else(|| generic::support(name))
     }
 
-    /// The effects of a comma-separated list, in its order. Options that need no effect are left out.
+    /// Parses a comma-separated list of options into their effects, in order. Options that need no effect are
+    /// left out.
     pub fn read<'a>(&'a self, list: &'a str) -> impl Iterator<Item = Result<Effect<S>, Mistake>> + 'a {
         split(list).filter_map(|option| self.read_one(option).transpose())
     }
@@ -159,7 +160,7 @@ impl<S> Table<S> {
     }
 }
 
-/// As for mount(8), a comma between double quotes separates nothing: SELinux labels have them.
+/// Splits an option list at commas outside double quotes, as mount(8) does. SELinux labels contain commas.
 fn split(list: &str) -> impl Iterator<Item = &str> {
     let mut is_quoted: bool = false;
     let separates = move |character: char| {

@@ -1,4 +1,4 @@
-//! Asks all daemons at once, and merges their answers.
+//! Queries all daemons in parallel, and merges their reports.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -9,21 +9,22 @@ use observe::{Daemon, DaemonStatus, Endpoint, Program, SCHEMA_VERSION, Status, S
 
 use crate::expected::{self, Host};
 
-/// The state of this host. Whatever cannot be found out within `timeout` is a condition in the result.
+/// Collects the state of this host. A daemon that does not reply within `timeout` becomes a condition in the
+/// result.
 pub fn collect(timeout: Duration) -> Status {
     Reports::collect(timeout).host
 }
 
 /// The state of this host, and what each daemon has contributed to it.
 pub struct Reports {
-    /// Everything, merged and compared with the configuration.
+    /// All reports, merged and compared with the configuration.
     pub host: Status,
-    /// In the order of `host.daemons`.
+    /// Each daemon's own subjects, in the order of `host.daemons`.
     parts: Vec<Vec<Subject>>,
 }
 
 impl Reports {
-    /// Only what some daemons have reported.
+    /// The status as reported by only those daemons that `is_wanted` selects.
     pub fn of_daemons(&self, is_wanted: impl Fn(&Daemon) -> bool) -> Status {
         let wanted = self.host.daemons.iter().zip(&self.parts).filter(|(asked, _)| is_wanted(&asked.daemon));
         let subjects = Subject::merged(wanted.clone().flat_map(|(_, part)| part.clone()).collect::<Vec<_>>());
@@ -31,7 +32,7 @@ impl Reports {
         worst_first(self.host.host.clone(), self.host.time, subjects, daemons)
     }
 
-    /// Asks all daemons; `timeout` bounds each step.
+    /// Queries all daemons and checks the configuration. `timeout` bounds each step.
     pub fn collect(timeout: Duration) -> Self {
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let (time, mut host) = (Timestamp::now(), Host { name, ..Host::default() });
@@ -86,7 +87,7 @@ fn is_missed(dead: &Daemon, alive: &[&Daemon], host: &Host) -> bool {
             Program::Gfs2Mount | Program::GlusterMount => {
                 host.mounts.iter().any(|mount| mount.point == dead.instance)
             }
-            // glusterd knows whether they are still needed, and says so in the volume's row.
+            // glusterd knows whether these are still needed, and reports that in the volume's row.
             Program::Glusterfsd | Program::Glustershd | Program::GlusterRebalance => {
                 alive.iter().all(|other| other.program != Program::Glusterd)
             }
@@ -94,7 +95,7 @@ fn is_missed(dead: &Daemon, alive: &[&Daemon], host: &Host) -> bool {
         }
 }
 
-/// Asks in parallel, so that the time-outs of hung daemons do not add up.
+/// Calls `ask` on all endpoints in parallel, so that the timeouts of hung daemons do not add up.
 pub fn ask_all<T: Send>(endpoints: &[Endpoint], ask: impl Fn(&Endpoint) -> T + Sync) -> Vec<(&Endpoint, T)> {
     std::thread::scope(|scope| {
         let threads: Vec<_> = endpoints.iter().map(|endpoint| scope.spawn(|| ask(endpoint))).collect();

@@ -1,4 +1,4 @@
-//! `lockstep status`.
+//! The command line of `lockstep status`.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -47,7 +47,7 @@ pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The personality `status`.
+/// Runs `lockstep status`.
 pub fn status(args: Vec<OsString>) -> ExitCode {
     let arguments: Arguments = cli::parse(args, UNKNOWN);
     if arguments.watch {
@@ -76,7 +76,7 @@ pub fn status(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// Parses a time-out.
+/// Parses a duration in seconds, from 0.01 to one day.
 pub fn seconds(text: &str) -> Result<Duration, &'static str> {
     let seconds = text.parse().ok().filter(|seconds| (0.01..=86_400.0).contains(seconds));
     seconds.map(Duration::from_secs_f64).ok_or("expected a number of seconds from 0.01 to 86400")

@@ -1,4 +1,4 @@
-//! `lockstep events`.
+//! `lockstep events`: prints the daemons' events as they happen.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -28,10 +28,10 @@ struct Arguments {
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
-    /// Begin with the recent events that the daemons remember
+    /// Start with the recent events that the daemons have kept
     #[arg(long)]
     history: bool,
-    /// Print only those, and exit
+    /// Print only the recent events, and exit
     #[arg(long)]
     no_follow: bool,
 }
@@ -41,7 +41,7 @@ pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The personality `events`.
+/// Runs `lockstep events`.
 pub fn events(args: Vec<OsString>) -> ExitCode {
     run(&cli::parse(args, 2)).unwrap_or_else(|error| {
         eprintln!("lockstep events: {}: {error}", Endpoint::root().display());
@@ -81,7 +81,7 @@ fn run(arguments: &Arguments) -> std::io::Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-/// What the running daemons remember, and whether all of them answered.
+/// Fetches the recent events of the running daemons. The flag is false if a daemon did not reply.
 fn history(endpoints: &[Endpoint]) -> (Vec<Event>, bool) {
     let (mut all, mut is_complete) = (Vec::new(), true);
     for (endpoint, answer) in ask_all(endpoints, |endpoint| endpoint.history(HISTORY_TIMEOUT)) {
@@ -97,7 +97,8 @@ fn history(endpoints: &[Endpoint]) -> (Vec<Event>, bool) {
     (all, is_complete)
 }
 
-/// Lets `lockstep events | grep -m1 …` end at its match, and not only at the event after it.
+/// Exits when standard output is closed, so that `lockstep events | grep -m1 …` ends at its match and not at
+/// the next event.
 fn exit_with_the_reader() {
     let stdout = std::io::stdout();
     if poll(&mut [PollFd::new(&stdout, PollFlags::empty())], None).is_ok() {

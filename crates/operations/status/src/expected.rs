@@ -1,4 +1,4 @@
-//! What the configuration says should be running, held against what the daemons report.
+//! Compares what the configuration says should be running with what the daemons report.
 
 use std::fs;
 use std::io;
@@ -16,16 +16,17 @@ const GLUSTER_VOLUMES: &str = "/var/lib/glusterd/vols";
 const WITNESS_ENABLED: &str = "/etc/systemd/system/multi-user.target.wants/lockstep-witness.service";
 const FSTAB: &str = "/etc/fstab";
 
-/// Threads that may be stuck in a hung file system. A program that collects again and again starts no more.
+/// The limit on path-resolving threads, which may be stuck in a hung file system. It bounds the leak in a
+/// program that collects repeatedly.
 const RESOLVERS_MAX: usize = 16;
 
-/// What has been found out so far.
+/// The state of this host while it is being collected.
 #[derive(Default)]
 pub struct Host {
     pub name: String,
     pub subjects: Vec<Subject>,
     pub daemons: Vec<DaemonStatus>,
-    /// Of GFS2 and GlusterFS.
+    /// The GFS2 and GlusterFS entries of the mount table.
     pub mounts: Vec<Mount>,
 }
 
@@ -35,7 +36,8 @@ pub fn is_clustered(fs_type: &str) -> bool {
 }
 
 impl Host {
-    /// What was read from `path`, or the default. An error other than a missing file becomes a condition.
+    /// Returns the result of reading `path`, or the default if that failed. An error other than a missing
+    /// file becomes a condition.
     pub fn readable<T: Default>(&mut self, path: &str, read: io::Result<T>) -> T {
         read.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
@@ -65,7 +67,7 @@ impl Host {
         self.check_mounts();
     }
 
-    /// None if there is no trace of the daemon.
+    /// Whether the daemon replied, or `None` if it is not registered at all.
     fn is_up(&self, program: Program) -> Option<bool> {
         self.daemons.iter().find(|status| status.daemon.program == program).map(|status| status.up)
     }
@@ -182,7 +184,8 @@ impl Host {
     }
 }
 
-/// Follows symbolic links, in a thread that is left behind if the path leads through a hung mount.
+/// Canonicalizes `path` on another thread, which is abandoned after `timeout` if the path leads through a
+/// hung mount.
 fn resolve(path: PathBuf, timeout: Duration) -> Option<PathBuf> {
     static RESOLVERS: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
     let slot = Some(Arc::clone(&RESOLVERS)).filter(|slot| Arc::strong_count(slot) <= RESOLVERS_MAX)?;

@@ -28,7 +28,7 @@ use crate::events::json;
 #[derive(Parser)]
 #[command(name = "lockstep hooks")]
 struct Arguments {
-    /// Where the hooks are; it is read again for each event
+    /// The directory with the hooks; it is read again for each event
     #[arg(long, value_name = "DIR", default_value = "/etc/lockstep/hooks.d")]
     directory: PathBuf,
     /// Kill a hook and its process group after this long
@@ -41,7 +41,7 @@ pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The personality `hooks`.
+/// Runs `lockstep hooks`.
 pub fn hooks(args: Vec<OsString>) -> ExitCode {
     let Err(error) = serve(&cli::parse(args, 2));
     eprintln!("lockstep hooks: {error}");
@@ -80,7 +80,7 @@ fn save(cursor: &Path, seen: &mut BTreeMap<Daemon, u64>) -> io::Result<()> {
     fs::rename(staged, cursor)
 }
 
-/// Runs all hooks for one event; returns what went wrong.
+/// Runs all hooks for one event, and returns their failures.
 fn dispatch(arguments: &Arguments, event: &Event) -> Vec<String> {
     let mut hooks: Vec<PathBuf> = match fs::read_dir(&arguments.directory) {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).filter(|path| is_hook(path)).collect(),
@@ -89,21 +89,21 @@ fn dispatch(arguments: &Arguments, event: &Event) -> Vec<String> {
     };
     hooks.sort();
     let run_trusted = |hook| {
-        // Whoever can write to the directory could link to any of root's programs.
+        // A user who can write to the directory could link to any of root's programs.
         trusted(&arguments.directory)?;
         run(&trusted(hook)?, event, arguments.timeout)
     };
     hooks.iter().filter_map(|hook| run_trusted(hook).map_err(at(hook)).err()).collect()
 }
 
-/// An executable file that no editor or package manager has left behind.
+/// Whether `path` is an executable file, and not a leftover of an editor or package manager.
 fn is_hook(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_leftover = name.starts_with(['.', '#']) || name.ends_with('~') || name.contains(".dpkg-");
     !is_leftover && path.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0)
 }
 
-/// The path without symbolic links, if only root and this user can change what it names.
+/// Canonicalizes `path`, and fails if a user other than root or this one could replace the file.
 fn trusted(path: &Path) -> io::Result<PathBuf> {
     let real = path.canonicalize()?;
     for part in real.ancestors() {
@@ -146,7 +146,7 @@ fn run(hook: &Path, event: &Event, timeout: Duration) -> io::Result<()> {
         .and_then(|fd| poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&limit)));
     if ended != Ok(1) {
         let killed = kill_process_group(pid, Signal::KILL);
-        // One that is stuck in the mount that the event is about may not die for a long time.
+        // Reap it in the background: a hook that is stuck on a hung mount may not die for a long time.
         std::thread::spawn(move || child.wait());
         ended.and(killed)?;
         return Err(io::Error::other(format!("killed after {timeout:?}")));

@@ -1,4 +1,7 @@
-//! `lockstep status`, `lockstep events` and `lockstep hooks`.
+//! `lockstep status`, `lockstep events` and `lockstep hooks`: the readers of the daemons' `observe` sockets.
+//!
+//! *Invariant:* a daemon that is dead, silent, forbidden or missing is reported as a condition, and never
+//! left out.
 
 mod collect;
 mod command;

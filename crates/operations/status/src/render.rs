@@ -1,23 +1,24 @@
-//! Status and events as text.
+//! Renders status and events as text.
 
 use clap::builder::styling::{AnsiColor, Style};
 use jiff::tz::TimeZone;
 use observe::text::{bytes, count, duration, printable};
 use observe::{Event, Progress, Severity, Status, Subject, metric};
 
-/// Characters of a progress bar.
+/// The width of a progress bar, in characters.
 const BAR_WIDTH: usize = 20;
 
-/// How the text is laid out.
+/// The width and colouring of text output.
 #[derive(Clone, Copy)]
 pub struct Layout {
-    /// Where explanations are wrapped, in columns.
+    /// The column at which explanations are wrapped.
     pub width: usize,
     pub has_colour: bool,
 }
 
 impl Layout {
-    /// For standard output. Only a terminal gets colour, unless `NO_COLOR` is set.
+    /// Detects the layout for standard output. Only a terminal gets colour, and only if `NO_COLOR` is not
+    /// set.
     pub fn detect() -> Self {
         let terminal = rustix::termios::tcgetwinsize(std::io::stdout()).ok();
         let is_plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
@@ -31,7 +32,8 @@ impl Layout {
         format!("{style}{:width$}{style:#}", severity.to_string().to_uppercase())
     }
 
-    /// Wraps `text` behind `lead`. A command in backticks stays on one line, so that it can be copied.
+    /// Wraps `text`, with `lead` before its first line. A command in backticks stays on one line, so that it
+    /// can be copied.
     pub fn paragraph(self, lead: &str, text: &str) -> String {
         const NO_BREAK: &str = "\u{a0}";
         let glue = |(at, part): (usize, &str)| part.replace(' ', if at % 2 == 1 { NO_BREAK } else { " " });
@@ -47,7 +49,7 @@ impl Layout {
     }
 }
 
-/// The whole screen. Its first line stands alone, as monitoring systems expect.
+/// Renders the whole status. The first line is a complete summary, as monitoring systems expect.
 pub fn screen(status: &Status, layout: Layout) -> String {
     let mut text = format!("{}: {}: {}\n", layout.label(status.severity, 0), status.host, tally(status));
     if status.subjects.is_empty() {
@@ -97,7 +99,7 @@ pub fn explanation(subject: &Subject, layout: Layout) -> String {
     text
 }
 
-/// `1 critical, 3 ok`.
+/// Counts the subjects by severity, as in `1 critical, 3 ok`.
 pub fn tally(status: &Status) -> String {
     if status.subjects.is_empty() {
         return "no mirror, cluster, file system or volume is configured".to_owned();
@@ -106,7 +108,7 @@ pub fn tally(status: &Status) -> String {
     groups.map(|group| format!("{} {}", group.len(), group[0].severity)).collect::<Vec<_>>().join(", ")
 }
 
-/// A subject's state, with the figures that are worth a glance.
+/// A subject's state, followed by its free space or lock counts.
 pub fn summary(subject: &Subject) -> String {
     let space =
         subject.total(&metric::FILESYSTEM_FREE_BYTES).zip(subject.total(&metric::FILESYSTEM_SIZE_BYTES));
@@ -122,7 +124,7 @@ pub fn summary(subject: &Subject) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-/// `resync 42.0%, 10.0 MiB/s, 3m 05s left`.
+/// Formats progress, as in `resync 42.0%, 10.0 MiB/s, 3m 05s left`.
 pub fn progress(progress: &Progress) -> String {
     // Rounded down: 100% means done.
     let mut text = format!("{} {:.1}%", progress.activity, (progress.ratio * 1000.0).floor() / 10.0);

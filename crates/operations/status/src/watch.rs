@@ -20,7 +20,7 @@ use signal_hook::iterator::Signals;
 use crate::collect::collect;
 use model::Model;
 
-/// Messages that may wait, and that are handled between two frames.
+/// The capacity of the message queue, and the most messages that are handled between two frames.
 const BATCH_MAX: usize = 256;
 
 enum Message {
@@ -31,7 +31,8 @@ enum Message {
     Quit,
 }
 
-/// Shows the screen until the user quits. `timeout` is for each daemon.
+/// Shows the live view until the user quits. It updates every `interval`, and waits at most `timeout` for
+/// each daemon.
 pub fn watch(interval: Duration, timeout: Duration) -> io::Result<()> {
     let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
     if is_dumb || !io::stdin().is_terminal() || !io::stdout().is_terminal() {
@@ -52,13 +53,13 @@ pub fn watch(interval: Duration, timeout: Duration) -> io::Result<()> {
         Some(Message::Status(collect(timeout), asked))
     });
     let outcome = ratatui::try_init().and_then(|terminal| {
-        // Its destructor panics if the terminal has hung up.
+        // The terminal's destructor panics after a hangup.
         let mut terminal = ManuallyDrop::new(terminal);
         feed(&sender, || Some(read_key()));
         run(&mut terminal, &messages).and(terminal.show_cursor())
     });
     let outcome = outcome.and(ratatui::try_restore());
-    // After a hangup there is nobody to tell.
+    // After a hangup an error cannot be shown.
     if io::stdout().is_terminal() { outcome } else { Ok(()) }
 }
 

@@ -52,7 +52,8 @@ fn exec_restores_capabilities() -> io::Result<bool> {
     Ok(geteuid().is_root() && is_root_special && !thread::no_new_privs()?)
 }
 
-/// Goes by number, to include capabilities that are newer than this program.
+/// Removes all but `kept` from the bounding set. It iterates by number, to include capabilities that are
+/// newer than this program.
 fn limit_bounding_set(kept: CapabilitySet) -> io::Result<()> {
     let all = (0..u64::BITS).map(|number| CapabilitySet::from_bits_retain(1 << number));
     for capability in all.filter(|&capability| !kept.contains(capability)) {

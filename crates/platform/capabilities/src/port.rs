@@ -1,4 +1,5 @@
-//! Privileged source ports: without a key, the only sign that root is calling and not any user of its host.
+//! Privileged source ports. Without a key, they are the only evidence that a connection comes from root and
+//! not from another user of that host.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -6,7 +7,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-/// `IPPORT_RESERVED`.
+/// The lowest port that any user may bind (`IPPORT_RESERVED`).
 const FIRST_UNPRIVILEGED: u16 = 1024;
 
 /// Whether binding `port` takes `CAP_NET_BIND_SERVICE` on a host with default settings.
@@ -17,7 +18,7 @@ pub fn is_privileged_port(port: u16) -> bool {
 /// Connects from a port in the range of bindresvport(3).
 ///
 /// # Errors
-/// No such port can be bound; from connect(2).
+/// If no such port can be bound, or the connection fails.
 pub fn connect_from_privileged_port(to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

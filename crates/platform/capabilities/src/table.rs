@@ -1,23 +1,23 @@
-//! Who keeps which capability, and why. A test compares docs/security.md with this.
+//! The capabilities that each daemon keeps, and why. A test compares docs/security.md with this table.
 
 use rustix::thread::CapabilitySet as Set;
 
-/// A long-running process.
+/// A kind of daemon with its own set of capabilities.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Daemon {
-    /// The DRBD holder and worker.
+    /// The DRBD supervisor and worker.
     Drbd,
-    /// Membership, locks and resources.
+    /// The cluster daemon: membership, locks and resources.
     Cluster,
     /// A cluster's tie-breaker.
     Witness,
-    /// The holder and worker of a GFS2 mount.
+    /// The supervisor and worker of a GFS2 mount.
     Gfs2Mount,
-    /// GlusterFS management. It also keeps what its bricks need.
+    /// The GlusterFS management daemon, which also keeps what its bricks need.
     Glusterd,
     /// A GlusterFS brick.
     Brick,
-    /// The holder and worker of a GlusterFS mount.
+    /// The supervisor and worker of a GlusterFS mount.
     GlusterMount,
     /// Self-heal and rebalance, which reach bricks over the network only.
     GlusterClient,
@@ -88,7 +88,7 @@ impl Daemon {
         }
     }
 
-    /// The capabilities that it keeps, of those it was started with.
+    /// The capabilities that the daemon keeps, if it was started with them.
     pub fn kept(self) -> Set {
         let for_children = if self == Self::Glusterd {
             Self::Brick.kept() | Self::GlusterClient.kept()
@@ -98,8 +98,8 @@ impl Daemon {
         self.needs().iter().fold(for_children, |kept, need| kept | need.0)
     }
 
-    /// Whether it runs handlers or agents. Those may reboot, load modules or run set-user-ID programs, so the bounding set
-    /// stays and `no_new_privs` is not set.
+    /// Whether the daemon runs handlers or agents. Those may reboot, load modules or run set-user-ID
+    /// programs, so the bounding set stays and `no_new_privs` is not set.
     pub fn runs_site_programs(self) -> bool {
         matches!(self, Self::Drbd | Self::Cluster)
     }

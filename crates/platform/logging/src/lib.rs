@@ -26,7 +26,7 @@ use writer::Queue;
 
 static QUEUE: OnceLock<Queue> = OnceLock::new();
 
-/// A daemon's log before it is started. The administrator's settings override what the daemon chooses here.
+/// A builder for a daemon's log. The administrator's settings override what the daemon chooses here.
 pub struct Log {
     origin: Origin,
     settings: Settings,
@@ -74,7 +74,8 @@ impl Log {
         Self { level, ..self }
     }
 
-    /// Names what this process serves, where several have one identifier: a device, mount point or volume.
+    /// Sets the device, mount point or volume that this process serves, to tell apart daemons with the same
+    /// identifier.
     pub fn instance(mut self, instance: impl ToString) -> Self {
         self.origin.instance = Some(instance.to_string());
         self
@@ -89,10 +90,11 @@ impl Log {
         self.settings.target.unwrap_or(self.target)
     }
 
-    /// Starts the writer thread. From here on SIGHUP reopens the file, panics are logged, and exit flushes.
+    /// Starts the writer thread. From then on SIGHUP reopens the file, panics are logged, and exit flushes
+    /// the queue.
     ///
     /// # Errors
-    /// The log cannot be opened. A daemon may go on regardless: opening is retried for each record.
+    /// If the log cannot be opened. A daemon may continue anyway, because opening is retried for each record.
     pub fn start(self) -> io::Result<()> {
         let mut sink = Sink::new(self.target(), self.settings.format, &self.file, self.origin);
         let opened = sink.create();

@@ -1,6 +1,6 @@
-//! What a panic does to the process.
+//! Makes every panic end the process.
 
-/// The status of a Rust program that panicked. A holder replaces a worker that ends with it.
+/// The exit status of a Rust program that panicked. A supervisor replaces a worker that exits with it.
 const EXIT_PANIC: i32 = 101;
 
 /// Makes a panic in any thread end the process, after the hook that is set now has reported it.

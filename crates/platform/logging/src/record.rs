@@ -7,10 +7,11 @@ use serde_json::{Map, Value, json};
 use tracing::Level;
 use tracing::field::{Field, Visit};
 
-/// Longer messages and values are truncated: peers choose some of them.
+/// The length at which messages and values are truncated, because peers control some of them.
 const VALUE_BYTES_MAX: usize = 4096;
 
-/// The kernel refuses records over `PRINTKRB_RECORD_MAX` (1024), including its own prefix.
+/// The length limit for the kernel log, which refuses records over `PRINTKRB_RECORD_MAX` (1024) including its
+/// own prefix.
 const KERNEL_BYTES_MAX: usize = 900;
 
 /// The process that logs.
@@ -47,7 +48,7 @@ impl Record {
         record
     }
 
-    /// As in syslog(3).
+    /// The syslog(3) priority of the record's level.
     fn priority(&self) -> u8 {
         match self.level {
             Level::ERROR => 3,
@@ -57,7 +58,8 @@ impl Record {
         }
     }
 
-    /// Instance, message and fields. Control characters are escaped, so that a file name cannot forge a record.
+    /// Formats the instance, message and fields as one line. Control characters are escaped, so that a file
+    /// name cannot forge a record.
     fn line(&self, origin: &Origin) -> String {
         let mut line = origin.instance.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
         line += &self.message;

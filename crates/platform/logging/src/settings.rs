@@ -3,7 +3,8 @@
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
-/// A file as well as variables, because mount(8) starts daemons with whatever environment its caller has.
+/// The settings file. Environment variables alone would not do, because mount(8) starts daemons with its
+/// caller's environment.
 const FILE: &str = "/etc/lockstep/log.conf";
 
 const FILTER: &str = "LOCKSTEP_LOG";
@@ -30,7 +31,8 @@ pub struct Settings {
     pub filter: Option<Targets>,
     pub target: Option<Target>,
     pub format: Format,
-    /// Invalid settings. They are logged, because a typo here must not keep storage from starting.
+    /// Descriptions of invalid settings. They are only logged, because a typo here must not keep storage from
+    /// starting.
     pub errors: Vec<String>,
 }
 
@@ -79,7 +81,8 @@ impl Settings {
     }
 }
 
-/// `LEVEL,MODULE=LEVEL,…`. The parser of `Targets` would take a misspelt level for a module and log nothing.
+/// Parses `LEVEL,MODULE=LEVEL,…`. The parser of `Targets` would take a misspelt level for a module and log
+/// nothing.
 fn parse_filter(text: &str) -> Result<Targets, String> {
     text.split(',').try_fold(Targets::new().with_default(LevelFilter::INFO), |filter, part| {
         Ok(match part.split_once('=') {
@@ -92,7 +95,7 @@ fn parse_filter(text: &str) -> Result<Targets, String> {
 /// Parses a level in GlusterFS's or `tracing`'s spelling, in any case.
 ///
 /// # Errors
-/// The valid levels.
+/// If the name is not a level. The error lists the valid ones.
 pub fn parse_level(name: &str) -> Result<LevelFilter, String> {
     Ok(match name.to_ascii_lowercase().as_str() {
         "trace" => LevelFilter::TRACE,

@@ -12,12 +12,13 @@ use crate::settings::{Format, Target};
 
 const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 
-/// `DEVICE:INODE`, as in `JOURNAL_STREAM`.
+/// A file's `DEVICE:INODE`, in the format of `JOURNAL_STREAM`.
 fn identity(file: impl AsFd) -> Option<String> {
     rustix::fs::fstat(file).ok().map(|stat| format!("{}:{}", stat.st_dev, stat.st_ino))
 }
 
-/// The variable alone does not tell: children inherit it with another standard error (systemd.exec(5)).
+/// Whether standard error is connected to the journal. The presence of `JOURNAL_STREAM` is not enough,
+/// because children inherit it with another standard error (systemd.exec(5)).
 pub fn stderr_is_journal() -> bool {
     std::env::var("JOURNAL_STREAM").is_ok_and(|stream| Some(stream) == identity(io::stderr()))
 }
@@ -38,7 +39,7 @@ pub struct Sink {
     path: PathBuf,
     origin: Origin,
     file: Option<File>,
-    /// The disk filled up in the middle of the last line.
+    /// Whether the last line was cut short by a full disk, so that the next record must start a new one.
     is_torn: bool,
 }
 
@@ -63,7 +64,8 @@ impl Sink {
             .map_err(|error| io::Error::new(error.kind(), format!("log {}: {error}", self.path.display())))
     }
 
-    /// Follows a rotated file or a restarted journald. After an error the previous descriptor stays in use.
+    /// Reopens the log, to follow a rotated file or a restarted journald. After an error the previous
+    /// descriptor stays in use.
     pub fn reopen(&mut self) -> io::Result<()> {
         let file = match self.target {
             Target::Stderr | Target::Kernel if self.file.is_some() => return Ok(()),
@@ -81,7 +83,7 @@ impl Sink {
         Ok(())
     }
 
-    /// One write(2) per record, so that processes can share a file.
+    /// Writes a record with a single write(2), so that several processes can share a file.
     pub fn write(&mut self, record: &Record) -> io::Result<()> {
         let mut bytes = match (self.target, self.format) {
             (Target::Journal, _) => record.journal(&self.origin),

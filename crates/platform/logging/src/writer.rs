@@ -8,10 +8,10 @@ use std::time::Duration;
 use crate::record::Record;
 use crate::sink::Sink;
 
-/// Records beyond this are dropped and counted.
+/// The queue's capacity. Further records are dropped and counted.
 const QUEUED_RECORDS_MAX: usize = 4096;
 
-/// Short, because a worker's successor starts only after its exit.
+/// How long a flush waits. It is short, because a new worker starts only after the old one has exited.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long an idle daemon that gets no signal keeps a rotated file open.
@@ -26,14 +26,14 @@ struct State {
 
 #[derive(Default)]
 struct Shared {
-    /// Never held during I/O.
+    /// The queue's contents. This lock is never held during I/O.
     state: Mutex<State>,
     written: Condvar,
 }
 
 pub struct Queue {
     shared: Arc<Shared>,
-    /// A socket, because a signal handler cannot notify a condition variable.
+    /// Wakes the writer thread. It is a socket, because a signal handler cannot notify a condition variable.
     waker: UnixStream,
 }
 
@@ -48,7 +48,8 @@ impl Queue {
         Ok(Self { shared, waker })
     }
 
-    /// Other handlers of the signal keep working.
+    /// Makes `signal` wake the writer thread, which then reopens the log. Other handlers of the signal keep
+    /// working.
     pub fn wake_on(&self, signal: i32) -> io::Result<()> {
         signal_hook::low_level::pipe::register(signal, self.waker.try_clone()?).map(drop)
     }

@@ -5,11 +5,10 @@ use crate::model::Severity;
 /// A kind of condition.
 #[derive(Debug)]
 pub struct Code {
-    /// Stable: scripts and alert rules match on it.
+    /// The condition's identifier. It never changes, because scripts and alert rules match on it.
     pub code: &'static str,
-    /// How urgent it is.
     pub severity: Severity,
-    /// What it means.
+    /// The explanation that `lockstep status --explain` prints.
     pub meaning: &'static str,
     /// What to do. `{name}` is the subject's name, `{item}` the condition's item, and any other `{key}` a property.
     pub action: &'static str,
@@ -31,7 +30,7 @@ macro_rules! codes {
                 Code { code: $code, severity: Severity::$severity, meaning: $meaning, action: $action };
         )*
 
-        /// Every code.
+        /// Every condition code, in the order of the manual.
         pub const ALL: &[Code] = &[$($id),*];
     };
 }
@@ -79,7 +78,7 @@ codes! {
     MIRROR_STANDALONE: Warning "mirror-standalone"
         "The mirror is not trying to connect: it was disconnected by command, or it refused the peer and \
          logged why."
-        "If the log says that the peer was refused, as for a wrong shared-secret, mend that. Then run \
+        "If the log says that the peer was refused, as for a wrong shared-secret, correct that. Then run \
          `drbdadm connect {resource}`.";
     MIRROR_SPLIT_BRAIN: Critical "mirror-split-brain"
         "Both nodes were Primary while disconnected, and no after-sb policy resolved it. The changes of one \
@@ -128,7 +127,7 @@ codes! {
         "The witness does not vote for this node. Losing a node now may cost the quorum."
         "Run `lockstep status` on the witness, or check the witness disk.";
     CLUSTER_FENCING_FAILED: Critical "cluster-fencing-failed"
-        "A node could not be turned off. Recovery may be waiting for that."
+        "A node could not be fenced. Recovery may be waiting for that."
         "Repair the fence device, or turn {item} off yourself and run `lockstep cluster confirm-off \
          NODEID`.";
     WITNESS_NODE_SILENT: Warning "witness-node-silent"
@@ -160,8 +159,8 @@ codes! {
          software or an older release may be serving it."
         "To have this release serve it, run `umount {name} && mount {name}`.";
     FILESYSTEM_WITHDRAWN: Critical "filesystem-withdrawn"
-        "GFS2 met damage or a disk error, or the cluster went on without this node. Every operation fails."
-        "Run `umount {name}` and mount it again. After damage, first unmount it on all nodes and run \
+        "GFS2 found corruption or a disk error, or this node was evicted from the cluster. Every operation fails."
+        "Run `umount {name}` and mount it again. After corruption, first unmount it on all nodes and run \
          `fsck.gfs2 {source}`.";
     FILESYSTEM_BLOCKED: Critical "filesystem-blocked"
         "A shared GFS2 may not write, because this node lacks quorum or its cluster daemon is gone. \

@@ -22,16 +22,16 @@ const SOCKET: &str = "socket";
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// Answered by the subjects, or by null if earlier reports are stuck.
+    /// Asks for the daemon's subjects. The reply is null if too many earlier reports are stuck.
     Report,
-    /// Answered by the events after this sequence number; if `wait`, as soon as there are any, or after a second.
+    /// Asks for the events after sequence number `after`. With `wait`, the daemon waits up to a second for
+    /// one.
     Events { after: u64, wait: bool },
 }
 
-/// A daemon that is running, or has crashed.
+/// The registration of a daemon that is running or has crashed.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// Which.
     pub daemon: Daemon,
     pub(crate) directory: PathBuf,
 }
@@ -42,10 +42,10 @@ impl Endpoint {
         control::run_directory().join("observe")
     }
 
-    /// All on this host, sorted by daemon.
+    /// Lists the endpoints on this host, sorted by daemon.
     ///
     /// # Errors
-    /// If the directory or an identity exists and cannot be read.
+    /// If the directory or an identity file exists and cannot be read.
     pub fn list() -> io::Result<Vec<Self>> {
         let entries = match fs::read_dir(Self::root()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -54,7 +54,7 @@ impl Endpoint {
         let mut all = Vec::new();
         for entry in entries {
             match Self::read(entry?.path()) {
-                // It is starting or stopping.
+                // The daemon is starting or stopping.
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
                 endpoint => all.push(endpoint?),
@@ -80,7 +80,8 @@ impl Endpoint {
         Ok((Self { daemon, directory }, server))
     }
 
-    /// Takes the first free slot: a lazily unmounted file system's daemon may still run beside that of a new mount.
+    /// Binds the socket in the first free directory. A lazily unmounted file system's daemon may still run
+    /// beside that of a new mount.
     fn bind(daemon: &Daemon) -> io::Result<(PathBuf, Server)> {
         // An instance may be longer than the path of a socket can be.
         let hash = xxhash_rust::xxh64::xxh64(daemon.instance.as_bytes(), 0);
@@ -88,7 +89,7 @@ impl Endpoint {
         loop {
             let directory = Self::root().join(format!("{}-{hash:016x}-{slot}", daemon.program));
             control::create_socket_directory(&directory)?;
-            // Binding locks the directory, and whoever can open it could hold that lock.
+            // Binding locks the directory, and any user who can open it could hold that lock.
             fs::set_permissions(&directory, Permissions::from_mode(0o711))?;
             match Server::bind(&directory.join(SOCKET)) {
                 Err(ControlError::AlreadyServed { .. }) => slot += 1,
@@ -103,12 +104,12 @@ impl Endpoint {
         fs::remove_dir_all(&self.directory)
     }
 
-    /// Whether this run of the daemon has neither stopped in order nor been replaced.
+    /// Whether this run of the daemon is still registered: it has neither stopped cleanly nor been replaced.
     pub fn is_current(&self) -> bool {
         Self::read(self.directory.clone()).is_ok_and(|now| now.daemon == self.daemon)
     }
 
-    /// Whether the daemon has stopped in order and has no successor.
+    /// Whether the daemon has stopped cleanly and has no successor.
     pub(crate) fn is_removed(&self) -> bool {
         !self.directory.join(IDENTITY).exists()
     }
@@ -121,19 +122,19 @@ impl Endpoint {
         Ok(client)
     }
 
-    /// Asks the daemon for its subjects. `timeout` bounds each step.
+    /// Fetches the daemon's subjects. `timeout` bounds each step.
     ///
     /// # Errors
-    /// If it does not answer; see [`Self::failure`].
+    /// If the daemon does not reply; see [`Self::failure`].
     pub fn report(&self, timeout: Duration) -> Result<Vec<Subject>, ControlError> {
         let subjects: Option<_> = self.connect(timeout)?.call(&Request::Report)?;
         subjects.ok_or(ControlError::Timeout { awaited: "report", timeout })
     }
 
-    /// The events that the daemon still has, oldest first. `timeout` bounds each step.
+    /// Fetches the events that the daemon still has, oldest first. `timeout` bounds each step.
     ///
     /// # Errors
-    /// If it does not answer; see [`Self::failure`].
+    /// If the daemon does not reply; see [`Self::failure`].
     pub fn history(&self, timeout: Duration) -> Result<Vec<Event>, ControlError> {
         let (mut client, mut all) = (self.connect(timeout)?, Vec::<Event>::new());
         while all.len() < EVENTS_MAX {
@@ -147,7 +148,7 @@ impl Endpoint {
         Ok(all)
     }
 
-    /// The daemon as a subject, with the condition that `error` amounts to.
+    /// A subject for a daemon that could not be queried, with the condition that corresponds to `error`.
     pub fn failure(&self, error: &ControlError) -> Subject {
         let pid = self.daemon.pid;
         let (state, code, reason) = match error {
@@ -171,7 +172,7 @@ impl Endpoint {
         subject
     }
 
-    /// What connecting to a dead daemon yields.
+    /// The error that connecting to this daemon gives once it is dead.
     pub(crate) fn not_running(&self) -> ControlError {
         ControlError::NotRunning { path: self.directory.join(SOCKET) }
     }

@@ -13,13 +13,13 @@ use crate::model::{Condition, Daemon, Kind, SCHEMA_VERSION, Severity, Subject, r
 pub struct Event {
     /// Incremented when a field is removed or changes its meaning.
     pub schema_version: u32,
-    /// When it happened (RFC 3339, UTC).
+    /// When the event happened (RFC 3339, UTC).
     #[serde(with = "rfc3339")]
     #[cfg_attr(test, schemars(with = "String"))]
     pub time: Timestamp,
-    /// What happened.
+    /// The type of the event.
     pub event: EventType,
-    /// How urgent it is.
+    /// The event's urgency.
     pub severity: Severity,
     /// The subject's kind.
     pub kind: Kind,
@@ -31,7 +31,7 @@ pub struct Event {
     pub properties: BTreeMap<String, String>,
     /// The condition that was raised or cleared.
     pub condition: Option<Condition>,
-    /// The daemon that it comes from, or is about.
+    /// The daemon that the event comes from, or is about.
     pub daemon: Daemon,
     /// Counts from 1 in each run of a daemon. Null if the reader observed the event, such as the daemon's death.
     pub sequence: Option<u64>,
@@ -50,7 +50,7 @@ pub enum EventType {
     ConditionRaised,
     /// A condition no longer holds.
     ConditionCleared,
-    /// A fence agent has turned off the node that the property `node` names.
+    /// A fence agent has fenced the node that the property `node` names.
     NodeFenced,
     /// A daemon has started.
     DaemonStarted,
@@ -61,7 +61,7 @@ pub enum EventType {
 }
 
 impl Event {
-    /// An informational event that happens now to the daemon itself.
+    /// An informational event about the daemon itself, with the current time.
     pub(crate) fn new(daemon: &Daemon, event: EventType, message: String) -> Self {
         Self {
             schema_version: SCHEMA_VERSION,
@@ -78,7 +78,7 @@ impl Event {
         }
     }
 
-    /// The same about a subject, with its state as the message.
+    /// An informational event about a subject, with its state as the message.
     pub(crate) fn about(daemon: &Daemon, event: EventType, subject: &Subject) -> Self {
         let (kind, name, properties) = (subject.kind, subject.name.clone(), subject.properties.clone());
         Self { kind, name, properties, ..Self::new(daemon, event, subject.state.clone()) }

@@ -14,14 +14,15 @@ use crate::endpoint::{Endpoint, Request};
 use crate::event::{Event, EventType};
 use crate::model::{Condition, Daemon, Kind, Severity, Subject};
 
-/// Between two looks for new daemons, and two attempts to connect. What happens meanwhile is fetched from their history.
+/// The pause between two scans for new daemons, and between two connection attempts. Events from that time
+/// are fetched from the daemon's history.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A daemon that is silent for this long is unresponsive.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Events that wait for the receiver. One that falls further behind than this and the daemons' history gets
-/// [`EventType::EventsLost`].
+/// The capacity of the receiver's queue. A receiver that falls behind by more than this and a daemon's
+/// history gets [`EventType::EventsLost`].
 const QUEUED_MAX: usize = 1024;
 
 /// Follows all daemons, including those that start later, in background threads that last as long as the process.
@@ -72,19 +73,19 @@ fn start(mut since: Timestamp, seen: BTreeMap<Daemon, u64>) -> io::Result<Receiv
     Ok(receiver)
 }
 
-/// Fails when nobody receives any more.
+/// The result of sending events, which fails once the receiver is dropped.
 type Sent = Result<(), SendError<()>>;
 
-/// Reads one run of a daemon.
+/// Follows the events of one run of a daemon.
 struct Reader {
     endpoint: Endpoint,
     sender: SyncSender<Event>,
     since: Timestamp,
-    /// The last sequence number.
+    /// The sequence number of the last event received.
     seen: u64,
-    /// It has run since following began. An earlier death is no event.
+    /// Whether the daemon has been alive since following began. An earlier death causes no event.
     was_alive: bool,
-    /// What was last reported about the daemon itself, or its predecessor.
+    /// The conditions last reported about the daemon itself, or about its predecessor.
     conditions: Vec<Condition>,
 }
 
@@ -113,7 +114,7 @@ impl Reader {
                 }
                 Err(error) => {
                     self.was_alive = true;
-                    // Why a connection was closed, the next attempt shows.
+                    // The next attempt will show why the connection was closed.
                     if !matches!(error, ControlError::Closed { .. }) {
                         self.report(self.endpoint.failure(&error))?;
                     }
@@ -137,7 +138,7 @@ impl Reader {
 
     fn deliver(&mut self, events: Vec<Event>) -> Sent {
         if events.is_empty() {
-            // The history is behind us. From here on a clock that is set back must not hide events.
+            // The history has been read. From here on a clock that is set back must not hide events.
             self.since = Timestamp::MIN;
         }
         for event in events {

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::event::{Event, EventType};
 use crate::model::{Daemon, Kind, Subject};
 
-/// Events that are kept.
+/// The number of recent events that a daemon keeps.
 pub const EVENTS_MAX: usize = 1024;
 
-/// Events in one answer: publishers wait while they are copied.
+/// The limit on events in one reply, because publishers wait while they are copied.
 const BATCH_MAX: usize = 64;
 
 pub struct Journal {

@@ -3,20 +3,19 @@
 /// An OpenMetrics family.
 #[derive(Debug)]
 pub struct Metric {
-    /// Without the `_total` of a counter. It ends with the unit, if there is one.
+    /// The family's name, without the `_total` of a counter. It ends with the unit, if there is one.
     pub name: &'static str,
-    /// How its value behaves.
     pub kind: MetricType,
-    /// What it measures.
+    /// The `HELP` text, which is also the description in the manual.
     pub help: &'static str,
 }
 
-/// How a value behaves.
+/// The OpenMetrics type of a family.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum MetricType {
-    /// It grows, and starts from zero after a restart.
+    /// A value that only grows, and starts from zero after a restart.
     Counter,
-    /// It goes up and down.
+    /// A value that goes up and down.
     Gauge,
 }
 
@@ -27,7 +26,7 @@ macro_rules! metrics {
             pub const $id: Metric = Metric { name: $name, kind: MetricType::$kind, help: $help };
         )*
 
-        /// Every metric.
+        /// Every metric that daemons measure, in the order of the manual.
         pub const ALL: &[Metric] = &[$($id),*];
     };
 }

@@ -23,7 +23,7 @@ pub struct Status {
     pub schema_version: u32,
     /// The host's name.
     pub host: String,
-    /// When it was collected (RFC 3339, UTC).
+    /// When the status was collected (RFC 3339, UTC).
     #[serde(with = "rfc3339")]
     #[cfg_attr(test, schemars(with = "String"))]
     pub time: Timestamp,
@@ -31,18 +31,17 @@ pub struct Status {
     pub severity: Severity,
     /// Worst first, then by kind and name.
     pub subjects: Vec<Subject>,
-    /// The daemons that were asked.
+    /// The daemons that were queried.
     pub daemons: Vec<DaemonStatus>,
 }
 
-/// A daemon that was asked.
+/// A daemon that was queried.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DaemonStatus {
-    /// Which.
     #[serde(flatten)]
     pub daemon: Daemon,
-    /// Whether it answered.
+    /// Whether the daemon replied.
     pub up: bool,
 }
 
@@ -50,15 +49,15 @@ pub struct DaemonStatus {
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Daemon {
-    /// What it is.
+    /// The kind of daemon.
     pub program: Program,
-    /// Its mount point, brick or volume; empty if a host has only one.
+    /// The daemon's mount point, brick or volume; empty if a host has only one.
     pub instance: String,
-    /// Its process.
+    /// The daemon's process id.
     pub pid: u32,
-    /// The release that it runs.
+    /// The daemon's version of Lockstep.
     pub version: String,
-    /// When it started (RFC 3339, UTC).
+    /// When the daemon started (RFC 3339, UTC).
     #[serde(with = "rfc3339")]
     #[cfg_attr(test, schemars(with = "String"))]
     pub started: Timestamp,
@@ -113,7 +112,7 @@ pub enum Severity {
     Critical,
 }
 
-/// What a subject is.
+/// The kinds of subject.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -157,11 +156,11 @@ display_as_serialized!(Program, Severity, Kind, EventType);
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Subject {
-    /// What it is.
+    /// The kind of subject.
     pub kind: Kind,
-    /// Unique within its kind.
+    /// The subject's name, which is unique within its kind.
     pub name: String,
-    /// The worst severity of its conditions.
+    /// The worst severity of the subject's conditions.
     pub severity: Severity,
     /// A summary for people; the wording may change.
     pub state: String,
@@ -169,23 +168,23 @@ pub struct Subject {
     pub properties: BTreeMap<String, String>,
     /// What is wrong or noteworthy, worst first.
     pub conditions: Vec<Condition>,
-    /// Long-running work.
+    /// The progress of a running resync, verify or rebalance.
     pub progress: Option<Progress>,
-    /// Its metrics.
+    /// The current values of the subject's metrics.
     pub samples: Vec<Sample>,
 }
 
-/// Something that is wrong or noteworthy.
+/// A problem or noteworthy state of a subject.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Condition {
     /// A stable identifier; `lockstep status --explain CODE` describes it.
     pub code: String,
-    /// The node, brick or other part that it concerns; empty for the whole subject.
+    /// The node, brick or other part that is affected; empty for the whole subject.
     pub item: String,
-    /// How urgent it is.
+    /// The condition's urgency.
     pub severity: Severity,
-    /// Why it holds.
+    /// Why the condition holds.
     pub reason: String,
     /// What to do next.
     pub action: String,
@@ -202,9 +201,9 @@ impl Condition {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Progress {
-    /// `resync`, `verify` or `rebalance`.
+    /// The kind of work: `resync`, `verify` or `rebalance`.
     pub activity: String,
-    /// From 0 to 1.
+    /// The completed share, from 0 to 1.
     pub ratio: f64,
     /// The recent speed, if known.
     pub bytes_per_second: Option<u64>,
@@ -220,7 +219,7 @@ pub struct Sample {
     pub name: String,
     /// All labels. The subject's kind is one, with its name as the value.
     pub labels: BTreeMap<String, String>,
-    /// In the unit that the name ends with.
+    /// The value, in the unit that the name ends with.
     pub value: u64,
 }
 
@@ -240,7 +239,7 @@ impl Subject {
         }
     }
 
-    /// Sets a property.
+    /// Sets a machine-readable property, replacing an earlier value.
     pub fn set(&mut self, key: &str, value: impl ToString) {
         self.properties.insert(key.to_owned(), value.to_string());
     }
@@ -250,7 +249,8 @@ impl Subject {
         self.raise_for(code, "", reason);
     }
 
-    /// Adds a condition of one of its parts. Properties that the code's action names must be set before.
+    /// Adds a condition of the part `item`. The properties that the code's action refers to must already be
+    /// set.
     pub fn raise_for(&mut self, code: &Code, item: &str, reason: impl Into<String>) {
         let properties = self.properties.iter().map(|(key, value)| (&**key, &**value));
         let values = properties.chain([("name", &*self.name), ("item", item)]);
@@ -268,12 +268,12 @@ impl Subject {
         }
     }
 
-    /// Adds a sample.
+    /// Records a metric's current value, labelled with this subject.
     pub fn measure(&mut self, metric: &Metric, value: impl Into<u64>) {
         self.measure_with(metric, &[], value);
     }
 
-    /// Adds a sample with further labels.
+    /// Records a metric's current value with further labels.
     pub fn measure_with(&mut self, metric: &Metric, labels: &[(&str, &str)], value: impl Into<u64>) {
         let labels = labels.iter().map(|&(key, value)| (key.to_owned(), value.to_owned()));
         let labels = labels.chain([(self.kind.to_string(), self.name.clone())]).collect();
@@ -298,7 +298,7 @@ impl Subject {
         }
     }
 
-    /// One subject for each kind and name, sorted by those.
+    /// Merges the parts into one subject for each kind and name, sorted by those.
     pub fn merged(parts: Vec<Self>) -> Vec<Self> {
         let mut by_name = BTreeMap::new();
         for part in parts {
@@ -310,7 +310,7 @@ impl Subject {
         by_name.into_values().collect()
     }
 
-    /// Adds what another daemon reports about the same subject. Where both say something, this one counts.
+    /// Adds what another daemon reports about the same subject. Where the reports conflict, `self` wins.
     fn merge(&mut self, mut other: Self) {
         if self.state.is_empty() {
             self.state = other.state;
@@ -326,7 +326,7 @@ impl Subject {
     }
 }
 
-/// Timestamps as text.
+/// Serializes timestamps as RFC 3339 text.
 pub(crate) mod rfc3339 {
     use jiff::Timestamp;
     use serde::{Deserialize, Deserializer, Serializer};

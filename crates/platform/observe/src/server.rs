@@ -1,4 +1,5 @@
-//! The daemon's end. Like the log it is global to the process, and does nothing until [`serve`] is called.
+//! The daemon's side of the socket. Like the log it is global to the process, and does nothing until
+//! [`serve`] is called.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -19,7 +20,8 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 /// How long a daemon that stops waits for readers to fetch its last events.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Reports in progress. Those of a hung daemon never end, and must not use up the socket's connections.
+/// The limit on reports in progress. Those of a hung daemon never finish, and must not use up the socket's
+/// connections.
 const REPORTS_MAX: usize = 8;
 
 static SHARED: OnceLock<Shared> = OnceLock::new();
@@ -34,9 +36,10 @@ struct Shared {
 
 struct State {
     journal: Journal,
-    /// None after [`stop`].
+    /// The daemon's registration; `None` after [`stop`].
     endpoint: Option<Endpoint>,
-    /// By the thread of their connection: what they have received, and when they last asked.
+    /// For each reader, by its connection's thread: the last sequence number that it has received, and the
+    /// time of its last request.
     readers: HashMap<ThreadId, (u64, Instant)>,
 }
 
@@ -47,7 +50,7 @@ enum Reply {
     Events(Vec<Event>),
 }
 
-/// Calls [`stop`] when it is dropped, except by a panic.
+/// Keeps the daemon registered. Dropping it calls [`stop`], except during a panic.
 #[must_use = "the daemon is reported as stopped when this is dropped"]
 pub struct Registration(());
 
@@ -163,7 +166,7 @@ pub fn publish_all(kind: Kind, subjects: Vec<Subject>) {
     subjects.into_iter().for_each(publish);
 }
 
-/// Emits that published subjects are gone, and clears their conditions.
+/// Removes the published subjects that `is_gone` selects, with events that clear their conditions.
 pub fn withdraw(is_gone: impl Fn(&Subject) -> bool) {
     record(|journal| journal.withdraw(is_gone));
 }
@@ -173,7 +176,7 @@ pub fn emit(event: EventType, subject: &Subject) {
     record(|journal| journal.add(Event::about(&journal.daemon, event, subject)));
 }
 
-/// Announces an orderly end. A process that ends without it is reported as dead.
+/// Announces a clean shutdown. A process that exits without this is reported as dead.
 pub fn stop() {
     let Some(shared) = SHARED.get() else { return };
     record(|journal| {

@@ -1,13 +1,13 @@
-//! Quantities for people.
+//! Formats quantities for display.
 
-/// `1.5 GiB`.
+/// Formats a size with a binary unit, as in `1.5 GiB`.
 pub fn bytes(bytes: u64) -> String {
     let power = bytes.checked_ilog(1024).unwrap_or(0);
     let unit = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power as usize];
     format!("{:.*} {unit}", usize::from(power > 0), bytes as f64 / 1024_u64.pow(power) as f64)
 }
 
-/// `45s`, `3m 05s`, `22h 10m`.
+/// Formats a duration, as in `45s`, `3m 05s` or `22h 10m`.
 pub fn duration(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),
@@ -16,7 +16,7 @@ pub fn duration(seconds: u64) -> String {
     }
 }
 
-/// `1 lock`, `2 locks`.
+/// Formats a count with its noun, as in `1 lock` or `2 locks`.
 pub fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

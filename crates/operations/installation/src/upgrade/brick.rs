@@ -11,7 +11,8 @@ use gluster_format::management::GLUSTERD_SOCKET;
 
 use crate::system::{self, retry};
 
-/// A client that is not back after this long has unmounted.
+/// How long to wait for clients after a restart. A client that has not reconnected by then is assumed to have
+/// unmounted.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn ask(request: &Request) -> anyhow::Result<Answer> {
@@ -28,7 +29,8 @@ fn processes(volume: &Volume) -> anyhow::Result<Vec<ProcessStatus>> {
     }
 }
 
-/// The volume and index of the brick that a process of this server serves, and its number of clients.
+/// Finds the brick that the local process `pid` serves. Returns its volume, its index in the volume, and its
+/// number of clients.
 fn find(pid: u32) -> anyhow::Result<(Volume, usize, usize)> {
     let Answer::Volumes(volumes) = ask(&Request::Volumes)? else { bail!("glusterd does not list volumes") };
     // Another server may use the same process id; `--server-id` tells them apart.
@@ -59,7 +61,8 @@ fn is_dispensable(set: &[(String, String)], replicas: u32, index: usize) -> bool
     replicas > needed
 }
 
-/// Returns when the new process has its clients back and has been healed, so that a replica may go next.
+/// Restarts the brick that process `pid` serves. Returns when its clients have reconnected and it is healed,
+/// so that a replica may be restarted next.
 pub fn restart(pid: u32) -> anyhow::Result<()> {
     let (volume, index, clients) = find(pid)?;
     let brick = Place::from(&volume.bricks[index]);

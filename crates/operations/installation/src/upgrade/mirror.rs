@@ -1,4 +1,4 @@
-//! When the DRBD daemon may be restarted. Its peers see a restart as a lost connection.
+//! Decides whether the DRBD daemon may be restarted. Its peers see a restart as a lost connection.
 
 use anyhow::{bail, ensure};
 use drbd_engine::admin::{Command, Response, SOCKET};
@@ -11,7 +11,7 @@ fn ask(command: &Command) -> anyhow::Result<Response> {
     system::ask(&control::run_directory().join(SOCKET), command)
 }
 
-/// The state of all resources.
+/// Fetches the state of all resources from the DRBD daemon.
 pub fn status() -> anyhow::Result<Vec<ResourceStatus>> {
     match ask(&Command::Status { resource: None })? {
         Response::Status(resources) => Ok(resources),

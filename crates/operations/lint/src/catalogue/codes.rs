@@ -48,7 +48,7 @@ codes! {
         "keep the servers of each replica set in separate failure domains; add replicas to survive more";
     GlusterSplitBrain "gluster-split-brain" Note "A replicated volume can split brain"
         "Replica 2 has no client quorum by default. Clients that reach different bricks can change the same file, which \
-         then gives I/O errors until somebody chooses a copy."
+         then gives I/O errors until an administrator chooses a copy."
         "use replica 3 or an arbiter, with cluster.quorum-type auto";
     GlusterFailoverTime "gluster-failover-time" Note "How long GlusterFS clients hang when a server dies"
         "A server that loses power closes no connections, so clients wait for `network.ping-timeout`. Lockstep's client \
@@ -73,7 +73,7 @@ codes! {
         "Protocol A completes a write when it is in the send buffer, and B when it is in the peer's memory."
         "set `protocol C;` unless the link is too slow for it";
     DrbdUnauthenticated "drbd-unauthenticated" Warning "DRBD does not authenticate its peer"
-        "Whoever can use the peer's address can read and overwrite the device. Setting neither option is common on a \
+        "Any host that can use the peer's address can read and overwrite the device. Setting neither option is common on a \
          direct cable, and only a note."
         "set both cram-hmac-alg and shared-secret in the net section";
     DrbdTimeoutOrder "drbd-timeout-order" Note "DRBD's timeout is not below its intervals"
@@ -118,7 +118,7 @@ codes! {
          is lost that way. Lockstep reads both files."
         "under cman, make changes in cluster.conf";
     CorosyncUnauthenticated "corosync-unauthenticated" Warning "Cluster messages are not authenticated"
-        "Whoever can send them can change the membership and Pacemaker's configuration, whose resources run as root. \
+        "Any host that can send them can change the membership and Pacemaker's configuration, whose resources run as root. \
          Authentication is off by default in corosync 3."
         "set `secauth: on` and remove any crypto_hash or crypto_cipher that is none; run corosync-keygen and copy the key \
          to all nodes";
@@ -165,7 +165,7 @@ codes! {
          transition."
         "make the order Mandatory";
     LocalFsOnDualPrimary "local-fs-on-dual-primary" Error "A local file system on two primaries"
-        "ext4, XFS and GFS2 with `lock_nolock` assume that nobody else writes to their device. This is a note if nothing \
+        "ext4, XFS and GFS2 with `lock_nolock` assume that no other node writes to their device. This is a note if nothing \
          mounts or promotes on both nodes automatically."
         "use GFS2 with lock_dlm, or remove allow-two-primaries";
     ClusterFsOnSinglePrimary "cluster-fs-on-single-primary" Warning "A cluster file system on one primary"

@@ -1,4 +1,4 @@
-//! What the cluster daemon makes of corosync.conf and cluster.conf, found by running its own reader.
+//! Checks corosync.conf and cluster.conf with the cluster daemon's own parser.
 
 use std::path::Path;
 
@@ -9,7 +9,8 @@ use crate::input::Root;
 use crate::model::System;
 use crate::{Code, Report};
 
-/// Returns the settings, unless the daemon would refuse the files.
+/// Reports the settings that the cluster daemon does not support. Returns its settings, or `None` if it would
+/// refuse the files.
 pub fn check(system: &System, root: &Root, report: &mut Report) -> Option<Settings> {
     let cluster = system.cluster()?;
     if !root.exists(Path::new(COROSYNC_CONF)) {

@@ -1,4 +1,4 @@
-//! What keeps two nodes that have lost each other from both writing.
+//! Checks that two nodes that have lost contact cannot both write.
 
 use cluster_resources::{Copies, Takeover};
 
@@ -9,7 +9,7 @@ use crate::model::{System, Value};
 use crate::text::list;
 use crate::{Code, Report};
 
-/// Agents for tests: they cannot turn off a node that does not respond.
+/// Fence agents for tests, which cannot power off a node that does not respond.
 const TEST_AGENTS: &[&str] = &["null", "fence_dummy", "fence_null", "ssh", "external/ssh"];
 
 pub fn check(system: &System, report: &mut Report) {
@@ -28,7 +28,7 @@ pub fn check(system: &System, report: &mut Report) {
     }
 }
 
-/// Reports what is wrong with the fencing of nodes, and returns why there is none, if that is certain.
+/// Reports faults in node fencing. If the cluster certainly has no working fencing, returns the reason.
 fn node_fencing(system: &System, report: &mut Report) -> Option<String> {
     let Some(cib) = &system.cib else { return cman_fencing(system, report) };
     let devices = cib.primitives.iter().filter(|primitive| primitive.class == "stonith");
@@ -40,7 +40,7 @@ fn node_fencing(system: &System, report: &mut Report) -> Option<String> {
         );
         report.add(Code::FencingTestAgent, &device.at, reason);
     }
-    // The lease protects the mirrors even where other resources need a device.
+    // The write lease protects DRBD even where other resources need a fence device.
     let has_lease: bool = has_lease(system);
     let unleased: Vec<&str> = if has_lease { unleased(cib, system) } else { Vec::new() };
     let has_substitute: bool = has_substitute(system) || has_lease && unleased.is_empty();
@@ -80,7 +80,7 @@ fn node_fencing(system: &System, report: &mut Report) -> Option<String> {
     Some("there is no fence device".into())
 }
 
-/// Whether a majority lets Lockstep's write lease expire on a lost node.
+/// Whether the cluster has a third vote, so that Lockstep's write lease expires on a lost node.
 fn has_lease(system: &System) -> bool {
     system.uses_lockstep() && system.cluster().is_some_and(|cluster| cluster.votes() > 2)
 }
@@ -139,7 +139,8 @@ fn coverage(cib: &Cib, devices: &[&Primitive], system: &System, report: &mut Rep
     }
 }
 
-/// Two nodes with working fencing may ignore quorum: before corosync 2 they had to.
+/// Reports `no-quorum-policy=ignore`, except for two nodes with working fencing: before corosync 2 they
+/// needed it.
 fn quorum_ignored(policy: &Value, lacks_fencing: bool, system: &System, report: &mut Report) {
     let effect = match system.node_names().len() {
         _ if lacks_fencing => {
@@ -152,7 +153,8 @@ fn quorum_ignored(policy: &Value, lacks_fencing: bool, system: &System, report: 
     report.add(Code::QuorumIgnored, &policy.at, reason);
 }
 
-/// `of_cluster` are the reasons why the cluster does not stop a lost node.
+/// Reports how a DRBD resource can split brain. `of_cluster` lists the reasons why the cluster does not stop
+/// a lost node.
 fn resource_fencing(resource: &Resource, of_cluster: &[String], system: &System, report: &mut Report) {
     let (name, policy) = (&resource.name, resource.fencing());
     let mut gap = policy.is_none().then_some("DRBD has no fencing policy");

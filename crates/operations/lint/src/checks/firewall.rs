@@ -9,14 +9,14 @@ use crate::{Code, Report};
 
 const DLM_PORT: u16 = 21064;
 
-/// Where bricks listened before GlusterFS 3.4.
+/// The ports on which bricks listened before GlusterFS 3.4.
 const OLD_BRICK_PORTS: RangeInclusive<u16> = 24009..=24108;
 
 /// A service that other servers connect to.
 struct Service {
     name: String,
     protocol: &'static str,
-    /// It works if some port of these is open.
+    /// The service is reachable if any of these ports is open.
     ports: Vec<RangeInclusive<u16>>,
     /// Name and address of each server that takes part, including this one.
     members: Vec<(String, String)>,
@@ -87,7 +87,7 @@ fn cluster_services(system: &System) -> Vec<Service> {
         if cluster.get("knet_transport").is_some_and(|t| t.text == "sctp") { "sctp" } else { "udp" };
     let mut services = vec![Service::new("corosync", protocol, port, &members)];
     if system.uses_dlm() {
-        // With several links it may use SCTP.
+        // With several links the DLM may use SCTP.
         let is_certain = cluster.nodes.iter().all(|node| node.addresses.len() < 2);
         services.push(Service {
             is_certain,

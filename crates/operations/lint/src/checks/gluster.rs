@@ -13,7 +13,7 @@ use crate::model::gluster::Volume;
 use crate::model::network::{ipv4, subnet};
 use crate::{Code, Report};
 
-/// `GD_FRIEND_STATE_REJECTED`.
+/// The stored state of a rejected peer (`GD_FRIEND_STATE_REJECTED`).
 const PEER_REJECTED: &str = "6";
 
 /// The default `network.ping-timeout`.

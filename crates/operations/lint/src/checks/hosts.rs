@@ -25,13 +25,14 @@ struct Name<'a> {
     usage: Usage,
 }
 
+/// How the configuration uses a host name.
 #[derive(Clone, Copy, PartialEq)]
 enum Usage {
-    /// Only identifies a node.
+    /// The name only identifies a node.
     Label,
-    /// Is resolved to connect to.
+    /// Clients resolve the name to connect to the server.
     Server,
-    /// Is resolved by corosync for the link of this number, also to listen on.
+    /// Corosync resolves the name for the link with this number, both to connect and to listen.
     Link(usize),
 }
 
@@ -172,7 +173,8 @@ pub fn corrected(address: Ipv4Addr, model: Ipv4Addr) -> Option<Ipv4Addr> {
     (is_public && model.is_private() && (a == x || b == y) && c == z).then(|| Ipv4Addr::new(x, y, z, host))
 }
 
-/// What shows an entry to be wrong, and the address that was meant.
+/// If other files contradict a line of /etc/hosts, returns the contradiction and the address that was
+/// probably meant.
 fn contradiction(
     name: &str,
     address: Ipv4Addr,

@@ -12,7 +12,7 @@ use crate::{Code, Report};
 /// The default `token` before corosync 3.1.
 const OLD_TOKEN_MS: u64 = 1000;
 
-/// That of cman(5).
+/// The default `token` under cman; see cman(5).
 const CMAN_TOKEN_MS: u64 = 10_000;
 
 pub fn check(system: &System, report: &mut Report) {
@@ -129,7 +129,7 @@ struct Timeouts {
 }
 
 impl Timeouts {
-    /// corosync.conf(5).
+    /// The effective timeouts under corosync, by the rules of corosync.conf(5).
     fn of_corosync(cluster: &Cluster) -> Self {
         let base =
             cluster.number("token").unwrap_or(if cluster.is_before_3() { OLD_TOKEN_MS } else { TOKEN_MS });
@@ -138,7 +138,8 @@ impl Timeouts {
         Self { token_ms, consensus_ms: cluster.number("consensus").unwrap_or(token_ms * 6 / 5) }
     }
 
-    /// Red Hat's Cluster Administration guide, "Changing Consensus Timeout".
+    /// The effective timeouts under cman, by "Changing Consensus Timeout" in Red Hat's Cluster Administration
+    /// guide.
     fn of_cman(cluster: &Cluster) -> Self {
         let token_ms = cluster.number("token").unwrap_or(CMAN_TOKEN_MS);
         let default = if cluster.nodes.len() > 2 { token_ms + 2000 } else { (token_ms / 5).clamp(200, 2000) };

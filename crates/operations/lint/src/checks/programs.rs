@@ -9,7 +9,7 @@ use crate::model::System;
 use crate::model::cib::Primitive;
 use crate::{Code, Host, Product, Report};
 
-/// Where the cluster daemon finds fence agents.
+/// The directories in which the cluster daemon looks for fence agents.
 const PROGRAM_DIRECTORIES: &[&str] =
     &["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
@@ -26,7 +26,8 @@ const UNIT_DIRECTORIES: &[&str] = &[
 /// Fence agents that are Lockstep's own, or stand for the CIB's devices.
 const BUILT_IN_FENCE_AGENTS: &[&str] = &["fence_openstack", "fence_pcmk"];
 
-/// `copy` is the root that is checked, if it is not the host's; a program that it has counts, too.
+/// Reports handlers and agents that `host` lacks. If a copied root is being checked, a program in that `copy`
+/// also counts as installed.
 pub fn check(system: &System, copy: Option<&Root>, host: &Host, report: &mut Report) {
     let is_copied = |path: &str| copy.is_some_and(|root| root.exists(Path::new(path)));
     let lacks = |path: &str| host.lacks_program(path) && !is_copied(path);
@@ -70,7 +71,7 @@ pub fn check(system: &System, copy: Option<&Root>, host: &Host, report: &mut Rep
     });
 }
 
-/// Where systemd would find a unit, or the template of an instance.
+/// The paths at which systemd would look for a unit, or for the template of an instance.
 fn unit_paths(name: &str) -> impl Iterator<Item = String> {
     let (stem, suffix) = match name.rsplit_once('.') {
         Some((stem, suffix @ ("service" | "socket" | "mount" | "timer" | "path" | "target"))) => {

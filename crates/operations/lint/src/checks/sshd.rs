@@ -1,4 +1,4 @@
-//! Logins to a server that has a copy of all the data.
+//! Checks sshd's login settings, because a storage server has a copy of all the data.
 
 use crate::model::sshd::Sshd;
 use crate::{Code, Report};

@@ -4,25 +4,26 @@ use crate::model::System;
 use crate::model::gluster::Volume;
 use crate::text::list;
 
-/// Pairs are enumerated up to this many servers.
+/// The largest number of servers for which all pairs are examined.
 const PAIRED_SERVERS_MAX: usize = 128;
 
 /// Client quorum: which bricks of a set must be up.
 #[derive(Clone, Copy)]
 enum Quorum {
     AtLeast(usize),
-    /// More than half, or half with the first brick.
+    /// More than half of the bricks, or exactly half if that includes the first.
     Auto,
 }
 
+/// A volume's bricks by set and server, with its quorum rules.
 pub struct Layout<'a> {
     pub servers: Vec<&'a str>,
     /// For each replica or disperse set, the server of each brick as an index into `servers`.
     pub sets: Vec<Vec<usize>>,
     quorum: Quorum,
-    /// The last brick of each set holds no data.
+    /// Whether the last brick of each set is an arbiter, which holds no data.
     has_arbiter: bool,
-    /// Servers that the pool may lose under server quorum.
+    /// How many servers the pool may lose under server quorum; `None` without server quorum.
     spare_servers: Option<usize>,
 }
 
@@ -79,7 +80,7 @@ impl<'a> Layout<'a> {
         matches!(self.quorum, Quorum::AtLeast(count) if self.sets.iter().any(|set| 2 * count <= set.len()))
     }
 
-    /// Upper bounds on the servers it can lose: whichever they are, and in the best case.
+    /// Upper bounds on how many servers the volume can lose: if any may fail, and in the best case.
     pub fn tolerance(&self) -> (usize, usize) {
         let size = self.sets.first().map_or(0, Vec::len);
         let (any, best) = match self.quorum {
@@ -89,7 +90,7 @@ impl<'a> Layout<'a> {
         (any, (best * self.sets.len()).min(self.servers.len().saturating_sub(1)))
     }
 
-    /// A sentence on the loss of one server and of two.
+    /// Describes in one sentence which losses of one and of two servers the volume survives.
     pub fn describe(&self) -> String {
         let count = self.servers.len();
         let (spare, needed): (Vec<_>, Vec<_>) = (0..count).partition(|&server| self.survives(&[server]));

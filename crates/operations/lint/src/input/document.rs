@@ -7,7 +7,7 @@ use cluster_cib::Element;
 
 use crate::{Code, Report};
 
-/// A line of a file, as findings name it.
+/// A file name and line number that a finding points at.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Location {
     pub file: Rc<str>,
@@ -26,7 +26,7 @@ pub struct Document {
     pub file: Rc<str>,
     pub text: String,
     has_byte_order_mark: bool,
-    /// Offset in `text` and number in `file` of each line.
+    /// For each line, its byte offset in `text` and its line number in `file`.
     lines: Vec<(u32, u32)>,
 }
 
@@ -42,7 +42,7 @@ impl Document {
         document
     }
 
-    /// One to be filled with lines of the file that `at` is in.
+    /// An empty document, to be filled with lines from the file of `at`.
     pub fn empty(at: &Location) -> Self {
         Self { file: at.file.clone(), text: String::new(), has_byte_order_mark: false, lines: Vec::new() }
     }
@@ -52,14 +52,14 @@ impl Document {
         self.text.extend([line, "\n"]);
     }
 
-    /// The same with every line rewritten.
+    /// A copy of the document with `rewrite` applied to every line.
     pub fn map(&self, rewrite: impl Fn(&str) -> String) -> Self {
         let mut mapped = Self::empty(&self.at(0));
         self.lines().for_each(|(at, line)| mapped.push(at.line, &rewrite(line)));
         mapped
     }
 
-    /// The line that has a byte offset.
+    /// The location of the line that contains byte `offset`.
     pub fn at(&self, offset: usize) -> Location {
         self.nth(self.lines.partition_point(|&(start, _)| start as usize <= offset).saturating_sub(1))
     }
@@ -73,7 +73,7 @@ impl Document {
         self.text.lines().enumerate().map(|(index, line)| (self.nth(index), line))
     }
 
-    /// The words of each line that has any before a `#` comment.
+    /// Splits each line into words, up to a `#` comment. Lines without words are skipped.
     pub fn records(&self) -> impl Iterator<Item = (Location, Vec<&str>)> {
         self.lines().filter_map(|(at, line)| {
             let words: Vec<_> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
@@ -90,7 +90,7 @@ impl Document {
         assignments.last()
     }
 
-    /// Parses it as XML, or reports where it is not.
+    /// Parses the document as XML, or reports the line at which it is malformed.
     pub fn xml(&self, report: &mut Report) -> Option<Element> {
         // The parser's own message can quote part of a password.
         let reason = "not well-formed XML, so the file was not checked";

@@ -12,19 +12,19 @@ use conf::{FileSystem, Files};
 use super::{Document, Location, read_text};
 use crate::{Product, Report};
 
-/// Symbolic links in one path, as in Linux.
+/// The limit on symbolic links in one path, as in Linux.
 const LINKS_MAX: usize = 40;
 
-/// Bytes read from one root, so that includes and wildcards cannot multiply without end.
+/// The limit on bytes read from one root, so that includes and wildcards cannot multiply without end.
 const TOTAL_BYTES_MAX: usize = 128 << 20;
 
-/// What a directory entry or an opened file counts towards that.
+/// What each directory entry and opened file counts towards [`TOTAL_BYTES_MAX`].
 const ENTRY_BYTES: usize = 4096;
 
-/// Files on disk, and documents that take precedence over them.
+/// A server's file tree: files on disk, overlaid with documents that take precedence.
 #[derive(Default)]
 pub struct Root {
-    /// A path in the root, and what on disk stands for it.
+    /// A path inside the root, and the path on disk that stands for it.
     disk: Option<(PathBuf, PathBuf)>,
     overlay: BTreeMap<PathBuf, Rc<Document>>,
     loaded: RefCell<BTreeMap<PathBuf, Rc<Document>>>,
@@ -41,13 +41,13 @@ impl Root {
         self.overlay.insert(path.into(), document.into());
     }
 
-    /// A file, if it exists. One that cannot be read is reported by [`Self::finish`].
+    /// Reads a file, if it exists. A file that cannot be read is reported by [`Self::finish`].
     pub fn document(&self, path: impl AsRef<Path>) -> Option<Rc<Document>> {
         let path = path.as_ref();
         self.load(path).map_err(|error| self.fail(path, error)).ok()
     }
 
-    /// A file that is not missed if it cannot be read.
+    /// Like [`Self::document`], but a file that cannot be read is not reported.
     pub fn optional(&self, path: impl AsRef<Path>) -> Option<Rc<Document>> {
         self.load(path.as_ref()).ok()
     }
@@ -57,17 +57,17 @@ impl Root {
         conf::include::matches(self, Path::new("/"), &pattern.as_ref().to_string_lossy()).unwrap_or_default()
     }
 
-    /// The files that match one.
+    /// Reads the files that match an absolute shell pattern.
     pub fn documents(&self, pattern: impl AsRef<Path>) -> impl Iterator<Item = Rc<Document>> {
         self.glob(pattern).into_iter().filter_map(|path| self.document(path))
     }
 
-    /// Whether something whose path starts like this could not be read.
+    /// Whether reading failed for any path that starts with `prefix`.
     pub fn has_failed(&self, prefix: &str) -> bool {
         self.failed.borrow().keys().any(|path| path.to_string_lossy().starts_with(prefix))
     }
 
-    /// The start of a file, under a name that leads to it from outside the root as well.
+    /// The first line of a file, named by a path that is valid outside the root.
     pub fn location(&self, path: &Path) -> Location {
         Location::of_file(
             self.real(path)
@@ -79,7 +79,7 @@ impl Root {
         )
     }
 
-    /// Tells the report what was read, and what could not be.
+    /// Adds to the report which files were read, and a finding for each that could not be.
     pub fn finish(self, report: &mut Report) {
         for (path, error) in self.failed.take() {
             report.unreadable(&self.location(&path), &error).product =
@@ -131,7 +131,7 @@ impl Root {
         self.outside(&self.resolve(path)?).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// The path in the root without links and `..`.
+    /// Resolves symbolic links and `..` without leaving the root.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         let mut pending: Vec<OsString> = path.iter().rev().map(Into::into).collect();
         let (mut resolved, mut links) = (PathBuf::from("/"), 0);

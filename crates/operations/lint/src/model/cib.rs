@@ -9,7 +9,7 @@ use super::{Value, is_within_limit};
 use crate::input::{Document, Location, Root};
 use crate::{Code, Report};
 
-/// The first of these that exists is read.
+/// The paths of Pacemaker's configuration. The first that exists is read.
 const PATHS: &[&str] = &[
     "/etc/crm.conf",
     "/var/lib/pacemaker/cib/cib.xml",
@@ -19,7 +19,7 @@ const PATHS: &[&str] = &[
     "/cib.xml",
 ];
 
-/// Statements that define nothing that a check looks at.
+/// The crm statements that no check looks at.
 const IRRELEVANT: &str = "acl_group acl_target alert fencing_topology location monitor node op_defaults role \
                           rsc_defaults rsc_ticket user";
 
@@ -27,17 +27,17 @@ type Pairs = BTreeMap<String, Value>;
 
 #[derive(Default)]
 pub struct Cib {
-    /// Without remote nodes.
+    /// The cluster's nodes, without remote nodes.
     pub nodes: Vec<Value>,
     pub primitives: Vec<Primitive>,
     pub containers: Vec<Container>,
     pub constraints: Vec<Constraint>,
     properties: Pairs,
-    /// A statement was not understood, so nothing follows from the absence of something.
+    /// Whether a statement was not understood. If so, the absence of an element proves nothing.
     pub is_partial: bool,
-    /// What the cluster daemon would make of it; none if a statement could not be applied.
+    /// The configuration as the cluster daemon would read it; `None` if a statement could not be applied.
     pub configuration: Option<Configuration>,
-    /// What the cluster daemon would report.
+    /// The problems that the cluster daemon would report.
     pub findings: Vec<(Location, Finding)>,
 }
 
@@ -95,7 +95,8 @@ impl Cib {
             .find(|container| container.is_clone)
     }
 
-    /// Whether orders (else colocations) and containers connect two resources, in any direction.
+    /// Whether a chain of containers and constraints links two resources, in any direction. The constraints
+    /// are orders if `by_order`, and colocations otherwise.
     pub fn connects(&self, from: &str, to: &str, by_order: bool) -> bool {
         let constraints =
             self.constraints.iter().filter(|c| c.is_order == by_order).map(|c| (&c.id, &c.resources));
@@ -208,7 +209,8 @@ fn read_xml(document: &Document, report: &mut Report) -> Option<Cib> {
     Some(cib)
 }
 
-/// Messages name keywords only: any other word can be part of a fence device's password.
+/// Parses crm shell text. Messages name only keywords, because any other word can be part of a fence device's
+/// password.
 fn read_text(document: &Document, report: &mut Report) -> Option<Cib> {
     let document = document.map(|line| {
         let line = line.trim_end().replace("\\\"", "");

@@ -1,4 +1,4 @@
-//! corosync.conf and cluster.conf in one shape.
+//! One model for corosync.conf and cluster.conf.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,31 +12,31 @@ use super::{Value, is_within_limit};
 use crate::input::{Document, Location, Root};
 use crate::{Code, Report};
 
-/// Settings that checks calculate with.
+/// The settings that must be numbers, because checks calculate with them.
 const NUMBERS: &[&str] =
     &["token", "token_coefficient", "consensus", "expected_votes", "two_node", "mcastport"];
 
 pub struct Cluster {
     /// Where the timeouts are set, or would be.
     pub totem_at: Location,
-    /// The same for quorum.
+    /// Where the quorum settings are, or would be.
     pub quorum_at: Location,
     pub nodes: Vec<Node>,
     /// Votes of a quorum device or disk; 0 without one.
     pub device_votes: u64,
-    /// Those of totem, its first interface and quorum, under corosync's names.
+    /// The settings of `totem`, its first interface and `quorum`, under corosync's names.
     settings: BTreeMap<String, Value>,
 }
 
 pub struct Node {
-    /// Its first address if it has no name.
+    /// The node's name, or its first address if it has none.
     pub name: String,
     pub at: Location,
     pub id: Option<String>,
     pub votes: u64,
-    /// One for each link: an IP address or a host name.
+    /// An IP address or host name for each link.
     pub addresses: Vec<Value>,
-    /// From cluster.conf.
+    /// The fence agents that cluster.conf names for this node.
     pub fence_agents: Vec<String>,
 }
 
@@ -49,7 +49,7 @@ impl Cluster {
         self.get(key)?.number()
     }
 
-    /// `two_node`, if it is on.
+    /// The `two_node` setting, if it is on.
     pub fn two_node(&self) -> Option<&Value> {
         self.get("two_node").filter(|value| value.is_on())
     }
@@ -105,7 +105,8 @@ impl Cluster {
     }
 }
 
-/// None also for the file that distributions ship: one node on the loopback interface.
+/// Reads corosync.conf. Returns `None` if it is missing or invalid, or is the stock file with one node on the
+/// loopback interface.
 pub fn read_corosync(root: &Root, report: &mut Report) -> Option<Cluster> {
     let document = root.document(COROSYNC_CONF)?;
     let file = parse_corosync(&document, report)?;

@@ -17,9 +17,9 @@ pub struct Resource {
     pub name: String,
     pub at: Location,
     pub hosts: Vec<Host>,
-    /// The options as the parser has them, for `drbd_conf::effective`; the last one counts.
+    /// The options as parsed, for `drbd_conf::effective`. Of repeated options the last one counts.
     pub settings: Vec<model::Setting>,
-    /// The same and DRBD 9's by name. The secret's value is left out.
+    /// The options by name, including those of DRBD 9. The shared secret's value is left out.
     options: BTreeMap<String, Value>,
     /// False if a template or a connection of DRBD 9 may set more options.
     pub is_complete: bool,
@@ -28,7 +28,7 @@ pub struct Resource {
 pub struct Host {
     pub name: String,
     pub at: Location,
-    /// False for a floating or stacked section, or one of several hosts: its address moves.
+    /// Whether the section names exactly one host. The address of a floating or stacked section moves.
     pub is_fixed: bool,
     pub address: Option<(SocketAddr, Location)>,
     /// Device and backing disk of each volume.
@@ -45,7 +45,7 @@ impl Resource {
         options::names(Section::Handlers).filter_map(|name| Some((name, self.get(name)?)))
     }
 
-    /// `allow-two-primaries`, if it is on.
+    /// The `allow-two-primaries` setting, if it is on.
     pub fn dual_primary(&self) -> Option<&Value> {
         self.get("allow-two-primaries").filter(|value| value.is_on())
     }
@@ -71,7 +71,8 @@ impl Resource {
     }
 }
 
-/// No resources if a file cannot be parsed: it may hold options that they inherit.
+/// Reads all DRBD resources. Returns none if a file cannot be parsed, because it may hold options that they
+/// inherit.
 pub fn read(root: &Root, report: &mut Report) -> Vec<Resource> {
     let main = root.location(Path::new("/etc/drbd.conf"));
     let mut survey = match drbd_conf::survey(root) {
@@ -151,7 +152,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Other suffixes than these (.bak, .dpkg-old, .disabled) take a file out of use on purpose.
+    /// Reports files in drbd.d that drbd.conf does not include. Suffixes such as .bak or .disabled show that
+    /// this is deliberate.
     fn report_stray_files(&self, report: &mut Report) {
         let included = self.survey.included.iter().filter_map(|path| self.root.optional(path));
         let included: BTreeSet<_> = included.map(|document| document.file.clone()).collect();

@@ -1,6 +1,7 @@
-//! Incoming IPv4 rules of iptables, ufw, nftables and firewalld in one shape.
+//! One model for the incoming IPv4 rules of iptables, ufw, nftables and firewalld.
 //!
-//! A condition that is not understood may or may not match, and traffic counts as blocked only if it is either way.
+//! A condition that is not understood may or may not match. Traffic counts as blocked only if it is blocked
+//! in both cases.
 
 mod firewalld;
 mod iptables;
@@ -16,14 +17,15 @@ use super::network::subnet;
 use crate::Report;
 use crate::input::{Location, Root};
 
-/// Jumps that are followed for one packet; chains can form loops.
+/// The limit on jumps that are followed for one packet, because chains can form loops.
 const JUMPS_MAX: usize = 256;
 
 #[derive(Default)]
 pub struct Firewall {
     pub dialect: Dialect,
     chains: BTreeMap<String, Vec<Rule>>,
-    /// The chains that every incoming packet has to pass, each with its policy if that is to drop.
+    /// The chains that every incoming packet has to pass, each with the location of its policy if that is to
+    /// drop.
     inputs: BTreeMap<String, Option<Location>>,
 }
 
@@ -42,7 +44,7 @@ struct Rule {
     verdict: Verdict,
 }
 
-/// Each list holds alternatives.
+/// One match condition of a rule. It matches if any element of its list does.
 #[derive(Clone)]
 enum Condition {
     Protocol(Vec<String>),
@@ -121,7 +123,8 @@ impl Condition {
         Self::Interface(names.iter().map(ToString::to_string).collect())
     }
 
-    /// None if new connections are among the states.
+    /// The condition for a list of connection states: `Never` if new connections are not among them, and
+    /// otherwise none.
     fn states(states: &[&str]) -> Option<Self> {
         (!states.iter().any(|state| state.eq_ignore_ascii_case("new"))).then_some(Self::Never)
     }
@@ -216,7 +219,7 @@ impl Firewall {
     }
 }
 
-/// Every rule set that has rules and may be in use.
+/// Reads every rule set that has rules and may be in use.
 pub fn read(root: &Root, report: &mut Report) -> Vec<Firewall> {
     let is_wanted = |unit: &str| !root.glob(format!("/etc/systemd/system/*.wants/{unit}.service")).is_empty();
     // Without systemd's links, as in a partial copy, any of them may be enabled.

@@ -34,13 +34,13 @@ pub struct Volume {
 
 pub struct Brick {
     pub host: String,
-    /// With `-` for `/`, as `info` has it.
+    /// The brick's directory with `-` for `/`, as in the `info` file.
     pub path: String,
     pub at: Location,
 }
 
 impl Brick {
-    /// `HOST:/PATH` or `HOST:-PATH`.
+    /// Parses `HOST:/PATH` or `HOST:-PATH`.
     pub fn parse(text: &str, at: &Location) -> Option<Self> {
         let (host, path) = text.rsplit_once(':')?;
         Some(Self { host: host.into(), path: path_in_name(path), at: at.clone() })
@@ -52,19 +52,20 @@ impl Volume {
         self.settings.get(key).map(|value| value.text.as_str())
     }
 
-    /// A setting that is a number above 0.
+    /// The setting's value, if it is a number above 0.
     pub fn count(&self, key: &str) -> Option<usize> {
         self.settings.get(key)?.number().map(|number| number as usize).filter(|&count| count > 0)
     }
 
-    /// Bricks in each replica set or disperse set.
+    /// The number of bricks in each replica set or disperse set.
     pub fn set_size(&self) -> usize {
         // Before 3.3 there was only sub_count, which for type 1 counts stripes.
         let old = self.count("sub_count").filter(|_| self.text("type") != Some("1"));
         self.count("disperse_count").or(self.count("replica_count")).or(old).unwrap_or(1)
     }
 
-    /// Reports bricks that do not make up whole sets.
+    /// Returns the volume if it can be checked. Reports one that is tiered, too large, or has bricks that do
+    /// not form whole sets.
     pub fn validated(self, report: &mut Report) -> Option<Self> {
         let (name, bricks, size) = (&self.name, self.bricks.len(), self.set_size());
         if self.text("type") == Some("5") {

@@ -10,14 +10,14 @@ use crate::{Code, Report};
 pub struct Mount {
     pub at: Location,
     pub device: String,
-    /// Without a trailing slash.
+    /// The mount point, without a trailing slash.
     pub directory: String,
     pub kind: String,
     options: String,
     pub owner: Owner,
 }
 
-/// What mounts it.
+/// What mounts a file system: fstab, or a cluster resource.
 pub enum Owner {
     Fstab,
     Cluster { id: String, is_cloned: bool },
@@ -44,7 +44,7 @@ impl Mount {
         matches!(self.owner, Owner::Fstab) && !self.has_any(&["noauto", "x-systemd.automount"])
     }
 
-    /// Whether it is a shared-disk file system that coordinates with other nodes.
+    /// Whether this is a shared-disk file system that coordinates with other nodes.
     pub fn has_cluster_locks(&self) -> bool {
         ["gfs", "gfs2", "ocfs2"].contains(&self.kind.trim_start_matches("fuse.")) && !self.is_local()
     }
@@ -53,7 +53,7 @@ impl Mount {
         self.kind.ends_with("gfs2") && self.has_cluster_locks()
     }
 
-    /// Whether it is known to assume that nobody else uses its device.
+    /// Whether the file system is known to assume exclusive use of its device.
     pub fn is_local(&self) -> bool {
         ["ext2", "ext3", "ext4", "xfs", "btrfs", "jfs", "reiserfs", "f2fs", "vfat", "ntfs"]
             .contains(&&*self.kind)

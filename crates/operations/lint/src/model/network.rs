@@ -9,7 +9,7 @@ use super::Value;
 use crate::input::{Document, Location, Root};
 use crate::{Code, Report};
 
-/// Lines of /etc/hosts that are kept for one name.
+/// The limit on lines of /etc/hosts that are kept for one name.
 const ENTRIES_PER_NAME_MAX: usize = 16;
 
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub struct Network {
 }
 
 pub struct Interface {
-    /// None if the file matches it by other properties.
+    /// The interface's name, or `None` if the file selects it by other properties.
     pub name: Option<String>,
     pub address: Ipv4Net,
 }
@@ -40,7 +40,7 @@ impl Network {
         name.parse().ok().or_else(|| Some(self.entries(name).first()?.0))
     }
 
-    /// The interface on whose subnet an address is.
+    /// The interface whose subnet contains `address` most narrowly.
     pub fn interface_to(&self, address: Ipv4Addr) -> Option<&Interface> {
         let reaching = self.interfaces.iter().filter(|interface| interface.address.contains(&address));
         reaching.max_by_key(|interface| interface.address.prefix_len())
@@ -75,7 +75,7 @@ impl Network {
         }
     }
 
-    /// interfaces(5).
+    /// Reads addresses in the format of interfaces(5).
     fn read_ifupdown(&mut self, document: &Document) {
         let records: Vec<_> = document.records().map(|(_, words)| words).collect();
         for stanza in records.chunk_by(|_, next| next[0] != "iface") {
@@ -88,7 +88,7 @@ impl Network {
         }
     }
 
-    /// The `addresses` of each device in netplan's block-style YAML.
+    /// Reads the `addresses` of each device in netplan's block-style YAML.
     fn read_netplan(&mut self, document: &Document) {
         let mut keys: Vec<(usize, &str)> = Vec::new();
         let has_names = !document.text.contains("match:");
@@ -107,7 +107,7 @@ impl Network {
         }
     }
 
-    /// Red Hat's ifcfg files and systemd.network(5).
+    /// Reads addresses from Red Hat's ifcfg files and from systemd.network(5) files.
     fn read_assignments(&mut self, document: &Document) {
         let value = |key: &str| document.variable(key).map(|(_, value)| value);
         let (name, mask) = (value("DEVICE").or(value("Name")), value("PREFIX").or(value("NETMASK")));
@@ -150,7 +150,7 @@ pub fn read(root: &Root, report: &mut Report) -> Network {
     network
 }
 
-/// `10.0.0.1`, `10.0.0.1/24` or `10.0.0.1/255.255.255.0`; the mask may also be given separately.
+/// Parses `10.0.0.1`, `10.0.0.1/24` or `10.0.0.1/255.255.255.0`. The mask may also be given separately.
 pub fn subnet(text: &str, mask: Option<&str>) -> Option<Ipv4Net> {
     let (address, mask) = text.split_once('/').unwrap_or((text, mask.unwrap_or("32")));
     let length = mask.parse().ok().or_else(|| ipnet::ipv4_mask_to_prefix(mask.parse().ok()?).ok())?;

@@ -8,12 +8,12 @@ use conf::Files;
 use super::Value;
 use crate::input::Root;
 
-/// Nesting of `Include`, as in sshd.
+/// The limit on nested `Include` statements, as in sshd.
 const DEPTH_MAX: usize = 16;
 
 #[derive(Default)]
 pub struct Sshd {
-    /// Keywords and first arguments in lower case.
+    /// Each keyword's first argument; both in lower case.
     settings: BTreeMap<String, Value>,
     files: BTreeSet<PathBuf>,
 }
@@ -23,7 +23,8 @@ impl Sshd {
         self.settings.get(&keyword.to_ascii_lowercase())
     }
 
-    /// The first value of a keyword counts, and a `Match` block lasts at most to the end of its file.
+    /// Reads one file and its includes. The first value of a keyword counts, and a `Match` block ends with
+    /// its file at the latest.
     fn add(&mut self, path: &Path, root: &Root, depth: usize) {
         if depth > DEPTH_MAX || !self.files.insert(root.identity(path)) {
             return;

@@ -13,7 +13,7 @@ use crate::{Code, Report};
 /// How far apart a statement and its evidence may be.
 const NEARBY_BYTES: usize = 4096;
 
-/// A sync that takes this long is pointed out.
+/// The duration from which a sync is reported as slow.
 const SLOW_SYNC_S: f64 = 4.0 * 3600.0;
 
 pub fn check(document: &Document, commands: &[Command], system: &System, report: &mut Report) {
@@ -56,7 +56,8 @@ fn drbd_file_names(document: &Document, report: &mut Report) {
     }
 }
 
-/// A network that the runbook does not create may exist already, so only names that resemble a created one count.
+/// Reports misspelt network names. A network that the runbook does not create may exist already, so only
+/// names that resemble a created one count.
 pub fn network_names(document: &Document, commands: &[Command], report: &mut Report) {
     let created: BTreeSet<_> = networks(commands).map(|(name, _)| name).collect();
     let last_word = |name: &str| {
@@ -110,7 +111,7 @@ fn partition_sizes(document: &Document, report: &mut Report) {
     }
 }
 
-/// /proc/drbd counts in KiB.
+/// Reports a slow sync in pasted /proc/drbd output, which counts in KiB.
 fn sync_progress(document: &Document, report: &mut Report) {
     for found in regex!(r"oos:([0-9]+)(?:[^\n]*\n){1,2}?[^\n]*speed: ([0-9,]+)").captures_iter(&document.text)
     {
@@ -152,7 +153,8 @@ fn redundancy(document: &Document, system: &System, report: &mut Report) {
     }
 }
 
-/// A bit rate that is called a result, and is a byte rate above it times 10 or 1 instead of 8.
+/// Reports a bit rate that is presented as a result and was converted from a nearby byte rate with a factor
+/// of 10 or 1 instead of 8.
 fn throughput(document: &Document, report: &mut Report) {
     let claim = regex!(
         r"(?:[Tt]hroughput|results?|measured|[MG]B/s)[^0-9.|]{1,24}([0-9][0-9.]*) ?([MG])(?:b/s|bit/s|bps)"

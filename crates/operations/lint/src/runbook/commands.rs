@@ -47,7 +47,7 @@ pub fn check(commands: &[Command], report: &mut Report) {
     }
 }
 
-/// The cloud networks that are created.
+/// The names and subnets of the cloud networks that the commands create.
 pub fn networks(commands: &[Command]) -> impl Iterator<Item = (&str, Option<Ipv4Net>)> {
     commands.iter().filter_map(|command| match command.operands()[..] {
         ["nova", "network-create", name, subnet, ..] => Some((name, subnet.parse().ok())),
@@ -58,7 +58,7 @@ pub fn networks(commands: &[Command]) -> impl Iterator<Item = (&str, Option<Ipv4
     })
 }
 
-/// `mkfs.gfs2` against the cluster that the runbook configures.
+/// Checks each `mkfs.gfs2` command against the cluster that the runbook configures.
 pub fn mkfs(commands: &[Command], system: &System, report: &mut Report) {
     let Some(cluster) = system.cluster() else { return };
     for command in commands.iter().filter(|command| command.words()[0] == "mkfs.gfs2") {

@@ -8,7 +8,7 @@ use super::shell::{Command, is_comment, without_prompt};
 use crate::input::{Document, Location, Root};
 use crate::{Code, Report};
 
-/// Lines of one listing; the search for its end stops there.
+/// The limit on the lines of one listing; the search for its end stops there.
 const LISTING_LINES_MAX: usize = 2000;
 
 /// Files that are recognised by the command that writes them. The others are recognised by their content.
@@ -94,7 +94,7 @@ fn listing(lines: &[Line<'_>], files: &mut Files) -> usize {
     length
 }
 
-/// Lines up to the brace that closes the first one.
+/// The number of lines up to and including the brace that closes the first block.
 fn block_length(lines: &[Line<'_>]) -> usize {
     let mut depth = 0;
     let last = lines.iter().position(|(_, line)| {
@@ -104,7 +104,8 @@ fn block_length(lines: &[Line<'_>]) -> usize {
     last.map_or(lines.len(), |last| last + 1)
 }
 
-/// A `crm configure` command, with the statements on it or after it.
+/// Extracts the statements of a `crm configure` command that starts on the first of `lines`, and returns how
+/// many lines it has.
 fn crm_statements(lines: &[Line<'_>], files: &mut Files) -> usize {
     let command = without_prompt(lines[0].1);
     let Some(start) = regex!("^(sudo )?crm( -[a-zA-Z])* configure *").find(command) else { return 0 };
@@ -120,7 +121,8 @@ fn crm_statements(lines: &[Line<'_>], files: &mut Files) -> usize {
     length
 }
 
-/// Takes what a line of commands writes with `echo` or a here-document, and returns the length of the latter.
+/// Extracts the file that a pipeline writes with `echo` or a here-document, and returns the number of lines
+/// in the here-document.
 fn written(pipeline: &[Command], following: &[Line<'_>], files: &mut Files, report: &mut Report) -> usize {
     let first = &pipeline[0];
     let target = pipeline.iter().find_map(|command| match command.operands()[..] {

@@ -6,9 +6,10 @@ use crate::input::{Document, Location};
 const PREFIXES: &[&str] = &["sudo", "do", "then", "else", "if", "time", "exec", "lockstep"];
 
 pub struct Command {
-    /// Its first line.
+    /// The command's first line.
     pub at: Location,
-    /// Without quotes; the program without its directory. Redirection operators are words of their own.
+    /// The words without quotes, starting with the program's base name. Redirection operators are words of
+    /// their own.
     words: Vec<String>,
 }
 
@@ -38,7 +39,7 @@ pub fn without_prompt(line: &str) -> &str {
     &line[prompt.find(line).map_or(0, |found| found.end())..]
 }
 
-/// In a script `#` starts a comment; anywhere else it may be root's prompt.
+/// Whether `line` is a comment. That applies only in a script: anywhere else `#` may be root's prompt.
 pub fn is_comment(document: &Document, line: &str) -> bool {
     let is_script = document.text.starts_with("#!")
         || [".sh", ".bash", "_history"].iter().any(|end| document.file.ends_with(end));

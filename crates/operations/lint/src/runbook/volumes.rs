@@ -45,7 +45,8 @@ pub fn created(commands: &[Command], report: &mut Report) -> Vec<Volume> {
     volumes.into_values().filter_map(|volume| volume.validated(report)).collect()
 }
 
-/// None if the layout depends on the shell's expansions, or on a default that gluster calculates.
+/// Parses the arguments of `gluster volume create`. Returns `None` if the layout depends on shell expansions,
+/// or on a default that gluster calculates.
 fn create(name: &str, words: &[&str], at: &Location) -> Option<Volume> {
     let is_unknown =
         |word: &&str| word.contains(['$', '{', '`']) || ["thin-arbiter", "disperse-data"].contains(word);

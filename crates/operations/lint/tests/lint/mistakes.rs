@@ -1,10 +1,11 @@
-//! One edit to a right root brings one finding, so undoing it is a mend that works.
+//! Each edit to a correct configuration causes one finding, which shows that undoing it is a working fix.
 
 use lint::{Code, Severity};
 
 use crate::scratch::Scratch;
 
-/// For each root: file, edit, and the severity, code and line of the finding.
+/// Defines a test for each root. A row has the file, the edit, and the severity, code and line of the
+/// expected finding.
 macro_rules! cases {
     ($($test:ident $root:literal { $($file:literal: $old:literal => $new:literal, $severity:ident $code:ident $line:literal;)* })*) => {
         $(#[test]

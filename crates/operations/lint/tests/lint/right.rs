@@ -1,4 +1,4 @@
-//! Right configurations give nothing above notes.
+//! Correct configurations give nothing above notes.
 
 use std::fs;
 use std::path::Path;

@@ -47,7 +47,7 @@ impl Scratch {
         self.files.push(path);
     }
 
-    /// The file whose path ends like this.
+    /// The file whose path ends in `name`.
     pub fn file(&self, name: &str) -> &Path {
         self.files.iter().find(|path| path.ends_with(name)).expect(name)
     }

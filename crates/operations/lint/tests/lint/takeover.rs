@@ -40,7 +40,7 @@ fn site() -> (Scratch, Scratch) {
     (root, host)
 }
 
-/// The verdicts that are refusals.
+/// Runs the takeover check, and returns the verdicts of the refused products.
 fn refused(root: &Scratch, host: &Scratch) -> Vec<String> {
     let report = lint::check_takeover(&root.path(""), &Host::at(&host.path("")));
     assert_eq!(Vec::from_iter(report.products.iter().map(|verdict| verdict.product)), Product::ALL);

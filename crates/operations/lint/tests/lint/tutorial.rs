@@ -4,7 +4,8 @@ use lint::Code;
 
 use crate::scratch::{Scratch, assert_clean};
 
-/// Test name: root, code, text of the line, text of the reason; then the edits of the mend.
+/// Defines a test for each mistake. A row has the test's name, the root, the code, texts of the line and the
+/// reason, and the edits that fix it.
 macro_rules! mistakes {
     ($($test:ident: $root:ident, $code:ident, $line:literal, $reason:literal $(, $file:literal: $old:literal => $new:literal)+;)*) => {
         $(#[test]
@@ -16,7 +17,7 @@ macro_rules! mistakes {
             assert!(root.find(Code::$code).is_none_or(|left| left.severity < finding.severity));
         })*
 
-        /// A root with all mends applied.
+        /// A copy of a root with all its mistakes fixed.
         pub fn mended(name: &str) -> Scratch {
             let root = Scratch::of(name);
             $(if name == $root { $(root.replace($file, $old, $new);)+ })*

@@ -4,7 +4,7 @@ use lint::Code;
 
 use crate::scratch::Scratch;
 
-/// The settings that the notes name.
+/// The settings that lint reports as unsupported, sorted.
 fn unsupported(root: &Scratch) -> Vec<String> {
     let notes = root.lint().findings.into_iter().filter(|finding| finding.code == Code::Unsupported);
     let mut names: Vec<String> =

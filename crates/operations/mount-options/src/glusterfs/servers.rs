@@ -2,19 +2,18 @@
 
 use std::net::Ipv6Addr;
 
-/// `SERVER[,SERVER...]:/VOLUME[/SUBDIRECTORY]`
+/// The source of a GlusterFS mount: `SERVER[,SERVER...]:/VOLUME[/SUBDIRECTORY]`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Source<'a> {
-    /// Names or addresses, without brackets; at least one.
+    /// Host names or addresses, without brackets; never empty.
     pub servers: Vec<&'a str>,
-    /// The volume's name.
     pub volume: &'a str,
-    /// Empty for the volume's root.
+    /// The directory to mount; empty for the volume's root.
     pub subdirectory: &'a str,
 }
 
 impl<'a> Source<'a> {
-    /// `None` if the text has another form, as a volfile's path has.
+    /// Parses a source. Returns `None` if the text has another form, such as a volfile's path.
     pub fn parse(text: &'a str) -> Option<Self> {
         // A subdirectory may have colons too.
         let colon: usize = text[..text.find('/').unwrap_or(text.len())].rfind(':')?;
@@ -30,12 +29,13 @@ fn bare(server: &str) -> &str {
     server.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(server)
 }
 
-/// A link-local address is followed by `%INTERFACE`.
+/// Whether `text` is an IPv6 address. A link-local one may be followed by `%INTERFACE`.
 fn is_ipv6(text: &str) -> bool {
     text.split('%').next().is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
 }
 
-/// `a:10.0.0.2:[fd00::3]`, or one IPv6 address without brackets. `None` if that is not what the text is.
+/// Parses a list such as `a:10.0.0.2:[fd00::3]`, or a single IPv6 address without brackets. Returns `None` if
+/// the text is neither.
 pub(super) fn list(text: &str) -> Option<Vec<String>> {
     if is_ipv6(text) {
         return Some(vec![text.to_owned()]);

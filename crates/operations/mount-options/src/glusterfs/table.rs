@@ -1,4 +1,4 @@
-//! The rows, and how their values are read.
+//! The table of `mount.glusterfs` options, and the parsers for their values.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const CACHES: &str = "the kernel's caches are dropped whenever they may be out o
 const DIAGNOSTICS: &str = "it only adds to the original's state dumps";
 const HALO: &str = "every write goes to all replicas";
 
-/// Every option.
+/// Every option of `mount.glusterfs`, with its class and help text.
 pub static TABLE: Table<Setting> = Table::new(&[
     Row::implemented(
         "backup-volfile-servers=SERVER:SERVER...",
@@ -179,7 +179,7 @@ fn text(value: &str, expected: &str) -> Result<String, Fault> {
     if value.is_empty() { Err(expected.into()) } else { Ok(value.to_owned()) }
 }
 
-/// An option without a value is on.
+/// Parses a boolean option. Without a value it is on.
 fn switch(value: &str) -> Result<bool, Fault> {
     Ok(value.is_empty() || boolean(value).ok_or("yes or no")?)
 }
@@ -189,13 +189,14 @@ fn seconds(value: &str) -> Result<Duration, Fault> {
     Ok(seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).ok_or("a number of seconds")?)
 }
 
-/// FUSE has 16 bits for it.
+/// Parses a number of requests, clamped to the 16 bits that FUSE has for it.
 fn requests(value: &str) -> Result<u16, Fault> {
     let count: u32 = value.parse().ok().filter(|count| *count > 0).ok_or("a number of requests")?;
     Ok(u16::try_from(count).unwrap_or(u16::MAX))
 }
 
-/// Bricks would take an exempt mount for a healer, and exempt it from `features.read-only` and `features.worm` too.
+/// Refuses an exemption from root squashing. Bricks would take an exempt mount for a self-heal daemon, and
+/// also exempt it from `features.read-only` and `features.worm`.
 fn root_squash(applies: bool) -> Reading<Setting> {
     let reason: &str = "a mount cannot be exempt from server.root-squash";
     if applies { Ok(None) } else { Err(Fault::Unsupported(Degraded, reason.to_owned())) }

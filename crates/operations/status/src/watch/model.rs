@@ -13,10 +13,10 @@ const EVENTS_MAX: usize = 500;
 pub struct Model {
     current: Option<(Status, Instant)>,
     previous: Option<(Status, Instant)>,
-    /// Newest first.
+    /// The recent events, newest first.
     pub events: VecDeque<Event>,
     pub shows_only_events: bool,
-    /// Lines scrolled off the top; drawing limits it.
+    /// The number of lines scrolled off the top. Drawing clamps it.
     pub scroll: usize,
     /// The height of the scrolling pane when it was last drawn.
     pub page_lines: usize,
@@ -31,7 +31,7 @@ impl Model {
         self.previous = self.current.replace((status, asked));
     }
 
-    /// The histories of different daemons arrive in any order.
+    /// Inserts an event by its time, because the histories of different daemons arrive in any order.
     pub fn add_event(&mut self, event: Event) {
         self.events.insert(self.events.partition_point(|known| known.time > event.time), event);
         self.events.truncate(EVENTS_MAX);

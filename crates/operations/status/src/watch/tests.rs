@@ -33,7 +33,7 @@ fn status(written_bytes: u64) -> Status {
     }
 }
 
-/// Two reports, two seconds apart, and events that arrive out of order.
+/// Builds a model from two reports that are two seconds apart, and from events that arrive out of order.
 fn model(written_bytes: [u64; 2]) -> Model {
     let (mut model, start) = (Model::default(), Instant::now());
     model.update(status(written_bytes[0]), start);

@@ -20,7 +20,7 @@ const HEIGHT_MIN: usize = 6;
 /// Below this height, events are shown only after Tab.
 const EVENTS_HEIGHT_MIN: usize = 16;
 
-/// As wide as the severity column.
+/// The left margin, as wide as the severity column.
 const INDENT: &str = "          ";
 
 /// How a metric is shown.
@@ -30,7 +30,8 @@ enum Figure {
     Count,
 }
 
-/// A subject shows those that it has. A lockspace's locks are part of its summary.
+/// The metrics to show, with their labels. A subject shows those that it has; a lockspace's locks are in its
+/// summary instead.
 const FIGURES: &[(&str, &Metric, Figure)] = &[
     ("read", &metric::MIRROR_READ_BYTES, Figure::Throughput),
     ("write", &metric::MIRROR_WRITTEN_BYTES, Figure::Throughput),
@@ -68,7 +69,8 @@ pub fn draw(frame: &mut Frame<'_>, model: &mut Model) {
     } else {
         ("Status", "events", subjects(model, status, layout))
     };
-    // Without header, title and footer. Events get a quarter, and whatever the status does not need.
+    // Three lines go to the header, title and footer. Events get a quarter of the rest, and what the status
+    // does not need.
     let room = height - 3;
     let is_split = !model.shows_only_events && height >= EVENTS_HEIGHT_MIN;
     let page = if is_split { body.len().min(room - room / 4) } else { room };
@@ -106,7 +108,7 @@ fn rule(title: &str, width: usize) -> Line<'static> {
     Line::from(format!("{:─<width$}", format!("── {title} "))).dim()
 }
 
-/// Breaks what `Layout` leaves too long, such as commands, which the screen would cut off.
+/// Splits `text` into lines that fit the screen, also breaking the long commands that `Layout` keeps whole.
 fn fitted(text: &str, layout: Layout) -> Vec<String> {
     let options = textwrap::Options::new(layout.width).subsequent_indent(INDENT);
     text.lines().flat_map(|line| textwrap::wrap(line, &options)).map(String::from).collect()

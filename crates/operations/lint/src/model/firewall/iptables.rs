@@ -3,7 +3,7 @@
 use super::{Condition, Dialect, Firewall, Verdict};
 use crate::input::{Document, Root};
 
-/// Where packages and common advice put saved rules.
+/// The paths at which packages and common guides save rules.
 const PATHS: &[&str] = &[
     "/etc/iptables/rules.v4",
     "/etc/iptables/rules",
@@ -16,7 +16,8 @@ const PATHS: &[&str] = &[
 /// Modules that match nothing except through their options.
 const PLAIN_MODULES: &[&str] = &["tcp", "udp", "state", "conntrack", "multiport", "comment"];
 
-/// Red Hat's file comes with restrictive rules, which count only `with_service`.
+/// Reads the files saved by iptables-save. Red Hat ships restrictive rules in its file, so that is read only
+/// if `with_service` says that its service may run.
 pub fn read_saved(root: &Root, with_service: bool) -> impl Iterator<Item = Firewall> {
     let paths = PATHS.iter().copied().chain(with_service.then_some("/etc/sysconfig/iptables"));
     paths.filter_map(|path| root.document(path)).map(|document| {
@@ -81,7 +82,7 @@ fn load(firewall: &mut Firewall, document: &Document) {
     }
 }
 
-/// None for a rule that decides nothing.
+/// Parses a rule's options. Returns `None` for a rule without a verdict, such as one that only logs.
 fn rule(words: &[&str]) -> Option<(Vec<Condition>, Verdict)> {
     let (mut conditions, mut target) = (Vec::new(), None);
     for option in words.chunk_by(|word, next| *word == "!" || !(next.starts_with('-') || *next == "!")) {

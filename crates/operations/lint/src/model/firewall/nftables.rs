@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::{Condition, Dialect, Firewall, Verdict};
 use crate::input::{Document, Location, Root};
 
-/// Files in one rule set, which bounds the nesting of includes, too.
+/// The limit on files in one rule set, which also bounds the nesting of includes.
 const FILES_MAX: usize = 64;
 
 /// Keywords whose braces hold statements. Other braces hold the elements of a set.
@@ -22,7 +22,7 @@ struct Reader<'a> {
     files: BTreeSet<Rc<str>>,
 }
 
-/// None if rules may be missing from the result.
+/// Reads the nftables rules. Returns `None` if there are none, or if some could not be read.
 pub fn read(root: &Root) -> Option<Firewall> {
     let document =
         ["/etc/nftables.conf", "/etc/sysconfig/nftables.conf"].iter().find_map(|path| root.document(path))?;
@@ -105,7 +105,7 @@ impl Reader<'_> {
     }
 }
 
-/// None for a rule that decides nothing.
+/// Parses a rule. Returns `None` for one that cannot decide the fate of a new connection.
 fn rule(mut words: &[&str], table: &str) -> Option<(Vec<Condition>, Verdict)> {
     let has = |part| words.iter().any(|word| word.contains(part));
     if words.starts_with(&["ct", "state", "vmap"]) && !has("new") && !has("@") {
