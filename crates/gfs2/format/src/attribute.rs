@@ -1,38 +1,39 @@
-//! Extended attributes: records that fill what a block has after its header. A value lies after its name, or, where it is
-//! too long for the block, in blocks of its own that the record points to.
+//! Extended attributes (xattrs) on disk. Variable-length records fill a block after its metadata header. A
+//! value follows its name ("stuffed"), or, if it is too long, lives in separate blocks that the record points
+//! to.
+//!
+//! The functions here take the record area: the block without its metadata header.
 
 use zerocopy::big_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::malformed::{Malformed, ensure};
 
-/// `GFS2_EA_MAX_NAME_LEN`, without the namespace.
+/// Maximum length of an attribute name, excluding its namespace prefix (`GFS2_EA_MAX_NAME_LEN`).
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// `GFS2_EA_MAX_DATA_LEN`.
+/// Maximum length of an attribute value (`GFS2_EA_MAX_DATA_LEN`).
 pub const VALUE_BYTES_MAX: usize = 65536;
 
 const LAST: u8 = 1;
 
-/// `GFS2_EATYPE_*`.
+/// The namespace of an extended attribute, stored as a number in place of the name's prefix
+/// (`GFS2_EATYPE_*`).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 #[repr(u8)]
 pub enum Namespace {
-    /// `user.`
     User = 1,
-    /// `system.`, access lists.
+    /// `system.`: holds POSIX ACLs.
     System = 2,
-    /// `security.`
     Security = 3,
-    /// `trusted.`, from format 1802 on.
+    /// `trusted.`: allowed only in file system format 1802 and later.
     Trusted = 4,
 }
 
 impl Namespace {
-    /// All of them.
     pub const ALL: [Self; 4] = [Self::User, Self::System, Self::Security, Self::Trusted];
 
-    /// What a name begins with.
+    /// The prefix of attribute names in this namespace, including the dot.
     pub const fn prefix(self) -> &'static str {
         match self {
             Self::User => "user.",
@@ -42,63 +43,63 @@ impl Namespace {
         }
     }
 
-    /// Splits a whole name.
+    /// Splits a full name such as `user.foo` into namespace and remainder. Returns `None` for an unknown
+    /// prefix.
     pub fn split(name: &[u8]) -> Option<(Self, &[u8])> {
         Self::ALL.into_iter().find_map(|space| Some((space, name.strip_prefix(space.prefix().as_bytes())?)))
     }
 }
 
-/// `struct gfs2_ea_header`; name and value, or pointers, follow.
+/// The fixed part of an attribute record (`struct gfs2_ea_header`). The name follows, then the value or its
+/// block pointers.
 #[derive(
     Clone, Copy, Debug, Default, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct Record {
-    /// Bytes to the next record.
+    /// Distance in bytes from the start of this record to the next one.
     pub record_bytes: U32,
-    /// Of the value.
     pub value_bytes: U32,
-    /// Of the name.
     pub name_bytes: u8,
-    /// See [`Namespace`]; 0 where the record is empty.
+    /// A [`Namespace`] as a number, or 0 if the record is unused.
     pub namespace: u8,
-    /// 1 for the last record of a block.
+    /// Bit 0 is set in the last record of a block.
     pub flags: u8,
-    /// Blocks of the value; 0 where it lies here ("stuffed").
+    /// Number of blocks that hold the value, or 0 if the value is stuffed into this record.
     pub pointers: u8,
-    /// Zero.
     pub pad: U32,
 }
 
 const RECORD_BYTES: usize = size_of::<Record>();
 
-/// Where a value is.
+/// The storage of an attribute's value: inside its record, or in separate blocks.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Value<'a> {
-    /// Here.
+    /// The value's bytes, stored in the record after the name.
     Here(&'a [u8]),
-    /// In these blocks of kind `AttributeData`; the length in bytes.
+    /// The addresses of the `AttributeData` blocks that hold the value, and its length in bytes.
     Blocks(&'a [U64], usize),
 }
 
-/// A record in its place.
+/// A parsed attribute record and its position in the record area.
 #[derive(Clone, Copy, Debug)]
 pub struct Attribute<'a> {
-    /// Where it begins.
+    /// Byte offset of the record in the record area.
     pub at: usize,
-    /// The one before it.
+    /// Byte offset of the preceding record, or `None` for the first record.
     pub previous: Option<usize>,
-    /// `None`: the record is empty; it can still have pointers, to blocks that are not freed yet.
+    /// `None` if the record is unused. An unused record can still point to blocks that have not been freed
+    /// yet.
     pub namespace: Option<Namespace>,
-    /// Without the namespace.
+    /// The attribute's name without its namespace prefix.
     pub name: &'a [u8],
-    /// The value.
     pub value: Value<'a>,
-    /// Bytes to the next record.
+    /// Distance in bytes from the start of this record to the next one.
     record_bytes: usize,
 }
 
-/// Bytes of a record (`GFS2_EA_SIZE`): with the value in it, or with `blocks` pointers to it.
+/// The size of a record that holds a stuffed value (`blocks` is 0) or `blocks` pointers to the value
+/// (`GFS2_EA_SIZE`).
 pub const fn bytes_for(name_bytes: usize, value_bytes: usize, blocks: usize) -> usize {
     if blocks == 0 {
         (RECORD_BYTES + name_bytes + value_bytes).next_multiple_of(8)
@@ -108,7 +109,7 @@ pub const fn bytes_for(name_bytes: usize, value_bytes: usize, blocks: usize) -> 
 }
 
 impl Attribute<'_> {
-    /// Bytes of it that are in use.
+    /// The number of bytes that the record occupies, excluding free space at its end.
     fn used(&self) -> usize {
         match (self.namespace, self.value) {
             (None, _) => 0,
@@ -118,7 +119,7 @@ impl Attribute<'_> {
     }
 }
 
-/// The records of a block, the empty ones too; ends after the first that makes no sense.
+/// An iterator over the records of a block, including unused ones. Stops after the first malformed record.
 #[derive(Clone, Debug)]
 pub struct Attributes<'a> {
     bytes: &'a [u8],
@@ -126,10 +127,10 @@ pub struct Attributes<'a> {
     previous: Option<usize>,
 }
 
-/// The records in what a block has after its header.
+/// Iterates over the records in a block's record area.
 ///
 /// # Errors
-/// `Malformed` where the records make no sense.
+/// Yields `Malformed` for an invalid record, and then stops.
 pub fn attributes(bytes: &[u8]) -> Attributes<'_> {
     Attributes { bytes, at: 0, previous: None }
 }
@@ -147,7 +148,7 @@ impl<'a> Attributes<'a> {
             PLACE,
             "ea_rec_len",
             length,
-            format_args!("{RECORD_BYTES} to {}, by eights", rest.len()),
+            format_args!("{RECORD_BYTES} to {}, a multiple of 8", rest.len()),
         )?;
         let is_last = record.flags & LAST != 0;
         ensure(
@@ -171,7 +172,7 @@ impl<'a> Attributes<'a> {
             return Ok(self.found(namespace, &[], value, length));
         }
         ensure(value_bytes <= VALUE_BYTES_MAX, PLACE, "ea_data_len", value_bytes, VALUE_BYTES_MAX)?;
-        // Upstream's own size of a record with pointers leaves out the padding before them.
+        // Upstream's size calculation for a record with pointers omits the padding before the pointers.
         let used = if pointers == 0 {
             RECORD_BYTES + name_bytes + value_bytes
         } else {
@@ -221,11 +222,11 @@ impl<'a> Iterator for Attributes<'a> {
     }
 }
 
-/// The record that has room for another one of `bytes`: an empty one, or one whose rest is long enough. Empty records with
-/// pointers are passed over.
+/// Returns the offset of the first record with `needed` free bytes: an unused record, or one with enough
+/// slack at its end. Unused records that still have block pointers are skipped.
 ///
 /// # Errors
-/// `Malformed` where the records make no sense.
+/// `Malformed` if a record is invalid.
 pub fn find_room(bytes: &[u8], needed: usize) -> Result<Option<usize>, Malformed> {
     for attribute in attributes(bytes) {
         let attribute = attribute?;
@@ -239,23 +240,23 @@ pub fn find_room(bytes: &[u8], needed: usize) -> Result<Option<usize>, Malformed
 }
 
 fn record_mut(bytes: &mut [u8], at: usize) -> &mut Record {
-    Record::mut_from_prefix(&mut bytes[at..]).expect("a record was found there").0
+    Record::mut_from_prefix(&mut bytes[at..]).expect("the offset is that of a record").0
 }
 
-/// Makes what a block has after its header one empty record.
+/// Initializes a record area as a single unused record.
 ///
 /// # Panics
-/// If it is shorter than a record.
+/// If `bytes` is shorter than a record header.
 pub fn clear(bytes: &mut [u8]) {
     bytes.fill(0);
     let length = bytes.len() as u32;
     *record_mut(bytes, 0) = Record { record_bytes: U32::new(length), flags: LAST, ..Record::default() };
 }
 
-/// Puts an attribute into the room that `find_room` found at `at`.
+/// Inserts an attribute into the free space of the record at offset `at`, as returned by `find_space`.
 ///
 /// # Panics
-/// If there is less room than that.
+/// If that record has too little free space.
 pub fn insert(bytes: &mut [u8], at: usize, namespace: Namespace, name: &[u8], value: Value<'_>) {
     let there = attributes(&bytes[at..]).next().and_then(Result::ok);
     let (record_bytes, used) = there.map_or((0, 0), |there| (there.record_bytes, there.used()));
@@ -291,10 +292,10 @@ pub fn insert(bytes: &mut [u8], at: usize, namespace: Namespace, name: &[u8], va
     }
 }
 
-/// Removes the record at `at`, whose room goes to the one before it.
+/// Removes the record at offset `at` and merges its space into the preceding record.
 ///
 /// # Panics
-/// If `attributes` did not find them so.
+/// If `at` and `previous` are not the offsets of adjacent records, as `attributes` reports them.
 pub fn remove(bytes: &mut [u8], at: usize, previous: Option<usize>) {
     let removed = *record_mut(bytes, at);
     match previous {
@@ -307,7 +308,7 @@ pub fn remove(bytes: &mut [u8], at: usize, previous: Option<usize>) {
             assert_eq!(
                 previous + before.record_bytes.get() as usize,
                 at,
-                "the record before it is another one"
+                "the records are not adjacent"
             );
             before.record_bytes = U32::new(before.record_bytes.get() + removed.record_bytes.get());
             before.flags |= removed.flags & LAST;

@@ -1,4 +1,5 @@
-//! An inode's own block: attributes, then its content, its first pointers, or its first names.
+//! The dinode (disk inode). It occupies a whole block: the fixed attributes, followed by stuffed file data,
+//! the top level of block pointers, or directory entries.
 
 use std::ops::{BitOr, Not};
 
@@ -10,112 +11,101 @@ use crate::geometry::Geometry;
 use crate::header::{BlockKind, Inum, MetaHeader};
 use crate::malformed::{Malformed, ensure};
 
-/// Length of [`Dinode`]; what follows in the block depends on the inode.
+/// Size of the fixed part of a dinode. The rest of the block holds data, pointers or directory entries.
 pub const DINODE_BYTES: usize = size_of::<Dinode>();
 
-/// `GFS2_MAX_META_HEIGHT`.
+/// Maximum number of levels in a file's block pointer tree (`GFS2_MAX_META_HEIGHT`).
 pub const HEIGHT_MAX: usize = 10;
 
-/// `struct gfs2_dinode`.
+/// The fixed part of an on-disk inode (`struct gfs2_dinode`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct Dinode {
-    /// Of kind `Dinode`.
     pub header: MetaHeader,
-    /// Its name; `addr` is this very block.
+    /// The inode's identity; `addr` must equal the address of this block.
     pub num: Inum,
-    /// Type and permissions, as `st_mode`.
+    /// File type and permission bits, as in `st_mode`.
     pub mode: U32,
-    /// Owner.
     pub uid: U32,
-    /// Group.
     pub gid: U32,
-    /// Names of it.
+    /// Number of hard links.
     pub nlink: U32,
-    /// Bytes; of a hashed directory those of its table, of another directory the room for names.
+    /// Size in bytes. For a hashed directory, the size of its hash table; for a stuffed directory, the space
+    /// for entries.
     pub size: U64,
-    /// Blocks that belong to it, this one included.
+    /// Number of blocks allocated to the inode, including the dinode itself.
     pub blocks: U64,
-    /// Last read, in seconds.
+    /// Time of the last access, in seconds since the Unix epoch.
     pub atime: I64,
-    /// Last change of content, in seconds.
+    /// Time of the last data modification, in seconds since the Unix epoch.
     pub mtime: I64,
-    /// Last change of anything, in seconds.
+    /// Time of the last status change, in seconds since the Unix epoch.
     pub ctime: I64,
-    /// Of a device.
+    /// Major device number, for a device node.
     pub major: U32,
-    /// Of a device.
+    /// Minor device number, for a device node.
     pub minor: U32,
-    /// Where the next block of metadata is looked for.
+    /// Allocation goal: the search for the inode's next metadata block starts after this address.
     pub goal_meta: U64,
-    /// Where the next block of data is looked for.
+    /// Allocation goal: the search for the inode's next data block starts after this address.
     pub goal_data: U64,
-    /// For NFS.
+    /// Generation number, used in NFS file handles.
     pub generation: U64,
-    /// See [`Flags`].
     pub flags: U32,
-    /// `GFS2_FORMAT_*` of the content: of a directory without a hash table and of some of the file system's own files.
+    /// The `GFS2_FORMAT_*` of the content. Set only for stuffed directories and some system files.
     pub payload_format: U32,
-    /// Zero.
     pub pad1: U16,
-    /// Levels of pointers; 0 if the content is in this block ("stuffed").
+    /// Height of the block pointer tree, or 0 if the content is stuffed into this block.
     pub height: U16,
-    /// Zero.
     pub pad2: U32,
-    /// Zero.
     pub pad3: U16,
-    /// Of a hashed directory: its table has two to the power of this entries.
+    /// For a hashed directory, the base-2 logarithm of the number of hash table entries.
     pub depth: U16,
-    /// Of a directory: names, with `.` and `..`.
+    /// For a directory, the number of entries, including `.` and `..`.
     pub entries: U32,
-    /// Zero.
     pub pad4: Inum,
-    /// Block of its extended attributes, or 0.
+    /// Address of the extended attribute block, or 0 if there is none.
     pub eattr: U64,
-    /// Nanoseconds of `atime`.
     pub atime_ns: U32,
-    /// Nanoseconds of `mtime`.
     pub mtime_ns: U32,
-    /// Nanoseconds of `ctime`.
     pub ctime_ns: U32,
-    /// Zero.
     pub reserved: [u8; 44],
 }
 
-/// `GFS2_DIF_*`.
+/// The flag bits of a dinode (`GFS2_DIF_*`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Flags(pub u32);
 
 impl Flags {
-    /// Content is written through the journal, too.
+    /// File data is journaled like metadata (`chattr +j`).
     pub const JDATA: Self = Self(0x0000_0001);
-    /// A directory with a hash table.
+    /// The directory uses an extendible hash table instead of stuffed entries.
     pub const EXHASH: Self = Self(0x0000_0002);
-    /// `eattr` is a block of pointers to blocks of attributes.
+    /// `eattr` addresses an indirect block that points to several attribute blocks.
     pub const EA_INDIRECT: Self = Self(0x0000_0008);
-    /// Nothing of it may change.
+    /// The inode cannot be modified, linked or removed (`chattr +i`).
     pub const IMMUTABLE: Self = Self(0x0000_0020);
-    /// It may only grow.
+    /// The file can only be appended to (`chattr +a`).
     pub const APPEND_ONLY: Self = Self(0x0000_0040);
-    /// Reading does not change `atime`.
+    /// Reads do not update `atime` (`chattr +A`).
     pub const NO_ATIME: Self = Self(0x0000_0080);
-    /// Writes are stable when they end.
+    /// Writes are durable when they return (`chattr +S`).
     pub const SYNC: Self = Self(0x0000_0100);
-    /// One of the file system's own files.
+    /// The inode is a system file, such as a journal or `rindex`.
     pub const SYSTEM: Self = Self(0x0000_0200);
-    /// Directories in it are spread over the disk.
+    /// New subdirectories are spread over the resource groups (`chattr +T`).
     pub const TOP_DIR: Self = Self(0x0000_0400);
-    /// It was being cut when the node died: blocks beyond `size` are still to be freed.
+    /// A truncation is in progress or was interrupted: blocks beyond `size` remain to be freed.
     pub const TRUNCATING: Self = Self(0x2000_0000);
-    /// New files in this directory get `JDATA`.
+    /// Regular files created in this directory get the `JDATA` flag.
     pub const INHERIT_JDATA: Self = Self(0x8000_0000);
 
-    /// Whether all of `other` are set.
+    /// Returns whether every flag in `other` is set.
     pub const fn has(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
 
-    /// Without `other`.
+    /// Returns these flags with those in `other` cleared.
     pub const fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
@@ -135,40 +125,33 @@ impl Not for Flags {
     }
 }
 
-/// A point in time, as a dinode has it.
+/// A dinode timestamp with nanosecond resolution.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Timestamp {
-    /// Since 1970.
+    /// Seconds since the Unix epoch.
     pub s: i64,
-    /// Below a billion.
+    /// Nanoseconds within the second.
     pub ns: u32,
 }
 
-/// The type bits of a mode, `S_IFMT`.
+/// Mask of the file type bits in a mode (`S_IFMT`).
 pub const MODE_TYPE: u32 = 0o170_000;
 
-/// What an inode is.
+/// The type of an inode. Each discriminant is the matching `S_IF*` value.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u32)]
 pub enum FileType {
-    /// A pipe.
     Fifo = 0o010_000,
-    /// A character device.
     CharacterDevice = 0o020_000,
-    /// A directory.
     Directory = 0o040_000,
-    /// A block device.
     BlockDevice = 0o060_000,
-    /// A file.
     Regular = 0o100_000,
-    /// A symbolic link.
     Symlink = 0o120_000,
-    /// A socket.
     Socket = 0o140_000,
 }
 
 impl FileType {
-    /// From `st_mode`.
+    /// Extracts the file type from an `st_mode` value. Returns `None` if the type bits are invalid.
     pub const fn of_mode(mode: u32) -> Option<Self> {
         Some(match mode & MODE_TYPE {
             0o010_000 => Self::Fifo,
@@ -182,17 +165,17 @@ impl FileType {
         })
     }
 
-    /// `DT_*` of readdir(3), which is also what a directory entry has (`IF2DT`).
+    /// The `DT_*` value for this type, as used by readdir(3) and in on-disk directory entries (`IF2DT`).
     pub const fn dirent_kind(self) -> u16 {
         (self as u32 >> 12) as u16
     }
 }
 
 impl Dinode {
-    /// The dinode in `block`, which was read from address `addr`.
+    /// Validates `block`, which was read from address `addr`, and returns its dinode.
     ///
     /// # Errors
-    /// `Malformed` where it is none, another one, or contradicts itself.
+    /// `Malformed` if the block is not a dinode, records a different address, or has inconsistent fields.
     pub fn check<'a>(block: &'a [u8], addr: u64, geometry: &Geometry) -> Result<&'a Self, Malformed> {
         const PLACE: &str = "dinode";
         BlockKind::Dinode.check(block)?;
@@ -228,61 +211,53 @@ impl Dinode {
         Ok(dinode)
     }
 
-    /// The dinode that a block begins with; nothing of it is checked.
+    /// Interprets the start of `block` as a dinode, without validating it.
     ///
     /// # Errors
-    /// `Malformed` where the block is too short.
+    /// `Malformed` if the block is too short.
     pub fn of(block: &[u8]) -> Result<&Self, Malformed> {
         let short = || Malformed::new("dinode", "length", block.len(), DINODE_BYTES);
         Self::ref_from_prefix(block).map(|(dinode, _)| dinode).map_err(|_| short())
     }
 
-    /// See [`Flags`].
     pub fn flags(&self) -> Flags {
         Flags(self.flags.get())
     }
 
-    /// What it is; `None` for a mode that `check` refuses.
+    /// The file type, or `None` if the mode is invalid, which `check` rejects.
     pub fn file_type(&self) -> Option<FileType> {
         FileType::of_mode(self.mode.get())
     }
 
-    /// Whether it is a directory.
     pub fn is_directory(&self) -> bool {
         self.file_type() == Some(FileType::Directory)
     }
 
-    /// Whether its content is in its own block.
+    /// Returns whether the content is stored in the dinode block itself.
     pub fn is_stuffed(&self) -> bool {
         self.height.get() == 0
     }
 
-    /// Last change of content.
     pub fn mtime(&self) -> Timestamp {
         Timestamp { s: self.mtime.get(), ns: self.mtime_ns.get() }
     }
 
-    /// Last change of anything.
     pub fn ctime(&self) -> Timestamp {
         Timestamp { s: self.ctime.get(), ns: self.ctime_ns.get() }
     }
 
-    /// Last read.
     pub fn atime(&self) -> Timestamp {
         Timestamp { s: self.atime.get(), ns: self.atime_ns.get() }
     }
 
-    /// Sets `mtime`.
     pub fn set_mtime(&mut self, time: Timestamp) {
         (self.mtime, self.mtime_ns) = (I64::new(time.s), U32::new(time.ns));
     }
 
-    /// Sets `ctime`.
     pub fn set_ctime(&mut self, time: Timestamp) {
         (self.ctime, self.ctime_ns) = (I64::new(time.s), U32::new(time.ns));
     }
 
-    /// Sets `atime`.
     pub fn set_atime(&mut self, time: Timestamp) {
         (self.atime, self.atime_ns) = (I64::new(time.s), U32::new(time.ns));
     }

@@ -1,7 +1,9 @@
-//! Names: in a directory's own block after the dinode, or in the leaves that its hash table points to.
+//! Directory entries on disk. They are stuffed into the dinode block, or stored in the leaf blocks of a hash
+//! table.
 //!
-//! Entries lie back to back and fill the place they are in. One is removed by giving its room to the one before it; only the
-//! first of a block can be empty. All functions take that place, without what comes before it in the block.
+//! Entries are contiguous and fill their area. Removing one merges its space into its predecessor, so only
+//! the first entry of a block can be unused. The functions here take the entry area: the block without its
+//! dinode or leaf header.
 
 use zerocopy::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -10,81 +12,76 @@ use crate::disk_hash;
 use crate::header::{BlockKind, Inum, MetaHeader};
 use crate::malformed::{Malformed, ensure};
 
-/// `GFS2_FNAMESIZE`.
+/// Maximum length of a file name (`GFS2_FNAMESIZE`).
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// `GFS2_DIR_MAX_DEPTH`.
+/// Maximum depth of a directory's hash table (`GFS2_DIR_MAX_DEPTH`). Beyond it, full leaves are chained.
 pub const DEPTH_MAX: u16 = 17;
 
-/// `GFS2_FORMAT_DE`, a directory's payload format.
+/// The payload format of a stuffed directory and of a leaf (`GFS2_FORMAT_DE`).
 pub const PAYLOAD_FORMAT: u32 = 1200;
 
-/// `struct gfs2_dirent`; the name follows.
+/// The fixed part of a directory entry (`struct gfs2_dirent`). The name follows it.
 #[derive(
     Clone, Copy, Debug, Default, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct Dirent {
-    /// Whose name it is; zero where the entry is empty.
+    /// The inode that the entry refers to, or zero if the entry is unused.
     pub inum: Inum,
-    /// Of the name.
+    /// The `disk_hash` of the name.
     pub hash: U32,
-    /// Bytes to the next entry.
+    /// Distance in bytes from the start of this entry to the next one.
     pub record_bytes: U16,
-    /// Of the name.
     pub name_bytes: U16,
-    /// `DT_*`.
+    /// The file type, as a `DT_*` value.
     pub kind: U16,
-    /// Blocks after the dinode that are worth reading with it.
+    /// Read-ahead hint: the number of blocks after the dinode to read along with it.
     pub read_ahead: U16,
-    /// Zero.
     pub pad: [u8; 12],
 }
 
 const DIRENT_BYTES: usize = size_of::<Dirent>();
 
-/// Bytes that an entry with the shortest name takes.
+/// Size of a directory entry with a one-byte name.
 pub const DIRENT_BYTES_MIN: usize = bytes_for(1);
 
-/// `GFS2_DIRENT_SIZE`: bytes that an entry with a name of this length takes.
+/// The size, including padding, of a directory entry whose name has `name_bytes` bytes (`GFS2_DIRENT_SIZE`).
 pub const fn bytes_for(name_bytes: usize) -> usize {
     (DIRENT_BYTES + name_bytes).next_multiple_of(8)
 }
 
-/// `struct gfs2_leaf`; names follow.
+/// The header of a hashed directory's leaf block (`struct gfs2_leaf`). Directory entries follow it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct Leaf {
-    /// Of kind `Leaf`.
     pub header: MetaHeader,
-    /// All names in it agree in so many of the highest bits of their hash.
+    /// Number of leading hash bits that all entries in this leaf have in common.
     pub depth: U16,
-    /// How many names.
+    /// Number of directory entries in this leaf.
     pub entries: U16,
-    /// 1200.
+    /// Always [`PAYLOAD_FORMAT`].
     pub dirent_format: U32,
-    /// A further leaf for the same hashes, or 0.
+    /// Address of the next leaf in the overflow chain, or 0.
     pub next: U64,
-    /// The directory.
+    /// Address of the dinode of the directory that owns this leaf.
     pub inode: U64,
-    /// Its place in the chain, from 1.
+    /// Position of this leaf in its overflow chain, starting at 1.
     pub distance: U32,
-    /// Last change.
+    /// Time of the last change to the leaf: nanoseconds within the second.
     pub time_ns: U32,
-    /// Last change.
+    /// Time of the last change to the leaf: seconds since the Unix epoch.
     pub time_s: U64,
-    /// Zero.
     pub reserved: [u8; 40],
 }
 
-/// Length of [`Leaf`].
 pub const LEAF_BYTES: usize = size_of::<Leaf>();
 
 impl Leaf {
-    /// The head of a leaf.
+    /// Validates `block` and returns its leaf header.
     ///
     /// # Errors
-    /// `Malformed` where the block is none.
+    /// `Malformed` if the block is not a leaf or its depth is out of range.
     pub fn check(block: &[u8]) -> Result<&Self, Malformed> {
         const PLACE: &str = "directory leaf";
         BlockKind::Leaf.check(block)?;
@@ -95,7 +92,7 @@ impl Leaf {
         Ok(leaf)
     }
 
-    /// The head of a new leaf without names.
+    /// Builds the header of an empty leaf for the directory whose dinode is at address `directory`.
     pub fn new(directory: u64, depth: u16, distance: u32) -> Self {
         Self {
             header: BlockKind::Leaf.header(0),
@@ -112,14 +109,13 @@ impl Leaf {
     }
 }
 
-/// An entry in its place.
+/// A parsed directory entry and its position in the entry area.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// Where it begins.
+    /// Byte offset of the entry in the entry area.
     pub at: usize,
-    /// Its fixed part.
     pub dirent: &'a Dirent,
-    /// The name; nothing where the entry is empty.
+    /// The file name, which is empty if the entry is unused.
     pub name: &'a [u8],
 }
 
@@ -128,13 +124,13 @@ impl Entry<'_> {
         self.name.is_empty()
     }
 
-    /// Bytes of it that are in use.
+    /// The number of bytes that the entry occupies, excluding free space at its end.
     fn used(&self) -> usize {
         if self.is_empty() { 0 } else { bytes_for(self.name.len()) }
     }
 }
 
-/// Entries one after the other, the empty one too; ends after the first that makes no sense.
+/// An iterator over all entries, including an unused first one. Stops after the first malformed entry.
 #[derive(Clone, Debug)]
 struct Entries<'a> {
     names: &'a [u8],
@@ -154,7 +150,7 @@ impl<'a> Entries<'a> {
             PLACE,
             "de_rec_len",
             record,
-            format_args!("{DIRENT_BYTES} to {}, by eights", rest.len()),
+            format_args!("{DIRENT_BYTES} to {}, a multiple of 8", rest.len()),
         )?;
         if dirent.inum.addr == 0 || dirent.inum.formal_ino == 0 {
             ensure(self.at == 0, PLACE, "de_inum", 0, "an inode in all but the first entry")?;
@@ -182,18 +178,18 @@ impl<'a> Iterator for Entries<'a> {
     }
 }
 
-/// All names of a place.
+/// Iterates over the used entries of an entry area.
 ///
 /// # Errors
-/// `Malformed` where the entries make no sense.
+/// Yields `Malformed` for an invalid entry, and then stops.
 pub fn entries(names: &[u8]) -> impl Iterator<Item = Result<Entry<'_>, Malformed>> {
     Entries { names, at: 0 }.filter(|entry| !entry.as_ref().is_ok_and(Entry::is_empty))
 }
 
-/// Where a name is, and where the entry before it.
+/// Looks up `name` and returns its entry and the offset of the preceding entry, which `remove` needs.
 ///
 /// # Errors
-/// `Malformed` where the entries make no sense.
+/// `Malformed` if an entry is invalid.
 pub fn find<'a>(
     names: &'a [u8],
     name: &[u8],
@@ -210,10 +206,10 @@ pub fn find<'a>(
     Ok(None)
 }
 
-/// The entry that has room for another one with a name of this length.
+/// Returns the offset of the first entry with enough free space for a new name of `name_bytes` bytes.
 ///
 /// # Errors
-/// `Malformed` where the entries make no sense.
+/// `Malformed` if an entry is invalid.
 pub fn find_room(names: &[u8], name_bytes: usize) -> Result<Option<usize>, Malformed> {
     for entry in (Entries { names, at: 0 }) {
         let entry = entry?;
@@ -224,46 +220,45 @@ pub fn find_room(names: &[u8], name_bytes: usize) -> Result<Option<usize>, Malfo
     Ok(None)
 }
 
-/// A name to be.
+/// The contents of a directory entry to insert.
 #[derive(Clone, Copy, Debug)]
 pub struct NewEntry<'a> {
-    /// 1 to 255 bytes.
+    /// The file name, 1 to 255 bytes long.
     pub name: &'a [u8],
-    /// Of it.
+    /// The `disk_hash` of `name`.
     pub hash: u32,
-    /// Whose it is.
     pub inum: Inum,
-    /// `DT_*`.
+    /// The file type, as a `DT_*` value.
     pub kind: u16,
-    /// Blocks after the dinode that are worth reading with it.
+    /// Read-ahead hint: the number of blocks after the dinode to read along with it.
     pub read_ahead: u16,
 }
 
 impl<'a> NewEntry<'a> {
-    /// With the hash that belongs to the name.
+    /// Builds an entry, computing the hash from `name`.
     pub fn new(name: &'a [u8], inum: Inum, kind: u16) -> Self {
         Self { name, hash: disk_hash(name), inum, kind, read_ahead: 0 }
     }
 }
 
 fn dirent_mut(names: &mut [u8], at: usize) -> &mut Dirent {
-    Dirent::mut_from_prefix(&mut names[at..]).expect("an entry was found there").0
+    Dirent::mut_from_prefix(&mut names[at..]).expect("the offset is that of an entry").0
 }
 
-/// Makes the place one empty entry.
+/// Initializes an entry area as a single unused entry.
 ///
 /// # Panics
-/// If it is shorter than an entry.
+/// If the area is shorter than an entry header.
 pub fn clear(names: &mut [u8]) {
     names.fill(0);
     let length = names.len() as u16;
     dirent_mut(names, 0).record_bytes = U16::new(length);
 }
 
-/// Puts a name into the room that `find_room` found at `at`.
+/// Inserts `new` into the free space of the entry at offset `at`, as returned by `find_space`.
 ///
 /// # Panics
-/// If there is less room than that.
+/// If that entry has too little free space.
 pub fn insert(names: &mut [u8], at: usize, new: &NewEntry<'_>) {
     let before = dirent_mut(names, at);
     let record = before.record_bytes.get() as usize;
@@ -285,10 +280,10 @@ pub fn insert(names: &mut [u8], at: usize, new: &NewEntry<'_>) {
     names[at + used + DIRENT_BYTES..][..new.name.len()].copy_from_slice(new.name);
 }
 
-/// Removes the entry at `at`, whose room goes to the one before it.
+/// Removes the entry at offset `at` and merges its space into the preceding entry.
 ///
 /// # Panics
-/// If `find` did not find them so.
+/// If `at` and `previous` are not the offsets of adjacent entries, as `find` reports them.
 pub fn remove(names: &mut [u8], at: usize, previous: Option<usize>) {
     let record = dirent_mut(names, at).record_bytes.get();
     match previous {
@@ -298,17 +293,17 @@ pub fn remove(names: &mut [u8], at: usize, previous: Option<usize>) {
             assert_eq!(
                 previous + before.record_bytes.get() as usize,
                 at,
-                "the entry before it is another one"
+                "the entries are not adjacent"
             );
             before.record_bytes = U16::new(before.record_bytes.get() + record);
         }
     }
 }
 
-/// Gives the name at `at` to another inode.
+/// Points the entry at offset `at` to another inode, keeping its name.
 ///
 /// # Panics
-/// If `find` did not find it there.
+/// If `at` leaves no space for an entry header.
 pub fn replace(names: &mut [u8], at: usize, inum: Inum, kind: u16) {
     let dirent = dirent_mut(names, at);
     dirent.inum = inum;
@@ -327,7 +322,7 @@ mod tests {
     use crate::header::Inum;
 
     proptest! {
-        /// Any names that come and go are all there, and nothing else.
+        /// After any sequence of inserts and removals, the area lists exactly the expected names.
         #[test]
         fn names_come_and_go(steps in proptest::collection::vec(("[a-f]{1,3}|[a-z]{30,255}", 1_u64..9), 0..80)) {
             let mut names = vec![0; 3864];

@@ -1,4 +1,4 @@
-//! What follows from the size of a block.
+//! The block size, and the capacities derived from it.
 
 use crate::dinode::{DINODE_BYTES, HEIGHT_MAX};
 use crate::directory::{DEPTH_MAX, DIRENT_BYTES_MIN, LEAF_BYTES};
@@ -6,65 +6,61 @@ use crate::header::HEADER_BYTES;
 use crate::log::DESCRIPTOR_BYTES;
 use crate::malformed::{Malformed, ensure};
 
-/// Bytes of a block pointer.
 const POINTER_BYTES: usize = 8;
 
-/// A power of two from 512 to 4096 bytes.
+/// A valid file system block size: a power of two from 512 to 4096 bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct BlockSize(u32);
 
 impl BlockSize {
-    /// The usual one.
+    /// The default block size of `mkfs.gfs2`.
     pub const DEFAULT: Self = Self(4096);
 
-    /// Checks a size in bytes.
+    /// Validates a block size given in bytes.
     ///
     /// # Errors
-    /// `Malformed` for a size that the kernel does not mount on a machine with pages of 4 KiB.
+    /// `Malformed` for a size that the kernel cannot mount on a machine with 4 KiB pages.
     pub fn new(bytes: u32) -> Result<Self, Malformed> {
         let fits = bytes.is_power_of_two() && (512..=4096).contains(&bytes);
         ensure(fits, "superblock", "sb_bsize", bytes, "512, 1024, 2048 or 4096")?;
         Ok(Self(bytes))
     }
 
-    /// In bytes.
     pub const fn bytes(self) -> usize {
         self.0 as usize
     }
 
-    /// Its logarithm.
+    /// The base-2 logarithm of the size, for converting between blocks and bytes.
     pub const fn shift(self) -> u32 {
         self.0.trailing_zeros()
     }
 }
 
-/// How much of everything a block has room for (`gfs2_read_sb`).
+/// The capacities of each kind of block at one block size, as `gfs2_read_sb` computes them.
 #[derive(Clone, Debug)]
 pub struct Geometry {
-    /// Of a block.
     pub block: BlockSize,
-    /// Pointers in a dinode (`sd_diptrs`).
+    /// Number of block pointers in a dinode (`sd_diptrs`).
     pub dinode_pointers: usize,
-    /// Pointers in an indirect block (`sd_inptrs`).
+    /// Number of block pointers in an indirect block (`sd_inptrs`).
     pub indirect_pointers: usize,
-    /// Bytes that a block of journaled data has beside its header (`sd_jbsize`).
+    /// Bytes available in a block after its metadata header (`sd_jbsize`).
     pub payload_bytes: usize,
-    /// Bytes that fit into a dinode beside its header.
+    /// Maximum number of content bytes that can be stuffed into a dinode block.
     pub stuffed_bytes_max: usize,
-    /// Bytes of a file at most that a tree of each height reaches (`sd_heightsize`).
+    /// Maximum file size in bytes, indexed by the height of the pointer tree (`sd_heightsize`).
     pub height_bytes: Vec<u64>,
-    /// Entries of the hash table that a directory begins with (`sd_hash_ptrs`).
+    /// Number of entries in a directory's initial hash table (`sd_hash_ptrs`).
     pub hash_pointers: usize,
-    /// Names in a leaf at most (`sd_max_dents_per_leaf`).
+    /// Maximum number of directory entries in a leaf (`sd_max_dents_per_leaf`).
     pub dirents_per_leaf: usize,
-    /// Block numbers behind a log descriptor's head (`sd_ldptrs`).
+    /// Number of block addresses that fit into a log descriptor block (`sd_ldptrs`).
     pub descriptor_pointers: usize,
-    /// Changes in a block of a quota change file (`sd_qc_per_block`).
+    /// Number of records in a block of a `quota_change` file (`sd_qc_per_block`).
     pub quota_changes_per_block: usize,
 }
 
 impl Geometry {
-    /// For blocks of this size.
     pub fn new(block: BlockSize) -> Self {
         let bytes = block.bytes();
         let dinode_pointers = (bytes - DINODE_BYTES) / POINTER_BYTES;
@@ -95,18 +91,18 @@ impl Geometry {
         }
     }
 
-    /// Blocks that hold `bytes`.
+    /// The number of blocks needed to hold `bytes` bytes, rounded up.
     pub fn blocks(&self, bytes: u64) -> u64 {
         bytes.div_ceil(self.block.bytes() as u64)
     }
 
-    /// Levels of pointers that a file of so many bytes needs; at least one (`sd_heightsize`).
+    /// The height of the pointer tree that a file of `bytes` bytes needs; at least 1.
     pub fn height_for(&self, bytes: u64) -> u16 {
         let height = self.height_bytes[1..].iter().position(|reach| bytes <= *reach);
         (1 + height.unwrap_or(self.height_bytes.len() - 2)) as u16
     }
 
-    /// Blocks that one new name may need in a directory at most (`sd_max_dirres`).
+    /// The worst-case number of blocks that adding one directory entry allocates (`sd_max_dirres`).
     pub fn dirent_blocks_max(&self) -> u64 {
         let hash_bytes = (POINTER_BYTES as u64) << DEPTH_MAX;
         let hash_blocks = hash_bytes.div_ceil(self.payload_bytes as u64);

@@ -1,4 +1,4 @@
-//! Where new resource groups lie: some space on a disk in equal parts, as gfs2-utils divides it.
+//! Plans the placement of new resource groups, dividing disk space in the same way as gfs2-utils.
 
 use zerocopy::big_endian::{U32, U64};
 
@@ -6,85 +6,87 @@ use crate::geometry::BlockSize;
 use crate::header::HEADER_BYTES;
 use crate::resource_group::{BLOCKS_PER_BYTE, GroupHeader, IndexEntry};
 
-/// `LGFS2_MIN_RGSIZE`.
+/// Minimum size of a resource group in MiB (`LGFS2_MIN_RGSIZE`).
 pub const GROUP_MIB_MIN: u32 = 32;
-/// `LGFS2_MAX_RGSIZE`.
+/// Maximum size of a resource group in MiB (`LGFS2_MAX_RGSIZE`).
 pub const GROUP_MIB_MAX: u32 = 2048;
 
-/// A striped disk: where resource groups should begin, so that they spread over all parts of it. In blocks; 0 and 0 for
-/// any other disk.
+/// RAID stripe geometry in blocks, used to spread resource group headers over all member disks. Both fields
+/// are 0 for a device that is not striped.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Stripe {
-    /// Of all parts together (`swidth`), a multiple of `unit`.
+    /// Width of a full stripe (`swidth`), a multiple of `unit`.
     pub width: u32,
-    /// Of one part (`sunit`): each resource group begins on the part after the one before it.
+    /// Size of one disk's chunk (`sunit`). Each resource group starts one disk later than its predecessor.
     pub unit: u32,
 }
 
 impl Stripe {
-    /// The first address from `addr` on at which a resource group may begin.
+    /// Rounds `addr` up to the next address at which a resource group may start.
     pub fn begin(self, addr: u64) -> u64 {
         addr.next_multiple_of(u64::from(self.unit).max(1))
     }
 
-    /// From one resource group to the next if it has at least `blocks`.
+    /// The distance in blocks between the starts of consecutive resource groups that span at least `blocks`
+    /// blocks.
     pub fn distance(self, blocks: u64) -> u64 {
         blocks.next_multiple_of(u64::from(self.width).max(1)) + u64::from(self.unit)
     }
 }
 
-/// Why some space cannot be divided.
+/// The reason why a range of blocks cannot be divided into resource groups.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Indivisible {
-    /// There is too little.
+    /// The range is too small for even one resource group.
     #[error("there is too little space for a resource group")]
     TooLittle,
-    /// A resource group would be longer than allowed.
+    /// Stripe alignment would make a resource group exceed the maximum size.
     #[error("Stripe width is larger than a resource group, which has {GROUP_MIB_MAX} MB at most")]
     StripeTooWide,
 }
 
-/// Resource groups of one length, one after the other.
+/// A sequence of consecutive resource groups of equal size.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Run {
     addr: u64,
     groups: u64,
     distance: u32,
-    /// Blocks of header and bitmap.
+    /// Number of header and bitmap blocks in each resource group.
     head: u32,
     data: u32,
 }
 
 impl Run {
-    /// From this address on, so many blocks from one to the next.
+    /// Describes `groups` resource groups that start at `addr` and are `distance` blocks apart.
     pub fn new(block: BlockSize, addr: u64, groups: u64, distance: u32) -> Self {
         let head = head_blocks(block, distance);
-        // A bitmap ends with a whole byte. Where it needs one block less than there was room for, that block stays unused.
+        // The bitmap must end on a byte boundary. If it needs one block less than was reserved, that block
+        // stays unused.
         let data = (distance - most_head_blocks(block, distance)) / BLOCKS_PER_BYTE * BLOCKS_PER_BYTE;
         Self { addr, groups, distance, head, data }
     }
 
-    /// How many there are.
+    /// The number of resource groups in the run.
     pub fn groups(&self) -> u64 {
         self.groups
     }
 
-    /// Blocks from one to the next.
+    /// The distance in blocks between the starts of consecutive resource groups.
     pub fn distance(&self) -> u32 {
         self.distance
     }
 
-    /// Blocks that the bitmap of each tells of.
+    /// The number of allocatable blocks in each resource group.
     pub fn data(&self) -> u32 {
         self.data
     }
 
-    /// Where the next one would begin.
+    /// The address of the first block after the run.
     pub fn end(&self) -> u64 {
         self.addr + self.groups * u64::from(self.distance)
     }
 
-    /// What the file `rindex` says of one of them.
+    /// The `rindex` entry for the run's resource group number `index`.
     pub fn entry(&self, index: u64) -> IndexEntry {
         let addr = self.addr + index * u64::from(self.distance);
         IndexEntry {
@@ -99,13 +101,14 @@ impl Run {
     }
 }
 
-/// Blocks that the first block of a resource group tells of, and each further one.
+/// The number of blocks covered by the bitmap in a resource group's header block, and in each further bitmap
+/// block.
 fn told_of(block: BlockSize) -> (u32, u32) {
     let each = |head: usize| (block.bytes() - head) as u32 * BLOCKS_PER_BYTE;
     (each(size_of::<GroupHeader>()), each(HEADER_BYTES))
 }
 
-/// Blocks of header and bitmap that are set aside in a resource group of `distance` blocks.
+/// The number of blocks reserved for header and bitmap in a resource group of `distance` blocks.
 fn most_head_blocks(block: BlockSize, distance: u32) -> u32 {
     let (first, more) = told_of(block);
     let mut further = 0;
@@ -115,7 +118,8 @@ fn most_head_blocks(block: BlockSize, distance: u32) -> u32 {
     further + 1
 }
 
-/// Blocks of header and bitmap that it needs (`lgfs2_rgblocks2bitblocks`).
+/// The number of header and bitmap blocks that a resource group of `distance` blocks uses
+/// (`lgfs2_rgblocks2bitblocks`).
 fn head_blocks(block: BlockSize, distance: u32) -> u32 {
     let (first, more) = told_of(block);
     let most = most_head_blocks(block, distance);
@@ -124,7 +128,7 @@ fn head_blocks(block: BlockSize, distance: u32) -> u32 {
     most - u32::from(is_one_less_enough)
 }
 
-/// Length of a resource group with so many blocks for files (`lgfs2_rgsize_for_data`).
+/// The total length in blocks of a resource group with `data` allocatable blocks (`lgfs2_rgsize_for_data`).
 pub fn length_for(block: BlockSize, data: u64) -> u64 {
     let (first, more) = told_of(block);
     let data = data.next_multiple_of(u64::from(BLOCKS_PER_BYTE));
@@ -132,11 +136,12 @@ pub fn length_for(block: BlockSize, data: u64) -> u64 {
     1 + further + data
 }
 
-/// Divides `space` blocks from `addr` on into groups of the wanted size or a little less, so that hardly anything is left over
-/// (`lgfs2_rgrps_plan`). The groups of the second run are a step shorter than those of the first.
+/// Divides `space` blocks starting at `addr` into resource groups of `group_mib` MiB or slightly less, to
+/// minimize the unused remainder (`lgfs2_rgrps_plan`). Groups of the second run are one stripe width (or one
+/// block) shorter than those of the first.
 ///
 /// # Errors
-/// Where there is no room for one, or the disk's stripes are too wide.
+/// If no resource group fits, or the stripe is too wide.
 pub fn divide(
     block: BlockSize,
     stripe: Stripe,
@@ -148,7 +153,7 @@ pub fn divide(
     let (mut size, max) = (in_blocks(group_mib), in_blocks(GROUP_MIB_MAX));
     let mut length = stripe.distance(size);
     while length > max {
-        // Aligned up it was too long.
+        // Stripe alignment pushed the length over the maximum.
         size = size.checked_sub(u64::from(stripe.width) + 1).ok_or(Indivisible::StripeTooWide)?;
         length = stripe.distance(size);
     }
@@ -156,7 +161,7 @@ pub fn divide(
     let mut shorter = 0;
     let step = u64::from(stripe.width).max(1);
     if space - groups * length > u64::from(stripe.width) {
-        // There is room for one more if all give a little.
+        // One more group fits if all groups shrink a little.
         groups += 1;
         while length > step && (length - step) * groups >= space {
             length -= step;
@@ -168,7 +173,7 @@ pub fn divide(
     if length <= step || shorter > groups {
         return Err(Indivisible::TooLittle);
     }
-    // No longer than `GROUP_MIB_MAX`.
+    // The casts are safe: a group is at most `GROUP_MIB_MAX` long.
     let longer = Run::new(block, addr, groups - shorter, length as u32);
     let runs = [longer, Run::new(block, longer.end(), shorter, (length - step) as u32)];
     let has_room = runs.iter().all(|run| run.groups == 0 || run.data > 0);

@@ -1,87 +1,83 @@
-//! What every block of metadata begins with.
+//! The header that starts every metadata block, and the kinds of metadata blocks.
 
 use zerocopy::big_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::malformed::{Malformed, ensure};
 
-/// `GFS2_MAGIC`, the first four bytes of every block of metadata.
+/// The first four bytes of every metadata block (`GFS2_MAGIC`).
 pub const MAGIC: u32 = 0x0116_1970;
 
-/// Length of [`MetaHeader`].
 pub const HEADER_BYTES: usize = size_of::<MetaHeader>();
 
-/// `struct gfs2_meta_header`.
+/// The header at the start of every metadata block (`struct gfs2_meta_header`).
 #[derive(
     Clone, Copy, Debug, Default, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct MetaHeader {
-    /// [`MAGIC`].
+    /// Must equal [`MAGIC`].
     pub magic: U32,
-    /// `GFS2_METATYPE_*`, see [`BlockKind`].
+    /// A [`BlockKind`] as a number (`GFS2_METATYPE_*`).
     pub kind: U32,
-    /// Zero.
     pub pad: U64,
-    /// `GFS2_FORMAT_*`, follows from the kind.
+    /// The `GFS2_FORMAT_*` value, which is determined by the kind.
     pub format: U32,
-    /// The journal through which the block was written last.
+    /// ID of the journal through which the block was last written.
     pub jid: U32,
 }
 
-/// `struct gfs2_inum`: an inode's name on disk.
+/// The on-disk identity of an inode (`struct gfs2_inum`).
 #[derive(
     Clone, Copy, Debug, Default, Eq, Hash, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct Inum {
-    /// Tells two inodes apart that had the same block one after the other.
+    /// A generation number that distinguishes successive inodes at the same address.
     pub formal_ino: U64,
-    /// Block of the dinode.
+    /// Block address of the dinode.
     pub addr: U64,
 }
 
 impl Inum {
-    /// From numbers.
     pub fn new(formal_ino: u64, addr: u64) -> Self {
         Self { formal_ino: U64::new(formal_ino), addr: U64::new(addr) }
     }
 }
 
-/// What a block of metadata is (`GFS2_METATYPE_*`).
+/// The type of a metadata block (`GFS2_METATYPE_*`).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 #[repr(u32)]
 pub enum BlockKind {
-    /// `SB`.
+    /// `SB`: the file system's superblock.
     Superblock = 1,
-    /// `RG`: the first block of a resource group.
+    /// `RG`: the header block of a resource group, with the start of its bitmap.
     ResourceGroup = 2,
-    /// `RB`: another one, with more of its bitmap.
+    /// `RB`: a further bitmap block of a resource group.
     ResourceBitmap = 3,
-    /// `DI`.
+    /// `DI`: an on-disk inode.
     Dinode = 4,
-    /// `IN`: pointers to blocks.
+    /// `IN`: a block of pointers to other blocks.
     Indirect = 5,
-    /// `LF`: names of a hashed directory.
+    /// `LF`: a block of entries of a hashed directory.
     Leaf = 6,
-    /// `JD`: data that is written like metadata, such as a directory's hash table.
+    /// `JD`: data with a metadata header, such as a directory's hash table.
     JournaledData = 7,
-    /// `LH`.
+    /// `LH`: the journal block that commits a transaction.
     LogHeader = 8,
-    /// `LD`.
+    /// `LD`: a journal block that lists the addresses of logged or revoked blocks.
     LogDescriptor = 9,
-    /// `EA`: extended attributes.
+    /// `EA`: a block of extended attribute records.
     Attributes = 10,
-    /// `ED`: a long extended attribute's value.
+    /// `ED`: part of an extended attribute value that is too long for its record.
     AttributeData = 11,
-    /// `LB`: a journal's block of more revokes.
+    /// `LB`: a journal block that continues a list of revokes.
     LogBlock = 12,
-    /// `QC`.
+    /// `QC`: a block of a node's `quota_change` file.
     QuotaChange = 14,
 }
 
 impl BlockKind {
-    /// Every kind.
     pub const ALL: [Self; 13] = [
         Self::Superblock,
         Self::ResourceGroup,
@@ -98,7 +94,7 @@ impl BlockKind {
         Self::QuotaChange,
     ];
 
-    /// The `GFS2_FORMAT_*` that goes with it.
+    /// The `GFS2_FORMAT_*` value stored in the header of blocks of this kind.
     pub const fn format(self) -> u32 {
         match self {
             Self::LogBlock => 1000,
@@ -108,7 +104,7 @@ impl BlockKind {
         }
     }
 
-    /// What upstream calls it.
+    /// The name of this kind of block in messages, in upstream's terms.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Superblock => "superblock",
@@ -127,7 +123,7 @@ impl BlockKind {
         }
     }
 
-    /// The header of such a block.
+    /// Builds the metadata header for a block of this kind written through journal `jid`.
     pub fn header(self, jid: u32) -> MetaHeader {
         MetaHeader {
             magic: U32::new(MAGIC),
@@ -138,17 +134,17 @@ impl BlockKind {
         }
     }
 
-    /// What kind of metadata a block is; none if it is data.
+    /// Identifies a block by its header. Returns `None` if it has no valid metadata header.
     pub fn of(block: &[u8]) -> Option<Self> {
         let (header, _) = MetaHeader::ref_from_prefix(block).ok()?;
         let kind = Self::ALL.into_iter().find(|kind| *kind as u32 == header.kind.get())?;
         (header.magic.get() == MAGIC).then_some(kind)
     }
 
-    /// Whether a block is of this kind.
+    /// Checks that `block` has the GFS2 magic number and is of this kind.
     ///
     /// # Errors
-    /// `Malformed` where it is not.
+    /// `Malformed` if the block is too short, or the magic number or kind is wrong.
     pub fn check(self, block: &[u8]) -> Result<(), Malformed> {
         let place = self.name();
         let (header, _) = MetaHeader::ref_from_prefix(block)

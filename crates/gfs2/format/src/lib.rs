@@ -1,8 +1,10 @@
-//! GFS2 on disk: pure, total, no IO; one place per layout.
+//! The GFS2 on-disk format: one definition of each structure, with parsers that never panic on bad input and
+//! do no I/O.
 //!
-//! All structures are big-endian and are looked at where they lie in a block. A block that was read is not believed before
-//! [`BlockKind::check`] and the structure's own `check` have passed. Upstream: `include/uapi/linux/gfs2_ondisk.h` of Linux
-//! 6.1; `fs/gfs2` and gfs2-utils 3.5 for what the fields mean.
+//! All structures are big-endian and are accessed in place, inside a block's buffer. A block read from disk
+//! must pass [`BlockKind::check`] and the structure's own `check` before it is trusted. The layouts follow
+//! `include/uapi/linux/gfs2_ondisk.h` of Linux 6.1; the meaning of the fields follows `fs/gfs2` and
+//! gfs2-utils 3.5.
 
 pub mod attribute;
 pub mod dinode;
@@ -21,7 +23,8 @@ pub use header::{BlockKind, HEADER_BYTES, Inum, MAGIC, MetaHeader};
 pub use malformed::Malformed;
 pub use superblock::{LOCK_NAME_BYTES, SUPERBLOCK_OFFSET, Superblock};
 
-/// CRC-32 of IEEE 802.3, as `gfs2_disk_hash` computes it for names, resource groups and log headers.
+/// The IEEE 802.3 CRC-32 that GFS2 uses for file names, resource group headers and log headers
+/// (`gfs2_disk_hash`).
 pub fn disk_hash(bytes: &[u8]) -> u32 {
     crc32fast::hash(bytes)
 }

@@ -1,5 +1,6 @@
-//! A node's journal: a ring of transactions. Each is a run of descriptors, every one followed by the blocks it names, and
-//! ends with a header; what is between the last header's tail and itself is replayed after a crash.
+//! The journal on disk. Each node has one: a ring buffer of transactions. A transaction is a series of
+//! descriptors, each followed by the blocks that it lists, and is committed by a log header. Recovery replays
+//! the blocks between the newest header's tail pointer and that header.
 
 use zerocopy::big_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -9,60 +10,60 @@ use crate::header::{BlockKind, MetaHeader};
 use crate::malformed::{Malformed, ensure};
 use crate::quota::StatfsChange;
 
-/// `struct gfs2_log_header`.
+/// The commit record of a journal transaction (`struct gfs2_log_header`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct LogHeader {
-    /// Of kind `LogHeader`.
     pub header: MetaHeader,
-    /// Grows by one with each header.
+    /// Sequence number, incremented for each header.
     pub sequence: U64,
-    /// `GFS2_LOG_HEAD_*`, see [`UNMOUNT`].
+    /// `GFS2_LOG_HEAD_*` flags, such as [`UNMOUNT`].
     pub flags: U32,
-    /// The oldest block of the journal that is still needed.
+    /// Journal block number of the oldest block that replay still needs.
     pub tail: U32,
-    /// Where in the journal this header is.
+    /// Journal block number of this header.
     pub block: U32,
-    /// CRC-32 of everything before it.
+    /// CRC-32 of the version 1 fields, computed with this field set to 0.
     pub hash: U32,
-    /// CRC-32C of everything after it to the end of the block, not inverted; 0 in version 1, which ends here.
+    /// CRC-32C, not inverted, of the rest of the block after this field. It is 0 in a version 1 header, which
+    /// ends here.
     pub crc: U32,
-    /// When it was written.
+    /// Time of writing: nanoseconds within the second.
     pub time_ns: U32,
-    /// When it was written.
+    /// Time of writing: seconds since the Unix epoch.
     pub time_s: U64,
-    /// Where on the disk this header is.
+    /// Disk block address of this header.
     pub addr: U64,
-    /// The journal's dinode.
+    /// Address of the journal's dinode.
     pub journal: U64,
-    /// The node's file `statfs_change`.
+    /// Address of the dinode of the node's `statfs_change` file.
     pub statfs_addr: U64,
-    /// The node's file `quota_change`.
+    /// Address of the dinode of the node's `quota_change` file.
     pub quota_addr: U64,
-    /// What that `statfs_change` says.
+    /// The node's local statfs changes as of this commit.
     pub statfs: StatfsChange,
 }
 
-/// Length of version 1.
+/// Size of a version 1 log header.
 const VERSION_1_BYTES: usize = 48;
 
-/// `GFS2_LOG_HEAD_UNMOUNT`: nothing is to be replayed.
+/// `GFS2_LOG_HEAD_UNMOUNT`: the journal is clean and needs no replay.
 pub const UNMOUNT: u32 = 0x0000_0001;
-/// `GFS2_LOG_HEAD_FLUSH_NORMAL`.
+/// `GFS2_LOG_HEAD_FLUSH_NORMAL`: the header was written by an ordinary commit.
 pub const FLUSH_NORMAL: u32 = 0x0000_0002;
-/// `GFS2_LOG_HEAD_FLUSH_SYNC`.
+/// `GFS2_LOG_HEAD_FLUSH_SYNC`: the header was written by a sync of the file system.
 pub const FLUSH_SYNC: u32 = 0x0000_0004;
-/// `GFS2_LOG_HEAD_FLUSH_SHUTDOWN`.
+/// `GFS2_LOG_HEAD_FLUSH_SHUTDOWN`: the header was written on unmount or on a switch to read-only.
 pub const FLUSH_SHUTDOWN: u32 = 0x0000_0008;
-/// `GFS2_LOG_HEAD_FLUSH_FREEZE`.
+/// `GFS2_LOG_HEAD_FLUSH_FREEZE`: the header was written when the file system was frozen.
 pub const FLUSH_FREEZE: u32 = 0x0000_0010;
-/// `GFS2_LOG_HEAD_RECOVERY`: written after a replay.
+/// `GFS2_LOG_HEAD_RECOVERY`: the header was written after a replay.
 pub const RECOVERY: u32 = 0x0000_0020;
-/// `GFS2_LOG_HEAD_USERSPACE`: written by a program that makes or repairs file systems.
+/// `GFS2_LOG_HEAD_USERSPACE`: the header was written by a tool such as mkfs or fsck.
 pub const USERSPACE: u32 = 0x8000_0000;
 
 impl LogHeader {
-    /// A header of version 2 without checksums, which `into_block` adds.
+    /// Builds a version 2 header without checksums; `into_block` and `write_to` add them.
     pub fn new(jid: u32, sequence: u64, flags: u32, tail: u32, block: u32, addr: u64, journal: u64) -> Self {
         Self {
             header: BlockKind::LogHeader.header(jid),
@@ -82,10 +83,10 @@ impl LogHeader {
         }
     }
 
-    /// The header in `block`, which is the one at place `at` of its journal.
+    /// Parses and verifies the log header in `block`, which was read from journal block number `at`.
     ///
     /// # Errors
-    /// `Malformed` where it is none, or not whole.
+    /// `Malformed` if the block is not a log header, records another position, or fails a checksum.
     pub fn read(block: &[u8], at: u32) -> Result<Self, Malformed> {
         const PLACE: &str = "log header";
         BlockKind::LogHeader.check(block)?;
@@ -99,14 +100,14 @@ impl LogHeader {
         Ok(header)
     }
 
-    /// A whole block with this header and its checksums.
+    /// Serializes the header, with its checksums, into a new block of `block_bytes` bytes.
     pub fn into_block(self, block_bytes: usize) -> Vec<u8> {
         let mut block = vec![0; block_bytes];
         self.write_to(&mut block);
         block
     }
 
-    /// Puts this header with its checksums into a block of zeroes.
+    /// Serializes the header, with its checksums, into `block`, which must be zeroed.
     ///
     /// # Panics
     /// If the block is shorter than a header.
@@ -127,46 +128,43 @@ fn crc_of_version_2(block: &[u8]) -> u32 {
     !crc32c::crc32c(&block[VERSION_1_BYTES + 4..])
 }
 
-/// What a descriptor describes (`GFS2_LOG_DESC_*`).
+/// The kind of entries that a log descriptor lists (`GFS2_LOG_DESC_*`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u32)]
 pub enum DescriptorKind {
-    /// Blocks of metadata; their addresses follow the descriptor's head.
+    /// Addresses of metadata blocks, whose copies follow the descriptor block.
     Metadata = 300,
-    /// Addresses of blocks whose earlier copies are not to be replayed.
+    /// Addresses of blocks whose earlier copies in the journal must not be replayed.
     Revoke = 301,
-    /// Blocks of data; an address and a word each, which is 1 where the first four bytes were [`MAGIC`](crate::MAGIC) and
-    /// were written as 0.
+    /// Addresses of journaled data blocks, each paired with an escape flag. The flag is 1 if the block starts
+    /// with [`MAGIC`](crate::MAGIC), which is zeroed in the journal's copy.
     JournaledData = 302,
 }
 
-/// `struct gfs2_log_descriptor`.
+/// The header of a journal block that lists logged or revoked blocks (`struct gfs2_log_descriptor`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct LogDescriptor {
-    /// Of kind `LogDescriptor`.
     pub header: MetaHeader,
-    /// See [`DescriptorKind`].
+    /// A [`DescriptorKind`] as a number.
     pub kind: U32,
-    /// Blocks of the journal from this one to the next descriptor or header.
+    /// Number of journal blocks from this descriptor to the next descriptor or log header.
     pub length: U32,
-    /// Addresses in it.
+    /// Number of block addresses that the descriptor lists.
     pub count: U32,
-    /// Zero.
     pub data2: U32,
-    /// Zero.
     pub reserved: [u8; 32],
 }
 
-/// Length of [`LogDescriptor`]; block numbers follow.
+/// Size of a descriptor's fixed part, which is the offset of its list of block addresses.
 pub const DESCRIPTOR_BYTES: usize = size_of::<LogDescriptor>();
 
 impl LogDescriptor {
-    /// The descriptor in `block`, with its kind; none for a kind that this version does not know, which is skipped as the
-    /// kernel does.
+    /// Parses the descriptor in `block`. The returned kind is `None` if it is unknown; replay skips such
+    /// descriptors, as the kernel does.
     ///
     /// # Errors
-    /// `Malformed` where it is none, or says more than fits.
+    /// `Malformed` if the block is not a descriptor, or its length or count is out of range.
     pub fn read(block: &[u8], journal_blocks: u32) -> Result<(Self, Option<DescriptorKind>), Malformed> {
         const PLACE: &str = "log descriptor";
         BlockKind::LogDescriptor.check(block)?;
@@ -194,7 +192,7 @@ impl LogDescriptor {
         Ok((descriptor, kind))
     }
 
-    /// A descriptor of `count` addresses that is followed by `length - 1` blocks.
+    /// Builds a descriptor that lists `count` addresses and is followed by `length - 1` blocks.
     pub fn new(kind: DescriptorKind, length: u32, count: u32) -> Self {
         Self {
             header: BlockKind::LogDescriptor.header(0),

@@ -1,21 +1,21 @@
-//! What every check of this crate answers when bytes do not make sense.
+//! The error type of all validation in this crate.
 
-/// Bytes from a disk that no correct implementation writes: where, what was found, what would be right.
+/// An on-disk structure failed validation. Names the structure, the field, and the actual and expected
+/// values.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{place}: {field} is {found}, expected {expected}")]
 pub struct Malformed {
-    /// The structure that was being read, in upstream's words.
+    /// The name of the structure, in upstream's terms.
     pub place: &'static str,
-    /// The field of it.
+    /// The name of the invalid field.
     pub field: &'static str,
-    /// The value found.
     pub found: String,
-    /// What would have been accepted.
+    /// A description of the acceptable values.
     pub expected: String,
 }
 
 impl Malformed {
-    /// An error from anything that prints.
+    /// Builds the error, formatting `found` and `expected` immediately.
     #[cold]
     pub fn new(
         place: &'static str,
@@ -27,7 +27,7 @@ impl Malformed {
     }
 }
 
-/// `Ok` where the condition holds.
+/// Returns a `Malformed` error built from the remaining arguments unless `holds` is true.
 pub(crate) fn ensure(
     holds: bool,
     place: &'static str,

@@ -1,33 +1,31 @@
-//! Small records in the file system's own files: quotas and what a node has changed since it told the others.
+//! The records of the system files `quota`, `quota_change`, `statfs`, `statfs_change` and `inum_range`.
 
 use zerocopy::big_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// `struct gfs2_quota`, of the file `quota`: users have the even, groups the odd places. In blocks.
+/// A record of the shared `quota` file (`struct gfs2_quota`). Users have the even indexes and groups the odd
+/// ones.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct Quota {
-    /// Refused beyond; 0: no limit.
+    /// Hard limit in blocks, beyond which allocations fail; 0 means no limit.
     pub limit: U64,
-    /// Warned of beyond; 0: never.
+    /// Usage in blocks beyond which a warning is logged; 0 means no warning.
     pub warn: U64,
-    /// In use.
+    /// Current usage in blocks.
     pub value: I64,
-    /// Zero.
     pub reserved: [u8; 64],
 }
 
-/// Whom a quota is for.
+/// The user or group to which a quota applies.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum QuotaId {
-    /// A user.
     User(u32),
-    /// A group.
     Group(u32),
 }
 
 impl QuotaId {
-    /// Which record of the file `quota` it is (`qd2index`).
+    /// The index of this ID's record in the `quota` file (`qd2index`).
     pub const fn index(self) -> u64 {
         match self {
             Self::User(id) => 2 * id as u64,
@@ -35,28 +33,28 @@ impl QuotaId {
         }
     }
 
-    /// Where that record begins, in bytes.
+    /// The byte offset of this ID's record in the `quota` file.
     pub const fn offset(self) -> u64 {
         self.index() * size_of::<Quota>() as u64
     }
 }
 
-/// `struct gfs2_quota_change`, of a node's file `quota_change`: blocks that are not in the file `quota` yet.
+/// A record of a node's `quota_change` file (`struct gfs2_quota_change`): usage not yet added to the shared
+/// `quota` file.
 #[derive(
     Clone, Copy, Debug, Default, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct QuotaChange {
-    /// In blocks; 0 where the record is free.
+    /// Change of usage in blocks; 0 marks an unused record.
     pub change: I64,
-    /// 1 for a user (`GFS2_QCF_USER`).
+    /// 1 (`GFS2_QCF_USER`) if `id` is a user ID, 0 if it is a group ID.
     pub flags: U32,
-    /// Of the user or group.
+    /// The user ID or group ID, depending on `flags`.
     pub id: U32,
 }
 
 impl QuotaChange {
-    /// A record.
     pub fn new(id: QuotaId, change: i64) -> Self {
         let (flags, id) = match id {
             QuotaId::User(id) => (1, id),
@@ -65,35 +63,36 @@ impl QuotaChange {
         Self { change: I64::new(change), flags: U32::new(flags), id: U32::new(id) }
     }
 
-    /// Whom it is for.
+    /// The user or group whose usage this record changes.
     pub fn whom(&self) -> QuotaId {
         if self.flags.get() & 1 == 1 { QuotaId::User(self.id.get()) } else { QuotaId::Group(self.id.get()) }
     }
 }
 
-/// `struct gfs2_statfs_change`: totals of the file system, or what a node has changed of them. In blocks.
+/// The statfs counters of the file system, or one node's pending changes to them (`struct
+/// gfs2_statfs_change`).
 #[derive(
     Clone, Copy, Debug, Default, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct StatfsChange {
-    /// Blocks that files can have.
+    /// Number of allocatable blocks.
     pub total: I64,
-    /// Those of them that are free.
+    /// Number of free blocks.
     pub free: I64,
-    /// Those that are dinodes.
+    /// Number of blocks that are dinodes.
     pub dinodes: I64,
 }
 
-/// `struct gfs2_inum_range`: numbers that a node may give to new inodes.
+/// A range of inode numbers reserved for one node (`struct gfs2_inum_range`).
 #[derive(
     Clone, Copy, Debug, Default, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned,
 )]
 #[repr(C)]
 pub struct InumRange {
-    /// The next one.
+    /// The next unused number of the range.
     pub start: U64,
-    /// How many.
+    /// The count of numbers left in the range.
     pub length: U64,
 }
 

@@ -1,4 +1,5 @@
-//! Resource groups: runs of blocks, each with a bitmap of what its blocks are.
+//! Resource groups (rgrps): contiguous ranges of blocks, each with an allocation bitmap of two bits per
+//! block.
 
 use std::ops::Range;
 
@@ -10,20 +11,19 @@ use crate::geometry::Geometry;
 use crate::header::{BlockKind, HEADER_BYTES, MetaHeader};
 use crate::malformed::{Malformed, ensure};
 
-/// `GFS2_NBBY`: blocks that one byte of a bitmap tells of.
+/// Number of blocks that one bitmap byte describes (`GFS2_NBBY`).
 pub const BLOCKS_PER_BYTE: u32 = 4;
 
-/// What a block of a resource group is (`GFS2_BLKST_*`).
+/// The allocation state of a block in a resource group's bitmap (`GFS2_BLKST_*`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub enum BlockState {
-    /// Nobody's.
     Free = 0,
-    /// Somebody's data or metadata.
+    /// Allocated as data, or as metadata other than a dinode.
     Used = 1,
-    /// A dinode without a name, still open on some node or left by one that died.
+    /// A dinode with no links, which is still open on some node or was left behind by a failed node.
     Unlinked = 2,
-    /// A dinode.
+    /// A dinode with at least one link.
     Dinode = 3,
 }
 
@@ -38,67 +38,63 @@ impl BlockState {
     }
 }
 
-/// `struct gfs2_rindex`: an entry of the file `rindex`.
+/// An entry of the `rindex` file, which locates one resource group (`struct gfs2_rindex`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct IndexEntry {
-    /// First block of the resource group.
+    /// Address of the resource group's header block.
     pub addr: U64,
-    /// Blocks of header and bitmap.
+    /// Number of header and bitmap blocks.
     pub length: U32,
-    /// Zero.
     pub pad: U32,
-    /// First block that the bitmap tells of.
+    /// Address of the first allocatable block.
     pub data0: U64,
-    /// How many it tells of.
+    /// Number of allocatable blocks.
     pub data: U32,
-    /// Length of the bitmap.
+    /// Total length of the bitmap in bytes, over all bitmap blocks.
     pub bitmap_bytes: U32,
-    /// Zero.
     pub reserved: [u8; 64],
 }
 
-/// `struct gfs2_rgrp`: the head of a resource group's first block.
+/// The header in the first block of a resource group (`struct gfs2_rgrp`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct GroupHeader {
-    /// Of kind `ResourceGroup`.
     pub header: MetaHeader,
-    /// `GFS2_RGF_*`, see [`NO_ALLOCATION`] and [`TRIMMED`].
+    /// `GFS2_RGF_*` flags, such as [`NO_ALLOCATION`] and [`TRIMMED`].
     pub flags: U32,
-    /// Free blocks.
+    /// Number of free blocks in the resource group.
     pub free: U32,
-    /// Blocks that are dinodes, with or without a name.
+    /// Number of dinodes in the resource group, including unlinked ones.
     pub dinodes: U32,
-    /// Blocks to the next resource group, or 0.
+    /// Distance in blocks to the next resource group, or 0 for the last one.
     pub skip: U32,
-    /// The next dinode's generation.
+    /// The generation number for the next dinode allocated here.
     pub generation: U64,
-    /// As in the index.
+    /// Address of the first allocatable block, copied from the `rindex` entry.
     pub data0: U64,
-    /// As in the index.
+    /// Number of allocatable blocks, copied from the `rindex` entry.
     pub data: U32,
-    /// As in the index.
+    /// Length of the bitmap, copied from the `rindex` entry.
     pub bitmap_bytes: U32,
-    /// CRC-32 of this structure with this field 0.
+    /// CRC-32 of this structure, computed with this field set to 0.
     pub crc: U32,
-    /// Zero.
     pub reserved: [u8; 60],
 }
 
-/// `GFS2_RGF_NOALLOC`.
+/// `GFS2_RGF_NOALLOC`: no blocks may be allocated from the resource group.
 pub const NO_ALLOCATION: u32 = 0x0000_0008;
 
-/// `GFS2_RGF_TRIMMED`: its free blocks were discarded.
+/// `GFS2_RGF_TRIMMED`: the resource group's free blocks have been discarded.
 pub const TRIMMED: u32 = 0x0000_0010;
 
 const GROUP_BYTES: usize = size_of::<GroupHeader>();
 
 impl IndexEntry {
-    /// Checks that the numbers agree with each other and with a device of `device_blocks`.
+    /// Checks that the entry is consistent and lies within a device of `device_blocks` blocks.
     ///
     /// # Errors
-    /// `Malformed` where they do not.
+    /// `Malformed` for the first field that is out of range.
     pub fn check(&self, geometry: &Geometry, device_blocks: u64) -> Result<(), Malformed> {
         const PLACE: &str = "rindex";
         let (addr, length, data0) = (self.addr.get(), u64::from(self.length.get()), self.data0.get());
@@ -133,17 +129,18 @@ impl IndexEntry {
         )
     }
 
-    /// Whether a block is one that the bitmap tells of.
+    /// Returns whether `block` is one of this resource group's allocatable blocks.
     pub fn contains(&self, block: u64) -> bool {
         (self.data0.get()..self.end()).contains(&block)
     }
 
-    /// The block after the last one.
+    /// The address of the first block after the resource group.
     pub fn end(&self) -> u64 {
         self.data0.get() + u64::from(self.data.get())
     }
 
-    /// Where a block's two bits are: the block of the bitmap, counted from `addr`, and the number of the pair in it.
+    /// Locates the two bitmap bits of `block`. Returns the bitmap block's offset from `addr`, and the index
+    /// of the bit pair in it.
     pub fn position(&self, block: u64, geometry: &Geometry) -> (u32, u32) {
         let pair = (block - self.data0.get()) as u32;
         let first = (geometry.block.bytes() - GROUP_BYTES) as u32 * BLOCKS_PER_BYTE;
@@ -154,7 +151,8 @@ impl IndexEntry {
         }
     }
 
-    /// The part of the bitmap that the `index`th block has: the first block it tells of, and the bytes in the block.
+    /// Describes bitmap block number `index`: the first block address that it covers, and the byte range of
+    /// the bitmap within it.
     pub fn part(&self, index: u32, geometry: &Geometry) -> (u64, Range<usize>) {
         let first = geometry.block.bytes() - GROUP_BYTES;
         let total = self.bitmap_bytes.get() as usize;
@@ -168,10 +166,11 @@ impl IndexEntry {
 }
 
 impl GroupHeader {
-    /// The head of a resource group's first block.
+    /// Validates `block` and returns its resource group header.
     ///
     /// # Errors
-    /// `Malformed` where it is none, or is not the one of `index`.
+    /// `Malformed` if the block is of another kind, its counts exceed the size in `index`, or its checksum is
+    /// wrong.
     pub fn check<'a>(block: &'a [u8], index: &IndexEntry) -> Result<&'a Self, Malformed> {
         const PLACE: &str = "rgrp";
         BlockKind::ResourceGroup.check(block)?;
@@ -181,7 +180,7 @@ impl GroupHeader {
         let (free, dinodes) = (group.free.get(), group.dinodes.get());
         let sum = u64::from(free) + u64::from(dinodes);
         ensure(sum <= u64::from(data), PLACE, "rg_free + rg_dinodes", sum, format_args!("at most {data}"))?;
-        // Formats before Linux 4.15 have no checksum.
+        // Resource groups written before Linux 4.15 have no checksum.
         if group.crc != 0 {
             let crc = group.checksum();
             ensure(group.crc == crc, PLACE, "rg_crc", group.crc, crc)?;
@@ -189,7 +188,7 @@ impl GroupHeader {
         Ok(group)
     }
 
-    /// The head of a resource group that `index` names, with its checksum.
+    /// Builds the header, including its checksum, for the resource group that `index` describes.
     pub fn new(index: &IndexEntry, skip: u32, free: u32, dinodes: u32) -> Self {
         let mut group = Self {
             header: BlockKind::ResourceGroup.header(0),
@@ -208,31 +207,31 @@ impl GroupHeader {
         group
     }
 
-    /// What `crc` has to be.
+    /// Computes the correct value of the `crc` field.
     pub fn checksum(&self) -> u32 {
         let plain = Self { crc: U32::ZERO, ..*self };
         disk_hash(plain.as_bytes())
     }
 }
 
-/// What pair number `pair` of a part of a bitmap says.
+/// Reads the block state at bit pair number `pair` of `bitmap`.
 pub fn state(bitmap: &[u8], pair: u32) -> BlockState {
     BlockState::of_bits(bitmap[(pair / BLOCKS_PER_BYTE) as usize] >> (pair % BLOCKS_PER_BYTE * 2))
 }
 
-/// Sets it.
+/// Writes the block state at bit pair number `pair` of `bitmap`.
 pub fn set_state(bitmap: &mut [u8], pair: u32, state: BlockState) {
     let byte = &mut bitmap[(pair / BLOCKS_PER_BYTE) as usize];
     let shift = pair % BLOCKS_PER_BYTE * 2;
     *byte = *byte & !(3 << shift) | (state as u8) << shift;
 }
 
-/// The first pair from `from` on that is in this state, for which `stable` says the same: blocks that were freed since
-/// `stable` are not free yet.
+/// Returns the first bit pair at or after `from` that has the state `wanted` in both `bitmap` and `stable`.
+/// With the last committed bitmap as `stable`, this skips blocks whose freeing is not durable yet.
 pub fn find(bitmap: &[u8], stable: &[u8], from: u32, wanted: BlockState) -> Option<u32> {
     let pattern = u64::from_ne_bytes([wanted as u8 * 0x55; 8]);
     let begin = (from / BLOCKS_PER_BYTE) as usize;
-    // Pairs before `from` in its byte do not count.
+    // Mask out the pairs that precede `from` in the first byte.
     let mut mask = !((1_u64 << (from % BLOCKS_PER_BYTE * 2)) - 1);
     let mut at = begin;
     while at < bitmap.len() {
@@ -256,7 +255,7 @@ pub fn find(bitmap: &[u8], stable: &[u8], from: u32, wanted: BlockState) -> Opti
     None
 }
 
-/// How many pairs say this.
+/// Counts the blocks in `bitmap` that have the state `wanted`.
 pub fn count(bitmap: &[u8], wanted: BlockState) -> u32 {
     let pattern = wanted as u8 * 0x55;
     bitmap

@@ -1,4 +1,4 @@
-//! The superblock.
+//! The superblock: format version, block size, lock protocol, and the root and master directories.
 
 use std::ops::RangeInclusive;
 
@@ -9,45 +9,38 @@ use crate::geometry::BlockSize;
 use crate::header::{BlockKind, Inum, MetaHeader};
 use crate::malformed::{Malformed, ensure};
 
-/// Where it lies, in bytes, whatever the size of a block (`GFS2_SB_ADDR`).
+/// Byte offset of the superblock on the device, independent of the block size (`GFS2_SB_ADDR`).
 pub const SUPERBLOCK_OFFSET: u64 = 128 * 512;
 
-/// `GFS2_LOCKNAME_LEN`, with the terminating zero.
+/// Size of the lock protocol and lock table fields, including the terminating NUL (`GFS2_LOCKNAME_LEN`).
 pub const LOCK_NAME_BYTES: usize = 64;
 
 const FORMAT_MULTIHOST: u32 = 1900;
 
-/// `struct gfs2_sb`.
+/// The on-disk superblock (`struct gfs2_sb`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct Superblock {
-    /// Of kind `Superblock`.
     pub header: MetaHeader,
-    /// 1801, or 1802 where `trusted.` attributes are allowed (`sb_fs_format`).
+    /// The format version (`sb_fs_format`): 1801, or 1802, which allows `trusted.` attributes.
     pub fs_format: U32,
-    /// 1900.
+    /// Always 1900 (`GFS2_FORMAT_MULTI`).
     pub multihost_format: U32,
-    /// Zero.
     pub pad0: U32,
-    /// Of a block, in bytes.
     pub block_bytes: U32,
-    /// Its logarithm.
+    /// The base-2 logarithm of `block_bytes`.
     pub block_shift: U32,
-    /// Zero.
     pub pad1: U32,
-    /// The directory of the file system's own files.
+    /// The hidden directory that holds the system files.
     pub master_dir: Inum,
-    /// Zero.
     pub pad2: Inum,
-    /// What is mounted.
+    /// The directory that appears at the mount point.
     pub root_dir: Inum,
-    /// `lock_dlm` or `lock_nolock`, ended by a zero.
+    /// The NUL-terminated lock protocol: `lock_dlm` or `lock_nolock`.
     pub lock_proto: [u8; LOCK_NAME_BYTES],
-    /// `CLUSTER:NAME`, ended by a zero.
+    /// The NUL-terminated lock table name, of the form `CLUSTER:NAME`.
     pub lock_table: [u8; LOCK_NAME_BYTES],
-    /// Zero.
     pub pad3: [U64; 4],
-    /// The file system's UUID.
     pub uuid: [u8; 16],
 }
 
@@ -56,7 +49,7 @@ fn text(bytes: &[u8; LOCK_NAME_BYTES]) -> String {
     String::from_utf8_lossy(&bytes[..end]).into_owned()
 }
 
-/// Ended by a zero; what is too long is cut.
+/// Encodes `text` as a NUL-terminated field, truncating it if necessary.
 fn field(text: &str) -> [u8; LOCK_NAME_BYTES] {
     let mut bytes = [0; LOCK_NAME_BYTES];
     let length = text.len().min(LOCK_NAME_BYTES - 1);
@@ -65,10 +58,9 @@ fn field(text: &str) -> [u8; LOCK_NAME_BYTES] {
 }
 
 impl Superblock {
-    /// What `fs_format` can be.
+    /// The supported values of `fs_format`.
     pub const FORMATS: RangeInclusive<u32> = 1801..=1802;
 
-    /// Of a new file system.
     pub fn new(block: BlockSize, fs_format: u32, master_dir: Inum, root_dir: Inum, uuid: [u8; 16]) -> Self {
         Self {
             header: BlockKind::Superblock.header(0),
@@ -88,20 +80,20 @@ impl Superblock {
         }
     }
 
-    /// Sets `lock_proto`. What is longer than 63 bytes is cut.
+    /// Sets the lock protocol, truncated to 63 bytes.
     pub fn set_lock_proto(&mut self, proto: &str) {
         self.lock_proto = field(proto);
     }
 
-    /// Sets `lock_table`. What is longer than 63 bytes is cut.
+    /// Sets the lock table name, truncated to 63 bytes.
     pub fn set_lock_table(&mut self, table: &str) {
         self.lock_table = field(table);
     }
 
-    /// A copy of the superblock at the start of `bytes`, if it is one that can be used.
+    /// Parses and validates the superblock at the start of `bytes`.
     ///
     /// # Errors
-    /// `Malformed` where there is no GFS2, or one of an unknown format.
+    /// `Malformed` if it is not a GFS2 superblock, or its format or block size is unsupported.
     pub fn read(bytes: &[u8]) -> Result<Self, Malformed> {
         const PLACE: &str = "superblock";
         BlockKind::Superblock.check(bytes)?;
@@ -119,25 +111,25 @@ impl Superblock {
         Ok(superblock)
     }
 
-    /// Size of a block.
+    /// The file system's block size.
     ///
     /// # Panics
-    /// If the value was not made by `read`.
+    /// If `block_bytes` is invalid, which `read` and `new` rule out.
     pub fn block(&self) -> BlockSize {
         BlockSize::new(self.block_bytes.get()).expect("checked by `read`")
     }
 
-    /// `lock_dlm` or `lock_nolock`.
+    /// The name of the lock protocol, normally `lock_dlm` or `lock_nolock`.
     pub fn lock_proto(&self) -> String {
         text(&self.lock_proto)
     }
 
-    /// `CLUSTER:NAME`, or nothing.
+    /// The lock table name (`CLUSTER:NAME`), or an empty string if none is set.
     pub fn lock_table(&self) -> String {
         text(&self.lock_table)
     }
 
-    /// Whether `trusted.` attributes may be there (`GFS2_EATYPE_TRUSTED`).
+    /// Returns whether the format version allows `trusted.` attributes (`GFS2_EATYPE_TRUSTED`).
     pub fn has_trusted_attributes(&self) -> bool {
         self.fs_format >= *Self::FORMATS.end()
     }

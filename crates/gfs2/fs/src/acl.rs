@@ -1,4 +1,4 @@
-//! POSIX access lists: what they do to modes, and how they are handed down.
+//! POSIX ACLs: their xattr encoding, their relation to the mode bits, and inheritance.
 
 use rustix::io::Errno;
 use zerocopy::little_endian::{U16, U32};
@@ -6,13 +6,13 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::stop::{Attempt, Stop};
 
-/// Name of a file's own list, after `system.`.
+/// The xattr name of an inode's access ACL, without the `system.` prefix.
 pub(crate) const ACCESS: &[u8] = b"posix_acl_access";
 
-/// Name of what a directory hands down, after `system.`.
+/// The xattr name of a directory's default ACL, without the `system.` prefix.
 pub(crate) const DEFAULT: &[u8] = b"posix_acl_default";
 
-/// `POSIX_ACL_XATTR_VERSION`.
+/// The version number that starts an encoded ACL (`POSIX_ACL_XATTR_VERSION`).
 const VERSION: u32 = 2;
 
 const USER_OBJ: u16 = 0x01;
@@ -22,7 +22,7 @@ const GROUP: u16 = 0x08;
 const MASK: u16 = 0x10;
 const OTHER: u16 = 0x20;
 
-/// `struct posix_acl_xattr_entry`.
+/// One entry of an encoded ACL (`struct posix_acl_xattr_entry`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 struct Entry {
@@ -31,11 +31,11 @@ struct Entry {
     id: U32,
 }
 
-/// An access list as the attribute has it.
+/// A validated POSIX ACL, with its entries in the order of the xattr.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct AccessList(Vec<Entry>);
 
-/// What a new inode gets of its directory.
+/// The mode and ACLs that a new inode inherits from its parent directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Inherited {
     pub mode: u32,
@@ -50,8 +50,10 @@ impl Inherited {
 }
 
 impl AccessList {
+    /// Parses an ACL from its xattr value.
+    ///
     /// # Errors
-    /// EINVAL where the bytes are no list.
+    /// EINVAL if the ACL is malformed; EOPNOTSUPP if its version is unknown.
     pub fn read(bytes: &[u8]) -> Attempt<Self> {
         let invalid = || Stop::Refused(Errno::INVAL);
         let (version, rest) = U32::ref_from_prefix(bytes).map_err(|_| invalid())?;
@@ -76,18 +78,19 @@ impl AccessList {
         self.0.iter_mut().find(|entry| entry.tag == tag)
     }
 
-    /// Whether modes say all that it says.
+    /// Returns whether the mode bits express the whole ACL, so that it need not be stored.
     pub fn is_only_mode(&self) -> bool {
         self.0.len() == 3
     }
 
-    /// The entries that a mode's nine bits stand for, with how far up their bits are. With a mask the group's are the mask's.
+    /// The tags of the entries behind the owner, group and other bits of a mode, each with its bit shift. A
+    /// mask entry takes the group's place.
     fn classes(&self) -> [(u16, u32); 3] {
         let has_mask = self.0.iter().any(|entry| entry.tag == MASK);
         [(USER_OBJ, 6), (if has_mask { MASK } else { GROUP_OBJ }, 3), (OTHER, 0)]
     }
 
-    /// The mode's permissions that the list gives.
+    /// The permission bits of the mode that corresponds to this ACL.
     pub fn mode(&mut self) -> u32 {
         let classes = self.classes();
         classes.iter().fold(0, |mode, (tag, shift)| {
@@ -95,7 +98,7 @@ impl AccessList {
         })
     }
 
-    /// Follows a change of the mode (`__posix_acl_chmod_masq`).
+    /// Updates the owner, group (or mask) and other entries after a chmod (`__posix_acl_chmod_masq`).
     pub fn set_mode(&mut self, mode: u32) {
         for (tag, shift) in self.classes() {
             if let Some(entry) = self.entry(tag) {
@@ -104,7 +107,8 @@ impl AccessList {
         }
     }
 
-    /// What a new inode gets from its directory's list, and the mode that it gets then (`posix_acl_create_masq`).
+    /// Derives a new inode's access ACL and mode from this default ACL and the requested `mode`
+    /// (`posix_acl_create_masq`).
     pub fn handed_down(mut self, mode: u32) -> (Self, u32) {
         let permissions = self.mode() & mode;
         self.set_mode(permissions);

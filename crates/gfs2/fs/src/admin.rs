@@ -1,4 +1,5 @@
-//! What can be asked of a mounted file system beside the system calls: quotactl(2) and FIFREEZE do not get through FUSE.
+//! The protocol of a mount's control socket. It replaces quotactl(2), FIFREEZE and other calls that FUSE does
+//! not forward.
 
 use std::path::PathBuf;
 
@@ -10,13 +11,11 @@ use crate::file_system::FileSystem;
 use crate::quota::{QuotaMode, QuotaUse};
 use crate::stop::Error;
 
-/// Whose blocks are counted, by their number.
+/// The user or group to which a quota applies, by numeric ID.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Account {
-    /// A user.
     User(u32),
-    /// A group.
     Group(u32),
 }
 
@@ -38,100 +37,100 @@ impl From<Account> for QuotaId {
     }
 }
 
-/// A user's or group's quota.
+/// The usage and limits of one user or group.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Quota {
-    /// Whose.
     pub account: Account,
-    /// In use.
     pub used_bytes: u64,
-    /// Refused beyond; 0: no limit.
+    /// The hard limit, beyond which allocations fail; 0 means no limit.
     pub limit_bytes: u64,
-    /// Warned of beyond; 0: never.
+    /// The usage beyond which a warning is logged; 0 means no warning.
     pub warn_bytes: u64,
 }
 
-/// A request.
+/// An administrative command for a mounted file system.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// Everybody's quotas.
+    /// Lists the quotas of all users and groups.
     Quotas,
-    /// More is refused from here on, in bytes; 0: no limit.
+    /// Sets an account's hard limit in bytes; 0 removes the limit.
     Limit(Account, u64),
-    /// More is warned of from here on, in bytes; 0: never.
+    /// Sets an account's warning limit in bytes; 0 removes the limit.
     Warn(Account, u64),
-    /// So much is in use, in bytes: somebody has counted it.
+    /// Overwrites an account's recorded usage, in bytes, after a recount.
     Used(Account, u64),
-    /// Nothing changes on the disk until `Thaw`.
+    /// Blocks all changes to the disk until `Thaw`.
     Freeze,
-    /// Everybody goes on.
+    /// Ends a freeze, so that blocked writers continue.
     Thaw,
-    /// It grows to the end of its device. Resource groups begin where they suit stripes of this width and unit, in blocks.
+    /// Extends the file system to the end of its device, aligning new resource groups to the given RAID
+    /// stripe.
     Grow {
-        /// Of all parts of the disk together.
+        /// Width of a full stripe in blocks, or 0.
         stripe_width: u32,
-        /// Of one part.
+        /// Size of one disk's chunk in blocks, or 0.
         stripe_unit: u32,
-        /// Nothing changes: only the answer counts.
+        /// Only report the result, without changing anything.
         is_dry: bool,
     },
-    /// It gets another journal.
+    /// Adds a journal and its per-node system files.
     AddJournal {
-        /// Its size.
+        /// Size of the journal in MiB.
         mib: u32,
-        /// That of its file `quota_change`.
+        /// Size of the journal's `quota_change` file in MiB.
         quota_change_mib: u32,
-        /// The number of its first header, smaller than the journal's blocks.
+        /// Sequence number of the first log header; must be less than the journal's length in blocks.
         sequence: u64,
     },
-    /// The daemon makes way for a successor, which is started from the program's file.
+    /// Replaces the mount daemon with a new process started from the installed executable.
     Upgrade,
 }
 
-/// The answer to a request.
+/// The mount daemon's response to a [`Request`].
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reply {
-    /// It was done.
+    /// The request succeeded and has no result.
     Done,
-    /// Everybody who has blocks or limits.
+    /// The quota mode, and all users and groups that have usage or limits.
     Quotas {
-        /// Blocks are counted (`quota=account` or `on`).
+        /// Usage is accounted (any `quota=` mode but `off`).
         are_counted: bool,
-        /// Limits hold (`quota=on`).
+        /// Limits are enforced (`quota=on` or `quota=quiet`).
         are_enforced: bool,
-        /// By user, then by group.
+        /// Users first, then groups, each sorted by ID.
         quotas: Vec<Quota>,
     },
-    /// By how much it has grown, or would.
+    /// The space that `Grow` added, or would add in a dry run.
     Growth {
-        /// Where the new part begins, in blocks.
+        /// Block address of the first new resource group.
         begin: u64,
-        /// Blocks of the device.
+        /// Size of the device in blocks.
         device: u64,
-        /// New resource groups; 0 where there is too little space for one.
+        /// Number of new resource groups; 0 if there is too little space for one.
         groups: u64,
     },
-    /// So many journals there are now.
+    /// The number of journals after `AddJournal`.
     Journals(u32),
-    /// It was not done, and why.
+    /// The request failed, with a message for the user.
     Refused(String),
 }
 
-/// Where the sockets of mounted file systems are.
+/// The directory that holds the control sockets of all GFS2 mounts: `gfs2` in `$LOCKSTEP_RUN` or
+/// /run/lockstep.
 pub fn directory() -> PathBuf {
     let run = std::env::var_os("LOCKSTEP_RUN").map_or_else(|| PathBuf::from("/run/lockstep"), PathBuf::from);
     run.join("gfs2")
 }
 
-/// Where a mounted file system takes requests. `device` is the number that files on it have, as `MAJOR:MINOR`.
+/// The path of a mount's control socket. `device` is the `st_dev` of the mount's files, as `MAJOR:MINOR`.
 pub fn socket(device: &str) -> PathBuf {
     directory().join(format!("{device}.sock"))
 }
 
 impl FileSystem {
-    /// Does what is asked.
+    /// Executes an administrative request. Failures are returned as `Reply::Refused`.
     pub fn administer(&self, request: Request) -> Reply {
         self.try_to(request).unwrap_or_else(|why| Reply::Refused(why.to_string()))
     }
@@ -146,10 +145,10 @@ impl FileSystem {
                 | Request::Grow { is_dry: true, .. }
         );
         if is_change && self.core()?.is_frozen {
-            return Ok(Reply::Refused("it is frozen".to_owned()));
+            return Ok(Reply::Refused("the file system is frozen; thaw it first".to_owned()));
         }
         if self.is_shared() && matches!(request, Request::Upgrade) {
-            return Ok(Reply::Refused("not possible while several nodes may have it mounted".to_owned()));
+            return Ok(Reply::Refused("a lock_dlm mount cannot be upgraded in place; unmount it and mount it again".to_owned()));
         }
         let block_bytes = self.geometry.block.bytes() as u64;
         let blocks = |bytes: u64| bytes.div_ceil(block_bytes);
@@ -178,7 +177,7 @@ impl FileSystem {
             Request::Used(account, bytes) => self.set_quota_use(account.into(), blocks(bytes))?,
             Request::Freeze => match self.freeze() {
                 Err(Error::Refused(rustix::io::Errno::BUSY)) => {
-                    return Ok(Reply::Refused("it is frozen already".to_owned()));
+                    return Ok(Reply::Refused("the file system is frozen already".to_owned()));
                 }
                 done => done?,
             },
@@ -186,9 +185,9 @@ impl FileSystem {
                 Err(Error::Refused(rustix::io::Errno::INVAL)) => {
                     let is_frozen = self.core()?.is_frozen;
                     let why = if is_frozen {
-                        "another node has frozen it: thaw it there"
+                        "another node has frozen the file system; thaw it there"
                     } else {
-                        "it is not frozen"
+                        "the file system is not frozen"
                     };
                     return Ok(Reply::Refused(why.to_owned()));
                 }
@@ -203,7 +202,7 @@ impl FileSystem {
             Request::AddJournal { mib, quota_change_mib, sequence } => {
                 return Ok(Reply::Journals(self.add_journal(mib, quota_change_mib, sequence)?));
             }
-            // Little is left for the successor to do again.
+            // Commit now, so that the next process has few redo records to apply.
             Request::Upgrade => self.sync()?,
         }
         Ok(Reply::Done)

@@ -1,4 +1,4 @@
-//! Blocks of metadata in memory.
+//! The buffer cache for metadata and journaled data blocks.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,30 +7,31 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::cluster::LockName;
 
-/// A block's bytes. Whoever holds one sees it unchanged: a change makes a copy.
+/// The contents of a block. It is copied on write, so a reference is an immutable snapshot.
 pub(crate) type Block = Arc<[u8]>;
 
-/// What the running transaction has to do with a block.
+/// The role of a cached block in the running transaction.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum State {
-    /// Nothing.
+    /// The running transaction has not modified the block.
     Clean,
-    /// It goes to the journal as metadata.
+    /// The block is modified and will be logged as metadata.
     Metadata,
-    /// It goes there as a file's data.
+    /// The block is modified and will be logged as journaled file data.
     Data,
 }
 
+/// One cached block and its transaction and lock state.
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
     pub data: Block,
     pub state: State,
-    /// Of a bitmap that has changed since: what the journal says for sure. Blocks that were freed since then may not be
-    /// given away yet: after a crash they would still belong to whoever had them.
+    /// For a modified bitmap block, its last committed contents. Blocks freed since then must not be
+    /// reallocated, because after a crash they would still belong to their previous inode.
     pub stable: Option<Block>,
-    /// The last attempt that kept what was here before it.
+    /// ID of the last attempt that saved this buffer in its undo log.
     pub saved_by: u64,
-    /// The lock that covers it, as soon as somebody has used it.
+    /// The glock that protects the block, or `None` until a transaction first uses the block.
     pub owner: Option<LockName>,
     recently_used: bool,
 }
@@ -41,18 +42,24 @@ impl Slot {
     }
 }
 
+/// Cached blocks by address, with clock (second chance) eviction.
+///
+/// Invariants: modified, pinned and uncommitted bitmap blocks are never evicted, and a disk read never
+/// overwrites a block that changed while the read was in flight.
 #[derive(Debug)]
 pub(crate) struct Cache {
     slots: FxHashMap<u64, Slot>,
-    /// Every slot's address, and some of slots that are gone; the next to go is in front.
+    /// The addresses of all buffers, next eviction candidate first. May also contain addresses that are no
+    /// longer cached.
     order: VecDeque<u64>,
     blocks_max: usize,
-    /// Blocks that are being read, each with the number of the last read that began.
+    /// The ID of the latest read in flight for each block address.
     reads: FxHashMap<u64, u64>,
     reads_begun: u64,
-    /// Blocks that always stay.
+    /// Addresses of blocks that are never evicted.
     pinned: Vec<u64>,
-    /// Where there are locks: what each of them covers; none: blocks that nobody has used yet, of which that is not known.
+    /// On a shared mount, the cached blocks of each glock. The key `None` holds blocks whose glock is not
+    /// known yet.
     covered: Option<FxHashMap<Option<LockName>, FxHashSet<u64>>>,
 }
 
@@ -69,12 +76,12 @@ impl Cache {
         }
     }
 
-    /// Blocks at most.
+    /// The number of blocks above which `shrink` evicts.
     pub fn limit(&self) -> usize {
         self.blocks_max
     }
 
-    /// A block that is in memory stays there.
+    /// Exempts the block at `addr` from eviction.
     pub fn pin(&mut self, addr: u64) {
         self.pinned.push(addr);
     }
@@ -85,7 +92,7 @@ impl Cache {
         Some(slot)
     }
 
-    /// Like `get`, and does not count as use.
+    /// Returns a buffer without marking it as recently used.
     pub fn peek(&mut self, addr: u64) -> Option<&mut Slot> {
         self.slots.get_mut(&addr)
     }
@@ -94,16 +101,16 @@ impl Cache {
         self.slots.contains_key(&addr)
     }
 
-    /// Puts a slot in place of what was there, which is returned.
+    /// Inserts a buffer and returns the one that it replaces.
     pub fn put(&mut self, addr: u64, slot: Slot) -> Option<Slot> {
-        // A read that is on its way brings what is outdated now.
+        // A read in flight would now return stale data.
         self.reads.remove(&addr);
         let owner = slot.owner;
         let before = self.slots.insert(addr, slot);
         self.note(addr, before.as_ref().map(|slot| slot.owner), Some(owner));
         if before.is_none() {
             self.order.push_back(addr);
-            // Blocks that came and went have left their addresses behind.
+            // Drop the stale addresses that removed blocks have left in the queue.
             if self.order.len() > 2 * self.slots.len() + 1024 {
                 self.order = self.slots.keys().copied().collect();
             }
@@ -118,7 +125,8 @@ impl Cache {
         Some(before)
     }
 
-    /// A block is covered by `after` now, and was by `before`; none: it was not or is not here.
+    /// Moves `addr` from glock `before` to glock `after` in the index. An outer `None` means that the block
+    /// is not cached.
     fn note(&mut self, addr: u64, before: Option<Option<LockName>>, after: Option<Option<LockName>>) {
         let Some(covered) = self.covered.as_mut().filter(|_| before != after) else { return };
         if let Some(before) = before
@@ -134,7 +142,7 @@ impl Cache {
         }
     }
 
-    /// Whoever uses a block says which lock covers it.
+    /// Records that `lock` protects the cached block at `addr`, unless its glock is known already.
     pub fn cover(&mut self, addr: u64, lock: LockName) {
         if let Some(slot) = self.slots.get_mut(&addr).filter(|slot| slot.owner.is_none()) {
             slot.owner = Some(lock);
@@ -142,7 +150,11 @@ impl Cache {
         }
     }
 
-    /// Forgets blocks that a lock covers, and those of which that is not known. What is being read may be outdated.
+    /// Drops the blocks protected by `lock` and those whose glock is unknown, and cancels all reads in
+    /// flight.
+    ///
+    /// # Panics
+    /// If one of those blocks is modified.
     pub fn forget_owned(&mut self, lock: LockName) {
         self.reads.clear();
         let Some(covered) = &mut self.covered else { return };
@@ -150,26 +162,26 @@ impl Cache {
             let slot = self.slots.remove(&addr);
             assert!(
                 slot.is_none_or(|slot| slot.state == State::Clean),
-                "block {addr} is not on the disk, and its lock is given away"
+                "block {addr} is dirty while its glock is being released"
             );
         }
     }
 
-    /// Forgets all blocks; nothing has changed yet. From now on locks cover them.
+    /// Empties the cache, which must be clean, and starts tracking the glock of each block.
     pub fn forget_all(&mut self) {
         self.reads.clear();
         self.slots.clear();
         self.covered = Some(FxHashMap::default());
     }
 
-    /// A read of this block begins; it is named by the number.
+    /// Registers a disk read of `addr` and returns the ID to pass to `end_read`.
     pub fn begin_read(&mut self, addr: u64) -> u64 {
         self.reads_begun += 1;
         self.reads.insert(addr, self.reads_begun);
         self.reads_begun
     }
 
-    /// Takes what a read brought, unless something happened to the block meanwhile.
+    /// Caches the result of a read, unless the block was changed or invalidated after `begin_read`.
     pub fn end_read(&mut self, addr: u64, number: u64, data: Block) {
         if self.reads.get(&addr) == Some(&number) {
             self.reads.remove(&addr);
@@ -179,9 +191,10 @@ impl Cache {
         }
     }
 
-    /// Forgets blocks that were not used for long, until there is room. Those that are needed stay.
+    /// Evicts clean blocks that were not used recently until the cache is within its limit. Keeps blocks for
+    /// which `is_needed` is true.
     pub fn shrink(&mut self, is_needed: impl Fn(u64) -> bool) {
-        // Each is looked at twice at most: once to take back that it was used.
+        // Each buffer is visited at most twice; the first visit clears `recently_used`.
         let mut looks = self.order.len() * 2;
         while self.slots.len() > self.blocks_max && looks > 0 {
             looks -= 1;

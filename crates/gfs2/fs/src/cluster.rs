@@ -1,12 +1,15 @@
-//! What this node has locked among all that have the file system mounted, and giving it away.
+//! Glocks: cluster-wide locks that this node caches until another node requests them.
 //!
-//! An attempt that needs a lock which is not there stops, like one that needs a block. Then everything it has asked for is locked in one order for
-//! all nodes (that of [`LockName`]), and kept until it has come to its end: so nobody waits for somebody who waits for him.
+//! An attempt that lacks a glock is aborted, like one that lacks a block. All glocks that the operation has
+//! requested are then acquired in the order of [`LockName`], which is the same on all nodes, and held until
+//! the operation completes. That order prevents deadlocks.
 //!
-//! *Invariant:* a block is in memory only as long as this node has the lock that covers it, and is changed only while it has that alone. Whoever
-//! gets a lock after this node finds everything on the disk, and nothing in this node's journal that a replay could put back.
+//! *Invariant:* a block is cached only while this node holds its glock, and modified only under an exclusive
+//! glock. The next node to get the glock finds all changes in place on disk, and nothing in this node's
+//! journal that a replay could write over them.
 //!
-//! *Invariant:* whoever was told something of an inode ([`Told`]) has been told to forget it before another node can change it.
+//! *Invariant:* whatever the kernel has cached about an inode ([`ReplyGuard`]) is invalidated before another
+//! node can change the inode.
 
 mod freezing;
 mod giving;
@@ -30,40 +33,42 @@ use pages::Kept;
 pub(crate) use pins::Pins;
 pub use told::{Listener, Told};
 
-/// What a lock is for (`LM_TYPE_…`).
+/// The type of a glock (`LM_TYPE_*`), which determines the meaning of its number.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 #[repr(u8)]
 pub enum LockKind {
-    /// The file system as a whole; 0: whoever mounts it, or recovers another node's journal; 2: all who may write share it.
+    /// A lock on the whole file system. Number 0 is the mount lock, 1 the live lock, and 2 the freeze lock.
     NonDisk = 1,
-    /// An inode and all that belongs to it, by its address.
+    /// Protects an inode and all its blocks. The number is the dinode's address.
     Inode = 2,
-    /// A resource group, by its address.
+    /// Protects a resource group's header and bitmap. The number is the header's address.
     Group = 3,
-    /// Somebody knows an inode, and may have it open.
+    /// Held shared by every node that may have the inode open, which prevents its deletion. The number is the
+    /// dinode's address.
     Open = 5,
-    /// flock(2), by the inode's address.
+    /// Implements flock(2) on an inode. The number is the dinode's address.
     Flock = 6,
-    /// A user's or group's quota, by its place in the file `quota`.
+    /// Protects one user's or group's quota. The number is the record's index in the `quota` file.
     Quota = 8,
-    /// A node uses a journal, by its number.
+    /// Held exclusively by the node that uses or recovers a journal. The number is the journal ID.
     Journal = 9,
 }
 
-/// A lock's name (`struct lm_lockname`).
+/// The cluster-wide name of a glock (`struct lm_lockname`). Its `Ord` is the order in which glocks are
+/// acquired.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct LockName {
-    /// What for.
     pub kind: LockKind,
-    /// Which.
+    /// A block address, record index or journal ID, depending on `kind`.
     pub number: u64,
 }
 
 impl LockName {
     pub(crate) const MOUNT: Self = Self { kind: LockKind::NonDisk, number: 0 };
-    /// `GFS2_LIVE_LOCK`: every node that has it mounted shares it. One that has it mounted with `lock_nolock` has it alone.
+    /// `GFS2_LIVE_LOCK`: held shared by every `lock_dlm` mount, and exclusively by a `lock_nolock` mount.
     pub const LIVE: Self = Self { kind: LockKind::NonDisk, number: 1 };
-    /// `GFS2_FREEZE_LOCK`
+    /// `GFS2_FREEZE_LOCK`: held shared by every node that may write, and exclusively by the node that froze
+    /// the file system.
     pub(crate) const FREEZE: Self = Self { kind: LockKind::NonDisk, number: 2 };
 
     pub(crate) fn inode(number: u64) -> Self {
@@ -86,44 +91,49 @@ impl LockName {
         Self { kind: LockKind::Journal, number: jid.into() }
     }
 
-    /// As the lock manager has it (`gdlm_make_lkb_name`).
+    /// Encodes the name as the 24-character DLM resource name that the kernel uses (`gdlm_make_lkb_name`).
     pub fn to_bytes(self) -> Vec<u8> {
         format!("{:8x}{:16x}", self.kind as u8, self.number).into_bytes()
     }
 }
 
-/// The cluster's lock manager.
+/// The file system's interface to the cluster lock manager, like the kernel's `lm_lockops`.
 pub trait Locks: Send + Sync {
-    /// The journal that this node is to use: no other one has the same number.
+    /// The journal ID assigned to this node, which is unique among the mounted nodes.
     fn journal(&self) -> u32;
 
-    /// Has this node hold a lock in this mode, or not at all. What it had is given up before that only if it cannot have the other one at once.
-    /// False: others have it, or a node was lost meanwhile; this node has what it had. If it `waits`, only the latter.
+    /// Acquires or converts the lock `name` to `mode`, or releases it if `mode` is `None`. The previous mode
+    /// is given up first only if the new one cannot be granted immediately.
+    ///
+    /// Returns false, with the previous mode unchanged, if a node failed in the meantime, or if `waits` is
+    /// false and another node holds a conflicting mode.
     ///
     /// # Errors
-    /// ESHUTDOWN where the others have gone on without this node: nothing it had is worth anything.
+    /// ESHUTDOWN if this node was evicted from the cluster, which invalidates all its locks.
     fn set(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno>;
 
-    /// Whether all that lost nodes have left is in order. Until then this thread gets no lock, unless it is the one that puts things in order.
+    /// Returns whether the journals of all failed nodes are recovered. Until then, only the recovery thread
+    /// is granted locks.
     fn is_in_order(&self) -> bool;
 
-    /// Waits until it is.
+    /// Blocks until `is_recovered` is true.
     fn await_order(&self);
 
-    /// Orders a lock that this node does not have, for itself alone. Others may keep it for as long as they like; [`FileSystem::granted`] is called when
-    /// they do not any more.
+    /// Requests a lock that this node does not hold in exclusive mode, without waiting.
+    /// [`FileSystem::lock_granted`] is called once the other nodes have released it, which may take
+    /// arbitrarily long.
     ///
     /// # Errors
-    /// As `set`.
+    /// ESHUTDOWN if this node was evicted from the cluster.
     fn order(&self, name: LockName) -> Result<(), Errno>;
 }
 
-/// How a node has a lock.
+/// The mode in which a node holds a glock.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum LockMode {
-    /// With others.
+    /// The DLM's protected read (PR) mode: other nodes may read too.
     Shared,
-    /// Alone.
+    /// The DLM's exclusive (EX) mode: no other node holds the lock.
     Exclusive,
 }
 
@@ -136,51 +146,57 @@ impl From<Mode> for LockMode {
     }
 }
 
-/// What this node has.
+/// The glocks that this node holds or is acquiring, and other nodes' requests for them. Exists only on a
+/// shared mount.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     all: FxHashMap<LockName, Holding>,
-    /// What other nodes want.
+    /// The strongest mode that other nodes have requested for each glock, from blocking callbacks (BASTs).
     wanted: FxHashMap<LockName, LockMode>,
-    /// Threads that wait for a change of this, without the one that gives locks away: he waits for what is wanted.
+    /// Number of threads waiting for a glock to change, excluding the demote worker, which waits on
+    /// `demote_requests`.
     waiting: u32,
-    /// Inodes that the listener has forgotten, the latest last. He may know some of them again.
+    /// Inodes that the kernel has forgotten, oldest first. It may have looked some of them up again since.
     idle: VecDeque<u64>,
-    /// How often inodes are open so that their bytes may be changed in the listener's memory.
+    /// For each inode, the number of open files through which its pages may be modified by a mapping.
     mapped: FxHashMap<u64, u32>,
 }
 
-/// For so long a node keeps what it has got and goes on using, though others want it: handing it over takes as long as many uses do.
+/// How long a node keeps a glock in active use despite requests from other nodes. A handover costs as much as
+/// many operations.
 const KEEP_MAX: Duration = Duration::from_millis(10);
 
-/// Whoever did not use it for so long does not go on using it.
+/// A glock that has not been used for this long no longer counts as in active use.
 const USE_INTERVAL: Duration = Duration::from_micros(100);
 
+/// This node's state of one glock.
 #[derive(Debug, Default)]
 struct Holding {
     mode: Option<LockMode>,
-    /// How much relies on it: operations, and each time that somebody was told of an inode.
+    /// Number of references that prevent a demotion: running operations, unsent replies and, for iopen, the
+    /// kernel's lookup count.
     pins: u64,
-    /// Somebody is asking the lock manager for another mode.
+    /// A request to the lock manager for another mode is in progress.
     is_changing: bool,
-    /// It will come when others do not need theirs any more, and nobody waits for that.
+    /// An asynchronous exclusive request is outstanding; no thread waits for it.
     is_ordered: bool,
-    /// Others want it: nobody new relies on it before they had it.
+    /// Another node is waiting for the glock, so no new holders are admitted until it has been demoted.
     is_wanted: bool,
-    /// Somebody was told what is true only as long as this node has it.
+    /// The kernel may have cached attributes or names that are valid only under this glock.
     is_told: bool,
-    /// The listener keeps bytes that it covers.
+    /// Whether the kernel has cached pages of the inode.
     kept: Kept,
-    /// When other nodes gave it.
+    /// The time at which the lock manager granted the current mode.
     since: Option<Instant>,
-    /// When it was last looked whether it is in use, for another node wants it.
+    /// The time of the last check for active use. Set only while another node wants the glock.
     looked: Option<Instant>,
-    /// It was used since then.
+    /// An attempt has used the glock since `checked_at`.
     is_used: Cell<bool>,
 }
 
 impl Holding {
-    /// Whether other nodes have to wait for a moment, although nothing relies on it just now.
+    /// Returns whether a demotion should be delayed because the glock is in active use and within its minimum
+    /// hold time. Starts a new `USE_INTERVAL` if the last one is over.
     fn is_in_use(&mut self, now: Instant) -> bool {
         let (Some(since), Some(looked)) = (self.since, self.looked) else { return false };
         if now < looked + USE_INTERVAL {
@@ -191,11 +207,12 @@ impl Holding {
     }
 }
 
-/// Which locks an operation needs.
+/// The glocks that an operation needs, with their modes, in acquisition order.
 pub(crate) type Needs = BTreeMap<LockName, LockMode>;
 
 impl Held {
-    /// Whether an attempt may go on with this.
+    /// Returns whether the current thread may use the glock in `mode` without waiting, and marks it as
+    /// recently used.
     pub fn has(&self, name: LockName, mode: LockMode) -> bool {
         self.all.get(&name).is_some_and(|holding| {
             holding.is_used.set(true);
@@ -203,17 +220,17 @@ impl Held {
         })
     }
 
-    /// No other node ever asks for these.
+    /// Adds an exclusive, permanently held glock for a per-node file, which no other node requests.
     pub fn own(&mut self, name: LockName) {
         self.all.insert(name, Holding { mode: Some(LockMode::Exclusive), pins: 1, ..Holding::default() });
     }
 
-    /// This node has a lock with others.
+    /// Records a glock that this node has already acquired in shared mode.
     pub fn share(&mut self, name: LockName) {
         self.all.insert(name, Holding { mode: Some(LockMode::Shared), ..Holding::default() });
     }
 
-    /// Something relies on a lock no more. Whether somebody waits for that.
+    /// Drops `holders` references to a glock. Returns whether waiting threads must be woken.
     fn unpin(&mut self, name: LockName, pins: u64) -> bool {
         if let Some(holding) = self.all.get_mut(&name) {
             holding.pins = holding.pins.saturating_sub(pins);
@@ -221,22 +238,23 @@ impl Held {
         self.is_awaited()
     }
 
-    /// Whether somebody waits for a change of this.
+    /// Returns whether any thread, including the demote worker, is waiting for a glock to change.
     fn is_awaited(&self) -> bool {
         self.waiting > 0 || !self.wanted.is_empty()
     }
 }
 
 impl FileSystem {
-    /// Whether other nodes may have it mounted at the same time.
+    /// Returns whether this is a cluster mount, which other nodes may use at the same time.
     pub fn is_shared(&self) -> bool {
         self.locks.is_some()
     }
 
-    /// What this node has changed of the totals goes to all nodes, and what the others have comes here: to be called every now and then.
+    /// Publishes this node's statfs changes and reads those of other nodes (`gfs2_statfs_sync`). Call it
+    /// periodically. Does nothing unless the mount is shared and writable.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn exchange_totals(&self) -> Result<(), Error> {
         let core = self.core()?;
         let is_possible = self.is_shared() && core.is_writable();
@@ -244,9 +262,9 @@ impl FileSystem {
         if is_possible { self.sync_statfs() } else { Ok(()) }
     }
 
-    /// The lock manager has given up: nothing that this node has locked is worth anything.
+    /// Withdraws the file system because the lock manager failed, which invalidates all glocks.
     pub(crate) fn without_locks(&self, errno: Errno) -> Error {
-        self.withdraw(format!("the cluster's lock manager: {errno}"))
+        self.withdraw(format!("the cluster's lock manager failed: {errno}"))
     }
 }
 
@@ -258,7 +276,7 @@ mod tests {
     fn a_lock_in_use_is_kept_for_a_moment_and_no_longer() {
         let start = Instant::now();
         let mut holding = Holding { since: Some(start), ..Holding::default() };
-        assert!(!holding.is_in_use(start), "nobody else wants it");
+        assert!(!holding.is_in_use(start), "no other node wants the glock");
         holding.looked = Some(start);
         let mut now = start;
         while now < start + KEEP_MAX {
@@ -266,10 +284,10 @@ mod tests {
             holding.is_used.set(true);
             now += USE_INTERVAL;
         }
-        assert!(!holding.is_in_use(now), "it had its time");
+        assert!(!holding.is_in_use(now), "the minimum hold time is over");
 
         holding = Holding { since: Some(start), looked: Some(start), ..Holding::default() };
         assert!(holding.is_in_use(start));
-        assert!(!holding.is_in_use(start + USE_INTERVAL), "it was not used since");
+        assert!(!holding.is_in_use(start + USE_INTERVAL), "the glock was idle for a whole interval");
     }
 }

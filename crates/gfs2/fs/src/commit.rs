@@ -1,13 +1,15 @@
-//! From memory to the journal, and from there to where blocks belong.
+//! Commits transactions to the journal and checkpoints them to their home locations.
 //!
-//! The order is what a crash relies on:
+//! Crash safety depends on this order:
 //!
-//! 1. Files' data that the transaction has given a place are written, then the transaction's blocks to the journal; flush.
-//! 2. The header that makes them count; flush. From here on what was freed may be given away, and `fsync` returns.
-//! 3. Later the blocks are written to their places. The next header, which comes after another flush, frees their room in the
-//!    journal.
+//! 1. Write the file data of newly allocated blocks, then the transaction's blocks to the journal. Flush.
+//! 2. Write the log header that commits them. Flush. Now freed blocks may be reallocated, and `fsync`
+//!    returns.
+//! 3. Later, write the blocks in place (checkpoint). The next header, written after another flush, frees
+//!    their journal space.
 //!
-//! One thread at a time does any of this (`turn`), so that no block is written to a place that was given away meanwhile.
+//! One thread at a time does these steps, under the flush lock, so that a checkpoint never overwrites a
+//! reallocated block.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,7 +29,8 @@ use crate::log::{Batch, HeaderFields};
 use crate::stop::Error;
 use crate::transaction::Core;
 
-/// Bytes on their way to the disk that a transaction has to wait for, by its number.
+/// Counts the file data writes in flight for each transaction. A commit waits for them, as in `data=ordered`
+/// mode.
 #[derive(Debug, Default)]
 pub(crate) struct DataOnTheWay {
     writes: Mutex<BTreeMap<u64, usize>>,
@@ -57,11 +60,12 @@ impl DataOnTheWay {
     }
 }
 
-/// The right to write to the journal, with the number of the last transaction that is stable.
+/// Exclusive access to the journal. The guarded value is the generation of the last durable transaction.
 pub(crate) type Turn<'a> = MutexGuard<'a, u64>;
 
 impl Core {
-    /// Closes the running transaction; the node's own records go with it.
+    /// Closes the running transaction, after adding this node's statfs changes to it. Returns `None` if the
+    /// mount has no log.
     fn begin_commit(&mut self) -> Option<Batch> {
         self.log.as_ref()?;
         if self.statfs.local != self.statfs.recorded {
@@ -71,19 +75,19 @@ impl Core {
             };
             assert!(
                 self.record(self.files.statfs_change, change),
-                "the record of the totals is always in memory"
+                "the statfs_change block is pinned in the cache"
             );
             self.statfs.recorded = local;
         }
         let (cache, log) = (&mut self.cache, self.log.as_mut()?);
         Some(log.begin_commit(&self.geometry, |addr| {
-            let slot = cache.get(addr).expect("what changed stays in memory");
+            let slot = cache.get(addr).expect("dirty blocks are not evicted");
             slot.state = State::Clean;
             slot.data.clone()
         }))
     }
 
-    /// What the transaction freed may be given away.
+    /// Records that `batch` is durable, which makes the blocks that it freed available for allocation.
     fn end_commit(&mut self, batch: &Batch) {
         if let Some(log) = self.log.as_mut() {
             log.end_commit(batch);
@@ -104,7 +108,7 @@ impl FileSystem {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes everything stable that was done before.
+    /// Makes all completed operations durable.
     pub(crate) fn commit(&self) -> Result<(), Error> {
         let (wanted, is_writable) = {
             let core = self.core()?;
@@ -118,28 +122,30 @@ impl FileSystem {
         let flushes = self.flushes.load(Relaxed);
         let mut turn = self.turn();
         if *turn >= wanted {
-            // Somebody else has committed it meanwhile. Data written in place are stable by that only if a flush began since.
+            // Another thread committed the transaction. In-place data writes are durable only if a flush has
+            // started since.
             return if self.flushes.load(Relaxed) > flushes { Ok(()) } else { self.flush() };
         }
         self.write_transaction(&mut turn, FLUSH_NORMAL)
     }
 
     fn flush(&self) -> Result<(), Error> {
-        self.flush_device().map_err(|why| self.withdraw(format!("flush: {why}")))
+        self.flush_device().map_err(|why| self.withdraw(format!("cannot flush the device: {why}")))
     }
 
-    /// Counted before it begins, and done by who has the turn.
+    /// Flushes the device's write cache. The count is incremented first, so that `commit` can tell whether a
+    /// flush started after its call.
     fn flush_device(&self) -> io::Result<()> {
         self.flushes.fetch_add(1, Relaxed);
         self.device.flush()
     }
 
-    /// Writes the running transaction, or a header alone if there is none.
+    /// Commits the running transaction, or writes only a log header if it is empty.
     fn write_transaction(&self, turn: &mut Turn<'_>, flags: u32) -> Result<(), Error> {
         let Some(batch) = self.core()?.begin_commit() else { return Ok(()) };
         self.data.wait_for(batch.generation);
         self.check_alive()?;
-        self.write_batch(&batch, flags).map_err(|why| self.withdraw(format!("journal: {why}")))?;
+        self.write_batch(&batch, flags).map_err(|why| self.withdraw(format!("cannot write the journal: {why}")))?;
         self.discard_freed(&batch)?;
         let mut core = self.core()?;
         core.end_commit(&batch);
@@ -183,7 +189,7 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Writes committed blocks to where they belong.
+    /// Writes all committed blocks to their home locations.
     fn checkpoint(&self, _turn: &Turn<'_>) -> Result<(), Error> {
         let (blocks, reaches) = match self.core()?.log.as_ref() {
             Some(log) => log.begin_checkpoint(),
@@ -196,7 +202,7 @@ impl FileSystem {
                 rest.iter().zip(*first..).take(RUN_MAX).take_while(|((addr, _), next)| addr == next).count();
             let bytes = rest[..run].iter().map(|(_, block)| &**block).collect::<Vec<_>>().concat();
             let written = self.device.write_at(&bytes, first << size.shift());
-            written.map_err(|why| self.withdraw(format!("block {first}: {why}")))?;
+            written.map_err(|why| self.withdraw(format!("cannot write block {first}: {why}")))?;
             rest = &rest[run..];
         }
         if let Some(log) = self.core()?.log.as_mut() {
@@ -205,32 +211,34 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Writes a block of metadata to its place, past the journal, after everything else. It is the caller's alone.
+    /// Empties the journal, then writes one metadata block directly to its home location and flushes. The
+    /// caller must have exclusive access to the block.
     ///
     /// # Errors
-    /// EBUSY where it is frozen.
+    /// EBUSY if the file system is frozen or read-only.
     pub(crate) fn write_in_place(&self, addr: u64, block: &[u8]) -> Result<(), Error> {
         let mut turn = self.turn();
-        // Afterwards no replay puts back what was there.
+        // After this, no replay can restore the block's old contents.
         self.empty(&mut turn)?;
         if !self.core()?.is_writable() {
             return Err(Error::Refused(Errno::BUSY));
         }
         let written = self.device.write_at(block, addr << self.geometry.block.shift());
-        written.map_err(|why| self.withdraw(format!("block {addr}: {why}")))?;
+        written.map_err(|why| self.withdraw(format!("cannot write block {addr}: {why}")))?;
         self.flush()?;
         self.core()?.cache.remove(addr);
         Ok(())
     }
 
-    /// Commits and frees as much of the journal as can be.
+    /// Commits the running transaction and checkpoints all committed blocks, leaving nothing in the journal
+    /// to replay.
     pub(crate) fn empty_journal(&self) -> Result<(), Error> {
         self.empty(&mut self.turn())
     }
 
     fn empty(&self, turn: &mut Turn<'_>) -> Result<(), Error> {
         if self.core()?.log.as_ref().is_some_and(|log| log.is_closed && !log.is_changed()) {
-            // What is on the disk of a frozen one stays as it is.
+            // The journal is closed, as during a freeze, and the disk must not change.
             return Ok(());
         }
         if self.core()?.log.as_ref().is_some_and(crate::log::Log::is_changed) {
@@ -240,16 +248,17 @@ impl FileSystem {
         self.write_transaction(turn, FLUSH_NORMAL)
     }
 
-    /// Writes the journal whenever it is time to, so that operations need not wait for that. Returns when the file system is closed.
+    /// Commits and checkpoints in the background whenever the journal fills up, so that operations need not
+    /// wait. Needs a dedicated thread, and returns when the file system is closed.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn write_when_due(&self) -> Result<(), Error> {
         self.has_writer.store(true, Relaxed);
         loop {
             let core = self.core()?;
             let is_idle = |core: &mut Core| core.log.is_some() && (core.is_frozen || !core.is_due());
-            // Who withdraws does not hold the lock, so this looks up now and then.
+            // A withdraw wakes no waiters, so poll for it.
             let waited = self.due.wait_timeout_while(core, LOOK_UP, is_idle);
             let (core, _) = waited.unwrap_or_else(PoisonError::into_inner);
             if core.log.is_none() {
@@ -260,11 +269,12 @@ impl FileSystem {
         }
     }
 
-    /// What is to be done from time to time: commits what is `due`, and keeps room in the journal.
+    /// Commits if the running transaction is large, or is non-empty and `is_due` is set. Checkpoints if the
+    /// journal is half full.
     pub(crate) fn tidy(&self, is_due: bool) -> Result<(), Error> {
         let core = self.core()?;
         let (wants_commit, wants_checkpoint) = match core.log.as_ref() {
-            // What is on the disk of a frozen one stays as it is.
+            // The disk must not change while the file system is frozen.
             Some(_) if core.is_frozen => return Ok(()),
             Some(log) => (is_due && log.is_changed() || core.wants_commit(), log.wants_checkpoint()),
             None => return Ok(()),
@@ -276,7 +286,7 @@ impl FileSystem {
         if wants_checkpoint { self.empty_journal() } else { Ok(()) }
     }
 
-    /// Leaves a journal in which nothing is to be replayed.
+    /// Empties the journal and marks it clean with an unmount header that also carries the flags `why`.
     pub(crate) fn close_journal(&self, why: u32) -> Result<(), Error> {
         let mut turn = self.turn();
         self.empty(&mut turn)?;
@@ -287,13 +297,13 @@ impl FileSystem {
     }
 }
 
-/// How long somebody who has withdrawn may go unnoticed.
+/// How often blocked threads check whether the file system has withdrawn.
 pub(crate) const LOOK_UP: Duration = Duration::from_secs(1);
 
-/// Blocks written in one call at most.
+/// Maximum number of contiguous blocks in one checkpoint write.
 const RUN_MAX: usize = 256;
 
-/// The time.
+/// The current wall-clock time.
 pub(crate) fn now() -> Timestamp {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     Timestamp { s: since.as_secs() as i64, ns: since.subsec_nanos() }

@@ -1,4 +1,5 @@
-//! Names of a directory: in its own block while they fit, then in leaves that a hash table points to.
+//! Directory lookup, insertion, removal and listing. Entries are stuffed into the dinode while they fit, and
+//! then move to the leaves of an extendible hash table.
 
 use std::ops::Range;
 
@@ -13,35 +14,33 @@ use crate::stop::{At, Attempt, Stop};
 use crate::transaction::Transaction;
 use crate::tree::pointers_mut;
 
-/// A name and whose it is.
+/// One entry of a directory listing.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DirectoryEntry {
-    /// The name.
     pub name: Vec<u8>,
-    /// The inode.
     pub ino: u64,
-    /// `DT_*` of readdir(3).
+    /// The file type, as a `DT_*` value of readdir(3).
     pub kind: u16,
-    /// Where reading goes on after this entry.
+    /// The readdir cookie at which the listing continues after this entry.
     pub next: u64,
 }
 
-/// A name in its place.
+/// The result of a directory lookup: the entry's inode and type, and its position for removal or replacement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Found {
     pub inum: Inum,
     pub kind: u16,
-    /// The block it is in.
+    /// Address of the dinode or leaf block that contains the entry.
     addr: u64,
     at: usize,
     previous: Option<usize>,
 }
 
-/// Leaves of one hash at most; more can only be a circle.
+/// Maximum length of a leaf chain. A longer chain is treated as a cycle.
 const CHAIN_MAX: u32 = 1 << 16;
 
-/// Where an entry stands in the order that directories are read in: by hash, then by another hash, so that no two names of
-/// a directory are likely to have the same place. 0 and 1 are kept free.
+/// An entry's position in readdir order: its hash, extended by a second hash to make collisions unlikely.
+/// Cookies 0 and 1 are reserved.
 fn cookie(name: &[u8], hash: u32) -> u64 {
     let other = u64::from(disk_hash(&[b"/", name].concat()) >> 8);
     (u64::from(hash) << 24 | other) + 2
@@ -51,20 +50,20 @@ fn hash_of_cookie(cookie: u64) -> u32 {
     (cookie.saturating_sub(2) >> 24).min(u64::from(u32::MAX)) as u32
 }
 
-/// Where names begin in a block.
+/// The byte offset of the directory entries in a dinode or leaf block.
 fn names_at(kind: BlockKind) -> usize {
     if kind == BlockKind::Dinode { DINODE_BYTES } else { LEAF_BYTES }
 }
 
 impl Transaction<'_> {
-    /// The dinode of a directory.
+    /// Returns a copy of the dinode of `dir`, or fails with ENOTDIR.
     pub fn directory(&mut self, dir: u64) -> Attempt<Dinode> {
         let block = self.dinode(dir)?;
         let dinode = *Dinode::of(&block).at(dir)?;
         if dinode.is_directory() { Ok(dinode) } else { Err(Stop::Refused(Errno::NOTDIR)) }
     }
 
-    /// The blocks that names with this hash are in.
+    /// The address and kind of the first block that can contain entries with this hash.
     fn names_place(&mut self, dir: u64, dinode: &Dinode, hash: u32) -> Attempt<(u64, BlockKind)> {
         if !dinode.flags().has(Flags::EXHASH) {
             return Ok((dir, BlockKind::Dinode));
@@ -73,8 +72,8 @@ impl Transaction<'_> {
         Ok((self.table_entry(dir, dinode, index)?, BlockKind::Leaf))
     }
 
-    /// The block of the hash table that has an entry, where in it the table goes on, and how many entries are there from this
-    /// one on.
+    /// Locates hash table entry `index`. Returns the address and kind of its block, and its byte offset in
+    /// that block.
     fn table_place(&mut self, dir: u64, dinode: &Dinode, index: u64) -> Attempt<(u64, BlockKind, usize)> {
         if dinode.is_stuffed() {
             return Ok((dir, BlockKind::Dinode, DINODE_BYTES + index as usize * 8));
@@ -106,7 +105,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Finds a name.
+    /// Looks up `name` in the directory `dir`.
     pub fn find_name(&mut self, dir: u64, name: &[u8]) -> Attempt<Option<Found>> {
         let dinode = self.directory(dir)?;
         let hash = disk_hash(name);
@@ -128,7 +127,8 @@ impl Transaction<'_> {
         Err(circle(dir))
     }
 
-    /// A place for a name: the block and the entry with room.
+    /// Finds space for `new` without growing the directory. Returns the block's address and kind, and the
+    /// offset to insert at.
     fn find_room(&mut self, dir: u64, new: &NewEntry<'_>) -> Attempt<Option<(u64, BlockKind, usize)>> {
         let dinode = self.directory(dir)?;
         let (mut addr, kind) = self.names_place(dir, &dinode, new.hash)?;
@@ -148,7 +148,7 @@ impl Transaction<'_> {
         Err(circle(dir))
     }
 
-    /// Adds a name that is not there yet.
+    /// Adds an entry, growing the directory as needed. The name must not exist yet.
     ///
     /// # Errors
     /// ENOSPC.
@@ -176,7 +176,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// A leaf keeps count of its names, and when they changed.
+    /// Updates a leaf's entry count and timestamp. Does nothing for a stuffed directory.
     fn count_names(&mut self, addr: u64, kind: BlockKind, change: i16) -> Attempt<()> {
         if kind == BlockKind::Leaf {
             let now = self.now;
@@ -189,10 +189,10 @@ impl Transaction<'_> {
 
     fn leaf_mut(&mut self, addr: u64) -> Attempt<&mut Leaf> {
         let block = self.change(addr, BlockKind::Leaf)?;
-        Ok(Leaf::mut_from_prefix(block).expect("a block is longer").0)
+        Ok(Leaf::mut_from_prefix(block).expect("a block can hold a leaf header").0)
     }
 
-    /// Removes a name that was found.
+    /// Removes an entry returned by `find_entry`, and updates the directory's count and times.
     pub fn remove_name(&mut self, dir: u64, found: &Found) -> Attempt<()> {
         let kind = if found.addr == dir { BlockKind::Dinode } else { BlockKind::Leaf };
         directory::remove(&mut self.change(found.addr, kind)?[names_at(kind)..], found.at, found.previous);
@@ -205,7 +205,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Gives a name that was found to another inode.
+    /// Points an entry returned by `find_entry` at another inode.
     pub fn replace_name(&mut self, dir: u64, found: &Found, inum: Inum, file_kind: u16) -> Attempt<()> {
         let kind = if found.addr == dir { BlockKind::Dinode } else { BlockKind::Leaf };
         directory::replace(&mut self.change(found.addr, kind)?[names_at(kind)..], found.at, inum, file_kind);
@@ -219,7 +219,7 @@ impl Transaction<'_> {
     fn new_leaf(&mut self, dir: u64, depth: u16, distance: u32) -> Attempt<u64> {
         let addr = self.allocate_metadata(dir, BlockKind::Leaf)?;
         let block = self.change(addr, BlockKind::Leaf)?;
-        let jid = Leaf::ref_from_prefix(block).expect("a block is longer").0.header.jid;
+        let jid = Leaf::ref_from_prefix(block).expect("a block can hold a leaf header").0.header.jid;
         let mut leaf = Leaf::new(dir, depth, distance);
         leaf.header.jid = jid;
         block[..LEAF_BYTES].copy_from_slice(leaf.as_bytes());
@@ -227,7 +227,7 @@ impl Transaction<'_> {
         Ok(addr)
     }
 
-    /// Moves names from one place to another where they have room.
+    /// Copies the entries in `names` whose hash passes `filter` into the leaf at address `to`.
     fn copy_names(&mut self, names: &[u8], to: u64, which: impl Fn(u32) -> bool) -> Attempt<()> {
         for entry in directory::entries(names) {
             let entry = entry.at(to)?;
@@ -245,7 +245,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Moves the names from the directory's own block to a leaf; a hash table takes their place.
+    /// Converts a stuffed directory to a hashed one: moves its entries to a leaf and puts a hash table in
+    /// their place.
     fn make_hashed(&mut self, dir: u64) -> Attempt<()> {
         let block = self.dinode(dir)?;
         let leaf = self.new_leaf(dir, 0, 1)?;
@@ -261,7 +262,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Splits the leaf for a hash in two. False if the hash table has just one entry for it, or if it has further leaves.
+    /// Splits the leaf for `hash` in two. Returns false if only one table entry points to the leaf, or if the
+    /// leaf has a chain.
     fn split_leaf(&mut self, dir: u64, hash: u32) -> Attempt<bool> {
         let dinode = self.directory(dir)?;
         let depth = dinode.depth.get();
@@ -275,7 +277,7 @@ impl Transaction<'_> {
         let entries = 1_u64 << (depth - leaf.depth.get());
         let start = index & !(entries - 1);
         let middle = start + entries / 2;
-        // Hashes below go to the new leaf.
+        // Hashes below the divider move to the new leaf.
         let divider = (middle << (32 - depth)) as u32;
         let new = self.new_leaf(dir, leaf.depth.get() + 1, 1)?;
         self.copy_names(&block[LEAF_BYTES..], new, |hash| hash < divider)?;
@@ -287,7 +289,7 @@ impl Transaction<'_> {
         Ok(true)
     }
 
-    /// Gives the hash table twice as many entries.
+    /// Doubles the size of the directory's hash table.
     fn double_table(&mut self, dir: u64) -> Attempt<()> {
         let dinode = self.directory(dir)?;
         let entries = 1_u64 << dinode.depth.get();
@@ -309,7 +311,7 @@ impl Transaction<'_> {
         let (changed, _) = self.change_dinode(dir)?;
         changed.size = U64::new(size);
         changed.depth = U16::new(dinode.depth.get() + 1);
-        // Runs of equal pointers are written in one go.
+        // Write each run of equal pointers in one call.
         let mut index = 0;
         for run in old.chunk_by(|one, other| one == other) {
             let end = index + run.len() as u64 * 2;
@@ -319,7 +321,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Adds a further leaf for a hash that cannot be told apart any more.
+    /// Appends an overflow leaf to the chain for `hash`. Used once the hash table is at its maximum depth.
     fn add_leaf(&mut self, dir: u64, hash: u32) -> Attempt<()> {
         let dinode = self.directory(dir)?;
         let mut last = self.table_entry(dir, &dinode, hash_index(hash, dinode.depth.get()))?;
@@ -336,7 +338,8 @@ impl Transaction<'_> {
         Err(Stop::Refused(Errno::NOSPC))
     }
 
-    /// Up to `max` names from a place on, in the order of their cookies; more where several have the same.
+    /// Lists entries in cookie order, starting at cookie `from`. Stops at the first leaf boundary after `max`
+    /// entries, so it may return more.
     pub fn list(&mut self, dir: u64, from: u64, max: usize) -> Attempt<Vec<DirectoryEntry>> {
         let dinode = self.directory(dir)?;
         let mut all = Vec::new();
@@ -375,7 +378,8 @@ impl Transaction<'_> {
         Err(circle(first))
     }
 
-    /// Frees leaves of a directory that is gone, the last ones first, `steps` at most. True when none is left.
+    /// Frees up to `steps` leaf chains of a deleted directory, from the end of the hash table. Returns true
+    /// when none are left.
     pub fn free_leaves(&mut self, dir: u64, steps: u32) -> Attempt<bool> {
         let dinode = self.directory(dir)?;
         if !dinode.flags().has(Flags::EXHASH) {
@@ -384,7 +388,7 @@ impl Transaction<'_> {
         let entries = 1_u64 << dinode.depth.get();
         let mut end = entries;
         for _ in 0..steps {
-            // Entries that are done are 0.
+            // Table entries whose leaves are already freed are 0.
             while end > 0 && self.table_entry(dir, &dinode, end - 1)? == 0 {
                 end -= 1;
             }
@@ -409,7 +413,7 @@ impl Transaction<'_> {
     }
 }
 
-/// The table's entry for a hash.
+/// The hash table index for `hash`: its top `depth` bits.
 fn hash_index(hash: u32, depth: u16) -> u64 {
     u64::from(hash) >> (32 - u32::from(depth))
 }
@@ -436,5 +440,5 @@ fn sort(entries: &mut [DirectoryEntry]) {
 
 #[cold]
 fn circle(dir: u64) -> Stop {
-    Stop::damaged(dir, Malformed::new("directory leaf", "lf_next", "a circle", "an end"))
+    Stop::damaged(dir, Malformed::new("directory leaf", "lf_next", "a cycle", "a chain that ends"))
 }

@@ -1,4 +1,4 @@
-//! Telling the disk which blocks nobody needs.
+//! Discards free blocks on the device, for the `discard` mount option and for fstrim(8).
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,11 +11,11 @@ use crate::log::Batch;
 use crate::stop::{Error, Stop};
 use crate::transaction::Core;
 
-/// What `trim` discards at once, while everybody else waits.
+/// The size of one discard request of `trim`, which blocks all other operations while it runs.
 const TRIM_BYTES_MAX: u64 = 128 << 20;
 
 impl Core {
-    /// What a transaction has freed that is stable now. Nobody is given these blocks before `end_commit`.
+    /// The block ranges that the committed `batch` freed. They cannot be reallocated before `end_commit`.
     fn freed_by(&mut self, batch: &Batch) -> Vec<Range<u64>> {
         let mut freed = Vec::new();
         for (addr, after) in batch.metadata() {
@@ -27,7 +27,8 @@ impl Core {
     }
 }
 
-/// Blocks that are free in one bitmap and were not in another one, the first of which is `first`.
+/// Appends the ranges that are free in the bitmap `after` but not in `before`. Both bitmaps start at block
+/// `first`.
 fn push_freed(before: &[u8], after: &[u8], first: u64, freed: &mut Vec<Range<u64>>) {
     let bytes = before.iter().zip(after).enumerate().filter(|(_, (before, after))| before != after);
     let pairs =
@@ -43,12 +44,13 @@ fn push_freed(before: &[u8], after: &[u8], first: u64, freed: &mut Vec<Range<u64
 }
 
 impl FileSystem {
-    /// Whether the disk is told which blocks are freed, from now on.
+    /// Enables or disables discarding of blocks as they are freed.
     pub fn set_discards(&self, discards: bool) {
         self.discards.store(discards, Relaxed);
     }
 
-    /// Discards what a transaction has freed: after it is stable, and before anybody is given these blocks.
+    /// Discards the blocks that `batch` freed. Must run after the commit is durable and before they can be
+    /// reallocated.
     pub(crate) fn discard_freed(&self, batch: &Batch) -> Result<(), Error> {
         if !self.discards.load(Relaxed) {
             return Ok(());
@@ -58,17 +60,18 @@ impl FileSystem {
             let Err(why) = self.device.discard(run.start << shift, (run.end - run.start) << shift) else {
                 continue;
             };
-            tracing::warn!(%why, "the disk discards nothing, and is asked no more");
+            tracing::warn!(%why, "a discard request failed; the discard option is now disabled for this mount");
             self.discards.store(false, Relaxed);
             break;
         }
         Ok(())
     }
 
-    /// Discards all free blocks in a range of bytes, but for runs that are shorter than `min_bytes`. Gives how many bytes.
+    /// Discards the free extents of at least `min_bytes` within a byte range of the device (FITRIM). Returns
+    /// the number of bytes discarded.
     ///
     /// # Errors
-    /// EROFS where nothing is written; EOPNOTSUPP from a disk that discards nothing.
+    /// EROFS on a spectator mount; EOPNOTSUPP if the device does not support discard.
     pub fn trim(&self, range: Range<u64>, min_bytes: u64) -> Result<u64, Error> {
         if self.core()?.log.is_none() {
             return Err(Error::Refused(Errno::ROFS));
@@ -87,7 +90,7 @@ impl FileSystem {
                     if len < min_bytes {
                         return Ok(Some((free.end, 0)));
                     }
-                    // Here, because nobody else is given blocks meanwhile.
+                    // Discard inside the transaction, so that the blocks cannot be allocated meanwhile.
                     let done = self.device.discard(start, len);
                     done.map_err(|why| Stop::Refused(Errno::from_io_error(&why).unwrap_or(Errno::IO)))?;
                     Ok(Some((free.end, len)))

@@ -1,4 +1,4 @@
-//! Bytes of a file: where they are read from and written to.
+//! File data: maps reads and writes to disk locations, and implements truncate, fallocate and lseek.
 
 use std::ops::Range;
 
@@ -9,30 +9,30 @@ use zerocopy::big_endian::{U16, U32, U64};
 use crate::stop::{At, Attempt, Stop};
 use crate::transaction::{DataWrite, Source, Transaction};
 
-/// Where a part of a file is.
+/// The source of one contiguous part of a read.
 #[derive(Debug)]
 pub(crate) enum Piece {
-    /// Here.
+    /// Data copied from the cache: stuffed or journaled data.
     Bytes(Vec<u8>),
-    /// On the disk, from this byte on.
+    /// Data to read from the device at this byte offset.
     Disk { offset: u64, len: usize },
-    /// Nowhere: it reads as zeroes.
+    /// A hole of this many bytes, which reads as zeroes.
     Zeroes(usize),
 }
 
-/// What `lseek` looks for.
+/// The target of an `lseek` in a sparse file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Seek {
-    /// `SEEK_DATA`
+    /// The next offset that contains data (`SEEK_DATA`).
     Data,
-    /// `SEEK_HOLE`
+    /// The next hole, or the end of the file (`SEEK_HOLE`).
     Hole,
 }
 
-/// The most that a file can be long: what the kernel can say.
+/// The maximum file size: the largest value of the kernel's `loff_t`.
 const SIZE_MAX: u64 = i64::MAX as u64;
 
-/// Blocks that one attempt prepares for a file at most: 64 MiB.
+/// Maximum number of blocks that one attempt preallocates (64 MiB with 4 KiB blocks).
 const PREPARED_MAX: u64 = 16384;
 
 impl Transaction<'_> {
@@ -50,7 +50,7 @@ impl Transaction<'_> {
         self.core.geometry.block.bytes() as u64
     }
 
-    /// Where the bytes from `offset` on are, up to `len` of them or to the end of the file.
+    /// Maps up to `len` bytes at `offset` to segments, stopping at the end of the file. Does no data I/O.
     pub fn plan_read(&mut self, ino: u64, offset: u64, len: usize) -> Attempt<Vec<Piece>> {
         let dinode = self.regular(ino)?;
         let end = dinode.size.get().min(offset.saturating_add(len as u64));
@@ -82,8 +82,8 @@ impl Transaction<'_> {
         Ok(pieces)
     }
 
-    /// Makes room for `payload` at `offset` and says where each part of it goes. Whether the file may be written was asked when
-    /// it was opened: what `chattr` has forbidden since does not count.
+    /// Allocates blocks for `payload` at `offset` and queues the data writes. The immutable and append-only
+    /// flags are checked on open, not here.
     ///
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG.
@@ -106,7 +106,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Gives every block of a range a place. With a payload that is what is written; without, blocks that are new are zeroes.
+    /// Allocates the holes in a byte range and queues writes of `payload`. Without a payload, new blocks are
+    /// zeroed and existing ones are left unchanged.
     fn place_bytes(
         &mut self,
         ino: u64,
@@ -160,7 +161,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// The same for blocks that go through the journal.
+    /// Writes `payload` into cached blocks of a file with journaled data. Without a payload, only creates new
+    /// blocks as zeroes.
     fn place_journaled(
         &mut self,
         first: u64,
@@ -183,7 +185,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Sets a file's length. What is beyond a shorter one is freed by `free_range` later, see `end_cut`.
+    /// Sets a file's size. Shrinking only sets the `TRUNCATING` flag; the caller must then run `free_range`
+    /// and `end_truncate`.
     pub fn resize(&mut self, ino: u64, new: u64) -> Attempt<()> {
         let dinode = self.regular(ino)?;
         let (old, now) = (dinode.size.get(), self.now);
@@ -212,7 +215,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// All beyond the end of a file that became shorter is freed.
+    /// Clears the `TRUNCATING` flag once all blocks beyond the new size are freed. An empty file becomes
+    /// stuffed again.
     pub fn end_cut(&mut self, ino: u64) -> Attempt<()> {
         let (dinode, content) = self.change_dinode(ino)?;
         dinode.flags = U32::new(dinode.flags().without(Flags::TRUNCATING).0);
@@ -223,7 +227,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Makes bytes of one block zeroes, if it has a place.
+    /// Zeroes a byte range that lies within one block, unless that block is a hole.
     fn clear_bytes(&mut self, ino: u64, range: Range<u64>) -> Attempt<()> {
         if range.is_empty() {
             return Ok(());
@@ -240,7 +244,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Gives a part of a file blocks of zeroes where it has none. Gives how far it came.
+    /// Fills the holes in the first part of `range` with zeroed blocks. Returns the offset at which to
+    /// continue.
     ///
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG, EPERM.
@@ -266,7 +271,8 @@ impl Transaction<'_> {
         Ok(end)
     }
 
-    /// Makes the edges of a hole zeroes; gives the whole blocks between them, which are to be freed.
+    /// Zeroes the partial blocks at both ends of `range`. Returns the logical blocks between them, which the
+    /// caller must free.
     pub fn begin_hole(&mut self, ino: u64, range: Range<u64>) -> Attempt<Range<u64>> {
         let (dinode, now, size) = (self.regular(ino)?, self.now, self.block_bytes());
         if dinode.flags().has(Flags::IMMUTABLE) || dinode.flags().has(Flags::APPEND_ONLY) {
@@ -294,10 +300,10 @@ impl Transaction<'_> {
         Ok(first..last)
     }
 
-    /// The next byte of data, or of a hole, from `offset` on.
+    /// Returns the offset of the next data or hole at or after `offset`.
     ///
     /// # Errors
-    /// ENXIO beyond the end.
+    /// ENXIO if `offset` is at or beyond the end of the file, or no data follows.
     pub fn seek(&mut self, ino: u64, offset: u64, wanted: Seek) -> Attempt<u64> {
         let dinode = self.regular(ino)?;
         let (end, size) = (dinode.size.get(), self.block_bytes());

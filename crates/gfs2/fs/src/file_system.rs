@@ -1,4 +1,4 @@
-//! A mounted file system, for many threads.
+//! The mounted file system: the retry loop that runs operations, and freeze, withdraw and unmount.
 
 use std::io;
 use std::ops::Range;
@@ -20,7 +20,14 @@ use crate::log::Log;
 use crate::stop::{Attempt, Error, Stop};
 use crate::transaction::{Core, DataWrite, Done, Source, Transaction};
 
-/// A mounted file system. Its operations are those of the system calls; permissions are the caller's to check.
+/// A mounted GFS2 file system, shared by all threads of the mount daemon.
+///
+/// Its methods correspond to system calls; the caller checks permissions. The caller also supplies the
+/// background threads: `run_log_writer`, periodic calls of `tick`, and on a shared mount `run_demote_worker`.
+///
+/// Invariants: each attempt at an operation runs under one mutex, and either completes or changes nothing.
+/// After corruption or a failed write, the file system withdraws: it never writes again, and every operation
+/// fails.
 pub struct FileSystem {
     pub(crate) device: Arc<dyn Device>,
     pub(crate) geometry: Geometry,
@@ -30,33 +37,36 @@ pub struct FileSystem {
     pub(crate) data: DataOnTheWay,
     pub(crate) glocks: Glocks,
     pub(crate) withdrawn: OnceLock<String>,
-    /// Of all nodes, if others can have it mounted, too.
+    /// The cluster lock manager, or `None` on a single-node mount.
     pub(crate) locks: Option<Arc<dyn Locks>>,
-    /// With `core`: what this node has of them.
+    /// Signalled when the state of a glock changes. Used with the `core` mutex.
     pub(crate) locks_changed: Condvar,
-    /// Who remembers what he was told.
+    /// Invalidates the kernel's caches before a glock is released.
     pub(crate) listener: OnceLock<Box<dyn Listener>>,
-    /// One thread at a time looks after journals of nodes that are gone: its locks are this node's, not a thread's.
+    /// Serializes journal recovery. Cluster locks cannot do that, because they belong to the node and not to
+    /// a thread.
     pub(crate) recovery: Mutex<()>,
-    /// With `core`: it is frozen no more.
+    /// Signalled when a freeze ends. Used with the `core` mutex.
     pub(crate) thawed: Condvar,
-    /// With `core`: the journal is to be written, or no more.
+    /// Wakes the log writer when a flush is due or the file system closes. Used with the `core` mutex.
     pub(crate) due: Condvar,
-    /// Somebody waits for `due`.
+    /// A thread runs `run_log_writer`. Otherwise operations flush the journal themselves.
     pub(crate) has_writer: AtomicBool,
-    /// Flushes of the disk that have begun.
+    /// Number of device flushes started so far.
     pub(crate) flushes: AtomicU64,
-    /// The disk is told which blocks are freed.
+    /// Freed blocks are discarded on the device.
     pub(crate) discards: AtomicBool,
 }
 
-/// Attempts that found no room in an empty journal; then the operation is too large for it.
+/// How often an operation may overflow an empty transaction before it is rejected as too large for the
+/// journal.
 const FULL_MAX: u32 = 3;
 
-/// Blocks that are no farther apart are read at once, with what is between them: that is quicker than to ask the disk twice.
+/// Blocks at most this far apart are fetched in one read, which is faster than two requests.
 const NEAR_BLOCKS: u64 = 8;
 
-/// While others change something, a node's own totals are soon not zero again. It is no harm if they stay so.
+/// How often `quiesce` tries to bring the local statfs changes to zero while other threads keep writing. A
+/// remainder is harmless.
 const TOTALS_TRIES: u32 = 8;
 
 static ZEROES: [u8; 1 << 16] = [0; 1 << 16];
@@ -64,19 +74,19 @@ static ZEROES: [u8; 1 << 16] = [0; 1 << 16];
 impl FileSystem {
     pub(crate) fn core(&self) -> Result<MutexGuard<'_, Core>, Error> {
         self.check_alive()?;
-        self.core.lock().map_err(|_| self.withdraw("an operation broke off in the middle".to_owned()))
+        self.core.lock().map_err(|_| self.withdraw("a thread panicked in the middle of an operation".to_owned()))
     }
 
     pub(crate) fn journal(&self) -> io::Result<Arc<Journal>> {
         self.journal.clone().ok_or_else(|| io::ErrorKind::ReadOnlyFilesystem.into())
     }
 
-    /// Whether this node or another one has frozen it.
+    /// Returns whether the file system is frozen, by this node or by another.
     pub fn is_frozen(&self) -> bool {
         self.core().is_ok_and(|core| core.is_frozen)
     }
 
-    /// Why it has withdrawn, if it has: it found damage or its disk failed, and writes no more.
+    /// The reason for the withdraw, if corruption or an I/O or lock failure has stopped the file system.
     pub fn withdrawn(&self) -> Option<&str> {
         self.withdrawn.get().map(String::as_str)
     }
@@ -85,7 +95,8 @@ impl FileSystem {
         self.withdrawn.get().map_or(Ok(()), |why| Err(Error::Withdrawn(why.clone())))
     }
 
-    /// Stops all writing. What is on the disk stays as the last commit left it, and is replayed by whoever mounts it next.
+    /// Stops the file system permanently and returns the error to report. The disk stays as of the last
+    /// commit, and the next mount replays the journal.
     #[cold]
     pub(crate) fn withdraw(&self, why: String) -> Error {
         if self.withdrawn.set(why.clone()).is_ok() {
@@ -94,7 +105,7 @@ impl FileSystem {
         Error::Withdrawn(self.withdrawn.get().cloned().unwrap_or(why))
     }
 
-    /// Tries an operation until it has what it needs.
+    /// Runs an operation, retrying it after fetching any blocks, glocks or journal space that it lacked.
     pub(crate) fn run<T>(
         &self,
         operation: impl FnMut(&mut Transaction<'_>) -> Attempt<T>,
@@ -102,7 +113,7 @@ impl FileSystem {
         self.run_with(&[], operation)
     }
 
-    /// The same, with bytes that the operation gives places on the disk.
+    /// Runs an operation like `run`, then writes the parts of `payload` that it mapped to disk locations.
     pub(crate) fn run_with<T>(
         &self,
         payload: &[u8],
@@ -120,7 +131,8 @@ impl FileSystem {
                     let is_due = core.is_due();
                     let spent = core.quotas.take_spent();
                     if !writes.is_empty() {
-                        // Registered before anybody can close the transaction.
+                        // Register the writes under the mutex, before another thread can commit the
+                        // transaction.
                         self.data.begin(generation);
                         drop(core);
                         let written = self.write_data(payload, &writes).and_then(|()| match record {
@@ -148,7 +160,8 @@ impl FileSystem {
                     let index = core.files.rindex;
                     drop(core);
                     drop(pins.take());
-                    // It is everybody's: nobody keeps it while he waits for other locks.
+                    // Every operation needs the rindex glock, so it is never held while waiting for other
+                    // glocks.
                     drop(self.pin_inode(index, Mode::Shared)?);
                 }
                 Err(Stop::NoQuota(id)) => {
@@ -158,7 +171,7 @@ impl FileSystem {
                 }
                 Err(Stop::Unlocked(missing)) => {
                     drop(core);
-                    // Nobody waits for a lock with others that come after it.
+                    // Release all holders and reacquire in lock order, to avoid deadlocks.
                     drop(pins.take());
                     for (name, mode) in missing {
                         let wanted = needs.entry(name).or_insert(mode);
@@ -168,7 +181,8 @@ impl FileSystem {
                 }
                 Err(Stop::LogFull) => {
                     drop(core);
-                    // With what others did it may not fit, although it does alone.
+                    // Count only attempts on an empty transaction: otherwise other operations may have used
+                    // up the space.
                     times_full += u32::from(is_first);
                     if times_full > FULL_MAX {
                         return Err(Error::Refused(Errno::NOBUFS));
@@ -176,7 +190,7 @@ impl FileSystem {
                     self.empty_journal()?;
                 }
                 Err(Stop::Frozen) => {
-                    // Others may want to read what it would have changed.
+                    // Release the glocks, so that other nodes can read during the freeze.
                     if pins.is_some() {
                         drop(core);
                         drop(pins.take());
@@ -188,13 +202,13 @@ impl FileSystem {
                 Err(Stop::Refused(Errno::NOSPC))
                     if !has_freed && core.log.as_ref().is_some_and(Log::is_changed) =>
                 {
-                    // What was freed since the last commit can be given away after it.
+                    // A commit makes the blocks freed by the running transaction available.
                     has_freed = true;
                     drop(core);
                     self.commit()?;
                 }
                 Err(Stop::Refused(errno)) => {
-                    // That there is nothing may be remembered, too.
+                    // The kernel may cache a negative result too.
                     self.cover(&mut core);
                     return Err(Error::Refused(errno));
                 }
@@ -203,7 +217,7 @@ impl FileSystem {
         }
     }
 
-    /// Reads blocks while others go on.
+    /// Reads blocks into the cache, releasing the mutex during the I/O.
     fn load(&self, mut core: MutexGuard<'_, Core>, mut blocks: Vec<u64>) -> Result<(), Error> {
         blocks.sort_unstable();
         blocks.dedup();
@@ -245,7 +259,7 @@ impl FileSystem {
 
     fn write_data(&self, payload: &[u8], writes: &[DataWrite]) -> Result<(), Error> {
         let is_within_a_block = |offset: u64| !offset.is_multiple_of(self.geometry.block.bytes() as u64);
-        // The parts of a new block are written as one: a disk takes whole blocks.
+        // Merge the parts of a new block into one write, so that the device gets whole blocks.
         let parts =
             |one: &DataWrite, next: &DataWrite| one.end() == next.offset && is_within_a_block(next.offset);
         for run in writes.chunk_by(parts) {
@@ -259,8 +273,9 @@ impl FileSystem {
                     self.device.write_at(&bytes.concat(), parts[0].offset)
                 }
             };
-            // The places belong to the file already: what was in them before must not be taken for its content.
-            written.map_err(|why| self.withdraw(format!("data: {why}")))?;
+            // The blocks already belong to the file. Withdraw, so that their stale contents are never
+            // exposed.
+            written.map_err(|why| self.withdraw(format!("cannot write file data: {why}")))?;
         }
         Ok(())
     }
@@ -275,26 +290,27 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Writes what is due; to be called every now and then. `is_due`: also what nobody waits for.
+    /// Commits or checkpoints if the journal is filling up. Call it periodically; set `is_due` to commit any
+    /// pending change.
     ///
     /// # Errors
-    /// If it withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn tick(&self, is_due: bool) -> Result<(), Error> {
         self.tidy(is_due)
     }
 
-    /// Makes everything stable.
+    /// Makes all completed operations durable.
     ///
     /// # Errors
-    /// If it withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn sync(&self) -> Result<(), Error> {
         self.commit()
     }
 
-    /// Leaves a disk on which nothing is to be replayed, and lets nobody on any node change anything until `thaw`: whoever tries waits.
+    /// Freezes the file system on all nodes: the journals become clean, and writers block until `thaw`.
     ///
     /// # Errors
-    /// EBUSY where it is frozen already; EROFS where nothing is written anyway; if it withdraws, or had.
+    /// EBUSY if it is frozen already; EROFS if it is read-only; or if it has withdrawn.
     pub fn freeze(&self) -> Result<(), Error> {
         self.freeze_others()?;
         if let Err(why) = self.stop_changes(FLUSH_FREEZE, |core| &mut core.is_frozen) {
@@ -304,7 +320,8 @@ impl FileSystem {
         Ok(self.core()?.redo.as_ref().map_or(Ok(()), |redo| redo.set_frozen(true))?)
     }
 
-    /// Leaves a disk on which nothing is to be replayed, and changes nothing from then on.
+    /// Syncs quotas and statfs, sets the flag that `mark` selects to block further changes, and marks the
+    /// journal clean.
     pub(crate) fn stop_changes(&self, why: u32, mark: impl Fn(&mut Core) -> &mut bool) -> Result<(), Error> {
         for tries_left in (0..TOTALS_TRIES).rev() {
             let mut core = self.core()?;
@@ -326,10 +343,10 @@ impl FileSystem {
         self.close_journal(why)
     }
 
-    /// From now on nothing may be changed, and nothing is to be replayed; or all may be changed again.
+    /// Switches between read-only and read-write. Switching to read-only leaves a clean journal.
     ///
     /// # Errors
-    /// EBUSY where it is frozen; EROFS where nothing may ever be written; if it withdraws, or had.
+    /// EBUSY if the file system is frozen; EROFS on a spectator mount; or if it has withdrawn.
     pub fn set_read_only(&self, is_read_only: bool) -> Result<(), Error> {
         let mut core = self.core()?;
         if core.is_read_only == is_read_only {
@@ -346,10 +363,10 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Lets everybody go on.
+    /// Ends a freeze and wakes the blocked writers.
     ///
     /// # Errors
-    /// EINVAL where it is not frozen, or another node has done it; if it had withdrawn.
+    /// EINVAL if the file system is not frozen, or was frozen by another node; or if it has withdrawn.
     pub fn thaw(&self) -> Result<(), Error> {
         self.thaw_others()?;
         let mut core = self.core()?;
@@ -360,10 +377,10 @@ impl FileSystem {
         if was_frozen { Ok(()) } else { Err(Error::Refused(Errno::INVAL)) }
     }
 
-    /// Ends the mount in an orderly way: nothing is to be replayed afterwards, and nothing changes any more.
+    /// Unmounts cleanly: syncs quotas and statfs, marks the journal clean and releases all glocks.
     ///
     /// # Errors
-    /// If it withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn close(&self) -> Result<(), Error> {
         let mut core = self.core()?;
         if core.log.is_none() {
@@ -385,7 +402,7 @@ impl FileSystem {
 }
 
 impl Core {
-    /// Keeps the cache within its limit.
+    /// Evicts cached blocks down to the limit, keeping those that await a checkpoint.
     pub fn shrink(&mut self) {
         let log = self.log.as_ref();
         self.cache.shrink(|addr| log.is_some_and(|log| log.is_pending(addr)));

@@ -1,5 +1,5 @@
-//! Who may look at an inode's bytes, and who may move them. Metadata need none of this on one node: they change in memory, one
-//! operation after the other. Bytes are read and written on the disk while other operations go on.
+//! Node-local reader-writer locks for file data I/O. Metadata needs none, because operations change it one at
+//! a time in memory. File data is read and written on disk while other operations run.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
@@ -9,33 +9,31 @@ use crate::cluster::Pins;
 use crate::file_system::FileSystem;
 use crate::stop::Error;
 
-/// How a lock is held (`LM_ST_SHARED`, `LM_ST_EXCLUSIVE`).
+/// The mode of an inode's I/O lock: shared for reading data, exclusive for changing it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Mode {
-    /// With others.
     Shared,
-    /// Alone.
     Exclusive,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct State {
-    /// `u32::MAX`: one that is alone.
+    /// Number of shared holders, or `EXCLUSIVE`.
     holders: u32,
-    /// Somebody wants to be alone: nobody else comes in before that.
+    /// Number of threads waiting for exclusive access. New readers wait behind them.
     waiting: u32,
 }
 
 const ALONE: u32 = u32::MAX;
 
-/// Locks of inodes; one that nobody holds takes no room.
+/// The I/O locks of all inodes. Only locks that are held or awaited have an entry.
 #[derive(Debug, Default)]
 pub(crate) struct Glocks {
     states: Mutex<FxHashMap<u64, State>>,
     released: Condvar,
 }
 
-/// A lock that is held, until it is dropped.
+/// Releases an inode's I/O lock when dropped.
 #[derive(Debug)]
 pub(crate) struct Holder<'a> {
     glocks: &'a Glocks,
@@ -43,7 +41,7 @@ pub(crate) struct Holder<'a> {
 }
 
 impl Glocks {
-    /// Waits until an inode's lock is free enough, and takes it.
+    /// Blocks until the I/O lock of inode `ino` is available in `mode`, and takes it.
     pub fn hold(&self, ino: u64, mode: Mode) -> Holder<'_> {
         let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
         if mode == Mode::Exclusive {
@@ -68,14 +66,17 @@ impl Glocks {
 }
 
 impl FileSystem {
-    /// An inode's bytes are this caller's, among all threads and nodes, until what is returned is dropped.
+    /// Locks an inode's data against other nodes (glock) and other threads (I/O lock) until the guards are
+    /// dropped.
     pub(crate) fn hold(&self, ino: u64, mode: Mode) -> Result<(Holder<'_>, Pins<'_>), Error> {
-        // First that of all nodes: until it comes, others of this one may have to go on with less.
+        // Take the glock first: while it is awaited, other local threads may need the I/O lock to make
+        // progress.
         let pins = self.pin_inode(ino, mode)?;
         Ok((self.glocks.hold(ino, mode), pins))
     }
 
-    /// The same, to change them: while it is frozen nobody else is kept from reading them.
+    /// Locks an inode's data exclusively. On a shared mount, first waits for a freeze to end, so that readers
+    /// are not blocked meanwhile.
     pub(crate) fn hold_to_change(&self, ino: u64) -> Result<(Holder<'_>, Pins<'_>), Error> {
         if self.is_shared() {
             let thawed = self.thawed.wait_while(self.core()?, |core| core.is_frozen);

@@ -1,6 +1,6 @@
-//! A file system that gets larger while it is mounted, and more journals: what `gfs2_grow` and `gfs2_jadd` order.
+//! Online growth and addition of journals: the work behind `gfs2_grow` and `gfs2_jadd`.
 //!
-//! Other nodes notice new resource groups by the lock of the file `rindex`, which they give away for that.
+//! Other nodes notice new resource groups because they must release the `rindex` glock for the change.
 
 use gfs2_format::dinode::{FileType, Flags};
 use gfs2_format::group_plan::{GROUP_MIB_MAX, GROUP_MIB_MIN, Indivisible, Run, Stripe, divide};
@@ -17,48 +17,48 @@ use crate::inode::{NewInode, Renaming};
 use crate::stop::{Attempt, Error};
 use crate::transaction::Transaction;
 
-/// Where a file system could grow to, in blocks.
+/// The resource groups that growing the file system to the end of its device adds.
 #[derive(Clone, Copy, Debug)]
 pub struct Growth {
-    /// Where the first new resource group begins.
+    /// Block address of the first new resource group.
     pub begin: u64,
-    /// Where the device ends.
+    /// Size of the device in blocks.
     pub device: u64,
-    /// New resource groups; none where there is too little space for one.
+    /// The new resource groups, or `None` if there is too little space for one.
     runs: Option<[Run; 2]>,
 }
 
 impl Growth {
-    /// New resource groups.
+    /// The number of new resource groups.
     pub fn groups(&self) -> u64 {
         self.runs.iter().flatten().map(Run::groups).sum()
     }
 }
 
-/// Entries that are added to `rindex` in one transaction. The first one goes alone, as there is always room for that: the others may
-/// need blocks that it has brought.
+/// Maximum number of entries appended to `rindex` in one transaction. The first entry is appended alone, into
+/// preallocated space, because the others may need blocks from its resource group.
 const ENTRIES_MAX: usize = 4096;
 
-/// Bytes that are written at once.
+/// The size of each write that initializes a new system file.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// What a node has of its own.
+/// The base names of the system files that exist once per journal.
 const NODES_FILES: [&str; 4] = ["inum_range", "statfs_change", "quota_change", "journal"];
 
-/// What it is called before it is whole.
+/// The name of a per-node file in the master directory while it is being initialized.
 fn new_name(name: &str) -> String {
     format!("new_{name}")
 }
 
 impl FileSystem {
-    /// Where it could grow to, as its device is now.
+    /// Measures the device and plans the new resource groups, without changing anything.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the device cannot be measured, or the file system has withdrawn.
     pub fn growth(&self, stripe: Stripe) -> Result<Growth, Error> {
         let block = self.geometry.block;
         let device = self.device.measure()? >> block.shift();
-        // Upstream leaves a block.
+        // Upstream leaves a gap of one block.
         let begin = stripe.begin(self.run(|tx| Ok(tx.core.groups.end()))? + 1);
         let least = (u64::from(GROUP_MIB_MIN) << 20) >> block.shift();
         let runs = device
@@ -71,10 +71,10 @@ impl FileSystem {
         Ok(Growth { begin, device, runs })
     }
 
-    /// Grows to the end of the device.
+    /// Extends the file system to the end of its device.
     ///
     /// # Errors
-    /// EROFS; ENOSPC where there is too little for a resource group; if the file system withdraws, or had.
+    /// EROFS; ENOSPC if no new resource group fits; or if the file system has withdrawn.
     pub fn grow(&self, stripe: Stripe) -> Result<Growth, Error> {
         let file = self.core()?.files.rindex;
         let _held = self.hold(file, Mode::Exclusive)?;
@@ -93,7 +93,7 @@ impl FileSystem {
                 tx.plan_write(file, end, some.as_bytes())
             })?;
         }
-        // The next time there is to be room for the first entry, too.
+        // Preallocate space for the first entry of the next growth.
         self.change_index(file, |tx| {
             let end = tx.attributes(file)?.size;
             tx.preallocate(file, end..end + size_of::<IndexEntry>() as u64, true).map(drop)
@@ -103,8 +103,9 @@ impl FileSystem {
         Ok(growth)
     }
 
-    /// Changes the file `rindex`. fsck.gfs2 reads it before it replays journals, and relies on that: so its own block changes at a stroke and in its
-    /// place, when all is there that it leads to. If the power fails just before, some blocks are nobody's.
+    /// Applies `change` to the `rindex` file. fsck.gfs2 reads that file before it replays journals, so its
+    /// dinode is written in place, in one write, after all the blocks that it points to. A power failure just
+    /// before that write leaks those blocks.
     fn change_index(
         &self,
         file: u64,
@@ -122,10 +123,10 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Writes empty resource groups, of which nobody knows yet.
+    /// Writes the headers and bitmaps of empty resource groups that `rindex` does not list yet.
     fn write_groups(&self, growth: &Growth, entries: &[IndexEntry]) -> Result<(), Error> {
         let block = self.geometry.block;
-        // Who does not listen has nothing to lose.
+        // The discard is only an optimization, so ignore a failure.
         let _ = self
             .device
             .discard(growth.begin << block.shift(), (growth.device - growth.begin) << block.shift());
@@ -143,23 +144,23 @@ impl FileSystem {
         Ok(self.device.flush()?)
     }
 
-    /// Adds a journal, and what else a node has of its own. `sequence` is the number of its first header, any that is smaller than its blocks. Gives
-    /// how many there are then.
+    /// Adds a journal of `mib` MiB and its per-node files, and returns the new number of journals. `sequence`
+    /// numbers the first log header and must be less than the journal's length in blocks.
     ///
     /// # Errors
-    /// EROFS, ENOSPC; if the file system withdraws, or had.
+    /// EROFS, ENOSPC, or if the file system has withdrawn.
     pub fn add_journal(&self, mib: u32, quota_change_mib: u32, sequence: u64) -> Result<u32, Error> {
         let master = self.core()?.files.master;
         let (index, per_node) =
             self.run(|tx| Ok((tx.own_file(master, "jindex")?, tx.own_file(master, "per_node")?)))?;
-        // Two who do this at a time would both have the same number.
+        // Serialize with other callers, which would pick the same journal ID.
         let _held = self.hold(index, Mode::Exclusive)?;
         let names = self.list(index, 0, usize::MAX)?;
         let jid = names.iter().filter(|entry| entry.name.starts_with(b"journal")).count() as u32;
         let made = self.make_files([mib, quota_change_mib], sequence).and_then(|()| {
-            // Whoever sees their names finds them on the disk, whatever happens.
+            // The files must be complete on disk before their final names appear.
             self.empty_journal()?;
-            // fsck.gfs2 misses a journal that has some of these files and not the others.
+            // Rename in one transaction: fsck.gfs2 misses a journal that has only some of its files.
             self.run(|tx| {
                 for name in NODES_FILES {
                     let dir = if name == "journal" { index } else { per_node };
@@ -174,7 +175,7 @@ impl FileSystem {
             })
         });
         if made.is_err() {
-            // What is left of it would only take room.
+            // Free the space of the incomplete files.
             let _ = self.remove_new();
         }
         made?;
@@ -183,7 +184,7 @@ impl FileSystem {
     }
 
     fn make_files(&self, [mib, quota_change_mib]: [u32; 2], sequence: u64) -> Result<(), Error> {
-        // Somebody may not have come to an end.
+        // An earlier attempt may have been interrupted.
         self.remove_new()?;
         let block = self.geometry.block;
         let blocks = (u64::from(mib) << 20) >> block.shift();
@@ -204,13 +205,13 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Fills a file that goes through the journal.
+    /// Turns on data journaling for `file` and writes `record` at its start.
     fn write_record(&self, file: u64, record: &[u8]) -> Result<(), Error> {
         self.set_flags(file, Flags::JDATA, Flags::JDATA)?;
         self.write(file, 0, record)
     }
 
-    /// Makes a file in the directory of the file system's own.
+    /// Creates an empty regular file in the master directory and returns its inode number.
     fn make_file(&self, name: &str) -> Result<u64, Error> {
         let new = NewInode {
             mode: FileType::Regular as u32 | 0o600,
@@ -236,7 +237,8 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Gives a file so many MiB. `content` fills a block of zeroes, from its number in the file and its address.
+    /// Allocates and writes `mib` MiB of `file`. `content` initializes each zeroed block, given its logical
+    /// number and disk address.
     fn fill(&self, file: u64, mib: u32, content: impl Fn(&mut [u8], u64, u64)) -> Result<(), Error> {
         let (block, bytes) = (self.geometry.block, u64::from(mib) << 20);
         self.allocate(file, 0..bytes, false)?;

@@ -1,4 +1,4 @@
-//! Inodes and their names.
+//! Inode and namespace operations: create, link, unlink, rename, attribute changes and deletion.
 
 use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags, Timestamp};
 use gfs2_format::directory::{self, NAME_BYTES_MAX, NewEntry, PAYLOAD_FORMAT};
@@ -11,41 +11,34 @@ use crate::acl;
 use crate::stop::{At, Attempt, Stop};
 use crate::transaction::Transaction;
 
-/// What `stat` tells of an inode.
+/// The attributes of an inode, as reported by stat(2).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Attributes {
-    /// Its number: the address of its dinode.
+    /// The inode number, which is the block address of the dinode.
     pub ino: u64,
-    /// Tells it from earlier inodes with this number.
+    /// Distinguishes this inode from earlier ones with the same number.
     pub generation: u64,
-    /// Type and permissions, as `st_mode`.
+    /// File type and permission bits, as in `st_mode`.
     pub mode: u32,
-    /// Names.
+    /// Number of hard links.
     pub nlink: u32,
-    /// Owner.
     pub uid: u32,
-    /// Group.
     pub gid: u32,
-    /// Major and minor number of a device.
+    /// Major and minor number, for a device node.
     pub device: (u32, u32),
-    /// Bytes.
     pub size: u64,
-    /// Blocks of the file system that belong to it.
+    /// Number of file system blocks allocated to the inode, including metadata.
     pub blocks: u64,
-    /// Last read.
     pub atime: Timestamp,
-    /// Last change of content.
     pub mtime: Timestamp,
-    /// Last change of anything.
     pub ctime: Timestamp,
-    /// `chattr`'s, and the file system's own.
+    /// The dinode flags: those of chattr(1), and internal ones.
     pub flags: Flags,
-    /// Whether it has extended attributes.
     pub has_xattrs: bool,
 }
 
 impl Attributes {
-    /// From a dinode that was checked.
+    /// Extracts the attributes from a validated dinode.
     pub fn of(dinode: &Dinode) -> Self {
         Self {
             ino: dinode.num.addr.get(),
@@ -65,62 +58,59 @@ impl Attributes {
         }
     }
 
-    /// What it is.
+    /// The file type, or `None` if the type bits of `mode` are invalid.
     pub fn file_type(&self) -> Option<FileType> {
         FileType::of_mode(self.mode)
     }
 }
 
-/// An inode to be.
+/// The parameters for creating an inode.
 #[derive(Clone, Copy, Debug)]
 pub struct NewInode<'a> {
-    /// Type and permissions, as asked for.
+    /// The requested file type and permission bits, before the umask is applied.
     pub mode: u32,
-    /// Permissions that are not given, unless the directory has an access list for what is new in it.
+    /// Permission bits to clear. Ignored if the parent directory has a default ACL.
     pub umask: u32,
-    /// Who makes it.
+    /// The user ID of the creating process.
     pub uid: u32,
-    /// The group of who makes it.
+    /// The group ID of the creating process. A setgid parent directory overrides it.
     pub gid: u32,
-    /// Major and minor number of a device.
+    /// Major and minor number, for a device node.
     pub device: (u32, u32),
-    /// What a symbolic link leads to.
+    /// The target of a symbolic link; empty for other types.
     pub target: &'a [u8],
 }
 
-/// What `SETATTR` changes of an inode, the size excepted.
+/// The attributes that a `SETATTR` request changes, except for the size. `None` leaves an attribute
+/// unchanged.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Changes {
-    /// Permissions; the type stays.
+    /// The new permission bits. The file type bits are ignored.
     pub mode: Option<u32>,
-    /// Owner.
     pub uid: Option<u32>,
-    /// Group.
     pub gid: Option<u32>,
-    /// Last read.
     pub atime: Option<Timestamp>,
-    /// Last change of content.
     pub mtime: Option<Timestamp>,
-    /// Last change of anything; otherwise it is now.
+    /// The new status change time; `None` means the current time.
     pub ctime: Option<Timestamp>,
-    /// Flags of `chattr` that do not forbid it.
+    /// The flags (immutable, append-only) that do not prevent this change.
     pub despite: Flags,
 }
 
-/// How `rename` treats a name that is there already.
+/// The behavior of `rename` when the destination name exists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Renaming {
-    /// It is replaced.
+    /// Replace the destination.
     Replace,
-    /// EEXIST (`RENAME_NOREPLACE`).
+    /// Fail with EEXIST (`RENAME_NOREPLACE`).
     NoReplace,
-    /// The two change places (`RENAME_EXCHANGE`).
+    /// Swap source and destination (`RENAME_EXCHANGE`).
     Exchange,
 }
 
 const SET_GROUP: u32 = 0o2000;
 
-/// With `relatime`, a time of access that is so old is outdated, as the kernel has it.
+/// With `relatime`, an access time at least this old is updated, as in the kernel.
 const RELATIVE_S: i64 = 86_400;
 
 fn check_name(name: &[u8]) -> Attempt<()> {
@@ -131,7 +121,7 @@ fn check_name(name: &[u8]) -> Attempt<()> {
     }
 }
 
-/// Nothing may be done to what may not change.
+/// Fails with EPERM if the inode is immutable or append-only.
 fn check_mutable(dinode: &Dinode) -> Attempt<()> {
     let flags = dinode.flags();
     if flags.has(Flags::IMMUTABLE) || flags.has(Flags::APPEND_ONLY) {
@@ -147,12 +137,12 @@ impl Transaction<'_> {
         Dinode::of(&block).at(ino).copied()
     }
 
-    /// An inode that still exists.
+    /// Returns the attributes of `ino`, which must be an allocated inode.
     pub fn attributes(&mut self, ino: u64) -> Attempt<Attributes> {
         Ok(Attributes::of(&self.copy_of_dinode(ino)?))
     }
 
-    /// An inode by its number and generation, as a network file system names it.
+    /// Returns the attributes of the inode that an NFS file handle identifies, or fails with ESTALE.
     pub fn attributes_of(&mut self, ino: u64, generation: u64) -> Attempt<Attributes> {
         let is_dinode = self.core.groups.of(ino).is_some() && self.block_state(ino)? == BlockState::Dinode;
         let attributes =
@@ -161,7 +151,7 @@ impl Transaction<'_> {
         if is_same { Ok(attributes) } else { Err(Stop::Refused(Errno::STALE)) }
     }
 
-    /// The inode of a name.
+    /// Resolves `name` in `dir`, requiring the iopen glock of the inode found.
     pub fn lookup(&mut self, dir: u64, name: &[u8]) -> Attempt<Attributes> {
         if name.len() > NAME_BYTES_MAX {
             return Err(Stop::Refused(Errno::NAMETOOLONG));
@@ -171,7 +161,8 @@ impl Transaction<'_> {
         self.attributes(found.inum.addr.get())
     }
 
-    /// A directory that may get or lose names.
+    /// Returns the dinode of `dir` if it allows a change of entries: an addition if `adds` is set, otherwise
+    /// a removal.
     fn open_directory(&mut self, dir: u64, adds: bool) -> Attempt<Dinode> {
         let dinode = self.directory(dir)?;
         let flags = dinode.flags();
@@ -181,7 +172,7 @@ impl Transaction<'_> {
         if dinode.nlink == 0 { Err(Stop::Refused(Errno::NOENT)) } else { Ok(dinode) }
     }
 
-    /// Makes an inode and gives it a name.
+    /// Allocates an inode and links it into `dir` as `name`.
     ///
     /// # Errors
     /// EEXIST, ENOSPC, EDQUOT, EMLINK, ENAMETOOLONG.
@@ -240,7 +231,7 @@ impl Transaction<'_> {
         self.create(addr, BlockKind::Dinode)?;
         let block = self.change(addr, BlockKind::Dinode)?;
         block[DINODE_BYTES..][..new.target.len()].copy_from_slice(new.target);
-        let (dinode, _) = <Dinode as zerocopy::FromBytes>::mut_from_prefix(block).expect("a block is longer");
+        let (dinode, _) = <Dinode as zerocopy::FromBytes>::mut_from_prefix(block).expect("a block can hold a dinode");
         dinode.num = inum;
         dinode.mode = U32::new(new.mode);
         (dinode.uid, dinode.gid) = (U32::new(new.uid), U32::new(new.gid));
@@ -269,7 +260,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Changes how many names an inode has.
+    /// Adjusts an inode's link count, updates its ctime, and returns the new count.
     fn add_links(&mut self, ino: u64, change: i32) -> Attempt<u32> {
         let now = self.now;
         let (dinode, _) = self.change_dinode(ino)?;
@@ -279,7 +270,7 @@ impl Transaction<'_> {
         Ok(links)
     }
 
-    /// Gives an inode another name.
+    /// Creates the hard link `name` in `dir` to the inode `ino`.
     pub fn link(&mut self, ino: u64, dir: u64, name: &[u8]) -> Attempt<Attributes> {
         check_name(name)?;
         self.open_directory(dir, true)?;
@@ -301,8 +292,8 @@ impl Transaction<'_> {
         self.attributes(ino)
     }
 
-    /// Takes a name from an inode; `is_directory` says what the caller means to remove. Gives the inode and whether that was
-    /// its last name.
+    /// Removes `name` from `dir`, as rmdir if `is_directory` is set and as unlink otherwise. Returns the
+    /// inode number and whether that was its last link.
     pub fn unlink(&mut self, dir: u64, name: &[u8], is_directory: bool) -> Attempt<(u64, bool)> {
         check_name(name)?;
         self.open_directory(dir, false)?;
@@ -319,7 +310,8 @@ impl Transaction<'_> {
         Ok((ino, self.drop_link(dir, &dinode)?))
     }
 
-    /// An inode has lost a name in `dir`.
+    /// Updates link counts after an entry for `dinode` was removed from `dir`. Returns true if the inode is
+    /// now unlinked.
     fn drop_link(&mut self, dir: u64, dinode: &Dinode) -> Attempt<bool> {
         let ino = dinode.num.addr.get();
         if dinode.is_directory() {
@@ -335,10 +327,10 @@ impl Transaction<'_> {
         Ok(true)
     }
 
-    /// Whether a directory is another one, or in it.
+    /// Returns whether `dir` is the directory `above` or lies in its subtree.
     fn is_below(&mut self, dir: u64, above: u64) -> Attempt<bool> {
         let mut at = dir;
-        // A path cannot have more steps than there are directories.
+        // Bound the walk, in case corruption has created a cycle.
         for _ in 0..1 << 20 {
             if at == above {
                 return Ok(true);
@@ -352,7 +344,8 @@ impl Transaction<'_> {
         Err(Stop::Refused(Errno::LOOP))
     }
 
-    /// Gives an inode a name in place of another one. Gives the inode that lost its last name by that, if one did.
+    /// Moves an entry; `from` and `to` are pairs of directory and name. Returns the replaced inode if it lost
+    /// its last link.
     pub fn rename(&mut self, from: (u64, &[u8]), to: (u64, &[u8]), how: Renaming) -> Attempt<Option<u64>> {
         check_name(from.1)?;
         check_name(to.1)?;
@@ -405,7 +398,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// An inode is in another directory now: one that is a directory itself has a name for it, which counts there.
+    /// Updates a renamed inode's ctime. For a directory with a new parent, also updates `..` and both
+    /// parents' link counts.
     fn moved(&mut self, dinode: &Dinode, from: u64, to: u64) -> Attempt<()> {
         let ino = dinode.num.addr.get();
         if dinode.is_directory() && from != to {
@@ -418,7 +412,7 @@ impl Transaction<'_> {
         self.add_links(ino, 0).map(drop)
     }
 
-    /// What a symbolic link leads to.
+    /// Returns the target of a symbolic link, or fails with EINVAL for another file type.
     pub fn read_link(&mut self, ino: u64) -> Attempt<Vec<u8>> {
         let block = self.dinode(ino)?;
         let dinode = Dinode::of(&block).at(ino)?;
@@ -428,7 +422,8 @@ impl Transaction<'_> {
         Ok(block[DINODE_BYTES..][..dinode.size.get() as usize].to_vec())
     }
 
-    /// Changes attributes.
+    /// Applies `changes`, transferring quota usage on a change of owner and updating the ACL on a change of
+    /// mode.
     pub fn set_attributes(&mut self, ino: u64, changes: &Changes) -> Attempt<Attributes> {
         let before = self.copy_of_dinode(ino)?;
         let flags = before.flags().without(changes.despite);
@@ -460,7 +455,8 @@ impl Transaction<'_> {
         self.attributes(ino)
     }
 
-    /// Sets the time of the last access if that is due.
+    /// Updates the access time by the `relatime` rules, or always if `is_strict` is set. Returns whether it
+    /// was updated.
     pub fn note_access(&mut self, ino: u64, is_each: bool) -> Attempt<bool> {
         let before = self.copy_of_dinode(ino)?;
         let (last, now) = (before.atime(), self.now);
@@ -473,7 +469,7 @@ impl Transaction<'_> {
         Ok(true)
     }
 
-    /// Sets what `chattr` sets. `wanted` counts for the flags in `mask`.
+    /// Sets the dinode flags selected by `mask` to their values in `wanted`.
     pub fn set_flags(&mut self, ino: u64, wanted: Flags, mask: Flags) -> Attempt<()> {
         let before = self.copy_of_dinode(ino)?;
         let flags = Flags(before.flags().0 & !mask.0 | wanted.0 & mask.0);
@@ -491,7 +487,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Frees a part of an inode that has no name and that nobody has open. True when all of it is gone.
+    /// Frees a bounded part of an unlinked inode that no node has open. Returns true when nothing is left to
+    /// free.
     pub fn free_inode(&mut self, ino: u64, steps: u32) -> Attempt<bool> {
         if self.block_state(ino)? != BlockState::Unlinked {
             return Ok(true);

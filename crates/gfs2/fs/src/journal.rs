@@ -1,4 +1,4 @@
-//! A journal on the disk: where its blocks are, how it ends, and putting back what a node that died had committed.
+//! One journal on disk: maps its blocks, finds its head, and replays it after a crash.
 
 use std::collections::HashMap;
 use std::io;
@@ -10,23 +10,24 @@ use gfs2_format::{BlockKind, BlockSize, HEADER_BYTES, MAGIC, Malformed};
 use crate::stop::Damage;
 use crate::tree::Extent;
 
+/// The location of one journal on the device. Positions within it are journal block numbers.
 #[derive(Clone, Debug)]
 pub(crate) struct Journal {
     pub jid: u32,
     pub dinode: u64,
     pub blocks: u32,
-    /// In the order of the journal, without holes.
+    /// Each extent's first journal block, disk address and length, in journal order and without holes.
     extents: Vec<(u32, u64, u32)>,
     size: BlockSize,
 }
 
-/// Blocks read at once.
+/// Number of blocks per read when searching for the journal's head.
 const CHUNK_BLOCKS: u32 = 256;
 
-/// Journals of this length are used, in bytes (`gfs2_jdesc_check`).
+/// The valid range of journal sizes in bytes (`gfs2_jdesc_check`).
 const LENGTH_BYTES: std::ops::RangeInclusive<u64> = 8 << 20..=1 << 30;
 
-/// Why a journal cannot be used.
+/// The reason why a journal cannot be read or replayed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unusable {
     #[error("journal {jid}: {damage}")]
@@ -35,7 +36,7 @@ pub(crate) enum Unusable {
     Disk { jid: u32, source: io::Error },
 }
 
-/// What was put back.
+/// The counts of blocks found, replayed and revoked during a replay, for the log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Replayed {
     pub found: u32,
@@ -67,19 +68,20 @@ impl Journal {
         Ok(Self { jid, dinode, blocks, extents, size })
     }
 
-    /// Where a block of the journal is, and how many follow it there.
+    /// Returns the disk address of journal block `at`, and the number of contiguous blocks from there.
     fn run(&self, at: u32) -> (u64, u32) {
         let after = self.extents.partition_point(|(first, _, _)| *first <= at);
         let (first, addr, blocks) = self.extents[after - 1];
         (addr + u64::from(at - first), blocks - (at - first))
     }
 
-    /// Where a block of the journal is.
+    /// Returns the disk address of journal block `at`.
     pub fn address(&self, at: u32) -> u64 {
         self.run(at).0
     }
 
-    /// Runs of bytes on the disk that a run of the journal's blocks has, from a place that only grows.
+    /// Maps `blocks` journal blocks to device offsets and lengths in bytes. `position` may exceed the
+    /// journal's length and wraps around.
     pub fn places(&self, place: u64, blocks: u64) -> Vec<(u64, usize)> {
         let (mut at, mut left, mut places) = ((place % u64::from(self.blocks)) as u32, blocks, Vec::new());
         while left > 0 {
@@ -111,7 +113,7 @@ impl Journal {
         Ok(bytes)
     }
 
-    /// The last header: the one with the highest number.
+    /// Finds the newest valid log header, which has the highest sequence number (`gfs2_find_jhead`).
     pub fn last_header(&self, device: &dyn Device) -> Result<LogHeader, Unusable> {
         let mut last: Option<LogHeader> = None;
         let mut at = 0;
@@ -120,7 +122,7 @@ impl Journal {
             for (block, number) in self.read(device, at, blocks)?.chunks(self.size.bytes()).zip(at..) {
                 let Ok(header) = LogHeader::read(block, number) else { continue };
                 match last {
-                    // From here on the headers are those of the round before.
+                    // From here on, the headers are from the previous pass around the ring.
                     Some(last) if header.sequence.get() < last.sequence.get() => return Ok(last),
                     _ => last = Some(header),
                 }
@@ -135,12 +137,13 @@ impl Journal {
         ((u64::from(at) + u64::from(blocks)) % u64::from(self.blocks)) as u32
     }
 
-    /// Blocks from one place to another one, in the journal's direction.
+    /// The number of blocks from `from` forward to `to`, wrapping around the ring.
     fn distance(&self, from: u32, to: u32) -> u32 {
         self.next(to, self.blocks - from % self.blocks)
     }
 
-    /// Goes through the descriptors from the last header's tail to itself.
+    /// Calls `visit` for each descriptor between the tail and the header `last`, with its position, block,
+    /// kind, length and count.
     fn walk(
         &self,
         device: &dyn Device,
@@ -174,10 +177,10 @@ impl Journal {
         Ok(())
     }
 
-    /// Puts back what is committed and may not have come to its place, and makes it stable.
+    /// Writes all committed, unrevoked blocks to their home locations and flushes the device.
     pub fn replay(&self, device: &dyn Device, last: &LogHeader) -> Result<Replayed, Unusable> {
         let tail = last.tail.get();
-        // How far from the tail the last revoke of a block is: copies before it do not count.
+        // The distance from the tail of each block's last revoke. Earlier copies of the block are skipped.
         let mut revoked: HashMap<u64, u32> = HashMap::new();
         self.walk(device, last, |at, block, kind, length, count| {
             if kind == DescriptorKind::Revoke {
@@ -227,8 +230,8 @@ impl Journal {
         Ok(done)
     }
 
-    /// Says that its blocks are where they belong: whoever comes to it again puts none of them over what others have written there since.
-    /// What its node had changed of the totals is still to be added. Gives the header that says it.
+    /// Appends and returns a header with an empty active region, so that a repeated recovery does not
+    /// overwrite later changes. The journal stays dirty, because its statfs changes are still to be merged.
     pub fn mark_replayed(&self, device: &dyn Device, last: &LogHeader) -> Result<LogHeader, Unusable> {
         if last.tail == last.block {
             return Ok(*last);
@@ -239,7 +242,7 @@ impl Journal {
         self.write_header(device, header)
     }
 
-    /// Says that nothing is left of its node. Gives the header that says it.
+    /// Appends and returns an unmount header, which marks the journal as fully recovered.
     pub fn mark_clean(&self, device: &dyn Device, last: &LogHeader) -> Result<LogHeader, Unusable> {
         self.write_header(device, self.header_after(last, UNMOUNT | RECOVERY, 0))
     }

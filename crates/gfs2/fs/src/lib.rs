@@ -1,8 +1,11 @@
-//! GFS2 over a disk: journal, allocation, trees, directories and all operations.
+//! The GFS2 file system on a block device: journal, allocation, block maps, directories, glocks and recovery.
 //!
-//! [`FileSystem::open`] mounts; the operations are those of the system calls and may come from many threads. Inside, an operation
-//! is straight-line code on blocks in memory (`transaction`), one at a time; what it cannot have at once makes it stop, undone,
-//! and be tried again when it is there. Reading and writing the disk goes on outside of that.
+//! [`FileSystem::open`] mounts it for a single node, and [`FileSystem::open_shared`] as one node of a
+//! cluster. The methods of [`FileSystem`] correspond to system calls and may be called from many threads.
+//!
+//! An operation is sequential code on cached metadata blocks, run under one mutex. If it lacks a block, a
+//! glock or journal space, it is rolled back, and retried once that is available. Disk I/O and lock requests
+//! happen outside the mutex. docs/design/gfs2.md describes the design.
 
 mod acl;
 pub mod admin;

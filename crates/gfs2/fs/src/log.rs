@@ -1,13 +1,15 @@
-//! The journal as the running node sees it: what changed since the last commit, what is committed and not yet in its place.
+//! The in-memory state of this node's journal: the running transaction, and the committed blocks that await a
+//! checkpoint.
 //!
-//! Places in the journal are numbers that only grow; the block is the remainder. `tail <= in_place <= head`:
+//! Journal positions increase forever; the journal block is the position modulo the length. `tail <=
+//! checkpointed <= head`:
 //!
-//! | from | to | |
+//! | From | To | Contents |
 //! |---|---|---|
-//! | `tail` | `in_place` | is where it belongs; the journal's copies are free as soon as a header says so |
-//! | `in_place` | `head` | a crash needs it |
+//! | `tail` | `checkpointed` | written in place; the space is free once a header moves the tail |
+//! | `checkpointed` | `head` | needed for replay after a crash |
 //!
-//! *Invariant:* the running transaction always fits between `head` and `tail`.
+//! *Invariant:* the running transaction always fits into the free space between `head` and `tail`.
 
 use std::sync::Arc;
 
@@ -22,9 +24,11 @@ use zerocopy::big_endian::{U32, U64};
 use crate::cache::{Block, State};
 use crate::journal::Journal;
 
-/// Blocks of the journal that are kept free for headers that only move the tail, and for the node's own records.
+/// Journal blocks kept free for headers that only move the tail, and for the node's `statfs_change` block.
 const SPARE_BLOCKS: u64 = 16;
 
+/// Tracks the contents and free space of this node's journal. Does no I/O: `begin_commit` and
+/// `begin_checkpoint` return the blocks to write.
 #[derive(Debug)]
 pub(crate) struct Log {
     pub journal: Journal,
@@ -32,21 +36,21 @@ pub(crate) struct Log {
     tail: u64,
     in_place: u64,
     sequence: u64,
-    /// Blocks that changed since the last commit, with what they are.
+    /// The blocks modified by the running transaction, and whether each is metadata or data.
     running: FxHashMap<u64, State>,
     running_data: usize,
     revokes: FxHashSet<u64>,
-    /// Committed, and to be written where they belong.
+    /// Committed blocks that have not been written to their home locations yet.
     pending: FxHashMap<u64, Block>,
-    /// The last header says that nothing is to be replayed, and nothing was written since.
+    /// The newest header marks the journal as clean.
     pub is_closed: bool,
-    /// Where the newest copy of a block is in the journal.
+    /// For each logged block, the journal position of the transaction with its newest copy.
     copies: FxHashMap<u64, u64>,
-    /// Counts transactions.
+    /// The number of the running transaction, starting at 1 on mount.
     pub generation: u64,
 }
 
-/// A transaction on its way to the journal.
+/// A closed transaction that is being written to the journal.
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub generation: u64,
@@ -55,12 +59,12 @@ pub(crate) struct Batch {
     revokes: Vec<u64>,
     first: u64,
     sequence: u64,
-    /// What the header will say.
+    /// The tail position to record in the transaction's log header.
     tail: u64,
 }
 
 impl Log {
-    /// Goes on after a header at block `last` of the journal with this sequence number.
+    /// Resumes a clean journal whose newest header is at block `last` and has the given sequence number.
     pub fn new(journal: Journal, last: u32, sequence: u64) -> Self {
         let head = u64::from(last) + 1;
         Self {
@@ -79,7 +83,7 @@ impl Log {
         }
     }
 
-    /// Notes what a block is to the running transaction.
+    /// Adds a block to the running transaction, or removes it if `state` is `Clean`.
     pub fn note(&mut self, addr: u64, state: State) {
         let before = match state {
             State::Clean => self.running.remove(&addr),
@@ -89,12 +93,13 @@ impl Log {
         self.running_data += usize::from(state == State::Data);
     }
 
-    /// Whether the journal has a copy of a block that a replay would put into its place.
+    /// Returns whether the active part of the journal has a copy of the block, which a replay would write.
     pub fn has_copy(&self, addr: u64) -> bool {
         self.copies.get(&addr).is_some_and(|place| *place >= self.tail)
     }
 
-    /// Tells replays to leave earlier copies alone. False if that was said already.
+    /// Adds a revoke, which makes replay skip earlier copies of the block. Returns false if the running
+    /// transaction has one already.
     pub fn revoke(&mut self, addr: u64) -> bool {
         self.revokes.insert(addr)
     }
@@ -103,22 +108,22 @@ impl Log {
         self.revokes.remove(&addr);
     }
 
-    /// Whether a block must stay in memory until it is written.
+    /// Returns whether the block is committed but not yet checkpointed, so that its home location is stale.
     pub fn is_pending(&self, addr: u64) -> bool {
         self.pending.contains_key(&addr)
     }
 
-    /// What is committed of a block and not yet in its place.
+    /// The committed contents of a block that awaits a checkpoint.
     pub fn pending(&self, addr: u64) -> Option<Block> {
         self.pending.get(&addr).cloned()
     }
 
-    /// The number of the header that will make the running transaction stable.
+    /// The sequence number of the header that will commit the running transaction.
     pub fn next_sequence(&self) -> u64 {
         self.sequence + 1
     }
 
-    /// Whether there is something to commit.
+    /// Returns whether the running transaction has any blocks or revokes.
     pub fn is_changed(&self) -> bool {
         !self.running.is_empty() || !self.revokes.is_empty()
     }
@@ -131,7 +136,8 @@ impl Log {
         self.blocks() - (self.head - self.tail)
     }
 
-    /// Blocks that a commit of the running transaction takes.
+    /// The number of journal blocks that committing the running transaction takes, including descriptors and
+    /// header.
     fn needed(&self, geometry: &Geometry) -> u64 {
         let metadata = self.running.len() - self.running_data;
         let pointers = geometry.descriptor_pointers;
@@ -142,27 +148,28 @@ impl Log {
             + 1
     }
 
-    /// Whether the running transaction can be committed as it is.
+    /// Returns whether the running transaction and the spare blocks fit into the journal's free space.
     pub fn has_room(&self, geometry: &Geometry) -> bool {
         self.needed(geometry) + SPARE_BLOCKS <= self.free()
     }
 
-    /// Whether it is time to commit, although nobody asks for it: a quarter of the journal is enough for one transaction.
+    /// Returns whether the running transaction exceeds a quarter of the journal and should be committed.
     pub fn wants_commit(&self, geometry: &Geometry) -> bool {
         self.needed(geometry) > self.blocks() / 4
     }
 
-    /// Whether it is time to write blocks to where they belong: half of the journal is in use.
+    /// Returns whether more than half of the journal awaits a checkpoint.
     pub fn wants_checkpoint(&self) -> bool {
         self.head - self.in_place > self.blocks() / 2
     }
 
-    /// Closes the running transaction. `block` gives the blocks' content.
+    /// Closes the running transaction and reserves its journal space. `block` returns the contents of a
+    /// modified block.
     pub fn begin_commit(&mut self, geometry: &Geometry, mut block: impl FnMut(u64) -> Block) -> Batch {
         let needed = self.needed(geometry);
         assert!(
             needed <= self.free(),
-            "a transaction of {needed} blocks was let in where {} are free",
+            "a transaction of {needed} blocks was admitted with only {} free",
             self.free()
         );
         let of = |wanted: State, running: &FxHashMap<u64, State>| {
@@ -178,10 +185,10 @@ impl Log {
         let mut revokes: Vec<u64> = self.revokes.drain().collect();
         revokes.sort_unstable();
         for addr in &revokes {
-            // Its block may belong to somebody else as soon as this is stable.
+            // The block may be reallocated once this commit is durable, so a checkpoint must not write it.
             self.pending.remove(addr);
         }
-        // No checkpoint begins before this is stable.
+        // The flush lock keeps a checkpoint from starting before this commit is durable.
         for (addr, block) in metadata.iter().chain(&data) {
             self.copies.insert(*addr, self.head);
             self.pending.insert(*addr, Arc::clone(block));
@@ -203,7 +210,7 @@ impl Log {
         batch
     }
 
-    /// The header is stable: what it says counts.
+    /// Advances the tail once the header of `batch` is durable.
     pub fn end_commit(&mut self, batch: &Batch) {
         if self.tail != batch.tail {
             self.tail = batch.tail;
@@ -211,7 +218,8 @@ impl Log {
         }
     }
 
-    /// Everything that is committed, in the order of the disk, and up to where it reaches.
+    /// Returns the blocks that await a checkpoint, sorted by address, and the position to pass to
+    /// `end_checkpoint`.
     pub fn begin_checkpoint(&self) -> (Vec<(u64, Block)>, u64) {
         let mut blocks: Vec<_> =
             self.pending.iter().map(|(addr, block)| (*addr, Arc::clone(block))).collect();
@@ -219,7 +227,8 @@ impl Log {
         (blocks, self.head)
     }
 
-    /// What `begin_checkpoint` gave was written. No commit may have ended in between.
+    /// Records that the blocks from `begin_checkpoint` were written. No commit may happen between the two
+    /// calls.
     pub fn end_checkpoint(&mut self, reaches: u64) {
         self.pending.clear();
         self.in_place = reaches;
@@ -235,12 +244,13 @@ fn revoke_blocks(revokes: usize, geometry: &Geometry) -> u64 {
 }
 
 impl Batch {
-    /// Blocks of metadata in it.
+    /// The addresses and contents of the transaction's metadata blocks.
     pub fn metadata(&self) -> &[(u64, Block)] {
         &self.metadata
     }
 
-    /// Blocks for the journal, and the place of the first one. The header comes after them.
+    /// Serializes the descriptors, blocks and revokes, and returns them with their journal position. The log
+    /// header must follow them.
     pub fn blocks(&self, geometry: &Geometry) -> (Vec<u8>, u64) {
         let mut out = Vec::new();
         let size = geometry.block.bytes();
@@ -285,7 +295,8 @@ impl Batch {
         }
     }
 
-    /// The header that makes it count, and its place.
+    /// Serializes the log header that commits the transaction after its `blocks` blocks, and returns it with
+    /// its journal position.
     pub fn header(&self, log: &HeaderFields<'_>, geometry: &Geometry, blocks: u64) -> (Vec<u8>, u64) {
         let place = self.first + blocks;
         let in_ring = |place: u64| (place % u64::from(log.journal.blocks)) as u32;
@@ -308,7 +319,7 @@ impl Batch {
     }
 }
 
-/// What a header says beside what follows from its transaction.
+/// The fields of a log header that do not come from the transaction itself.
 pub(crate) struct HeaderFields<'a> {
     pub journal: &'a Journal,
     pub flags: u32,
@@ -318,7 +329,8 @@ pub(crate) struct HeaderFields<'a> {
     pub statfs: StatfsChange,
 }
 
-/// Data that begins like metadata would be taken for it in the journal.
+/// Returns whether a data block starts with the GFS2 magic number. It must be escaped, or recovery could
+/// mistake it for metadata.
 fn is_escaped(block: &[u8]) -> bool {
     block.starts_with(&MAGIC.to_be_bytes())
 }

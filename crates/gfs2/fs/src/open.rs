@@ -1,4 +1,5 @@
-//! Mounting: the superblock, the file system's own files, the journals of nodes that died.
+//! Mounting and journal recovery: reads the superblock and system files, and replays the journals of failed
+//! nodes.
 
 use std::io;
 use std::path::PathBuf;
@@ -28,22 +29,23 @@ use crate::stop::{At, Attempt, Error, Stop};
 use crate::transaction::{Core, Files, Transaction};
 use crate::tree::Extent;
 
-/// How a file system is mounted.
+/// The mount options that affect the file system core.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Options {
-    /// Nothing is written, unless a journal is to be replayed, and until `set_read_only` says otherwise.
+    /// Rejects changes until `set_read_only(false)`. Dirty journals are still replayed.
     pub read_only: bool,
-    /// Nothing is written at all (`spectator`); journals have to be clean.
+    /// Never writes to the device (`spectator`). All journals must be clean.
     pub spectator: bool,
-    /// Nobody else has it mounted, although it was made for a cluster (`lockproto=lock_nolock`).
+    /// Mounts a cluster file system without locking (`lockproto=lock_nolock`). No other node may have it
+    /// mounted.
     pub is_alone: bool,
-    /// Which journal is this node's.
+    /// The journal to use on a single-node mount. A shared mount gets its journal ID from the lock manager.
     pub jid: u32,
-    /// `quota=`.
+    /// Whether quotas are accounted and enforced (`quota=`).
     pub quota: QuotaMode,
-    /// The disk is told which blocks are freed.
+    /// Discards blocks on the device as they are freed.
     pub discard: bool,
-    /// Metadata kept in memory at most, in bytes; what is not written yet comes on top.
+    /// Size limit of the metadata cache in bytes. Blocks that are not yet written may exceed it.
     pub memory_bytes: u64,
 }
 
@@ -61,65 +63,66 @@ impl Default for Options {
     }
 }
 
-/// Why a file system cannot be mounted. Nothing was written, except journals that were replayed before.
+/// The reason why a mount failed. Nothing was written, except by journal replay.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// There is none, or one of an unknown format.
-    #[error("no GFS2 that can be used: {0}")]
+    /// The device has no valid GFS2 superblock of a supported format.
+    #[error("the device has no valid GFS2 superblock: {0}")]
     NotGfs2(Malformed),
-    /// The device ends before the file system does.
-    #[error("the device has {has} blocks, the file system reaches to {needs}")]
+    /// The device is smaller than the file system.
+    #[error("the device is too small: it has {has} blocks, but the file system needs {needs}")]
     TooShort {
-        /// Blocks of the device.
+        /// Size of the device in blocks.
         has: u64,
-        /// Blocks of the file system.
+        /// Size of the file system in blocks.
         needs: u64,
     },
-    /// Other nodes may have it mounted.
+    /// The file system uses a cluster lock protocol, but no lock manager was supplied. Holds the lock table
+    /// name.
     #[error(
-        "it was made for a cluster ({0}): `-o lockproto=lock_nolock` mounts it as long as no other node has it mounted"
+        "the file system was made for a cluster ({0}); if no other node has it mounted, use `-o lockproto=lock_nolock`"
     )]
     Cluster(String),
-    /// What needs one node at a time.
-    #[error("`{0}` is not possible where several nodes have it mounted")]
+    /// The named mount option is not supported on a shared mount.
+    #[error("the option `{0}` is not supported with lock_dlm; omit it")]
     Alone(&'static str),
-    /// A write of one block would also rewrite its neighbours, which other nodes may have locked.
+    /// Writing one block would rewrite its neighbors in the sector, which other nodes may have locked.
     #[error(
-        "its block size ({block_bytes}) is smaller than the device's logical sector size ({sector_bytes}), which is unsupported \
-         where several nodes mount it: make it anew with `mkfs.gfs2 -b {sector_bytes}`, or copy it to a device with smaller sectors"
+        "the block size ({block_bytes}) is smaller than the device's logical sector size ({sector_bytes}), which is unsupported \
+         with lock_dlm; recreate the file system with `mkfs.gfs2 -b {sector_bytes}`, or copy it to a device with smaller sectors"
     )]
     BlockSize {
-        /// Of the file system.
+        /// The file system's block size.
         block_bytes: u64,
-        /// Of the device.
+        /// The device's logical sector size.
         sector_bytes: u64,
     },
-    /// Nobody else can have it mounted then.
-    #[error("another node has it mounted with lock_nolock, for itself alone")]
+    /// Another node holds the live lock exclusively, because it mounted with `lock_nolock`.
+    #[error("another node has the file system mounted with lock_nolock; unmount it there first")]
     Exclusive,
-    /// The cluster's lock manager has given up.
-    #[error("the cluster's lock manager: {0}")]
+    /// A request to the cluster's lock manager failed.
+    #[error("the cluster's lock manager failed: {0}")]
     Locks(Errno),
-    /// No such journal.
-    #[error("there is no journal {jid}, only 0 to {last}: gfs2_jadd(8) adds some")]
+    /// The journal assigned to this node does not exist.
+    #[error("there is no journal {jid}, only 0 to {last}; add journals with gfs2_jadd(8)")]
     NoJournal {
-        /// The one asked for.
+        /// The requested journal ID.
         jid: u32,
-        /// The last one there is.
+        /// The highest existing journal ID.
         last: u32,
     },
-    /// A journal is to be replayed, and nothing may be written.
+    /// The journal with this ID needs replay, which a spectator mount cannot do.
     #[error(
-        "journal {0} is to be replayed: mount it once where that may be written, and without `spectator`"
+        "journal {0} needs to be replayed; mount the file system once on a writable device and without `spectator`"
     )]
     Dirty(u32),
-    /// A journal makes no sense.
+    /// A journal is corrupt or unreadable.
     #[error("{0}; fsck.gfs2 can repair it")]
     Journal(String),
-    /// One of the file system's own files is missing or makes no sense.
+    /// A system file is missing, corrupt or unreadable.
     #[error(transparent)]
     Damaged(#[from] Error),
-    /// The disk failed.
+    /// The device at this path cannot be opened or accessed.
     #[error("{0}: {1}")]
     Disk(PathBuf, std::io::Error),
 }
@@ -130,11 +133,11 @@ impl From<Unusable> for OpenError {
     }
 }
 
-/// Looks at a directory that another node may be writing to, and the time between two of them.
+/// How often to read the journal index, which another node may be changing, before giving up.
 const LOOKS_MAX: u32 = 100;
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// One node's part of the file system's own files.
+/// The system files that belong to one journal ID.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     journal: Journal,
@@ -167,19 +170,21 @@ impl Transaction<'_> {
     }
 }
 
-/// The name that the locks of a file system have in its cluster: `CLUSTER:NAME`. None if one node at a time mounts it.
+/// Reads the lock table name (`CLUSTER:NAME`) from the superblock. Returns `None` if the lock protocol is
+/// `lock_nolock`.
 ///
 /// # Errors
-/// Where there is no GFS2.
+/// If the device has no valid GFS2 superblock.
 pub fn lock_table(device: &dyn Device) -> Result<Option<String>, OpenError> {
     let superblock = read_superblock(device)?;
     Ok((superblock.lock_proto() != "lock_nolock").then(|| superblock.lock_table()))
 }
 
-/// Checks that a node can write one block alone on a device with this logical sector size (`init_sb`).
+/// Checks that a block is at least one logical sector, so that nodes can write blocks independently
+/// (`init_sb`).
 ///
 /// # Errors
-/// If it cannot, or there is no GFS2.
+/// If the block size is too small, or the device has no valid GFS2 superblock.
 pub fn check_sector_size(device: &dyn Device, sector_bytes: u64) -> Result<(), OpenError> {
     let block_bytes = read_superblock(device)?.block().bytes() as u64;
     if block_bytes < sector_bytes { Err(OpenError::BlockSize { block_bytes, sector_bytes }) } else { Ok(()) }
@@ -216,19 +221,20 @@ impl FileSystem {
         }
     }
 
-    /// Mounts the file system on a device, and replays the journals of nodes that died.
+    /// Mounts the file system on a single node, replaying all dirty journals.
     ///
     /// # Errors
-    /// See `OpenError`.
+    /// If the device, the file system or the options do not allow the mount.
     pub fn open(device: Box<dyn Device>, options: &Options) -> Result<Self, OpenError> {
         Self::open_with_redo(device, options, None).map(|(file_system, _)| file_system)
     }
 
-    /// The same, with memory for what a successor of this process does again. If it is what a process that died has left, this
-    /// process goes on where that one was: gives the requests (`for_request`) that are done, as far as they may be asked again.
+    /// Mounts on a single node, with a redo log that survives a crash of this process. If `redo` comes from a
+    /// previous process, reapplies its uncommitted operations. Also returns the IDs of requests (see
+    /// `for_request`) that completed but may be resent.
     ///
     /// # Errors
-    /// See `OpenError`.
+    /// If the device, the file system or the options do not allow the mount.
     pub fn open_with_redo(
         device: Box<dyn Device>,
         options: &Options,
@@ -237,10 +243,11 @@ impl FileSystem {
         Self::open_as(device, options, redo, None)
     }
 
-    /// Mounts it beside other nodes, which all use the same lock manager.
+    /// Mounts the file system as one node of a cluster, replaying the dirty journals that no other node
+    /// holds.
     ///
     /// # Errors
-    /// See `OpenError`.
+    /// If the device, the file system, the options or the lock manager do not allow the mount.
     pub fn open_shared(
         device: Box<dyn Device>,
         options: &Options,
@@ -266,9 +273,9 @@ impl FileSystem {
             if !locks.set(LockName::LIVE, Some(LockMode::Shared), false).map_err(OpenError::Locks)? {
                 return Err(OpenError::Exclusive);
             }
-            // Where it is frozen, this waits.
+            // This blocks while the file system is frozen.
             locks.set(LockName::FREEZE, Some(LockMode::Shared), true).map_err(OpenError::Locks)?;
-            // Nobody else mounts it or looks after journals meanwhile.
+            // The mount lock excludes other nodes' mounts and journal recovery.
             locks.set(LockName::MOUNT, Some(LockMode::Exclusive), true).map_err(OpenError::Locks)?;
         }
         let nodes = file_system.nodes_of_now(master, locks.is_some())?;
@@ -281,7 +288,7 @@ impl FileSystem {
         }
         let statfs = file_system.run(|tx| tx.own_file(master, "statfs"))?;
         if let Some(locks) = &locks {
-            // As `recover_others` does.
+            // Lock `statfs` before examining the journals, as `recover_journals` does.
             let totals = LockName::inode(statfs);
             locks.set(totals, Some(LockMode::Exclusive), true).map_err(OpenError::Locks)?;
         }
@@ -300,7 +307,8 @@ impl FileSystem {
                 continue;
             }
             let last = file_system.replay(node, options.spectator)?;
-            // With records its own journal goes on: as long as there is no new header, they fit to this one.
+            // With redo records, this node's journal gets no new header, because the records refer to its
+            // current sequence number.
             if last.flags.get() & UNMOUNT == 0 && (!is_own || records.is_empty()) {
                 dirty.push((node, node.journal.mark_replayed(&*file_system.device, &last)?));
             } else if let Some(locks) = others {
@@ -318,7 +326,7 @@ impl FileSystem {
         if let Some(locks) = &locks {
             locks.set(LockName::inode(statfs), None, true).map_err(OpenError::Locks)?;
         }
-        // What was in memory is older than what was replayed.
+        // Replay has made the cached blocks stale.
         let memory = file_system.core()?.cache.limit();
         file_system.core = Mutex::new(Core::new(geometry, memory));
         if !options.spectator {
@@ -329,7 +337,8 @@ impl FileSystem {
         let mut sequence = records.first().map_or(0, |record| record.sequence);
         for record in &records {
             if std::mem::replace(&mut sequence, record.sequence) != record.sequence {
-                // As its records have it, should this process die, too.
+                // Commit at the original transaction boundary, so that the records stay valid if this process
+                // dies too.
                 file_system.commit()?;
             }
             file_system.run(|tx| tx.repeat(&record.steps))?;
@@ -363,7 +372,8 @@ impl FileSystem {
         if let Some(locks) = &file_system.locks {
             locks.set(LockName::MOUNT, None, true).map_err(OpenError::Locks)?;
         }
-        // Whoever changes the groups may wait for somebody who needs that lock.
+        // Only after releasing the mount lock: a node that holds the rindex glock may be waiting for one that
+        // needs the mount lock.
         file_system.learn_groups(master)?;
         if file_system.core()?.is_writable() {
             file_system.sync_statfs()?;
@@ -371,7 +381,7 @@ impl FileSystem {
         Ok((file_system, done))
     }
 
-    /// From now on operations know which resource groups there are.
+    /// Reads the resource group index and checks that the file system fits on the device.
     fn learn_groups(&self, master: u64) -> Result<(), OpenError> {
         let file = self.run(|tx| tx.own_file(master, "rindex"))?;
         self.core()?.files.rindex = file;
@@ -380,8 +390,9 @@ impl FileSystem {
         if needs > has { Err(OpenError::TooShort { has, needs }) } else { Ok(()) }
     }
 
-    /// All journals, and what belongs to them, as the disk has them now: no lock is waited for, as others may wait for this. Another node may be
-    /// adding some; one that is in use is on the disk.
+    /// Reads all journals' locations directly from disk. Takes no glocks, because their holders may be
+    /// waiting for this recovery. Retries on a shared mount, where another node may be adding a journal;
+    /// journals in use are always on disk.
     fn nodes_of_now(&self, master: u64, is_shared: bool) -> Result<Vec<Node>, OpenError> {
         let mut looks_left = if is_shared { LOOKS_MAX } else { 1 };
         loop {
@@ -408,7 +419,7 @@ impl FileSystem {
                 let mut find = |name: &str| tx.find_name(per_node, format!("{name}{jid}").as_bytes());
                 Ok(find("statfs_change")?.zip(find("quota_change")?))
             })?;
-            // Whoever was adding it lost its power: nobody has used it yet.
+            // `gfs2_jadd` was interrupted, so this journal has never been used.
             let Some(files) = files else { break };
             let (statfs_change, quota_change) = (files.0.inum.addr.get(), files.1.inum.addr.get());
             nodes.push(Node { journal, statfs_change, quota_change });
@@ -416,7 +427,7 @@ impl FileSystem {
         Ok(nodes)
     }
 
-    /// From now on a block is in memory only with the lock that covers it.
+    /// Switches to cluster locking: from here on, a block is cached only under its glock.
     fn join(&mut self, locks: Arc<dyn Locks>, own: &Node, master: u64) -> Result<(), OpenError> {
         let mut held = Held::default();
         for file in [own.statfs_change, own.quota_change] {
@@ -431,11 +442,12 @@ impl FileSystem {
         self.read_totals(master, own)
     }
 
-    /// Looks after the journals of nodes that are gone: to be called when one is lost, and before anything is done that needs a lock which it
-    /// may have had. Afterwards there may be more for `next_nameless`.
+    /// Replays the journals of failed nodes. Call it after a node fails, before granting any lock that the
+    /// node may have held. Afterwards `scan_next_rgrp_for_unlinked` finds the inodes that the node left
+    /// behind.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn recover_others(&self) -> Result<(), Error> {
         let Some(locks) = &self.locks else { return Ok(()) };
         let gone = |errno| self.without_locks(errno);
@@ -443,10 +455,11 @@ impl FileSystem {
         locks.set(LockName::MOUNT, Some(LockMode::Exclusive), true).map_err(gone)?;
         let own = self.journal.as_ref().map(|journal| journal.jid);
         let files = self.core()?.files;
-        // Taken before the journals are looked at: whoever had the totals and was lost has left one that is replayed here, and what others lose later
-        // does not concern them. And until then nobody here uses what he would find on the disk.
+        // Lock `statfs` before examining the journals. If a failed node held it, that node's journal is
+        // replayed below, and no later failure can affect the file. The holder also keeps local threads from
+        // reading the stale block.
         let totals = self.seize(LockName::inode(files.statfs))?;
-        // One that was lost may have used a journal that is newer than this mount.
+        // The failed node may have used a journal that was added after this node mounted.
         let nodes = self.nodes_of_now(files.master, true).map_err(|why| self.withdraw(why.to_string()))?;
         let mut dirty = Vec::new();
         for node in nodes.iter().filter(|node| Some(node.journal.jid) != own) {
@@ -471,7 +484,7 @@ impl FileSystem {
             locks.set(LockName::journal(node.journal.jid), None, true).map_err(gone)?;
         }
         let mut core = self.core()?;
-        // Otherwise the block may have changes of this node that are not on the disk yet.
+        // Without a replay, the cached block may hold unwritten changes of this node and must stay.
         if has_replayed {
             core.cache.remove(files.statfs);
         }
@@ -481,7 +494,7 @@ impl FileSystem {
         locks.set(LockName::MOUNT, None, true).map(drop).map_err(gone)
     }
 
-    /// Replays a journal if its node did not unmount. Gives its last header.
+    /// Replays a journal unless it is clean, and returns its newest log header.
     fn replay(&self, node: &Node, is_spectator: bool) -> Result<LogHeader, OpenError> {
         let last = node.journal.last_header(&*self.device)?;
         if last.flags.get() & UNMOUNT != 0 {
@@ -502,8 +515,9 @@ impl FileSystem {
         Ok(last)
     }
 
-    /// What a journal's node had changed of the totals goes to everybody's record on the disk, and the journal is clean. This node has these totals alone,
-    /// and all journals are replayed: that record may be in another one. Gives the new last header.
+    /// Merges a journal's statfs changes into the `statfs` file, marks the journal clean, and returns its new
+    /// header. The caller must hold the `statfs` glock exclusively and have replayed all journals, since any
+    /// of them may contain that file.
     fn put_in_order(&self, node: &Node, statfs: u64, last: &LogHeader) -> Result<LogHeader, OpenError> {
         self.recover_totals(node, statfs, last).map_err(Error::from)?;
         Ok(node.journal.mark_clean(&*self.device, last)?)
@@ -516,11 +530,12 @@ impl FileSystem {
             self.device.write_at(after.as_bytes(), self.content_offset(statfs))?;
         }
         self.device.write_at(StatfsChange::default().as_bytes(), self.content_offset(node.statfs_change))?;
-        // Before the journal says that there is nothing to add.
+        // The merge must be durable before the journal is marked clean.
         self.device.flush()
     }
 
-    /// First the journal whose changes were added last: then that may be forgotten.
+    /// Moves the journal named by the merge marker to the front, so that it is marked clean before the marker
+    /// is overwritten.
     fn in_their_order<'n>(
         &self,
         mut dirty: Vec<(&'n Node, LogHeader)>,
@@ -537,7 +552,7 @@ impl FileSystem {
         Ok(recorded)
     }
 
-    /// Where the content of a small file is.
+    /// The device offset in bytes of a stuffed file's content.
     fn content_offset(&self, ino: u64) -> u64 {
         (ino << self.geometry.block.shift()) + DINODE_BYTES as u64
     }
@@ -565,14 +580,16 @@ impl FileSystem {
         Ok(())
     }
 
-    /// What this node has changed of the totals goes to everybody's record, and what the file system has grown by.
+    /// Adds this node's statfs changes, and any new resource groups, to the shared `statfs` file
+    /// (`gfs2_statfs_sync`).
     pub(crate) fn sync_statfs(&self) -> Result<(), Error> {
         self.run(|tx| {
             let master = tx.core.files.statfs;
-            // Another node may have changed it since.
+            // Reread the file, because another node may have changed it.
             let before = tx.stuffed::<StatfsChange>(master)?;
             let mut total = sum(&before, &tx.core.statfs.local);
-            // As `adjust_fs_space` has it: whoever has added groups may not have come to that.
+            // Like `adjust_fs_space`. The node that added resource groups may have failed before counting
+            // them.
             let new = tx.core.groups.blocks() - total.total.get();
             if new > 0 {
                 total =
@@ -590,7 +607,7 @@ impl FileSystem {
     }
 }
 
-/// Everybody's totals as the file `statfs` has them, and after its end what was added last.
+/// The content of the shared `statfs` file, followed by Lockstep's private marker beyond the end of the file.
 #[derive(Clone, Copy, Debug, Default, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct Recorded {
@@ -598,12 +615,13 @@ struct Recorded {
     last: Added,
 }
 
-/// What a node that is gone had changed: whoever dies before its journal is clean has successors, and they do not add it again.
+/// Identifies the journal whose statfs changes were merged last, so that an interrupted recovery does not
+/// merge them twice.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct Added {
     jid: U64,
-    /// Of the journal's last header.
+    /// The sequence number of that journal's newest header at the time of the merge.
     sequence: U64,
 }
 

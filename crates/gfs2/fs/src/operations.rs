@@ -1,4 +1,4 @@
-//! What can be done with a mounted file system, one function for each system call.
+//! The public operations of a mounted file system, roughly one for each system call.
 
 use std::ops::Range;
 
@@ -14,24 +14,24 @@ use crate::inode::{Attributes, Changes, NewInode, Renaming};
 use crate::stop::Error;
 use crate::xattr::Setting;
 
-/// Blocks of pointers that one transaction goes through when it frees a file; fewer if the journal is too small for that.
+/// Maximum number of pointer blocks that one transaction processes when freeing a file. Halved until it fits
+/// the journal.
 const STEPS: u32 = 64;
 
-/// Totals, as `statfs` tells them, in blocks.
+/// The size and usage of the file system, as reported by statfs(2).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Totals {
-    /// Bytes of a block.
     pub block_bytes: u32,
-    /// Blocks that files can have.
+    /// Total number of allocatable blocks.
     pub blocks: u64,
-    /// Free ones.
+    /// Number of free blocks.
     pub free: u64,
-    /// Inodes.
+    /// Number of allocated inodes.
     pub inodes: u64,
 }
 
 impl FileSystem {
-    /// The directory that is mounted.
+    /// Returns the inode number of the root directory.
     ///
     /// # Errors
     /// If the file system has withdrawn.
@@ -39,23 +39,23 @@ impl FileSystem {
         Ok(self.core()?.root)
     }
 
-    /// An inode's attributes.
+    /// Returns the attributes of `ino`, which must be an allocated inode.
     ///
     /// # Errors
-    /// If the file system withdraws, or had; so does every function here.
+    /// If the file system has withdrawn, which makes every other operation fail too.
     pub fn attributes(&self, ino: u64) -> Result<Attributes, Error> {
         self.run(|tx| tx.attributes(ino))
     }
 
-    /// An inode by its number and generation.
+    /// Returns the attributes of the inode that an NFS file handle identifies by number and generation.
     ///
     /// # Errors
-    /// ESTALE where it is gone.
+    /// ESTALE if that inode no longer exists.
     pub fn attributes_of(&self, ino: u64, generation: u64) -> Result<Attributes, Error> {
         self.run(|tx| tx.attributes_of(ino, generation))
     }
 
-    /// The inode that has a name.
+    /// Resolves `name` in the directory `dir` and returns the inode's attributes.
     ///
     /// # Errors
     /// ENOENT, ENOTDIR, ENAMETOOLONG.
@@ -63,8 +63,9 @@ impl FileSystem {
         self.run(|tx| tx.lookup(dir, name))
     }
 
-    /// Names of a directory from a place on, `.` and `..` among them, in an order that does not change: at least `max` of them
-    /// if there are so many. A name that is there all the time comes exactly once.
+    /// Lists a directory from the cookie `from`, including `.` and `..`. Returns at least `max` entries
+    /// unless it reaches the end. The order is stable, so an entry that exists throughout a listing appears
+    /// exactly once.
     ///
     /// # Errors
     /// ENOTDIR.
@@ -72,7 +73,8 @@ impl FileSystem {
         self.run(|tx| tx.list(dir, from, max))
     }
 
-    /// The same with attributes, which are read side by side; `.` and `..` have none.
+    /// Lists a directory like `list`, with the attributes of every entry but `.` and `..`. The dinodes are
+    /// read in one batch.
     ///
     /// # Errors
     /// ENOTDIR.
@@ -96,23 +98,24 @@ impl FileSystem {
         })
     }
 
-    /// Makes a file, directory, device, pipe, socket or symbolic link, as `new.mode` says.
+    /// Creates an inode of the type in `new.mode` and links it into `dir` as `name`.
     ///
     /// # Errors
-    /// EEXIST, ENOSPC, EDQUOT, EMLINK, ENAMETOOLONG, ENOENT in a directory that is gone.
+    /// EEXIST, ENOSPC, EDQUOT, EMLINK, ENAMETOOLONG; ENOENT if `dir` has been removed.
     pub fn create(&self, dir: u64, name: &[u8], new: &NewInode<'_>) -> Result<Attributes, Error> {
         self.run(|tx| tx.create_inode(dir, name, new))
     }
 
-    /// Gives an inode another name.
+    /// Creates the hard link `name` in `dir` to the inode `ino`.
     ///
     /// # Errors
-    /// EEXIST, ENOSPC, EPERM for a directory.
+    /// EEXIST, ENOSPC; EPERM if `ino` is a directory.
     pub fn link(&self, ino: u64, dir: u64, name: &[u8]) -> Result<Attributes, Error> {
         self.run(|tx| tx.link(ino, dir, name))
     }
 
-    /// Removes a name. Gives the inode, and whether that was its last name: then `free` is to be called when nobody has it open.
+    /// Removes a directory entry. Returns the inode number and whether that was its last link; if so, call
+    /// `delete_unlinked` once the inode is no longer open.
     ///
     /// # Errors
     /// ENOENT, EISDIR, ENOTDIR, ENOTEMPTY, EPERM.
@@ -120,23 +123,25 @@ impl FileSystem {
         self.run(|tx| tx.unlink(dir, name, is_directory))
     }
 
-    /// Renames. Gives the inode that lost its last name by that, if one did.
+    /// Moves an entry; `from` and `to` are pairs of directory and name. Returns the replaced inode if it lost
+    /// its last link.
     ///
     /// # Errors
-    /// ENOENT, EEXIST, ENOTEMPTY, EISDIR, ENOTDIR, EINVAL for a directory into itself, ENOSPC.
+    /// ENOENT, EEXIST, ENOTEMPTY, EISDIR, ENOTDIR, ENOSPC; EINVAL for moving a directory into itself.
     pub fn rename(&self, from: (u64, &[u8]), to: (u64, &[u8]), how: Renaming) -> Result<Option<u64>, Error> {
         self.run(|tx| tx.rename(from, to, how))
     }
 
-    /// What a symbolic link leads to.
+    /// Returns the target of a symbolic link.
     ///
     /// # Errors
-    /// EINVAL for anything else.
+    /// EINVAL if `ino` is not a symbolic link.
     pub fn read_link(&self, ino: u64) -> Result<Vec<u8>, Error> {
         self.run(|tx| tx.read_link(ino))
     }
 
-    /// Changes attributes; the size is `resize`'s.
+    /// Changes an inode's mode, owner or times, and returns the new attributes. Use `resize` to change the
+    /// size.
     ///
     /// # Errors
     /// EPERM, EDQUOT.
@@ -144,26 +149,26 @@ impl FileSystem {
         self.run(|tx| tx.set_attributes(ino, changes))
     }
 
-    /// Notes that somebody reads an inode, as `relatime` has it: once after a change, and once a day. `is_each`: every time
-    /// (`strictatime`). Gives whether it was noted; where nothing can be written now, it is not.
+    /// Updates the access time after a read: once after each change and once a day (`relatime`), or always if
+    /// `is_strict` is set. Returns whether it was updated, which it is not while read-only or frozen.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn note_access(&self, ino: u64, is_each: bool) -> Result<bool, Error> {
         self.run(|tx| tx.note_access(ino, is_each))
     }
 
-    /// Sets `chattr`'s flags that are in `mask`.
+    /// Sets the chattr(1) flags selected by `mask` to their values in `wanted`.
     ///
     /// # Errors
-    /// EOPNOTSUPP for `JDATA` of what is no file.
+    /// EOPNOTSUPP for changing `JDATA` on anything but a regular file.
     pub fn set_flags(&self, ino: u64, wanted: Flags, mask: Flags) -> Result<(), Error> {
         let _held = self.hold_to_change(ino)?;
         let leaves_journal = mask.has(Flags::JDATA)
             && !wanted.has(Flags::JDATA)
             && self.attributes(ino)?.flags.has(Flags::JDATA);
         if leaves_journal {
-            // No replay may put back what is written past the journal from now on.
+            // Data now bypasses the journal, so no older copy may remain there for a replay to restore.
             self.empty_journal()?;
         }
         self.run(|tx| {
@@ -174,7 +179,7 @@ impl FileSystem {
         })
     }
 
-    /// Fills `into` with a file's bytes from `offset` on; gives how many there were.
+    /// Reads file data at `offset` into `into`, and returns the number of bytes read.
     ///
     /// # Errors
     /// EISDIR, EIO.
@@ -202,10 +207,10 @@ impl FileSystem {
         Ok(done)
     }
 
-    /// Writes all of `payload`.
+    /// Writes all of `payload` at `offset`. There are no short writes.
     ///
     /// # Errors
-    /// ENOSPC, EDQUOT, EFBIG, EPERM: then nothing was written.
+    /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written.
     pub fn write(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
         if payload.is_empty() {
             return Ok(());
@@ -219,24 +224,24 @@ impl FileSystem {
         self.run_with(payload, |tx| tx.plan_write(ino, offset, payload))
     }
 
-    /// Writes all of `payload` behind the last byte, and says where that was.
+    /// Atomically appends all of `payload` to the file, and returns the offset at which it was written.
     ///
     /// # Errors
-    /// As `write`.
+    /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written.
     pub fn append(&self, ino: u64, payload: &[u8]) -> Result<u64, Error> {
         let _held = self.hold_to_change(ino)?;
         let end = self.attributes(ino)?.size;
         self.write_held(ino, end, payload).map(|()| end)
     }
 
-    /// Somebody has closed a file: blocks that were kept for it are anybody's.
+    /// Drops the inode's block reservation. Call it when the file is closed.
     pub fn closed(&self, ino: u64) {
         if let Ok(mut core) = self.core() {
             core.groups.reservations.drop_of(ino);
         }
     }
 
-    /// Sets a file's length.
+    /// Truncates or extends a file to `size` bytes.
     ///
     /// # Errors
     /// EFBIG, EPERM, ENOSPC.
@@ -248,7 +253,8 @@ impl FileSystem {
         self.attributes(ino)
     }
 
-    /// Frees what is beyond the end of a file that was made shorter, also by a node that died over it.
+    /// Frees the blocks beyond the end of a file with the `TRUNCATING` flag. Also completes a truncation that
+    /// a crash interrupted.
     fn finish_cut(&self, ino: u64) -> Result<(), Error> {
         let attributes = self.attributes(ino)?;
         if !attributes.flags.has(Flags::TRUNCATING) {
@@ -266,7 +272,7 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Does as much at once as the journal has room for.
+    /// Runs `operation` with the largest step count that fits into the journal.
     fn in_steps<T>(&self, mut operation: impl FnMut(u32) -> Result<T, Error>) -> Result<T, Error> {
         let mut steps = STEPS;
         loop {
@@ -277,7 +283,8 @@ impl FileSystem {
         }
     }
 
-    /// Gives a part of a file places on the disk.
+    /// Allocates zeroed blocks for the holes in a byte range (fallocate(2)), extending the file unless
+    /// `keeps_size` is set.
     ///
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG, EPERM.
@@ -291,7 +298,7 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Makes a part of a file a hole.
+    /// Deallocates a byte range of a file, which then reads as zeroes. The size does not change.
     ///
     /// # Errors
     /// EPERM.
@@ -301,32 +308,32 @@ impl FileSystem {
         self.free_range(ino, blocks)
     }
 
-    /// Where the next data or the next hole of a file begins.
+    /// Returns the offset of the next data or hole at or after `offset`.
     ///
     /// # Errors
-    /// ENXIO beyond the end.
+    /// ENXIO if `offset` is at or beyond the end of the file, or no data follows.
     pub fn seek(&self, ino: u64, offset: u64, wanted: Seek) -> Result<u64, Error> {
         let _held = self.hold(ino, Mode::Shared)?;
         self.run(|tx| tx.seek(ino, offset, wanted))
     }
 
-    /// An extended attribute's value.
+    /// Returns the value of an extended attribute. `name` excludes the namespace prefix.
     ///
     /// # Errors
-    /// ENODATA.
+    /// ENODATA if the attribute does not exist.
     pub fn xattr(&self, ino: u64, space: Namespace, name: &[u8]) -> Result<Vec<u8>, Error> {
         self.run(|tx| tx.xattr(ino, space, name))?.ok_or(Error::Refused(Errno::NODATA))
     }
 
-    /// Whole names of all extended attributes.
+    /// Lists the names of an inode's extended attributes, including their namespace prefixes.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn xattr_names(&self, ino: u64) -> Result<Vec<Vec<u8>>, Error> {
         self.run(|tx| tx.xattr_names(ino))
     }
 
-    /// Sets an extended attribute.
+    /// Creates or replaces an extended attribute. Setting the access ACL also updates the mode.
     ///
     /// # Errors
     /// EEXIST, ENODATA, ERANGE, ENOSPC, EPERM.
@@ -341,7 +348,7 @@ impl FileSystem {
         self.run(|tx| tx.set_xattr(ino, space, name, value, how))
     }
 
-    /// Removes an extended attribute.
+    /// Removes an extended attribute and frees the blocks of its value.
     ///
     /// # Errors
     /// ENODATA, EPERM.
@@ -349,11 +356,11 @@ impl FileSystem {
         self.run(|tx| tx.remove_xattr(ino, space, name))
     }
 
-    /// Frees an inode that has no name, which nobody on this node has open. An inode that has one is left as it is. False: somebody on another
-    /// node knows it still; this is to be called again when `granted` was.
+    /// Frees an unlinked inode that is not open on this node; an inode that has links is left unchanged.
+    /// Returns false if another node still references it, in which case call again after `lock_granted`.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn free(&self, ino: u64) -> Result<bool, Error> {
         let Some(taken) = self.take_nameless(ino)? else { return Ok(false) };
         let held = self.hold_to_change(ino)?;
@@ -364,17 +371,18 @@ impl FileSystem {
         Ok(true)
     }
 
-    /// Inodes of one more resource group that have no name: they are open, or were when their node died, and nobody has freed them. None when all groups
-    /// were looked through.
+    /// Returns the unlinked inodes of the next resource group not yet scanned, or `None` once all are
+    /// scanned. Such inodes are still open, or were left by a failed node.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn next_nameless(&self) -> Result<Option<Vec<u64>>, Error> {
         let Some(group) = self.core()?.groups.next_unswept() else { return Ok(None) };
         self.run(|tx| tx.unlinked(group)).map(Some)
     }
 
-    /// Totals.
+    /// Returns the usage counters, including this node's changes. Other nodes' changes appear only after a
+    /// statfs sync.
     ///
     /// # Errors
     /// If the file system has withdrawn.

@@ -1,10 +1,10 @@
-//! Who has how many blocks, and how many each may have.
+//! Quota accounting and enforcement.
 //!
-//! A node counts in a file of its own, `quota_change`, in the same transaction as the blocks; now and then that goes to the file
-//! `quota`, which all nodes share: at the latest when somebody is near to his limit.
+//! A node records usage changes in its own `quota_change` file, in the same transaction as the allocation. It
+//! adds them to the shared `quota` file periodically, and immediately when a user or group nears its limit.
 //!
-//! A lock for each user and group says that nobody changes what that file says of them. Whoever has the lock of the file itself waits for nobody who
-//! changes other files.
+//! Each user and group has a glock, under which its shared record is cached. Allocations use that cached
+//! record, so the holder of the `quota` file's glock never waits for operations on other files.
 
 use std::cell::Cell;
 
@@ -21,68 +21,70 @@ use crate::file_system::FileSystem;
 use crate::stop::{Attempt, Error, Stop};
 use crate::transaction::Transaction;
 
-/// `quota=`.
+/// The value of the `quota=` mount option.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum QuotaMode {
-    /// Nobody counts.
+    /// Usage is neither accounted nor limited.
     #[default]
     Off,
-    /// Blocks are counted; limits are not looked at.
+    /// Usage is accounted, but limits are not enforced.
     Account,
-    /// Whoever would be beyond a limit is refused.
+    /// Allocations beyond a hard limit fail with EDQUOT, and crossing a warning limit is logged.
     On,
-    /// The same, and nobody is warned.
+    /// Hard limits are enforced, but no warnings are logged.
     Quiet,
 }
 
 impl QuotaMode {
-    /// Whether limits hold.
+    /// Returns whether allocations beyond a hard limit fail.
     pub fn is_enforced(self) -> bool {
         matches!(self, Self::On | Self::Quiet)
     }
 }
 
-/// A user's or group's quota, in blocks of the file system.
+/// The usage and limits of a user or group, in file system blocks.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct QuotaUse {
-    /// In use.
     pub used: u64,
-    /// Refused beyond; 0: no limit.
+    /// The hard limit, beyond which allocations fail; 0 means no limit.
     pub limit: u64,
-    /// Warned of beyond; 0: never.
+    /// The usage beyond which a warning is logged; 0 means no warning.
     pub warn: u64,
 }
 
+/// This node's in-memory quota state: the index of its `quota_change` file, and cached shared records.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
     pub mode: QuotaMode,
-    /// Blocks of the node's own file.
+    /// The block addresses of this node's `quota_change` file.
     blocks: Vec<u64>,
-    /// Which record of it is whose.
+    /// The index of each user's or group's record in the `quota_change` file.
     records: FxHashMap<QuotaId, u32>,
-    /// The first one that is nobody's.
+    /// The index of the first unassigned record in the `quota_change` file.
     next_record: u32,
-    /// Records that the attempt under way has given away.
+    /// The IDs that were assigned a record by the current attempt, for rollback.
     new_records: Vec<QuotaId>,
-    /// What the file `quota` says, of those who were asked for: where there are several nodes, as long as this one has their locks.
+    /// Cached records of the `quota` file. On a shared mount, each is valid while this node holds its quota
+    /// glock.
     shared: FxHashMap<QuotaId, Quota>,
-    /// So many nodes may be counting.
+    /// The number of journals, which bounds the number of nodes that can be allocating.
     pub journals: i64,
-    /// Who has used up this node's part of what is left of a limit: the others are to know that.
+    /// The IDs that have used up this node's share of their remaining quota, and must be synced now.
     spent: Vec<QuotaId>,
 }
 
-/// Blocks that are read side by side; more may not stay in memory together.
+/// Number of `quota_change` blocks read in one batch. A larger batch might not fit into the cache.
 const BLOCKS_AT_ONCE: usize = 64;
 
-/// Users and groups whose changes go to the shared file in one transaction.
+/// Maximum number of users and groups synced to the `quota` file in one transaction.
 const SYNCED_MAX: usize = 64;
 
 thread_local! {
     static IS_LIMITED: Cell<bool> = const { Cell::new(true) };
 }
 
-/// Runs operations for a caller whom no limit stops (`CAP_SYS_RESOURCE`). What is used is counted all the same.
+/// Runs `operations` without enforcing quota limits on this thread (`CAP_SYS_RESOURCE`). Usage is still
+/// accounted.
 pub fn beyond_limits<T>(operations: impl FnOnce() -> T) -> T {
     let before = IS_LIMITED.replace(false);
     let done = operations();
@@ -91,25 +93,26 @@ pub fn beyond_limits<T>(operations: impl FnOnce() -> T) -> T {
 }
 
 impl Quotas {
-    /// An attempt begins.
+    /// Resets the per-attempt state at the start of an attempt.
     pub fn begin(&mut self) {
         self.new_records.clear();
         self.spent.clear();
     }
 
-    /// Whose use is to go to the shared file at once.
+    /// Returns the IDs whose usage must be synced to the `quota` file immediately after this attempt.
     pub fn take_spent(&mut self) -> Vec<QuotaId> {
         std::mem::take(&mut self.spent)
     }
 
-    /// Another node may change what the shared file says of this record. Gives whose it is if that is limited, and this node counts his blocks, too.
+    /// Drops the cached record at `index` of the `quota` file. Returns its ID if it has a limit and this node
+    /// tracks changes for it.
     pub fn forget(&mut self, index: u64) -> Option<QuotaId> {
         let id = self.shared.keys().copied().find(|id| id.index() == index)?;
         let quota = self.shared.remove(&id)?;
         Some(id).filter(|id| quota.limit != 0 && self.records.contains_key(id))
     }
 
-    /// It did not come to its end.
+    /// Unassigns the `quota_change` records that an aborted attempt assigned.
     pub fn roll_back(&mut self) {
         for id in self.new_records.drain(..) {
             self.records.remove(&id);
@@ -118,10 +121,10 @@ impl Quotas {
 }
 
 impl Transaction<'_> {
-    /// A user and a group have so many blocks more.
+    /// Adds `blocks`, which may be negative, to the usage of a user and a group.
     ///
     /// # Errors
-    /// EDQUOT.
+    /// EDQUOT if that exceeds an enforced limit.
     pub fn charge(&mut self, uid: u32, gid: u32, blocks: i64) -> Attempt<()> {
         if self.core.quotas.mode == QuotaMode::Off || blocks == 0 {
             return Ok(());
@@ -139,14 +142,15 @@ impl Transaction<'_> {
                 let warn = shared.warn.get();
                 let is_new = is_beyond(warn, used) && !is_beyond(warn, used.saturating_sub(blocks as u64));
                 if is_new && self.core.quotas.mode != QuotaMode::Quiet {
-                    tracing::warn!(whose = ?id, blocks = used, warn, "more is in use than was to be warned of");
+                    tracing::warn!(whose = ?id, blocks = used, warn, "quota warning limit exceeded");
                 }
             }
         }
         Ok(())
     }
 
-    /// As `need_sync` has it: if all nodes had spent as much, somebody would be at his limit.
+    /// Schedules an immediate sync if the limit would be reached had every node allocated as much as this one
+    /// (`need_sync`).
     fn note_spent(&mut self, id: QuotaId, shared: &Quota, change: i64) {
         let (limit, value) = (i64::try_from(shared.limit.get()).unwrap_or(i64::MAX), shared.value.get());
         let by_all = change.saturating_mul(self.core.quotas.journals).saturating_add(value);
@@ -155,7 +159,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// Adds to the node's own record; gives what it says then.
+    /// Adds `blocks` to the ID's record in this node's `quota_change` file, and returns the record's new
+    /// value.
     fn change_quota(&mut self, id: QuotaId, blocks: i64) -> Attempt<i64> {
         let each = self.core.geometry.quota_changes_per_block;
         let quotas = &mut self.core.quotas;
@@ -177,7 +182,7 @@ impl Transaction<'_> {
         })
     }
 
-    /// What the node's own record says.
+    /// Returns this node's change of usage for `id` that is not yet in the `quota` file.
     fn quota_change(&mut self, id: QuotaId) -> Attempt<i64> {
         let Some(record) = self.core.quotas.records.get(&id).map(|record| *record as usize) else {
             return Ok(0);
@@ -189,13 +194,14 @@ impl Transaction<'_> {
         Ok(QuotaChange::ref_from_prefix(bytes).map_or(0, |(there, _)| there.change.get()))
     }
 
-    /// What the shared file says, as far as this node knows it: who spends must not wait for that file while he keeps locks.
+    /// Returns the cached shared record, or aborts so that it is loaded. An allocation must not wait for the
+    /// `quota` file while it holds other glocks.
     fn known_quota(&mut self, id: QuotaId) -> Attempt<Quota> {
         self.need_locks(&[(LockName::quota(id), LockMode::Shared)])?;
         self.core.quotas.shared.get(&id).copied().ok_or(Stop::NoQuota(id))
     }
 
-    /// What the shared file says.
+    /// Reads the record for `id` from the shared `quota` file. A hole reads as a zeroed record.
     fn shared_quota(&mut self, id: QuotaId) -> Attempt<Quota> {
         let mut bytes = [0; size_of::<Quota>()];
         let mut done = 0;
@@ -208,23 +214,23 @@ impl Transaction<'_> {
                 Piece::Zeroes(len) | Piece::Disk { len, .. } => len,
             };
         }
-        Ok(Quota::read_from_bytes(&bytes).expect("as long as it is"))
+        Ok(Quota::read_from_bytes(&bytes).expect("the slice has the size of a record"))
     }
 
     fn write_shared_quota(&mut self, id: QuotaId, quota: &Quota) -> Attempt<()> {
-        // Nobody goes on with what it said before.
+        // The exclusive glock invalidates other nodes' cached copies.
         self.need_locks(&[(LockName::quota(id), LockMode::Exclusive)])?;
-        // Remembered only when it is there: an attempt may not come to its end.
+        // Drop the cached record instead of updating it, because this attempt may still be rolled back.
         self.core.quotas.shared.remove(&id);
         self.plan_write(self.core.files.quota, id.offset(), quota.as_bytes())
     }
 }
 
 impl FileSystem {
-    /// Counts blocks and enforces limits so from now on.
+    /// Changes the quota mode, loading this node's `quota_change` file if accounting was off.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn set_quota_mode(&self, mode: QuotaMode) -> Result<(), Error> {
         let core = self.core()?;
         let (were_counted, file) = (core.quotas.mode != QuotaMode::Off, core.files.quota_change);
@@ -236,7 +242,8 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Reads what a node that had this file before has not told the others.
+    /// Indexes this node's `quota_change` file, including changes that the journal's previous user left
+    /// unsynced.
     fn read_quota_changes(&self, file: u64) -> Result<(), Error> {
         let (_, extents) = self.run(|tx| tx.extents(file))?;
         let places =
@@ -253,7 +260,7 @@ impl FileSystem {
             for bytes in
                 read.iter().flat_map(|block| block[HEADER_BYTES..].chunks_exact(size_of::<QuotaChange>()))
             {
-                let change = QuotaChange::read_from_bytes(bytes).expect("as long as it is");
+                let change = QuotaChange::read_from_bytes(bytes).expect("the slice has the size of a record");
                 if change.change != 0 {
                     records.insert(change.whom(), number);
                 }
@@ -266,10 +273,10 @@ impl FileSystem {
         Ok(())
     }
 
-    /// What this node has counted goes to the file that all share, as soon as it may be written.
+    /// Adds this node's usage changes to the shared `quota` file. Does nothing while read-only or frozen.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn sync_quotas(&self) -> Result<(), Error> {
         let core = self.core()?;
         if !core.is_writable() {
@@ -299,7 +306,7 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Reads what the shared file says of somebody. Whoever needs that tries again.
+    /// Caches the shared record for `id`, so that an operation aborted for lack of it can be retried.
     pub(crate) fn learn_quota(&self, id: QuotaId) -> Result<(), Error> {
         self.run(|tx| {
             tx.need_locks(&[(LockName::quota(id), LockMode::Shared)])?;
@@ -309,10 +316,10 @@ impl FileSystem {
         })
     }
 
-    /// A user's or group's quota.
+    /// Returns the limits and usage of a user or group, including this node's unsynced changes.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn quota(&self, id: QuotaId) -> Result<QuotaUse, Error> {
         self.run(|tx| {
             let change = tx.quota_change(id)?;
@@ -322,7 +329,7 @@ impl FileSystem {
         })
     }
 
-    /// Sets limits, in blocks; 0: none.
+    /// Sets the hard and warning limits of a user or group, in blocks; 0 removes a limit.
     ///
     /// # Errors
     /// ENOSPC, EROFS.
@@ -334,7 +341,7 @@ impl FileSystem {
         })
     }
 
-    /// Sets what is in use, in blocks, after somebody has counted it.
+    /// Overwrites the recorded usage of a user or group, in blocks, after a recount.
     ///
     /// # Errors
     /// ENOSPC, EROFS.
@@ -347,10 +354,10 @@ impl FileSystem {
         })
     }
 
-    /// Everybody who has blocks or limits.
+    /// Lists all users and groups that have usage or limits.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn quotas(&self) -> Result<Vec<(QuotaId, QuotaUse)>, Error> {
         let file = self.core()?.files.quota;
         let size = size_of::<Quota>() as u64;

@@ -1,14 +1,16 @@
-//! What was done since the last commit, in memory that outlives the process.
+//! The redo log: uncommitted operations, kept in a memfd that outlives the mount daemon.
 //!
-//! Who calls the file system has been told that it is done, and a process that dies must not take it back: its successor
-//! replays the journal, and then these records. Each is one operation: the bytes that it changed in blocks of metadata, and
-//! what it had to write that its caller will not send again.
+//! An operation is acknowledged before it is committed, so a crash of the daemon must not lose it. The next
+//! daemon replays the journal and then these records. A record holds one operation's changes to cached
+//! blocks, and those of its data writes that the kernel will not resend.
 //!
-//! There are two areas, for the transaction that is running and for the one before it, which may be on its way to the journal
-//! when the process dies. A record names its transaction by the sequence number of the log header that will make it stable.
+//! Two areas alternate: one for the running transaction, and one for the previous transaction, whose commit
+//! may be in progress. A record identifies its transaction by the sequence number of the log header that will
+//! commit it.
 //!
-//! *Invariant:* a request that is done and not answered is known as such for as many lives as it takes. Its record goes with the
-//! transaction, so each thread notes the last request that it did, and each life what the threads before it had noted.
+//! *Invariant:* a request that completed without a reply is recognized after any number of restarts. Records
+//! are dropped on commit, so each thread also stores the ID of its last request, and each new daemon
+//! preserves the IDs of its predecessors.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -28,23 +30,25 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 use crate::cache::State;
 use crate::transaction::{DataWrite, Source};
 
-/// Bytes of each area at most; a transaction that has half of that is committed.
+/// Size of each of the two record areas. A transaction is committed once it fills half of its area.
 const AREA_BYTES: u64 = 16 << 20;
 
-/// A process that is killed has written a page as a whole or not at all. There is one for `Front`, one for what threads note, one
-/// for what those of earlier lives did, and then the areas.
+/// Writes within a page are atomic if the process is killed. The file has one page for the `FileHeader`, one
+/// for the threads' request IDs and one for inherited request IDs, followed by the two areas.
 const PAGE_BYTES: u64 = 4096;
 const PLACES_OFFSET: u64 = PAGE_BYTES;
 const EARLIER_OFFSET: u64 = 2 * PAGE_BYTES;
 const AREAS_OFFSET: u64 = 3 * PAGE_BYTES;
 
-/// Numbers of requests in a page.
+/// Number of request IDs that fit into a page.
 const PLACES: usize = PAGE_BYTES as usize / size_of::<u64>();
 
-/// Bytes that are equal between two differences and not worth a step of their own.
+/// Changed ranges separated by fewer unchanged bytes than this are merged, since a new step would take more
+/// space.
 const GAP_BYTES: usize = size_of::<Step>();
 
-/// Where a thread notes the last request that it did. After it somebody else can have it: there is an answer.
+/// The index at which a thread stores the ID of its last request. It is reusable when the thread exits, since
+/// that request has been answered by then.
 struct Place(usize);
 
 static FREE_PLACES: Mutex<Vec<usize>> = Mutex::new(Vec::new());
@@ -68,7 +72,8 @@ impl Drop for Place {
     }
 }
 
-/// Runs operations for a caller who may ask again after the process died, under this number; 0 is nobody's.
+/// Runs `operations` on behalf of the request with ID `request`, so that a resend after a crash is recognized
+/// as completed. ID 0 means no request.
 pub fn for_request<T>(request: u64, operations: impl FnOnce() -> T) -> T {
     let before = REQUEST.replace(request);
     let done = operations();
@@ -76,7 +81,8 @@ pub fn for_request<T>(request: u64, operations: impl FnOnce() -> T) -> T {
     done
 }
 
-/// The memory. Whoever keeps a copy of its descriptor can give it to the successor.
+/// A log of uncommitted operations in a memfd. The supervisor keeps a copy of the descriptor and passes it to
+/// the next daemon.
 #[derive(Debug)]
 pub struct Redo {
     memory: Arc<File>,
@@ -84,7 +90,7 @@ pub struct Redo {
     record: Vec<u8>,
 }
 
-/// Where the running transaction's records are.
+/// The transaction being recorded, and the number of bytes that its records occupy.
 #[derive(Clone, Copy, Debug, Default)]
 struct Area {
     sequence: u64,
@@ -98,19 +104,19 @@ struct Front {
     is_frozen: u32,
 }
 
-/// Changes with the layout of records.
+/// The version of the file layout. Increment it on any change to the format of records.
 const LAYOUT: u32 = 2;
 
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct Head {
-    /// Its writes have reached the disk. Set later, so the sum leaves it out.
+    /// Nonzero once the record's data writes have reached the device. Set later, so the checksum excludes it.
     is_written: u32,
-    /// CRC-32 of the rest.
+    /// CRC-32 of the rest of the header and of the steps.
     sum: u32,
     sequence: u64,
     request: u64,
-    /// Of the thread that did it.
+    /// The `ThreadSlot` of the thread that ran the operation.
     place: u64,
     statfs: StatfsChange,
     steps_bytes: u64,
@@ -118,14 +124,14 @@ struct Head {
 
 const UNSUMMED_BYTES: usize = 8;
 
-/// Followed by its bytes, except for `FORGET` and `ZEROES`.
+/// The header of one step of a record. `len` bytes of data follow, except for `REVOKE` and `ZEROES`.
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct Step {
     what: u32,
-    /// In the block.
+    /// Byte offset of the change within the block.
     at: u32,
-    /// A block, or for writes a place on the disk in bytes.
+    /// A block address or, for `WRITE` and `ZEROES`, a byte offset on the device.
     addr: u64,
     len: u64,
 }
@@ -133,12 +139,12 @@ struct Step {
 const FORGET: u32 = 0;
 const METADATA: u32 = 1;
 const DATA: u32 = 2;
-/// With `METADATA` or `DATA`: everything else in the block is zero.
+/// Flag for `METADATA` or `DATA`: the block is new, and starts out as zeroes.
 const NEW: u32 = 4;
 const WRITE: u32 = 8;
 const ZEROES: u32 = 9;
 
-/// One thing that a successor does again.
+/// One parsed step of a redo record, for the next daemon to reapply.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) enum Again {
     Forget(u64),
@@ -147,10 +153,10 @@ pub(crate) enum Again {
     Zeroes { offset: u64, len: u64 },
 }
 
-/// One operation.
+/// The parsed redo record of one operation.
 #[derive(Debug)]
 pub(crate) struct Record {
-    /// Of its transaction.
+    /// The sequence number of the log header that commits the operation's transaction.
     pub sequence: u64,
     request: u64,
     place: usize,
@@ -159,10 +165,10 @@ pub(crate) struct Record {
 }
 
 impl Redo {
-    /// New memory.
+    /// Creates an empty redo log in a new memfd.
     ///
     /// # Errors
-    /// From memfd_create(2).
+    /// If the memfd cannot be created or written.
     pub fn new() -> io::Result<Self> {
         let redo = Self::of(File::from(rustix::fs::memfd_create("gfs2-redo", MemfdFlags::CLOEXEC)?));
         redo.set_frozen(false)?;
@@ -170,15 +176,15 @@ impl Redo {
         Ok(redo)
     }
 
-    /// What a process that died has left.
+    /// Opens the redo log that a previous daemon left in `memory`.
     ///
     /// # Errors
-    /// `InvalidData` where another version of this program wrote it, and from the system.
+    /// `InvalidData` if its layout version differs; otherwise any error from reading it.
     pub fn left(memory: OwnedFd) -> io::Result<Self> {
         let redo = Self::of(File::from(memory));
         let layout = redo.front()?.layout;
         if layout != LAYOUT {
-            let why = format!("records of layout {layout}, not {LAYOUT}");
+            let why = format!("the redo log has layout version {layout}, but this program needs {LAYOUT}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         Ok(redo)
@@ -207,7 +213,8 @@ impl Redo {
         Written(Arc::clone(&self.memory))
     }
 
-    /// Whether it is time to commit.
+    /// Returns whether the current area is more than half full, in which case the transaction should be
+    /// committed.
     pub(crate) fn is_half_full(&self) -> bool {
         self.area.bytes > AREA_BYTES / 2
     }
@@ -217,7 +224,7 @@ impl Redo {
         self.record.extend_from_slice(bytes);
     }
 
-    /// A record begins; nothing is left of one that was not ended.
+    /// Starts a new record, discarding any unfinished one.
     pub(crate) fn begin(&mut self) {
         self.record.clear();
         self.record.resize(size_of::<Head>(), 0);
@@ -227,7 +234,8 @@ impl Redo {
         self.push(FORGET, 0, addr, 0, &[]);
     }
 
-    /// A block has changed, from zeroes where there was nothing before.
+    /// Adds the differences between `before` and `after` to the current record. `before` is `None` for a new
+    /// block.
     pub(crate) fn change(&mut self, addr: u64, state: State, before: Option<&[u8]>, after: &[u8]) {
         let state = if state == State::Data { DATA } else { METADATA };
         let mut new = if before.is_none() { NEW } else { 0 };
@@ -242,7 +250,8 @@ impl Redo {
         }
     }
 
-    /// Ends the record. Gives its place if there are writes that `Written` is to be told of; none where there is no room.
+    /// Appends the current record to the log. Returns `None` if it does not fit or cannot be written.
+    /// Otherwise returns the record's offset for `WriteMarker` if it contains data writes.
     pub(crate) fn end(
         &mut self,
         sequence: u64,
@@ -254,7 +263,7 @@ impl Redo {
             match source {
                 Source::Bytes(bytes) => self.push(WRITE, 0, *offset, bytes.len() as u64, bytes),
                 Source::Zeroes(len) => self.push(ZEROES, 0, *offset, *len, &[]),
-                // Who sent it sends it again.
+                // The kernel resends the payload of an unanswered write.
                 Source::Payload(_) => continue,
             }
             has_writes = true;
@@ -281,28 +290,29 @@ impl Redo {
         Some(has_writes.then_some(at))
     }
 
-    /// The last request that each thread of earlier lives has done: some of them have no answer. From now on they are known without these records.
+    /// Returns the ID of the last request of each thread of previous daemons; some of them may be unanswered.
+    /// Also stores the IDs, so that they outlive `records`.
     pub(crate) fn take_over(&mut self, records: &[Record]) -> io::Result<FxHashSet<u64>> {
         let [mut places, mut earlier] = [[0_u64; PLACES]; 2];
         self.memory.read_exact_at(places.as_mut_bytes(), PLACES_OFFSET)?;
         self.memory.read_exact_at(earlier.as_mut_bytes(), EARLIER_OFFSET)?;
-        // Who died between the two has written a record, and no note.
+        // A daemon may have died after writing a record and before storing its request ID.
         for record in records.iter().filter(|record| record.request != 0) {
             places[record.place] = record.request;
         }
         let known: BTreeSet<u64> =
             places.into_iter().chain(earlier).filter(|request| *request != 0).collect();
-        // The kernel counts its requests: of very many, the lowest have been answered long ago.
+        // The kernel's request IDs increase, so if there are too many, the lowest were answered long ago.
         let mut latest = known.iter().rev();
         earlier.fill_with(|| latest.next().copied().unwrap_or_default());
         self.memory.write_all_at(earlier.as_bytes(), EARLIER_OFFSET)?;
         Ok(known.into_iter().collect())
     }
 
-    /// Records of transactions after this one, in their order.
+    /// Reads the records of the transactions after the log header with sequence number `after`, oldest first.
     pub(crate) fn records(&self, after: u64) -> io::Result<Vec<Record>> {
         let mut records = Vec::new();
-        // The older one first.
+        // At most two transactions are uncommitted.
         for sequence in [after + 1, after + 2] {
             let mut at = area_offset(sequence);
             while let Some((record, bytes)) = self.record(at, sequence)? {
@@ -331,7 +341,7 @@ impl Redo {
         sum.update(&head[UNSUMMED_BYTES..]);
         sum.update(&steps);
         if sum.finalize() != known.sum {
-            // The process died while it was written: nobody has been told that it is done.
+            // The process died while writing the record, so the operation was never acknowledged.
             return Ok(None);
         }
         let steps = steps_of(&steps, known.is_written != 0).ok_or(io::ErrorKind::InvalidData)?;
@@ -341,7 +351,7 @@ impl Redo {
         Ok(Some((Record { sequence, request, place, statfs, steps }, bytes)))
     }
 
-    /// Forgets all records.
+    /// Discards all records, keeping the stored request IDs.
     pub(crate) fn clear(&mut self) -> io::Result<()> {
         self.area = Area::default();
         self.memory.set_len(AREAS_OFFSET)
@@ -354,7 +364,7 @@ impl AsFd for Redo {
     }
 }
 
-/// Notes that a record's writes have reached the disk.
+/// Marks a record's data writes as completed, so that they are not redone. Usable without the `core` mutex.
 #[derive(Debug)]
 pub(crate) struct Written(Arc<File>);
 
@@ -368,7 +378,8 @@ fn area_offset(sequence: u64) -> u64 {
     AREAS_OFFSET + sequence % 2 * AREA_BYTES
 }
 
-/// The next range from `from` on in which two blocks differ; short gaps are a part of it.
+/// Returns the next byte range at or after `from` in which the blocks differ, merging across short gaps.
+/// `None` for `before` means zeroes.
 fn next_difference(before: Option<&[u8]>, after: &[u8], from: usize) -> Option<std::ops::Range<usize>> {
     const WORD: usize = 8;
     let differs = |at: usize| match before {
@@ -387,7 +398,8 @@ fn next_difference(before: Option<&[u8]>, after: &[u8], from: usize) -> Option<s
     Some(start..end)
 }
 
-/// None for what this program does not write.
+/// Parses a record's steps, omitting data writes if `is_written` is set. Returns `None` if they are
+/// malformed.
 fn steps_of(mut bytes: &[u8], is_written: bool) -> Option<Vec<Again>> {
     let mut steps = Vec::new();
     while !bytes.is_empty() {
@@ -470,13 +482,13 @@ mod tests {
             known
         };
         live(1);
-        // It died before it had noted that.
+        // Simulate a crash before the request ID was stored.
         redo.memory.write_all_at(&[0; super::PAGE_BYTES as usize], super::PLACES_OFFSET).unwrap();
         assert_eq!(known(&mut redo, 0), [1]);
         redo.clear().unwrap();
         for request in 2..2000 {
             live(request);
-            // The journal has it.
+            // Treat the transaction as committed, so that its record no longer counts.
             let lives = known(&mut redo, request);
             assert_eq!(*lives.last().unwrap(), request);
             assert!(lives.contains(&request.saturating_sub(500).max(1)), "{lives:?}");

@@ -1,11 +1,11 @@
-//! Free blocks that a growing file will take next, so that many writers do not take turns on the disk. They are wishes: who
-//! finds nothing else takes them.
+//! Block reservations: windows of free blocks set aside for growing files, so that concurrent writers do not
+//! interleave on disk. They are only hints; an allocation that finds nothing else ignores them.
 
 use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-/// Blocks in a row.
+/// A contiguous range of blocks on disk.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Run {
     pub start: u64,
@@ -24,20 +24,21 @@ impl Run {
 
 #[derive(Debug, Default)]
 pub(crate) struct Reservations {
-    /// Begin to end and owner; they do not overlap.
+    /// Maps each window's first block to its end and its owning inode. Windows do not overlap.
     windows: BTreeMap<u64, (u64, u64)>,
-    /// Owner to begin.
+    /// Maps each owning inode to the first block of its window.
     owners: FxHashMap<u64, u64>,
 }
 
-/// Files with a reservation at most; beyond that they do without.
+/// Maximum number of inodes with a reservation. Further inodes get none.
 const OWNERS_MAX: usize = 4096;
 
 impl Reservations {
-    /// The part of a free run that is not reserved for others than `owner`: the first such part.
+    /// Returns the first part of `free` that is not reserved for an inode other than `owner`. It may be
+    /// empty.
     pub fn clip(&self, free: Run, owner: u64) -> Run {
         let mut start = free.start;
-        // A window may begin before the run.
+        // Another inode's window may start before the run and overlap it.
         if let Some((_, (until, whose))) = self.windows.range(..=start).next_back()
             && *whose != owner
             && *until > start
@@ -49,7 +50,8 @@ impl Reservations {
         Run::new(start, (end - start) as u32)
     }
 
-    /// Reserves blocks for `owner` in place of what it had, unless others have the first of them.
+    /// Replaces the reservation of `owner` with as much of `wanted` as is available, or with none if its
+    /// first block is reserved.
     pub fn set(&mut self, owner: u64, wanted: Run) {
         self.drop_of(owner);
         let run = self.clip(wanted, owner);
@@ -59,7 +61,7 @@ impl Reservations {
         }
     }
 
-    /// `owner` grows no more.
+    /// Drops the reservation of the inode `owner`, if it has one.
     pub fn drop_of(&mut self, owner: u64) {
         if let Some(start) = self.owners.remove(&owner) {
             self.windows.remove(&start);

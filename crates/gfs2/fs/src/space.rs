@@ -1,4 +1,4 @@
-//! Which blocks are free: resource groups and their bitmaps.
+//! Block allocation from resource groups and their bitmaps.
 
 use std::ops::Range;
 
@@ -17,36 +17,37 @@ use crate::reservation::{Reservations, Run};
 use crate::stop::{At, Attempt, Stop};
 use crate::transaction::Transaction;
 
-/// All resource groups, in the order of the disk.
+/// The in-memory resource group index, sorted by address, with allocation hints.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     all: Vec<Group>,
-    /// That is what the file `rindex` says.
+    /// The index matches the current contents of the `rindex` file.
     is_known: bool,
     pub reservations: Reservations,
-    /// Where the next directory of a spread directory goes.
+    /// The resource group in which the last subdirectory of a top-level directory was placed.
     next_spread: usize,
-    /// Of so many nodes at most this is which: each has groups that it looks through first.
+    /// On a shared mount, this node's journal ID and the number of journals. They select the resource groups
+    /// that it prefers.
     share: Option<(usize, usize)>,
 }
 
 #[derive(Debug)]
 struct Group {
     index: IndexEntry,
-    /// No run of free blocks in it is longer, as far as is known.
+    /// An upper bound on the length of the longest free run, or `u32::MAX` if unknown.
     run_max: u32,
-    /// Blocks without a name were looked for.
+    /// The bitmap has been scanned for unlinked inodes.
     is_swept: bool,
 }
 
-/// Whose block is wanted.
+/// The parameters of a block allocation (`gfs2_alloc_parms`).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wish {
-    /// The inode it is for.
+    /// The inode that the blocks are for, whose reservation may be used.
     pub owner: u64,
-    /// Close to this block.
+    /// The address at which the search starts.
     pub near: u64,
-    /// So many in a row at most.
+    /// The desired number of contiguous blocks. Fewer may be allocated.
     pub blocks: u32,
 }
 
@@ -57,22 +58,23 @@ impl Groups {
         (self.all, self.is_known) = (index.into_iter().map(group).collect(), true);
     }
 
-    /// Several nodes take blocks, and this one uses journal `jid` of so many.
+    /// Makes the allocator prefer every `journals`th resource group, starting at `jid`, so that nodes rarely
+    /// contend.
     pub fn share(&mut self, jid: u32, journals: usize) {
         self.share = Some((jid as usize, journals));
     }
 
-    /// The file `rindex` may say something else now.
+    /// Marks the index as stale, so that the next attempt rereads the `rindex` file.
     pub fn outdate(&mut self) {
         self.is_known = false;
     }
 
-    /// Blocks that files can have; none where that is not known.
+    /// The total number of allocatable blocks, or 0 before the index is loaded.
     pub fn blocks(&self) -> i64 {
         self.all.iter().map(|group| i64::from(group.index.data.get())).sum()
     }
 
-    /// The block after the last one that a group has.
+    /// The address of the first block after the last resource group.
     pub fn end(&self) -> u64 {
         self.all.last().map_or(0, |group| group.index.end())
     }
@@ -85,13 +87,14 @@ impl Groups {
         &self.all[number].index
     }
 
-    /// The group whose bitmap tells of a block.
+    /// The number of the resource group that has `block` among its allocatable blocks.
     pub fn of(&self, block: u64) -> Option<usize> {
         let after = self.all.partition_point(|group| group.index.addr.get() <= block);
         after.checked_sub(1).filter(|number| self.all[*number].index.contains(block))
     }
 
-    /// What a block of a bitmap tells of: the first block, and the bytes that do.
+    /// For the bitmap block at `addr`, returns the first block that it covers and the byte range of its
+    /// bitmap.
     pub fn bitmap(&self, addr: u64, geometry: &Geometry) -> Option<(u64, Range<usize>)> {
         let after = self.all.partition_point(|group| group.index.addr.get() <= addr);
         let index = self.all[after.checked_sub(1)?].index;
@@ -99,13 +102,14 @@ impl Groups {
         Some(index.part(part, geometry))
     }
 
-    /// The address of the group that a block of a bitmap is in.
+    /// The header address of the resource group that contains the bitmap block at address `bitmap`.
     pub fn group_of_bitmap(&self, bitmap: u64) -> u64 {
         let after = self.all.partition_point(|group| group.index.addr.get() <= bitmap);
         after.checked_sub(1).map_or(bitmap, |number| self.all[number].index.addr.get())
     }
 
-    /// What was freed in the group of this bitmap is stable now: its runs are longer than was known.
+    /// Forgets the longest free run of the resource group at address `bitmap`, because more blocks may have
+    /// become free.
     pub fn refresh(&mut self, bitmap: u64) {
         let after = self.all.partition_point(|group| group.index.addr.get() <= bitmap);
         if let Some(group) = after.checked_sub(1).and_then(|number| self.all.get_mut(number)) {
@@ -113,18 +117,19 @@ impl Groups {
         }
     }
 
-    /// A block to begin with for a directory that is to lie far from the last such one.
+    /// Returns an allocation goal in the next resource group, round-robin, to spread top-level directories
+    /// over the disk.
     pub fn spread(&mut self) -> u64 {
         self.next_spread = (self.next_spread + 1) % self.all.len().max(1);
         self.all.get(self.next_spread).map_or(0, |group| group.index.data0.get())
     }
 
-    /// A node has died, and left blocks without a name.
+    /// Marks all resource groups as not scanned, because a failed node may have left unlinked inodes.
     pub fn sweep_again(&mut self) {
         self.all.iter_mut().for_each(|group| group.is_swept = false);
     }
 
-    /// The next group that was not looked through for blocks without a name.
+    /// Returns the next resource group to scan for unlinked inodes, and marks it as scanned.
     pub fn next_unswept(&mut self) -> Option<usize> {
         let number = self.all.iter().position(|group| !group.is_swept)?;
         self.all[number].is_swept = true;
@@ -132,11 +137,12 @@ impl Groups {
     }
 }
 
-/// Of the file `rindex`: more than the largest disk needs.
+/// Sanity limit for the size of the `rindex` file, above what the largest device needs.
 const INDEX_BYTES_MAX: u64 = 256 << 20;
 
 impl Transaction<'_> {
-    /// Sees to it that the groups are known, as soon as it is known where the file `rindex` is.
+    /// Loads the resource group index if it is stale. Does nothing early in a mount, before the `rindex` file
+    /// is located.
     pub fn know_groups(&mut self) -> Attempt<()> {
         let file = self.core.files.rindex;
         if file == 0 {
@@ -149,7 +155,7 @@ impl Transaction<'_> {
         if self.core.groups.is_known {
             return Ok(());
         }
-        // While that file is read, nobody can say which blocks there are.
+        // Use an empty index while reading the file, which disables the range check of block pointers.
         let mut groups = std::mem::take(&mut self.core.groups);
         let read = self.read_index(file).map(|index| groups.learn(index));
         self.core.groups = groups;
@@ -181,7 +187,7 @@ impl Transaction<'_> {
             }
         }
         let entries = bytes[..size as usize].chunks_exact(size_of::<IndexEntry>());
-        let entries = entries.map(|entry| IndexEntry::read_from_bytes(entry).expect("as long as it is"));
+        let entries = entries.map(|entry| IndexEntry::read_from_bytes(entry).expect("the slice has the size of an entry"));
         let checked = entries.map(|entry| entry.check(&self.core.geometry, u64::MAX).map(|()| entry));
         checked.collect::<Result<_, _>>().at(file)
     }
@@ -198,7 +204,8 @@ impl Transaction<'_> {
         GroupHeader::check(&block, &index).at(addr).copied()
     }
 
-    /// Where a block's bits are: the block of the bitmap, its kind, the bytes of it, and the pair in them.
+    /// Locates the bitmap bits of `block`: the bitmap block's address and kind, the byte range of its bitmap,
+    /// and the pair index.
     fn bits(&self, group: usize, block: u64) -> (u64, BlockKind, Range<usize>, u32) {
         let index = self.core.groups.index(group);
         let (part, pair) = index.position(block, &self.core.geometry);
@@ -206,14 +213,15 @@ impl Transaction<'_> {
         (index.addr.get() + u64::from(part), part_kind(part), bytes, pair)
     }
 
-    /// What a block is.
+    /// Reads the allocation state of `block` from its resource group's bitmap.
     pub fn block_state(&mut self, block: u64) -> Attempt<BlockState> {
         let group = self.group_of(block)?;
         let (addr, kind, bytes, pair) = self.bits(group, block);
         Ok(resource_group::state(&self.block(addr, kind)?[bytes], pair))
     }
 
-    /// Changes a run of blocks of one group from one state to another.
+    /// Changes the bitmap state of a run of blocks in one resource group. Reports corruption if a block is
+    /// not in the state `from`.
     fn set_states(&mut self, group: usize, run: Range<u64>, from: BlockState, to: BlockState) -> Attempt<()> {
         let mut block = run.start;
         while block < run.end {
@@ -239,13 +247,13 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Changes a group's header; its checksum follows.
+    /// Applies `change` to a resource group's header and updates its checksum.
     fn change_group(&mut self, group: usize, change: impl FnOnce(&mut GroupHeader)) -> Attempt<()> {
         let groups = &self.core.groups;
         let (addr, next) = (groups.index(group).addr.get(), (group + 1) % groups.len());
         let next = groups.index(next).addr.get();
         let block = self.change(addr, BlockKind::ResourceGroup)?;
-        let (header, _) = GroupHeader::mut_from_prefix(block).expect("it was checked");
+        let (header, _) = GroupHeader::mut_from_prefix(block).expect("the block is validated");
         change(header);
         if next > addr {
             header.skip = U32::new((next - addr) as u32);
@@ -254,7 +262,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// The first long enough run of free blocks from `from` on, or else the longest one.
+    /// Returns the first free run that satisfies the request, searching from `from` and wrapping, or else the
+    /// longest one. `all` includes other inodes' reservations.
     fn find_run(&mut self, group: usize, from: u64, wish: &Wish, all: bool) -> Attempt<Option<Run>> {
         let index = *self.core.groups.index(group);
         let begin = if index.contains(from) { from } else { index.data0.get() };
@@ -279,7 +288,8 @@ impl Transaction<'_> {
         Ok((best.blocks > 0).then_some(best))
     }
 
-    /// The first free run in a range of a group, counted up to `blocks_max`.
+    /// Returns the first run of allocatable blocks in `range`, at most `blocks_max` long. Blocks freed since
+    /// the last commit are skipped.
     fn next_free(&mut self, group: usize, range: Range<u64>, blocks_max: u32) -> Attempt<Option<Run>> {
         let mut run: Option<Run> = None;
         let mut at = range.start;
@@ -322,7 +332,8 @@ impl Transaction<'_> {
         Ok(run.filter(|run| run.blocks > 0))
     }
 
-    /// The first run of free blocks of a group in a range, counted up to `blocks_max`.
+    /// Returns the first free run, at most `blocks_max` long, in the part of `range` that lies in resource
+    /// group `group`.
     pub fn free_run(
         &mut self,
         group: usize,
@@ -334,7 +345,8 @@ impl Transaction<'_> {
         Ok(self.next_free(group, range, blocks_max)?.map(|run| run.start..run.end()))
     }
 
-    /// Whether this node can have a group without taking it from another one that uses it, as far as is known (the kernel's `fast_to_acquire`).
+    /// Returns whether this node holds or prefers the resource group, so that using it is unlikely to disturb
+    /// another node (`fast_to_acquire`).
     fn is_at_hand(&self, group: usize) -> bool {
         let Some(held) = &self.core.held else { return true };
         let is_own = |(jid, journals)| group % journals == jid;
@@ -342,8 +354,8 @@ impl Transaction<'_> {
         held.has(LockName::group(addr), LockMode::Exclusive) || self.core.groups.share.is_some_and(is_own)
     }
 
-    /// A run for a wish: in the group it is near to, then in the others, first in those that no other node needs; what is reserved for others only
-    /// if there is nothing else. Long runs are looked for first.
+    /// Chooses a resource group and a free run, starting at the goal. Prefers this node's resource groups and
+    /// runs of full length, and uses other inodes' reservations only as a last resort.
     fn find(&mut self, wish: &Wish) -> Attempt<(usize, Run)> {
         let groups = self.core.groups.len();
         let home = self.core.groups.of(wish.near).unwrap_or(0);
@@ -388,7 +400,7 @@ impl Transaction<'_> {
         Err(Stop::Refused(Errno::NOSPC))
     }
 
-    /// Takes up to as many blocks in a row as are wished for, at least one.
+    /// Allocates a contiguous run of at least one and at most `request.blocks` blocks.
     ///
     /// # Errors
     /// ENOSPC.
@@ -401,7 +413,7 @@ impl Transaction<'_> {
         Ok(range)
     }
 
-    /// Takes a block for a new dinode. Gives its address and the number that tells it from earlier ones there.
+    /// Allocates a block for a new dinode near `goal`. Returns its address and generation number.
     ///
     /// # Errors
     /// ENOSPC.
@@ -410,7 +422,7 @@ impl Transaction<'_> {
         self.set_states(group, run.start..run.start + 1, BlockState::Free, BlockState::Dinode)?;
         let mut generation = 0;
         self.change_group(group, |header| {
-            // 0 is no generation.
+            // 0 is not a valid generation number.
             generation = header.generation.get().max(1);
             header.generation = U64::new(generation + 1);
             header.free = U32::new(header.free.get() - 1);
@@ -420,8 +432,7 @@ impl Transaction<'_> {
         Ok((run.start, generation))
     }
 
-    /// Gives back blocks that were somebody's. What the journal has of blocks of metadata or journaled data is to be forgotten
-    /// by the caller.
+    /// Marks a run of used blocks as free. The caller must revoke those that were journaled.
     pub fn release(&mut self, run: Range<u64>) -> Attempt<()> {
         let mut start = run.start;
         while start < run.end {
@@ -440,14 +451,14 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// A dinode has lost its last name.
+    /// Marks a dinode as unlinked in the bitmap, after its last link was removed.
     pub fn mark_unlinked(&mut self, dinode: u64) -> Attempt<()> {
         let group = self.group_of(dinode)?;
         self.set_states(group, dinode..dinode + 1, BlockState::Dinode, BlockState::Unlinked)?;
         self.change_group(group, |_| {})
     }
 
-    /// Gives back a dinode without a name.
+    /// Frees the block of an unlinked dinode and revokes its copies in the journal.
     pub fn release_dinode(&mut self, dinode: u64) -> Attempt<()> {
         let group = self.group_of(dinode)?;
         self.set_states(group, dinode..dinode + 1, BlockState::Unlinked, BlockState::Free)?;
@@ -460,7 +471,8 @@ impl Transaction<'_> {
         self.forget(dinode)
     }
 
-    /// Dinodes of a group that have no name: open somewhere, or left by a node that died.
+    /// Scans a resource group's bitmap for unlinked inodes, which are still open or were left by a failed
+    /// node.
     pub fn unlinked(&mut self, group: usize) -> Attempt<Vec<u64>> {
         let index = *self.core.groups.index(group);
         let mut found = Vec::new();
@@ -478,7 +490,7 @@ impl Transaction<'_> {
     }
 }
 
-/// The first block of a group is its header.
+/// The kind of a resource group's bitmap block number `part`. Block 0 is the header.
 fn part_kind(part: u32) -> BlockKind {
     if part == 0 { BlockKind::ResourceGroup } else { BlockKind::ResourceBitmap }
 }

@@ -1,4 +1,4 @@
-//! Why an operation ends early.
+//! The errors of operations, and the reasons for aborting an attempt.
 
 use std::io;
 
@@ -8,36 +8,35 @@ use rustix::io::Errno;
 
 use crate::cluster::{LockMode, LockName};
 
-/// Why an attempt at an operation did not come to its end. Everything it had changed is as it was before.
+/// The reason why an attempt at an operation was rolled back. Most reasons lead to a retry.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// The caller is told no.
+    /// The operation fails with this error number.
     Refused(Errno),
-    /// These blocks are to be read first; then the operation is tried again.
+    /// These blocks are not cached. The operation is retried after they are read.
     Missing(Vec<u64>),
-    /// The journal has no room for what was changed; it is to be written, then the operation is tried again.
+    /// The changes do not fit into the journal or redo log. The operation is retried after a commit and
+    /// checkpoint.
     LogFull,
-    /// This node does not have the lock of the file that says which resource groups there are.
+    /// This node does not hold the glock of the `rindex` file.
     NoIndex,
-    /// What the file `quota` says of somebody is not known, or not any more.
+    /// The shared quota record for this ID is not cached.
     NoQuota(QuotaId),
-    /// This node does not have these locks.
+    /// This node does not hold these glocks in the required modes.
     Unlocked(Vec<(LockName, LockMode)>),
-    /// Nothing changes until the file system is thawed.
+    /// The file system is frozen. The operation is retried after the thaw.
     Frozen,
-    /// What is on the disk makes no sense.
+    /// On-disk metadata is invalid, which makes the file system withdraw.
     Damaged(Damage),
 }
 
 pub(crate) type Attempt<T> = Result<T, Stop>;
 
-/// Something on the disk that no correct implementation writes.
+/// Invalid on-disk metadata, and the block in which it was found.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("block {block}: {why}")]
 pub struct Damage {
-    /// Where.
     pub block: u64,
-    /// What.
     pub why: Malformed,
 }
 
@@ -53,7 +52,7 @@ impl From<Errno> for Stop {
     }
 }
 
-/// Says where the malformed bytes are.
+/// Converts a validation error into an abort that names the corrupt block.
 pub(crate) trait At<T> {
     fn at(self, block: u64) -> Attempt<T>;
 }
@@ -64,22 +63,23 @@ impl<T> At<T> for Result<T, Malformed> {
     }
 }
 
-/// Why an operation failed.
+/// The reason why a file system operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// As the system call says it; nothing was changed.
+    /// The operation was rejected with this error number, and changed nothing.
     #[error("{0}")]
     Refused(Errno),
-    /// The file system has withdrawn: it found damage, or its disk failed, and writes no more.
-    #[error("withdrawn: {0}")]
+    /// The file system has stopped for the given reason: corruption, a failed write, or the loss of its
+    /// locks.
+    #[error("the file system has withdrawn: {0}")]
     Withdrawn(String),
-    /// The disk failed.
-    #[error("disk: {0}")]
+    /// An I/O request to the device failed.
+    #[error("device I/O failed: {0}")]
     Disk(#[from] io::Error),
 }
 
 impl Error {
-    /// What a system call returns for it.
+    /// The error number to return from the system call. A withdraw and device errors map to EIO.
     pub fn errno(&self) -> Errno {
         match self {
             Self::Refused(errno) => *errno,

@@ -1,7 +1,7 @@
-//! One attempt at an operation on the metadata in memory: it comes to its end, or leaves everything as it was.
+//! One attempt at an operation on the cached metadata. It either completes or is rolled back entirely.
 //!
-//! That is what makes straight-line code possible: an operation that needs a block which is not in memory, or for which disk
-//! or journal have no room, just stops. Blocks are the only truth: whatever else is kept in memory can be found again in them.
+//! Rollback keeps operations sequential: one that lacks a cached block, a glock, disk space or journal space
+//! simply returns an error. The blocks are authoritative; all other in-memory state can be derived from them.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -22,73 +22,73 @@ use crate::redo::{Again, Redo, Written};
 use crate::space::Groups;
 use crate::stop::{At, Attempt, Stop};
 
-/// Everything about a mounted file system that is in memory.
+/// The in-core state of a mounted file system, protected by one mutex. Metadata is changed through `attempt`,
+/// which rolls back on failure.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub geometry: Geometry,
     pub cache: Cache,
-    /// None where nothing may ever be changed.
+    /// This node's journal state. `None` on a spectator mount and after unmount.
     pub log: Option<Log>,
-    /// What a successor of this process does again, if there can be one.
+    /// The log that lets the next daemon redo uncommitted operations, if the mount supports restarts.
     pub redo: Option<Redo>,
-    /// Until it is thawed, who wants to change something waits.
+    /// While set, operations that modify the file system block.
     pub is_frozen: bool,
-    /// While it is mounted to be read, who wants to change something is refused.
+    /// While set, operations that modify the file system fail with EROFS.
     pub is_read_only: bool,
     pub groups: Groups,
     pub quotas: Quotas,
     pub statfs: Statfs,
     pub files: Files,
-    /// Locks, if other nodes can have it mounted, too.
+    /// This node's glocks. `None` on a single-node mount and after unmount.
     pub held: Option<Held>,
-    /// Those that the last attempt had, some of them more than once.
+    /// The glocks that the last attempt used, possibly with duplicates.
     pub used: Vec<LockName>,
-    /// The directory that is mounted.
+    /// The inode number of the root directory.
     pub root: u64,
-    /// Counts attempts, so that each keeps what was in a block before it once.
+    /// Number of attempts so far. Serves as an ID, so that an attempt saves each block for undo only once.
     attempts: u64,
 }
 
-/// Totals of the file system: what all nodes had agreed on, and what this one has changed since.
+/// The statfs counters: the shared values as last read (`master`), and this node's changes since (`local`).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Statfs {
     pub master: StatfsChange,
     pub local: StatfsChange,
-    /// What the node's own record says of `local`.
+    /// The value of `local` last written to this node's `statfs_change` file.
     pub recorded: StatfsChange,
 }
 
-/// Dinodes of the file system's own files that a node works with.
+/// The dinode addresses of the system files that this node uses.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Files {
-    /// The directory of all these files.
+    /// The master directory, which contains all system files.
     pub master: u64,
-    /// 0 until somebody needs to know which resource groups there are.
+    /// The resource group index. It is 0 until the last step of mounting, which loads the index.
     pub rindex: u64,
     pub statfs: u64,
     pub quota: u64,
-    /// This node's.
+    /// This node's file of unsynced statfs changes.
     pub statfs_change: u64,
-    /// This node's.
+    /// This node's file of unsynced quota changes.
     pub quota_change: u64,
 }
 
-/// Bytes for a place on the disk that belongs to a file. They are written after the attempt and before the transaction is
-/// committed.
+/// A write of file data, performed after the attempt completes and before its transaction commits.
 #[derive(Debug)]
 pub(crate) struct DataWrite {
-    /// In bytes.
+    /// Byte offset on the device.
     pub offset: u64,
     pub source: Source,
 }
 
-/// What is written there.
+/// The data for a `DataWrite`.
 #[derive(Debug)]
 pub(crate) enum Source {
     Bytes(Vec<u8>),
-    /// So many zeroes.
+    /// This many zero bytes.
     Zeroes(u64),
-    /// A part of what the caller wants written.
+    /// A range of the caller's payload, which avoids copying it.
     Payload(Range<usize>),
 }
 
@@ -113,30 +113,35 @@ impl Source {
     }
 }
 
-/// An operation that came to its end.
+/// The result of a successful attempt, and the data writes that remain to be done.
 #[derive(Debug)]
 pub(crate) struct Done<T> {
     pub value: T,
-    /// To be written before the next commit ends.
+    /// File data that must reach the device before the transaction commits.
     pub writes: Vec<DataWrite>,
-    /// The record that is to be told of that, with the way to it.
+    /// The offset of the operation's redo record, and the handle for marking its writes as done.
     pub record: Option<(u64, Written)>,
 }
 
 enum Undo {
-    /// What was at an address, if anything.
+    /// The buffer that was cached at this address before the attempt, if any.
     Block(u64, Option<Slot>),
     Revoked(u64),
 }
 
+/// One attempt at an operation, with exclusive access to the in-core state.
+///
+/// Every block access checks the glock, and every change is entered in an undo log. A successful attempt
+/// becomes part of the journal's running transaction, which commits many attempts at once.
 pub(crate) struct Transaction<'a> {
     pub core: &'a mut Core,
-    /// The time for whatever changes.
+    /// The timestamp for all changes of this attempt.
     pub now: Timestamp,
     pub writes: Vec<DataWrite>,
     attempt: u64,
     undo: Vec<Undo>,
-    /// The inode whose own block was looked at last: what is read next, unless it is a bitmap, belongs to it.
+    /// The inode whose dinode was accessed last. Its glock is taken to protect every block accessed next,
+    /// except resource group blocks.
     inode: u64,
 }
 
@@ -160,7 +165,8 @@ impl Core {
         }
     }
 
-    /// Tries an operation.
+    /// Runs `operation` once. If it fails, or its changes cannot be admitted to the journal, rolls them all
+    /// back.
     pub fn attempt<T>(
         &mut self,
         now: Timestamp,
@@ -184,24 +190,26 @@ impl Core {
         result
     }
 
-    /// Whether something may change now.
+    /// Returns whether the file system accepts changes now: it has a journal and is neither frozen nor
+    /// read-only.
     pub fn is_writable(&self) -> bool {
         self.log.is_some() && !self.is_frozen && !self.is_read_only
     }
 
-    /// Whether it is time to commit, although nobody asks for it.
+    /// Returns whether the running transaction has grown large enough, in the journal or the redo log, to be
+    /// committed.
     pub fn wants_commit(&self) -> bool {
         self.log.as_ref().is_some_and(|log| log.wants_commit(&self.geometry))
             || self.redo.as_ref().is_some_and(Redo::is_half_full)
     }
 
-    /// Whether the journal is to be written: the running transaction, or what is committed to its places.
+    /// Returns whether a commit or a checkpoint is due.
     pub fn is_due(&self) -> bool {
         self.wants_commit() || self.log.as_ref().is_some_and(Log::wants_checkpoint)
     }
 
-    /// Changes a block of the node's own records while the running transaction is being closed; it was let in with room for
-    /// them. False if the block is not in memory.
+    /// Modifies a per-node block outside any attempt, while the running transaction is being closed. Uses the
+    /// journal's spare blocks. Returns false if the block is not cached.
     pub fn record(&mut self, addr: u64, change: impl FnOnce(&mut [u8])) -> bool {
         let Some(log) = self.log.as_mut() else { return false };
         let Some(slot) = self.cache.get(addr) else { return false };
@@ -215,7 +223,7 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    /// Makes sure that what was done can be committed, and that a successor can do it again.
+    /// Checks glocks and journal space for the attempt's changes, and appends them to the redo log.
     fn admit(&mut self) -> Attempt<Option<(u64, Written)>> {
         self.check_locks()?;
         let Core { log: Some(log), redo, cache, statfs, geometry, .. } = &mut *self.core else {
@@ -240,7 +248,7 @@ impl Transaction<'_> {
         Ok(record.map(|record| (record, redo.written())))
     }
 
-    /// Does again what a process did that died.
+    /// Reapplies the steps of a redo record from a previous daemon.
     pub fn repeat(&mut self, steps: &[Again]) -> Attempt<()> {
         for step in steps {
             match step {
@@ -268,7 +276,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Whatever was changed has to be this node's alone.
+    /// Aborts unless this node holds the glock of every modified block exclusively.
     fn check_locks(&mut self) -> Attempt<()> {
         let Some(held) = &self.core.held else { return Ok(()) };
         let mut missing = Vec::new();
@@ -276,7 +284,7 @@ impl Transaction<'_> {
             let Undo::Block(addr, before) = undo else { continue };
             let now = self.core.cache.peek(*addr).and_then(|slot| slot.owner);
             let owner = now.or(before.as_ref().and_then(|slot| slot.owner));
-            let owner = owner.expect("whoever changes a block knows whose it is");
+            let owner = owner.expect("a modified block has a glock");
             if !held.has(owner, LockMode::Exclusive) {
                 missing.push((owner, LockMode::Exclusive));
             }
@@ -284,7 +292,7 @@ impl Transaction<'_> {
         if missing.is_empty() { Ok(()) } else { Err(Stop::Unlocked(missing)) }
     }
 
-    /// Goes on only if this node has these locks.
+    /// Aborts unless this node holds these glocks, and records them as used by the attempt.
     pub fn need_locks(&mut self, needs: &[(LockName, LockMode)]) -> Attempt<()> {
         let Some(held) = &self.core.held else { return Ok(()) };
         let missing = needs.iter().filter(|(name, mode)| !held.has(*name, *mode));
@@ -300,12 +308,12 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Somebody will hear of an inode.
+    /// Requires the shared iopen glock of an inode that will be reported to the kernel.
     pub fn introduce(&mut self, ino: u64) -> Attempt<()> {
         self.need_locks(&[(LockName::open(ino), LockMode::Shared)])
     }
 
-    /// Somebody will hear of an inode that is new.
+    /// Requires the exclusive inode glock and the shared iopen glock of a newly allocated inode.
     pub fn introduce_new(&mut self, ino: u64) -> Attempt<()> {
         self.need_locks(&[
             (LockName::inode(ino), LockMode::Exclusive),
@@ -313,7 +321,8 @@ impl Transaction<'_> {
         ])
     }
 
-    /// Looks at blocks of another inode; what comes after that belongs to the one before.
+    /// Runs `operation` with block accesses attributed to the glock of `ino`, then restores the current
+    /// inode.
     pub fn aside<T>(&mut self, ino: u64, look: impl FnOnce(&mut Self) -> Attempt<T>) -> Attempt<T> {
         let before = std::mem::replace(&mut self.inode, ino);
         let done = look(self);
@@ -321,7 +330,7 @@ impl Transaction<'_> {
         done
     }
 
-    /// The lock that covers a block of this kind.
+    /// The glock that protects the block at `addr`. `kind` is `None` for journaled file data.
     fn owner(&self, addr: u64, kind: Option<BlockKind>) -> LockName {
         match kind {
             Some(BlockKind::ResourceGroup | BlockKind::ResourceBitmap) => {
@@ -356,7 +365,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Whether a block is in memory; what is committed and not in its place yet is taken from there.
+    /// Returns whether a block is cached, first restoring it from the log if it awaits a checkpoint.
     pub fn is_present(&mut self, addr: u64) -> bool {
         if self.core.cache.contains(addr) {
             return true;
@@ -366,7 +375,8 @@ impl Transaction<'_> {
         true
     }
 
-    /// Somebody will hear of many inodes: asks for their locks, then for their own blocks, all at once.
+    /// Requires the inode and iopen glocks of all `inodes`, then their dinodes, so that each is fetched in
+    /// one batch.
     pub fn introduce_all(&mut self, inodes: &[u64]) -> Attempt<()> {
         if self.core.held.is_some() {
             let names = inodes.iter().flat_map(|ino| [LockName::inode(*ino), LockName::open(*ino)]);
@@ -375,7 +385,7 @@ impl Transaction<'_> {
         self.need_all(inodes)
     }
 
-    /// Asks for many blocks at once.
+    /// Aborts unless all these blocks are cached, so that the missing ones are read in one batch.
     pub fn need_all(&mut self, addresses: &[u64]) -> Attempt<()> {
         let missing: Vec<u64> = addresses.iter().copied().filter(|addr| !self.is_present(*addr)).collect();
         if missing.is_empty() { Ok(()) } else { Err(Stop::Missing(missing)) }
@@ -392,22 +402,22 @@ impl Transaction<'_> {
         if let Some(owner) = owner {
             self.core.cache.cover(addr, owner);
         }
-        Ok(self.core.cache.get(addr).expect("it is present"))
+        Ok(self.core.cache.get(addr).expect("the block is cached"))
     }
 
-    /// A block of metadata.
+    /// Returns a metadata block after checking that it is of the given kind.
     pub fn block(&mut self, addr: u64, kind: BlockKind) -> Attempt<Block> {
         let data = Arc::clone(&self.slot(addr, Some(kind))?.data);
         kind.check(&data).at(addr)?;
         Ok(data)
     }
 
-    /// A block of a file whose data go through the journal.
+    /// Returns a data block of a file with journaled data.
     pub fn data_block(&mut self, addr: u64) -> Attempt<Block> {
         Ok(Arc::clone(&self.slot(addr, None)?.data))
     }
 
-    /// An inode's own block.
+    /// Returns a validated dinode block, and attributes subsequent block accesses to that inode's glock.
     pub fn dinode(&mut self, addr: u64) -> Attempt<Block> {
         let data = Arc::clone(&self.slot(addr, Some(BlockKind::Dinode))?.data);
         self.inode = addr;
@@ -415,28 +425,28 @@ impl Transaction<'_> {
         Ok(data)
     }
 
-    /// A block of metadata, to be changed.
+    /// Adds a metadata block of the given kind to the transaction and returns it for modification.
     pub fn change(&mut self, addr: u64, kind: BlockKind) -> Attempt<&mut [u8]> {
         kind.check(&self.slot(addr, Some(kind))?.data).at(addr)?;
         self.touch(addr, State::Metadata)
     }
 
-    /// A block of a file whose data go through the journal, to be changed.
+    /// Adds a journaled data block to the transaction and returns it for modification.
     pub fn change_data(&mut self, addr: u64) -> Attempt<&mut [u8]> {
         self.slot(addr, None)?;
         self.touch(addr, State::Data)
     }
 
-    /// The dinode of an inode's own block, to be changed, and what follows it.
+    /// Adds a dinode block to the transaction. Returns the dinode and the rest of the block for modification.
     pub fn change_dinode(&mut self, addr: u64) -> Attempt<(&mut Dinode, &mut [u8])> {
         self.dinode(addr)?;
         let block = self.touch(addr, State::Metadata)?;
-        Ok(Dinode::mut_from_prefix(block).expect("it was checked"))
+        Ok(Dinode::mut_from_prefix(block).expect("the block is validated"))
     }
 
     fn touch(&mut self, addr: u64, state: State) -> Attempt<&mut [u8]> {
         self.log()?;
-        let log = self.core.log.as_mut().expect("just seen");
+        let log = self.core.log.as_mut().expect("the log is writable");
         let slot = self.core.cache.get(addr).ok_or_else(|| Stop::Missing(vec![addr]))?;
         if slot.saved_by != self.attempt {
             self.undo.push(Undo::Block(addr, Some(slot.clone())));
@@ -464,7 +474,7 @@ impl Transaction<'_> {
         Ok(data)
     }
 
-    /// A new block of metadata: its header, then zeroes. It was free before.
+    /// Initializes a newly allocated metadata block with a header and zeroes, without reading it.
     pub fn create(&mut self, addr: u64, kind: BlockKind) -> Attempt<&mut [u8]> {
         let jid = self.log()?.journal.jid;
         let mut data = vec![0; self.core.geometry.block.bytes()];
@@ -475,7 +485,7 @@ impl Transaction<'_> {
         self.put_new(addr, data.into(), State::Metadata)
     }
 
-    /// A new block of zeroes of a file whose data go through the journal. It was free before.
+    /// Initializes a newly allocated journaled data block with zeroes, without reading it.
     pub fn create_data(&mut self, addr: u64) -> Attempt<&mut [u8]> {
         let data = vec![0; self.core.geometry.block.bytes()];
         self.put_new(addr, data.into(), State::Data)
@@ -490,10 +500,10 @@ impl Transaction<'_> {
         if before.as_ref().is_none_or(|slot| slot.saved_by != attempt) {
             self.undo.push(Undo::Block(addr, before));
         }
-        Ok(Arc::make_mut(&mut self.core.cache.get(addr).expect("just put").data))
+        Ok(Arc::make_mut(&mut self.core.cache.get(addr).expect("the block was just cached").data))
     }
 
-    /// A block of metadata or of journaled data was freed: nothing of it may come back after a crash.
+    /// Drops a freed metadata or journaled data block from the cache, and revokes any copy in the journal.
     pub fn forget(&mut self, addr: u64) -> Attempt<()> {
         let attempt = self.attempt;
         let log = self.log()?;
@@ -509,7 +519,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// The file system's totals change by this much.
+    /// Adds to this node's local counts of free blocks and dinodes.
     pub fn count(&mut self, free: i64, dinodes: i64) {
         let local = &mut self.core.statfs.local;
         local.free = I64::new(local.free.get() + free);

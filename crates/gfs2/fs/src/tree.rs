@@ -1,4 +1,5 @@
-//! Where a file's blocks are: pointers in its dinode, then levels of indirect blocks.
+//! The block map: a tree of pointers, from the dinode through indirect blocks, that maps a file's logical
+//! blocks to disk.
 
 use std::ops::Range;
 
@@ -13,17 +14,17 @@ use crate::space::Wish;
 use crate::stop::{Attempt, Stop};
 use crate::transaction::{DataWrite, Source, Transaction};
 
-/// A run of a file's blocks that lie in a row on the disk, or are all missing.
+/// A run of a file's blocks that is contiguous on disk, or is a hole.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Extent {
-    /// First block of the file.
+    /// The first block's number within the file.
     pub logical: u64,
-    /// Where it is on the disk; `None` for a hole.
+    /// The first block's disk address, or `None` for a hole.
     pub physical: Option<u64>,
     pub blocks: u64,
 }
 
-/// A file that grew by this many blocks keeps as many free ones in reserve, within these limits.
+/// The bounds on the size of a reservation, which is twice the size of the file's last allocation.
 const RESERVE_BLOCKS: Range<u32> = 8..2048;
 
 fn pointers(bytes: &[u8]) -> &[U64] {
@@ -36,21 +37,22 @@ pub(crate) fn pointers_mut(bytes: &mut [u8]) -> &mut [U64] {
     <[U64]>::mut_from_prefix_with_elems(bytes, count).map_or(&mut [], |(pointers, _)| pointers)
 }
 
-/// One step down a tree.
+/// The position of one pointer in a file's block map.
 #[derive(Clone, Copy, Debug)]
 struct Level {
-    /// The block with the pointer.
+    /// Address of the dinode or indirect block that contains the pointer.
     addr: u64,
     index: usize,
 }
 
 impl Transaction<'_> {
-    /// Blocks of a file that one pointer of a level stands for; level 0 is the dinode.
+    /// The number of file blocks covered by one pointer at `level` of a tree of `height`. Level 0 is the
+    /// dinode.
     fn span(&self, height: u16, level: u16) -> u64 {
         (self.core.geometry.indirect_pointers as u64).saturating_pow(u32::from(height - 1 - level))
     }
 
-    /// The pointers of a level's block, to read.
+    /// Calls `read` with the pointers of the block at `addr`, which is the dinode if `level` is 0.
     fn with_pointers<T>(&mut self, addr: u64, level: u16, read: impl FnOnce(&[U64]) -> T) -> Attempt<T> {
         if level == 0 {
             return Ok(read(pointers(&self.dinode(addr)?[DINODE_BYTES..])));
@@ -65,8 +67,8 @@ impl Transaction<'_> {
         Ok(pointers_mut(&mut self.change(addr, BlockKind::Indirect)?[HEADER_BYTES..]))
     }
 
-    /// Goes down from a dinode to the pointer of a block, as far as there is a way. The last level is the bottom one, or the
-    /// one whose pointer is missing.
+    /// Walks the block map toward file block `logical`. Returns the pointer's location and level at the
+    /// bottom of the tree, or at the first null pointer.
     fn descend(&mut self, ino: u64, height: u16, logical: u64) -> Attempt<(Level, u16)> {
         let mut addr = ino;
         let mut rest = logical;
@@ -86,7 +88,7 @@ impl Transaction<'_> {
         unreachable!("a tree has at least one level")
     }
 
-    /// The run that begins at a block of a file, up to `blocks_max`.
+    /// Returns the extent or hole that starts at file block `logical`, at most `blocks_max` long.
     pub fn map(&mut self, ino: u64, logical: u64, blocks_max: u64) -> Attempt<Extent> {
         let dinode = self.dinode(ino)?;
         let height = Dinode::of(&dinode).map_or(0, |dinode| dinode.height.get());
@@ -109,7 +111,7 @@ impl Transaction<'_> {
             }
             Extent { logical, physical: Some(first), blocks: run.min(blocks_max) }
         })?;
-        // The index of the groups is a file, too: while that is read, nothing is known.
+        // Skip the range check while `rindex` itself is being read, when no resource groups are known.
         if let Some(physical) = extent.physical
             && self.core.groups.len() > 0
             && self.core.groups.of(physical).is_none()
@@ -120,7 +122,8 @@ impl Transaction<'_> {
         Ok(extent)
     }
 
-    /// Forgets what is in memory of a file's data, beyond its end too, when all of it has been written.
+    /// Drops all cached data blocks of a file, including those beyond its end. They must have been
+    /// checkpointed.
     pub fn drop_data(&mut self, ino: u64) -> Attempt<()> {
         let height = Dinode::of(&self.dinode(ino)?).map_or(0, |dinode| dinode.height.get());
         let (mut at, end) = (0, if height == 0 { 0 } else { self.reach(height) });
@@ -134,13 +137,13 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Blocks of a file that a tree of this height reaches.
+    /// The number of file blocks that a tree of this height can address.
     fn reach(&self, height: u16) -> u64 {
         self.core.geometry.height_bytes[usize::from(height)] >> self.core.geometry.block.shift()
     }
 
-    /// Gives a file up to `blocks` blocks from `logical` on, where it has none. Gives the run that it got; its content is what
-    /// was there.
+    /// Allocates up to `blocks` blocks for the hole at file block `logical`. Returns the new extent, whose
+    /// contents are uninitialized.
     pub fn fill_hole(&mut self, ino: u64, logical: u64, blocks: u64) -> Attempt<Extent> {
         self.grow_height(ino, logical)?;
         let height = Dinode::of(&self.dinode(ino)?).map_or(1, |dinode| dinode.height.get());
@@ -170,7 +173,8 @@ impl Transaction<'_> {
         Ok(Extent { logical, physical: Some(run.start), blocks: got })
     }
 
-    /// Notes that an inode has so many blocks more, or fewer.
+    /// Adds `blocks`, which may be negative, to an inode's block count and quota usage, and optionally moves
+    /// its allocation goal.
     pub fn own_more(&mut self, ino: u64, blocks: i64, goal: Option<u64>) -> Attempt<()> {
         let (dinode, _) = self.change_dinode(ino)?;
         dinode.blocks = U64::new(dinode.blocks.get().saturating_add_signed(blocks));
@@ -181,7 +185,7 @@ impl Transaction<'_> {
         if is_system { Ok(()) } else { self.charge(uid, gid, blocks) }
     }
 
-    /// A block of metadata for an inode.
+    /// Allocates and initializes a metadata block for the inode, and returns its address.
     pub fn allocate_metadata(&mut self, ino: u64, kind: BlockKind) -> Attempt<u64> {
         let near = Dinode::of(&self.dinode(ino)?).map_or(ino, |dinode| dinode.goal_meta.get()) + 1;
         let block = self.allocate(&Wish { owner: ino, near, blocks: 1 })?.start;
@@ -190,7 +194,7 @@ impl Transaction<'_> {
         Ok(block)
     }
 
-    /// Adds levels until the tree reaches a block.
+    /// Adds levels to the block map until it can address file block `logical`.
     fn grow_height(&mut self, ino: u64, logical: u64) -> Attempt<()> {
         loop {
             let block = self.dinode(ino)?;
@@ -213,7 +217,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// Moves content that lies in the dinode to a block of its own.
+    /// Moves stuffed content from the dinode into a newly allocated block. Does nothing if the inode is not
+    /// stuffed.
     pub fn unstuff(&mut self, ino: u64) -> Attempt<()> {
         let block = self.dinode(ino)?;
         let dinode = *Dinode::of(&block).map_err(|why| Stop::damaged(ino, why))?;
@@ -250,8 +255,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Frees blocks of a file in a range, the last ones first, and indirect blocks that have nothing left. Looks at `steps`
-    /// indirect blocks at most; gives where it came to, which is the range's start when all is done.
+    /// Frees the file blocks in `range` from the end, with any indirect blocks that become empty, visiting at
+    /// most `steps` pointer blocks. Returns the new end of the range, which equals its start when done.
     pub fn free_range(&mut self, ino: u64, range: Range<u64>, steps: u32) -> Attempt<u64> {
         let block = self.dinode(ino)?;
         let dinode = Dinode::of(&block).map_err(|why| Stop::damaged(ino, why))?;
@@ -271,15 +276,15 @@ impl Transaction<'_> {
         Ok(end.max(range.start))
     }
 
-    /// Frees what the bottom block with the last block of the range has in it; gives where the range ends then.
+    /// Frees the part of `range` covered by its last pointer block, and returns the new end of the range.
     fn free_last(&mut self, ino: u64, height: u16, range: Range<u64>, is_journaled: bool) -> Attempt<u64> {
         let last = range.end - 1;
         let (Level { addr, index }, level) = self.descend(ino, height, last)?;
         let span = self.span(height, level);
-        // The first block of the file that this block of pointers tells of.
+        // The index, among all pointers of this level, of this block's first pointer.
         let base = last / span - index as u64;
         if level + 1 < height {
-            // Nothing is there; neither is what the pointers before it do not have.
+            // This subtree is a hole. Skip it, and the null pointers before it.
             let missing = self.with_pointers(addr, level, |pointers| {
                 pointers[..=index].iter().rev().take_while(|pointer| **pointer == 0).count()
             })?;
@@ -298,7 +303,7 @@ impl Transaction<'_> {
         Ok(base.max(range.start))
     }
 
-    /// Gives blocks back; those that went through the journal are forgotten there.
+    /// Frees blocks of the inode and updates its block count. Revokes them if `is_journaled` is set.
     pub fn free_blocks(&mut self, ino: u64, blocks: &[u64], is_journaled: bool) -> Attempt<()> {
         let mut rest = blocks;
         while let Some(first) = rest.first() {
@@ -312,7 +317,7 @@ impl Transaction<'_> {
         self.own_more(ino, -(blocks.len() as i64), None)
     }
 
-    /// Frees indirect blocks on the way to a block of the file, from the bottom up, as long as they have no pointer.
+    /// Frees the empty indirect blocks on the path to file block `logical`, from the bottom up.
     fn prune(&mut self, ino: u64, height: u16, logical: u64) -> Attempt<()> {
         loop {
             let mut parent = None;

@@ -1,4 +1,5 @@
-//! Extended attributes of an inode: one block of them, or a block of pointers to such blocks.
+//! Extended attributes and ACLs of an inode. They occupy one block, or several blocks listed in an indirect
+//! block.
 
 use gfs2_format::attribute::{self, Namespace, VALUE_BYTES_MAX, Value, attributes, bytes_for};
 use gfs2_format::dinode::{Dinode, FileType, Flags};
@@ -13,29 +14,29 @@ use crate::stop::{At, Attempt, Stop};
 use crate::transaction::Transaction;
 use crate::tree::pointers_mut;
 
-/// What `setxattr` expects of what is there.
+/// Whether `setxattr` requires the attribute to exist already.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Setting {
-    /// Nothing.
+    /// Create the attribute, or replace it if it exists.
     Any,
-    /// There is no such attribute (`XATTR_CREATE`).
+    /// Fail with EEXIST if the attribute exists (`XATTR_CREATE`).
     Create,
-    /// There is one (`XATTR_REPLACE`).
+    /// Fail with ENODATA if the attribute does not exist (`XATTR_REPLACE`).
     Replace,
 }
 
-/// Where an attribute is.
+/// The position of an attribute's record on disk.
 #[derive(Clone, Debug)]
 struct Place {
     block: u64,
     at: usize,
     previous: Option<usize>,
-    /// Blocks of its value, if it does not lie beside the name.
+    /// Addresses of the blocks that hold the value; empty if the value is stuffed.
     value_blocks: Vec<u64>,
 }
 
 impl Transaction<'_> {
-    /// The blocks with attributes.
+    /// Returns the addresses of the inode's blocks of attribute records.
     fn attribute_blocks(&mut self, ino: u64) -> Attempt<Vec<u64>> {
         let block = self.dinode(ino)?;
         let dinode = Dinode::of(&block).at(ino)?;
@@ -89,7 +90,7 @@ impl Transaction<'_> {
         Ok(bytes)
     }
 
-    /// An attribute's value; `None` where there is none.
+    /// Returns an attribute's value, or `None` if the attribute does not exist.
     pub fn xattr(&mut self, ino: u64, space: Namespace, name: &[u8]) -> Attempt<Option<Vec<u8>>> {
         let Some(place) = self.find_xattr(ino, space, name)? else { return Ok(None) };
         let block = self.block(place.block, BlockKind::Attributes)?;
@@ -98,7 +99,7 @@ impl Transaction<'_> {
         found.map(|found| self.read_value(found.value)).transpose()
     }
 
-    /// The whole names of all attributes.
+    /// Lists the names of the inode's attributes, including their namespace prefixes.
     pub fn xattr_names(&mut self, ino: u64) -> Attempt<Vec<Vec<u8>>> {
         let mut names = Vec::new();
         for addr in self.attribute_blocks(ino)? {
@@ -123,7 +124,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Sets an attribute as it is; what an access list means for the mode is `set_xattr`'s to follow.
+    /// Stores an attribute without interpreting it. `set_xattr` handles the effect of an ACL on the mode.
     ///
     /// # Errors
     /// EEXIST, ENODATA, ERANGE, ENOSPC.
@@ -207,10 +208,11 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Sets an attribute. An access list that says no more than the mode becomes the mode.
+    /// Sets an attribute. An access ACL also updates the mode, and is not stored if the mode expresses it
+    /// fully.
     ///
     /// # Errors
-    /// EEXIST, ENODATA, ERANGE, ENOSPC, EPERM; EINVAL for an access list that is none.
+    /// EEXIST, ENODATA, ERANGE, ENOSPC, EPERM; EINVAL for a malformed ACL.
     pub fn set_xattr(
         &mut self,
         ino: u64,
@@ -247,7 +249,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Removes an attribute.
+    /// Removes an attribute and frees the blocks of its value.
     ///
     /// # Errors
     /// ENODATA, EPERM.
@@ -257,7 +259,8 @@ impl Transaction<'_> {
         self.drop_xattr(ino, &place)
     }
 
-    /// What a new inode in a directory gets.
+    /// Computes the mode and ACLs of a new inode from the default ACL of `dir`, or from the umask if there is
+    /// none.
     pub fn inherited(&mut self, dir: u64, new: &NewInode<'_>) -> Attempt<Inherited> {
         let Some(bytes) = self.xattr(dir, Namespace::System, DEFAULT)? else {
             return Ok(Inherited::none(new.mode & !new.umask));
@@ -271,7 +274,7 @@ impl Transaction<'_> {
         })
     }
 
-    /// Gives it to it.
+    /// Stores the inherited access and default ACLs on a new inode.
     pub fn set_inherited(&mut self, ino: u64, lists: &Inherited) -> Attempt<()> {
         let access = lists.access.as_ref().map(AccessList::to_bytes);
         for (name, value) in [(DEFAULT, &lists.default), (ACCESS, &access)] {
@@ -282,7 +285,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// The access list follows a change of the mode.
+    /// Updates the inode's access ACL, if it has one, to match a new mode.
     pub fn set_access_list_mode(&mut self, ino: u64, mode: u32) -> Attempt<()> {
         let Some(bytes) = self.xattr(ino, Namespace::System, ACCESS)? else { return Ok(()) };
         let mut list = AccessList::read(&bytes)?;
@@ -290,7 +293,8 @@ impl Transaction<'_> {
         self.put_xattr(ino, Namespace::System, ACCESS, &list.to_bytes(), Setting::Any)
     }
 
-    /// Frees attributes of an inode that is gone, the last ones first, `steps` blocks at most. True when none is left.
+    /// Frees up to `steps` attribute blocks of a deleted inode, from the end. Returns true when none are
+    /// left.
     pub fn free_xattrs(&mut self, ino: u64, steps: u32) -> Attempt<bool> {
         let blocks = self.attribute_blocks(ino)?;
         let kept = blocks.len().saturating_sub(steps as usize);

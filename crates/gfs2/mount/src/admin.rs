@@ -1,4 +1,4 @@
-//! The mount's control socket.
+//! The mount's control socket, for quota, freeze, growth, remount and upgrade requests.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -17,9 +17,9 @@ fn system(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ControlE
     move |source| ControlError::System { step, path, source }
 }
 
-/// The socket of the mount of this device.
+/// The path of the control socket for the mount of the block device `device`.
 pub fn path(device: &Path) -> Result<PathBuf, ControlError> {
-    let number = std::fs::metadata(device).map_err(system("look at", device))?.rdev();
+    let number = std::fs::metadata(device).map_err(system("stat", device))?.rdev();
     Ok(socket(&format!("{}:{}", major(number), minor(number))))
 }
 
@@ -36,38 +36,40 @@ fn required_role(order: &Order) -> Role {
     }
 }
 
-/// Takes requests about one mount.
+/// The server on one mount's control socket. Removes the socket when dropped.
 pub struct Admin {
     server: Server,
     path: PathBuf,
 }
 
 impl Admin {
-    /// For the mount of this device, on the socket that a predecessor has left. Who cannot be asked is still of use.
+    /// Binds the control socket for `device`, or adopts the one inherited from the previous worker. Logs a
+    /// failure and returns `None`, because the mount works without it.
     pub fn open(device: &Path, left: Option<OwnedFd>) -> Option<Self> {
         Self::try_open(device, left)
-            .inspect_err(|why| tracing::warn!(%why, "no quota, freeze or upgrade"))
+            .inspect_err(|why| tracing::warn!(%why, "cannot open the control socket; quota, freeze and upgrade commands are unavailable"))
             .ok()
     }
 
     fn try_open(device: &Path, left: Option<OwnedFd>) -> Result<Self, ControlError> {
         let path = path(device)?;
-        let folder = path.parent().expect("it is in a folder of its own");
-        control::create_socket_directory(folder).map_err(system("make", folder))?;
+        let folder = path.parent().expect("the socket path has a parent directory");
+        control::create_socket_directory(folder).map_err(system("create", folder))?;
         Ok(Self { server: left.map_or_else(|| Server::bind(&path), Server::inherit)?, path })
     }
 
-    /// The socket, for a successor.
+    /// The listening socket, to be handed over to the next worker.
     pub fn listener(&self) -> BorrowedFd<'_> {
         self.server.as_fd()
     }
 
-    /// What ends `serve`.
+    /// Returns a handle that makes `serve` return.
     pub fn stopper(&self) -> Stopper {
         self.server.stopper()
     }
 
-    /// Answers until it is stopped.
+    /// Handles each request with `answer` until stopped. After a successful upgrade request, asks the
+    /// supervisor to replace this worker.
     pub fn serve(&self, answer: impl Fn(Order) -> Reply + Sync) {
         let served = self.server.serve_with_roles(required_role, |_, order: Order| {
             let is_upgrade = matches!(order, Order::FileSystem(Request::Upgrade));
@@ -79,14 +81,14 @@ impl Admin {
             reply
         });
         if let Err(why) = served {
-            tracing::warn!(%why, "no more quota, freeze or upgrade");
+            tracing::warn!(%why, "the control socket failed; quota, freeze and upgrade commands are unavailable");
         }
     }
 }
 
 impl Drop for Admin {
     fn drop(&mut self) {
-        // Nobody listens there; the next mount would replace it.
+        // A leftover socket is harmless: the next mount replaces it.
         let _ = std::fs::remove_file(&self.path);
     }
 }

@@ -1,4 +1,4 @@
-//! What GFS2 says of an inode, in FUSE's words, and what FUSE asks to change, in GFS2's.
+//! Converts inode attributes and chattr(1) flags between the GFS2 and FUSE representations.
 
 use std::time::Duration;
 
@@ -8,22 +8,23 @@ use fuse::abi::{
 };
 use gfs2_fs::{Attributes, Changes, FileType, Flags, Timestamp};
 
-/// How long the kernel may rely on what it was told: nobody else changes anything.
+/// The timeout of cached attributes and entries. It can be long, because the mount invalidates them
+/// explicitly.
 pub const VALID: Duration = Duration::from_secs(86_400);
 
 const SECTOR_BYTES: u64 = 512;
 
-/// `new_encode_dev`.
+/// Encodes a major and minor number as the kernel's 32-bit device number (`new_encode_dev`).
 fn device_number((major, minor): (u32, u32)) -> u32 {
     minor & 0xff | major << 8 | (minor & !0xff) << 12
 }
 
-/// The reverse.
+/// Decodes the kernel's 32-bit device number into major and minor number (`new_decode_dev`).
 pub fn device(number: u32) -> (u32, u32) {
     (number >> 8 & 0xfff, number & 0xff | number >> 12 & 0xfff00)
 }
 
-/// For `stat`.
+/// Converts an inode's attributes to the FUSE form used for stat(2).
 pub fn attr(inode: &Attributes, block_bytes: u32) -> Attr {
     Attr {
         ino: inode.ino,
@@ -45,28 +46,28 @@ pub fn attr(inode: &Attributes, block_bytes: u32) -> Attr {
     }
 }
 
-/// For `lookup` and whatever makes an inode.
+/// Builds the reply to LOOKUP and to requests that create an inode, cacheable for `valid`.
 pub fn entry(inode: &Attributes, root: u64, block_bytes: u32, valid: Duration) -> EntryOut {
     let found = EntryOut::found(attr(inode, block_bytes), inode.generation, valid);
     EntryOut { nodeid: node(inode.ino, root), ..found }
 }
 
-/// The kernel's number of an inode: its own, but for the root.
+/// The FUSE node ID of an inode: its inode number, except that the root directory is `ROOT_ID`.
 pub fn node(ino: u64, root: u64) -> u64 {
     if ino == root { ROOT_ID } else { ino }
 }
 
-/// What is to change, the size excepted.
+/// Extracts the attribute changes from a SETATTR request, except for the size.
 pub fn changes(asked: &SetattrIn, now: Timestamp) -> Changes {
     let is = |bit: u32| asked.valid & bit != 0;
     let time = |given: u32, current: u32, s: u64, ns: u32| {
         if is(current) { Some(now) } else { is(given).then_some(Timestamp { s: s as i64, ns }) }
     };
     let despite = if is(FATTR_FH) && !is(FATTR_SIZE) {
-        // The times of writes to an open file, which the kernel had kept: it may have been protected since.
+        // The kernel is flushing the times of cached writes. The file may have become immutable since.
         Flags::IMMUTABLE | Flags::APPEND_ONLY
     } else if is(FATTR_ATIME_NOW) && !is(FATTR_MODE | FATTR_UID | FATTR_GID) {
-        // `touch`, which is allowed where writing is.
+        // Setting the times to now (`touch`) is allowed on an append-only file.
         Flags::APPEND_ONLY
     } else {
         Flags::default()
@@ -82,11 +83,11 @@ pub fn changes(asked: &SetattrIn, now: Timestamp) -> Changes {
     }
 }
 
-/// A flag that chattr(1) knows.
+/// Maps one chattr(1) flag to the dinode flags of files and of directories.
 struct Flag {
-    /// `FS_*_FL` of linux/fs.h.
+    /// The flag's `FS_*_FL` bit in linux/fs.h.
     bit: u32,
-    /// `FS_XFLAG_*`, which only some of them have.
+    /// The flag's `FS_XFLAG_*` bit, or 0 if it has none.
     xflag: u32,
     of_file: Flags,
     of_directory: Flags,
@@ -117,18 +118,19 @@ fn bits(inode: &Attributes, bit: impl Fn(&Flag) -> u32) -> u32 {
     set.fold(0, |all, flag| all | bit(flag))
 }
 
-/// What `lsattr` shows; `FS_INDEX_FL` for a directory with a hash table.
+/// The result of `FS_IOC_GETFLAGS`, as shown by lsattr(1). A hashed directory has `FS_INDEX_FL`.
 pub fn chattr_flags(inode: &Attributes) -> u32 {
     let hashed = if inode.flags.has(Flags::EXHASH) { 0x0000_1000 } else { 0 };
     hashed | bits(inode, |flag| flag.bit)
 }
 
-/// The same for `FS_IOC_FSGETXATTR`, which the kernel asks for before it sets either.
+/// The result of `FS_IOC_FSGETXATTR`, which the kernel also requests before it sets any flags.
 pub fn fsxattr(inode: &Attributes) -> FsXattr {
     FsXattr { xflags: bits(inode, |flag| flag.xflag), ..FsXattr::default() }
 }
 
-/// The flags that `wanted` names, and those that it could have named; `None` if there is more in it.
+/// Converts the bits in `wanted` to dinode flags, and returns them with the mask of all settable flags.
+/// Returns `None` if a bit is neither known nor in `ignored`.
 fn flags(
     wanted: u32,
     ignored: u32,
@@ -147,13 +149,15 @@ fn flags(
     (rest == 0).then_some((set, mask))
 }
 
-/// What `chattr` sets, and the flags that it can set; `None` for one that there is not here.
+/// Converts an `FS_IOC_SETFLAGS` argument to dinode flags and their mask. Returns `None` if it has an
+/// unsupported flag.
 pub fn flags_of_chattr(wanted: u32, is_directory: bool) -> Option<(Flags, Flags)> {
-    // `FS_INDEX_FL`, and `FS_EXTENT_FL` of other file systems, come back as they were shown.
+    // Ignore `FS_INDEX_FL` and `FS_EXTENT_FL`, which tools pass back unchanged.
     flags(wanted, 0x0008_1000, is_directory, |flag| flag.bit)
 }
 
-/// The same for `FS_IOC_FSSETXATTR`; there are no projects and no extent sizes here.
+/// Converts an `FS_IOC_FSSETXATTR` argument to dinode flags and their mask. Returns `None` for unsupported
+/// flags, project IDs or extent sizes.
 pub fn flags_of_fsxattr(wanted: &FsXattr, is_directory: bool) -> Option<(Flags, Flags)> {
     if (wanted.projid, wanted.extsize, wanted.cowextsize) != (0, 0, 0) {
         return None;

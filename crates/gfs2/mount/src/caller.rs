@@ -1,10 +1,10 @@
-//! Who asks: what a request does not say of its caller, the system does.
+//! Looks up the capabilities of a request's caller, which FUSE does not transmit.
 
 use rustix::process::Pid;
 use rustix::thread::{CapabilitySet, capabilities};
 
-/// Whether quotas do not limit the thread of that number: it has `CAP_SYS_RESOURCE`, and not only in a container that gives
-/// itself all capabilities. They do limit what the kernel writes by itself, for which nobody can answer any more.
+/// Returns whether the thread has `CAP_SYS_RESOURCE` in the daemon's user namespace, and so may exceed
+/// quotas. False for a thread that has exited, and for the kernel's own writeback (thread 0).
 pub fn exceeds_quotas(thread: u32) -> bool {
     let Some(pid) = i32::try_from(thread).ok().and_then(Pid::from_raw) else { return false };
     let users = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/user")).ok();

@@ -1,4 +1,4 @@
-//! One FUSE request after the other, answered by the file system.
+//! Translates FUSE requests into file system operations.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -33,10 +33,11 @@ use crate::nameless::Nameless;
 use crate::privileges;
 use crate::room::Room;
 
-/// Names taken from a directory at once: as many as fit into the kernel's buffer of a page with their attributes, and more.
+/// Number of directory entries fetched per batch: more than fit, with attributes, into a one-page READDIRPLUS
+/// reply.
 const NAMES_AT_ONCE: usize = 64;
 
-/// linux/fs.h and linux/falloc.h.
+/// Constants from linux/fs.h, linux/falloc.h and linux/xattr.h.
 const RENAME_NOREPLACE: u32 = 1;
 const RENAME_EXCHANGE: u32 = 2;
 const FALLOC_KEEP_SIZE: u32 = 1;
@@ -48,26 +49,29 @@ const SEEK_HOLE: u32 = 4;
 
 type Outcome = Result<Answer, Errno>;
 
-/// What requests are answered with.
+/// Answers the FUSE requests of one mount. The server's threads call `serve` concurrently.
+///
+/// On a shared mount, a request's glocks are held until its reply is sent. On a single-node mount, a request
+/// that is resent after a worker restart is not executed twice.
 pub struct Handler {
     pub fs: FileSystem,
     pub nameless: Nameless,
     pub room: Room,
     pub traffic: Traffic,
     notifier: Notifier<Arc<Device>>,
-    /// `MountFlags`; a remount changes them.
+    /// The bits of the current `MountFlags`, which a remount changes.
     flags: AtomicU32,
     root: u64,
     block_bytes: u32,
-    /// Requests that a process did that died, and may not have answered.
+    /// IDs of requests that a previous worker completed, but may not have answered.
     done: FxHashSet<u64>,
-    /// With the other nodes' locks.
+    /// The connection to the lock manager, on a shared mount.
     pub cluster: Option<Arc<Cluster>>,
-    /// Other nodes change it, too.
+    /// Other nodes may have the file system mounted.
     is_shared: bool,
-    /// The kernel may remember names.
+    /// The kernel may cache directory entries, because they never go stale or can be expired.
     has_names: bool,
-    /// Numbers of open files.
+    /// The next file handle number, on a shared mount.
     opened: AtomicU64,
 }
 
@@ -81,7 +85,8 @@ fn now() -> Timestamp {
 }
 
 impl Handler {
-    /// For a mounted file system. `done` are requests that are not to be done again.
+    /// Creates the handler, and installs cache invalidation on a shared mount. `done` lists requests
+    /// that must not be executed again if resent.
     pub fn new(
         fs: FileSystem,
         nameless: Nameless,
@@ -116,17 +121,17 @@ impl Handler {
         })
     }
 
-    /// How it is mounted.
+    /// The mount's current flags, such as read-only and the atime mode.
     pub fn flags(&self) -> MountFlags {
         MountFlags::from_bits_retain(self.flags.load(Relaxed))
     }
 
-    /// It is mounted so from now on.
+    /// Replaces the mount's flags after a remount.
     pub fn set_flags(&self, flags: MountFlags) {
         self.flags.store(flags.bits(), Relaxed);
     }
 
-    /// The kernel's number of an inode.
+    /// The FUSE node ID of inode `ino`.
     pub fn node(&self, ino: u64) -> u64 {
         attributes::node(ino, self.root)
     }
@@ -137,7 +142,7 @@ impl Handler {
 
     fn entry(&self, inode: &Attributes) -> EntryOut {
         let entry = attributes::entry(inode, self.root, self.block_bytes, self.valid());
-        // When it is told to forget names, the kernel unmounts what is mounted there.
+        // Expiring a directory's dentry would unmount anything mounted on it, so never cache one.
         let may_be_mounted_on = inode.file_type() == Some(FileType::Directory);
         if self.is_shared && (may_be_mounted_on || !self.has_names) {
             entry.looked_up_each_time()
@@ -146,18 +151,18 @@ impl Handler {
         }
     }
 
-    /// The kernel gets to know an inode, or to know it by another name.
+    /// Builds an entry reply and counts it as one kernel lookup of the inode.
     fn introduce(&self, inode: &Attributes) -> EntryOut {
         self.fs.introduced(inode.ino);
         self.entry(inode)
     }
 
-    /// How long the kernel may believe what it is told: until it hears otherwise.
+    /// The cache timeout for the current reply: zero if another node is waiting for one of its glocks.
     fn valid(&self) -> Duration {
         if self.fs.is_lasting() { VALID } else { Duration::ZERO }
     }
 
-    /// How a file is opened; `flags` are those of open(2).
+    /// Chooses the file handle and caching mode for an open file. `flags` are those of open(2).
     fn opened(&self, ino: u64, flags: u32) -> Result<OpenOut, Errno> {
         let access = flags & libc::O_ACCMODE as u32;
         if !self.is_shared {
@@ -166,20 +171,20 @@ impl Handler {
         if access == libc::O_RDWR as u32 {
             self.fs.mapped(ino).map_err(refusal)?;
         }
-        // Where the end of a file is, and that its pages are the newest, the kernel does not know.
+        // Writes bypass the page cache, because the kernel's idea of the size and contents may be stale.
         let is_read = access == libc::O_RDONLY as u32;
         let open_flags = if is_read { FOPEN_KEEP_CACHE } else { FOPEN_DIRECT_IO };
         Ok(OpenOut { open_flags, fh: self.opened.fetch_add(1, Relaxed), ..OpenOut::default() })
     }
 
-    /// Answers a WRITE where other nodes write, too.
+    /// Answers a WRITE request on a shared mount.
     fn write_shared(&self, call: Call) {
         let request = call.request();
         let Operation::Write(write, bytes) = request.operation else { return };
         let (node, ino) = (request.node, self.ino(request.node));
         let written = self.drop_privileges(ino, write).and_then(|()| {
             if write.flags & libc::O_APPEND as u32 != 0 {
-                // Where the end is, another node may have changed since the kernel asked.
+                // Ignore the kernel's offset: another node may have extended the file since.
                 return self.fs.append(ino, bytes);
             }
             self.fs.write(ino, write.offset, bytes).map(|()| write.offset)
@@ -187,8 +192,9 @@ impl Handler {
         let (size, is_from_cache) = (write.size, write.write_flags & fuse::abi::WRITE_CACHE != 0);
         match written {
             Ok(offset) if !is_from_cache && self.fs.is_kept(ino) => {
-                // The kernel has emptied its cache there before it asked for this write, and a reader may have filled it since. Emptying it again waits for
-                // readers, whom this thread may have to answer.
+                // The kernel invalidated this range before the write, but a reader may have cached it again.
+                // Invalidate in another thread, because that waits for reads which this thread may have to
+                // answer.
                 let notifier = self.notifier.clone();
                 std::thread::spawn(move || {
                     let _ = notifier.invalidate_inode(node, offset as i64, size.into());
@@ -256,13 +262,13 @@ impl Handler {
         if is_due { privileges::drop_all(&self.fs, ino) } else { Ok(()) }
     }
 
-    /// Answers a request.
+    /// Executes a request and sends its reply, or hands it to another thread if it must wait for writeback.
     pub fn serve(&self, call: Call) {
         let request = call.request();
         self.traffic.count(&request.operation);
         if let Operation::Read(read) = request.operation {
             let (ino, ReadIn { offset, size, read_flags, .. }) = (self.ino(request.node), *read);
-            // What a program reads past the cache has its name with it.
+            // Direct reads carry a lock owner; reads that fill the page cache do not.
             if self.is_shared && read_flags & READ_LOCKOWNER == 0 {
                 let _told = self.fs.telling();
                 return call
@@ -278,12 +284,12 @@ impl Handler {
             return self.write_shared(call);
         }
         if let (Operation::Interrupt(request), Some(cluster)) = (request.operation, &self.cluster) {
-            // It need not be answered.
+            // INTERRUPT needs no reply.
             return cluster.interrupt(request.number());
         }
         let _told = self.fs.telling();
         let outcome = match self.answer_once(&request) {
-            // Looked at only now, as it takes longer than most requests.
+            // Check the capability only after a refusal, because that takes longer than most requests.
             Err(Errno::DQUOT) if caller::exceeds_quotas(request.pid) => {
                 beyond_limits(|| self.answer_once(&request))
             }
@@ -292,7 +298,8 @@ impl Handler {
         call.answer(outcome);
     }
 
-    /// Answers questions that wait for writes, until there are no more.
+    /// Answers the GETATTR requests deferred by `LowSpace`, each after writing back the file's dirty pages.
+    /// Returns when the channel closes.
     pub fn answer_before_writes(&self, questions: &Receiver<Call>) {
         for question in questions {
             let node = question.request().node;
@@ -317,7 +324,7 @@ impl Handler {
         }
     }
 
-    /// Answers what was done before.
+    /// Rebuilds the reply to a resent request that a previous worker has already executed.
     fn answer_again(&self, request: &Request<'_>) -> Outcome {
         let dir = self.ino(request.node);
         match request.operation {
@@ -427,7 +434,7 @@ impl Handler {
                 self.fs.sync().map(|()| Answer::Done).map_err(refusal)
             }
             Operation::Destroy => {
-                // The kernel waits for this before it lets go of the device. Who froze it is late.
+                // The kernel releases the device only after this reply, so end any freeze first.
                 let _ = self.fs.thaw();
                 self.nameless.end();
                 self.fs.close().map(|()| Answer::Done).map_err(refusal)
@@ -458,7 +465,7 @@ impl Handler {
     fn lookup(&self, dir: u64, name: &OsStr) -> Outcome {
         match self.fs.lookup(dir, name.as_bytes()) {
             Ok(inode) => Ok(Answer::Entry(self.introduce(&inode))),
-            // Which the kernel may remember, too.
+            // The kernel may cache the negative entry.
             Err(Error::Refused(Errno::NOENT)) if self.has_names => {
                 Ok(Answer::Entry(EntryOut::absent(self.valid())))
             }
@@ -507,14 +514,16 @@ impl Handler {
     fn create_and_open(&self, request: &Request<'_>, asked: &CreateIn, name: &OsStr) -> Outcome {
         let mode = asked.mode & 0o7777 | FileType::Regular as u32;
         let inode = match self.new_inode(request, name, mode, asked.umask, (0, 0), b"") {
-            // Another node was quicker: the kernel is to look again, and to open what is there as it may.
+            // Another node created the name first. ESTALE makes the kernel repeat the lookup and open the
+            // existing file.
             Err(Errno::EXIST) if self.is_shared && asked.flags & libc::O_EXCL as u32 == 0 => {
                 return Err(Errno::STALE);
             }
             made => made?,
         };
         self.fs.introduced(inode.ino);
-        // It may wait for other nodes: what is said of the inode after that is not to be remembered.
+        // Opening may wait for other nodes, which makes the attributes uncacheable, so build the entry
+        // afterwards.
         let open = self.opened(inode.ino, asked.flags)?;
         Ok(Answer::Created(CreateOut { entry: self.entry(&inode), open }))
     }
@@ -540,20 +549,21 @@ impl Handler {
         Ok(Answer::Done)
     }
 
-    /// Somebody is about to read an inode, from the kernel's cache perhaps. `unless` are flags of the mount that say that nobody cares.
+    /// Updates the access time when an inode is opened or its link is read, since later reads may be served
+    /// from the kernel's cache. Does nothing if a mount flag in `unless` is set.
     fn accessed(&self, ino: u64, unless: MountFlags) {
         let flags = self.flags();
         if flags.intersects(unless) {
             return;
         }
         let is_each = flags.contains(MountFlags::STRICTATIME);
-        // It is no reason to refuse to read.
+        // A failed atime update must not fail the read.
         if self.fs.note_access(ino, is_each).unwrap_or(false) {
             let _ = self.notifier.invalidate_inode(self.node(ino), -1, 0);
         }
     }
 
-    /// The kernel checks modes; what `chattr` forbids it does not know.
+    /// Handles OPEN. Enforces the immutable and append-only flags, which the kernel does not know about.
     fn open(&self, ino: u64, flags: u32) -> Outcome {
         let access = flags & libc::O_ACCMODE as u32;
         let writes = access != libc::O_RDONLY as u32;
@@ -598,7 +608,7 @@ impl Handler {
                 inode.iter().for_each(|inode| self.fs.introduced(inode.ino));
             }
             if self.is_shared {
-                // What it was told stays true only as long as nothing else is asked for.
+                // Another batch would release the glocks that protect the entries already in the reply.
                 break;
             }
         }
@@ -665,7 +675,7 @@ impl Handler {
         Ok(Answer::Done)
     }
 
-    /// fstrim(8).
+    /// Handles the FITRIM ioctl of fstrim(8), which only root may use.
     fn trim(&self, user: u32, bytes: &[u8]) -> Outcome {
         if user != 0 {
             return Err(Errno::PERM);
@@ -699,7 +709,7 @@ impl Handler {
     }
 }
 
-/// Whether it would fail, or do something else, if it were done twice.
+/// Returns whether repeating the operation would fail or have a different effect.
 fn is_done_once(operation: &Operation<'_>) -> bool {
     matches!(
         operation,
@@ -720,7 +730,7 @@ fn split(name: &OsStr) -> Result<(Namespace, &[u8]), Errno> {
     Namespace::split(name.as_bytes()).ok_or(Errno::OPNOTSUPP)
 }
 
-/// An attribute's bytes, or how many there are.
+/// Builds an xattr reply: the length if `size` is 0, otherwise the bytes, or ERANGE if they exceed `size`.
 fn sized(bytes: Vec<u8>, size: u32) -> Outcome {
     match size as usize {
         0 => Ok(Answer::XattrSize(bytes.len() as u32)),

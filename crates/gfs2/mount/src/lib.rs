@@ -1,7 +1,11 @@
-//! `mount.gfs2`: GFS2 through FUSE.
+//! `mount.gfs2`: serves a GFS2 file system through FUSE.
 //!
-//! The program that mount(8) calls reads the options (`options`) and starts the daemon. That is a holder, which keeps the
-//! kernel's end open, and a worker (`worker`), which has the file system and answers the kernel (`handler`).
+//! mount(8) calls the helper, which parses the options and starts a daemon of two processes. The supervisor
+//! keeps the FUSE connection open and restarts the worker. The worker owns the `gfs2_fs::FileSystem` and
+//! answers the kernel's requests.
+//!
+//! A `lock_nolock` mount survives a crash or upgrade of its worker. A `lock_dlm` or io_uring mount ends with
+//! its worker.
 
 mod admin;
 mod attributes;

@@ -1,4 +1,4 @@
-//! The cluster's lock manager, as a mount uses it.
+//! The mount's client of the cluster's lock manager (DLM), in the role of the kernel's `lock_dlm`.
 
 mod of_programs;
 
@@ -25,40 +25,40 @@ use of_programs::OfPrograms;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Between two looks for a lock manager that is to run.
+/// The interval between attempts to connect to a lock manager that the cluster is about to start.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// No lock here has one.
+/// An empty lock value block. GFS2 locks here do not use LVBs.
 const NO_VALUE: Value = [0; VALUE_BYTES];
 
-/// Why there is none.
+/// The reason why the mount cannot join its lockspace.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    #[error("its lock table `{0}` is not CLUSTER:NAME; tunegfs2(8) changes it")]
+    #[error("the lock table `{0}` is not CLUSTER:NAME; change it with `tunegfs2 -o locktable=CLUSTER:NAME`")]
     Table(String),
     #[error(
-        "it was made for a cluster, whose daemon does not run on this node: `-o lockproto=lock_nolock` mounts it as long as no other node has it mounted"
+        "the file system was made for a cluster, but the cluster daemon is not running on this node; start it or, if no other node has the file system mounted, use `-o lockproto=lock_nolock`"
     )]
     NoCluster,
-    #[error("it belongs to the cluster `{theirs}`, and this is `{ours}`")]
+    #[error("the file system belongs to the cluster `{theirs}`, but this node is in `{ours}`")]
     OtherCluster { theirs: String, ours: String },
-    #[error("the cluster's lock manager does not run on this node: `ocf:pacemaker:controld` starts it")]
+    #[error("the cluster's lock manager is not running on this node; start it with an `ocf:pacemaker:controld` resource")]
     NotRunning,
-    #[error("the cluster has no majority on this node")]
+    #[error("the cluster has no quorum on this node")]
     NoMajority,
-    #[error("other nodes of the cluster have it mounted: with lock_nolock it would be damaged")]
+    #[error("other nodes have the file system mounted; mounting it with lock_nolock would corrupt it")]
     MountedByOthers,
-    #[error("the cluster's lock manager: {0}")]
+    #[error("cannot communicate with the cluster's lock manager: {0}")]
     Talk(#[from] control::ControlError),
-    #[error("the cluster's lock manager has no use for it")]
+    #[error("the cluster's lock manager refused to join the lockspace")]
     Refused,
 }
 
-/// A disk that is written to only as long as nobody can have this node's locks.
+/// A device whose writes and discards block while this node has no valid write lease, so that it cannot write
+/// after other nodes have taken over its locks.
 pub struct Permitted {
-    /// The disk.
     pub device: Box<dyn Device>,
-    /// Says how long that is.
+    /// The lock manager connection that supplies the write lease.
     pub cluster: Arc<Cluster>,
 }
 
@@ -94,19 +94,20 @@ impl Device for Permitted {
     }
 }
 
-/// What the lock manager wants of the file system.
+/// An event from the lock manager that the file system must handle.
 pub enum Told {
-    /// Another node wants a lock.
+    /// A blocking callback (BAST): another node needs this glock in the given mode.
     Wanted(LockName, LockMode),
-    /// One that was ordered is this node's.
+    /// An asynchronous exclusive request for this glock was granted.
     Granted(LockName),
-    /// A node is gone.
+    /// Another node has failed, and its journal must be recovered.
     Gone,
-    /// The others have gone on without this node.
+    /// The connection to the lock manager ended, so this node's locks are no longer valid.
     Lost,
 }
 
-/// The lock manager. Where the cluster is to start it, as after a boot, it is waited for.
+/// Connects to the local lock manager. If the cluster is configured to start it, as after a boot, and `waits`
+/// is given, reports the wait through `waits` and retries indefinitely.
 fn manager(waits: Option<&dyn Fn(&str)>) -> Result<Client, Failure> {
     let mut is_told = false;
     loop {
@@ -121,22 +122,27 @@ fn manager(waits: Option<&dyn Fn(&str)>) -> Result<Client, Failure> {
     }
 }
 
-/// Whether a resource of the cluster is the lock manager, as far as that is known.
+/// Returns whether the cluster's configuration has a lock manager resource, or may turn out to have one.
 fn is_to_run() -> bool {
     let asked = Client::connect(&cluster_conf::resources_socket(), CONNECT_TIMEOUT)
         .and_then(|mut resources| resources.call(&resources::Request::Status));
     match asked {
         Ok(resources::Reply::Status(status)) if !status.cib.is_empty() => Element::parse(&status.cib)
             .is_ok_and(|cib| meaning(&cib).configuration.primitives.iter().any(Primitive::is_lock_manager)),
-        // The cluster is just forming: a new coordinator has no CIB until it has heard all members.
+        // The cluster is still forming: a new coordinator has no CIB until all members have reported.
         Ok(_) => true,
         Err(_) => false,
     }
 }
 
-/// See the module.
+/// A connection to the local lock manager, joined to one file system's lockspace.
+///
+/// Callers block until the lock manager completes their requests. A reader thread receives completions, write
+/// leases and events, and `serve` applies the events to the file system. After a node failure, no inode or
+/// resource group glock is granted until the journals are recovered. Once the connection ends, all requests
+/// and writes fail.
 pub struct Cluster {
-    /// Among the nodes that have it mounted, from 1 on.
+    /// This node's slot in the lockspace, starting at 1. It determines the journal ID.
     slot: u16,
     to: Mutex<UnixStream>,
     state: Mutex<State>,
@@ -145,18 +151,18 @@ pub struct Cluster {
 
 #[derive(Default)]
 struct State {
-    /// The lock manager's number of each lock, and what this node has of it.
+    /// The lock ID and granted mode of each glock.
     locks: FxHashMap<LockName, (u64, Option<Mode>)>,
     names: FxHashMap<u64, LockName>,
     latest: u64,
-    /// What has become of orders.
+    /// Completed requests by lock ID, until the waiting thread collects them.
     answers: FxHashMap<u64, Answer>,
-    /// Locks that nobody waits for.
+    /// The lock IDs of outstanding asynchronous requests.
     ordered: FxHashSet<u64>,
     of_programs: OfPrograms,
-    /// Nodes that are gone have left something to be put in order: nobody gets a lock before.
+    /// Number of node failures whose recovery is unfinished. New glocks are withheld while it is nonzero.
     to_recover: u32,
-    /// This node may write until then (`CLOCK_BOOTTIME`).
+    /// The expiry of this node's write lease, on `CLOCK_BOOTTIME`.
     permitted_until_ns: u64,
     is_lost: bool,
 }
@@ -169,11 +175,11 @@ impl State {
 }
 
 thread_local! {
-    /// This thread puts in order what the others wait for.
+    /// This thread takes part in recovery, so it does not wait for recovery to finish.
     static RECOVERS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Does something that others wait for when a node is gone.
+/// Runs `act` as a recovery thread, which may acquire glocks while a node failure is being recovered.
 pub fn recovering<T>(act: impl FnOnce() -> T) -> T {
     RECOVERS.set(true);
     let done = act();
@@ -182,14 +188,15 @@ pub fn recovering<T>(act: impl FnOnce() -> T) -> T {
 }
 
 impl Cluster {
-    /// Whether the cluster permits this node to write now.
+    /// Returns whether this node is connected and has a valid write lease.
     pub fn may_write(&self) -> bool {
         let state = self.state();
         !state.is_lost && state.has_permit()
     }
 
-    /// Uses the lockspace of a file system with this lock table, as soon as this node is one of its members. `waits` is told until when before it
-    /// waits for a majority or for what the cluster is to start, which can take for ever; none: it does not.
+    /// Joins the lockspace of the lock table `CLUSTER:NAME`, and returns the client and its event channel. If
+    /// there is no quorum or no lock manager yet, fails unless `waits` is given; then it reports the reason
+    /// through `waits` and blocks indefinitely.
     pub fn join(table: &str, waits: Option<&dyn Fn(&str)>) -> Result<(Arc<Self>, Receiver<Told>), Failure> {
         let (theirs, name) = table.split_once(':').ok_or_else(|| Failure::Table(table.to_owned()))?;
         let mut daemon =
@@ -201,7 +208,7 @@ impl Cluster {
             return Err(Failure::OtherCluster { theirs: theirs.to_owned(), ours: status.cluster });
         }
         if status.permit_ms.is_none() {
-            waits.ok_or(Failure::NoMajority)?("until the cluster has a majority on this node");
+            waits.ok_or(Failure::NoMajority)?("until the cluster has quorum on this node");
         }
         let mut to = manager(waits)?.into_stream();
         let mut from = BufReader::new(to.try_clone().map_err(|_| Failure::NotRunning)?);
@@ -212,7 +219,7 @@ impl Cluster {
             match frame::decode("news", &frame::receive(&mut from, "news", None)?)? {
                 News::Joined { slot } => break slot,
                 News::Permit(until_ns) => state.permitted_until_ns = until_ns,
-                // It looks after all journals as soon as it has joined.
+                // Mounting recovers all unused journals anyway.
                 News::Gone => {}
                 _ => return Err(Failure::Refused),
             }
@@ -225,11 +232,11 @@ impl Cluster {
         Ok((cluster, to_do))
     }
 
-    /// Sees to it that no other node of the cluster mounts a file system with this lock table until this process ends. Where this node is in no such
-    /// cluster, or has no majority, it can do nothing.
+    /// Takes the live lock exclusively for a `lock_nolock` mount, which keeps other nodes from mounting until
+    /// this process exits. Does nothing if this node cannot join the lockspace.
     pub fn exclude_others(table: &str) -> Result<(), Failure> {
         let Ok((cluster, _)) = Self::join(table, None) else { return Ok(()) };
-        // It has a journal of its own to put in order, which is nobody else's affair.
+        // Other nodes need not recover this mount if it fails: it replays its own journal.
         let is_alone = cluster
             .say(&Order::Unguard)
             .and_then(|()| cluster.set(LockName::LIVE, Some(LockMode::Exclusive), false));
@@ -244,7 +251,7 @@ impl Cluster {
         while let Ok(bytes) = frame::receive(&mut from, "news", None) {
             let Ok(news) = frame::decode::<News>("news", &bytes) else { break };
             let mut state = self.state();
-            // Whoever did what is told has ended if nobody listens.
+            // Sending an event fails only if the mount is ending, so errors are ignored.
             match news {
                 News::Joined { .. } => {}
                 News::Done { lock, answer, .. } if state.ordered.remove(&lock) => {
@@ -273,7 +280,7 @@ impl Cluster {
                     let _ = told.send(Told::Gone);
                 }
                 News::Refused(why) => {
-                    tracing::error!(why, "the cluster's lock manager");
+                    tracing::error!(why, "the cluster's lock manager disconnected this mount; unmount it and mount it again");
                     break;
                 }
             }
@@ -285,12 +292,12 @@ impl Cluster {
         let _ = told.send(Told::Lost);
     }
 
-    /// Waits until this node may write.
+    /// Blocks until this node has a valid write lease, or fails if it was evicted.
     fn await_permit(&self) -> io::Result<()> {
         let is_late = |state: &mut State| !state.is_lost && !state.has_permit();
         let waited = self.changed.wait_while(self.state(), is_late).unwrap_or_else(PoisonError::into_inner);
         if waited.is_lost {
-            Err(io::Error::other("the other nodes have gone on without this one"))
+            Err(io::Error::other("this node was evicted from the cluster and has lost its locks"))
         } else {
             Ok(())
         }
@@ -301,7 +308,7 @@ impl Cluster {
         frame::send(&mut *to, "order", None, order).map_err(|_| Errno::SHUTDOWN)
     }
 
-    /// Does what the lock manager wants, until it or the file system has ended.
+    /// Applies the lock manager's events to the file system, until the connection ends.
     pub fn serve(&self, fs: &FileSystem, nameless: &Nameless, to_do: &Receiver<Told>) {
         std::thread::scope(|scope| {
             for told in to_do {
@@ -311,7 +318,8 @@ impl Cluster {
                         fs.granted(name);
                         nameless.is_unknown(name.number);
                     }
-                    // Another node may be at it, and want something of this one meanwhile.
+                    // Recover in another thread: a node that is already recovering may need this one to
+                    // demote glocks.
                     Told::Gone => drop(scope.spawn(|| {
                         self.recover(fs);
                         nameless.sweep();
@@ -323,19 +331,20 @@ impl Cluster {
     }
 
     fn recover(&self, fs: &FileSystem) {
-        // If that fails, it has withdrawn.
+        // On failure, the file system has withdrawn and logged the reason.
         let _ = recovering(|| fs.recover_others());
         self.state().to_recover -= 1;
         self.changed.notify_all();
     }
 
-    /// Ends it. `in_order`: the others need not look after anything.
+    /// Leaves the lockspace and blocks all further writes. Unless `is_clean` is set, the other nodes recover
+    /// this node's journal.
     pub fn leave(&self, in_order: bool) {
         if in_order {
-            // One that is gone already has told the others.
+            // If sending fails, the lock manager is gone, and the other nodes recover this one anyway.
             let _ = self.say(&Order::Unguard);
         }
-        // Nothing is written from now on.
+        // This also makes all further writes fail.
         self.state().is_lost = true;
         self.changed.notify_all();
         let to = self.to.lock().unwrap_or_else(PoisonError::into_inner);
@@ -348,7 +357,7 @@ impl State {
         self.is_lost || self.to_recover == 0
     }
 
-    /// Gives a new lock its number.
+    /// Assigns a lock ID to the glock `name` and registers it as not yet granted.
     fn number(&mut self, name: LockName) -> u64 {
         self.latest += 1;
         self.locks.insert(name, (self.latest, None));
@@ -388,7 +397,7 @@ impl Locks for Cluster {
         let is_done = self.change(name, wanted, flags)?;
         let needs_order = wanted > before && !matches!(name.kind, LockKind::NonDisk | LockKind::Journal);
         if is_done && needs_order && !self.is_in_order() {
-            // It may have been a lost node's, and whoever puts in order what that has left may need it.
+            // A failed node may have held the glock, and recovery may need it, so give it back.
             self.change(name, before, Flags::default())?;
             return Ok(false);
         }
@@ -397,20 +406,22 @@ impl Locks for Cluster {
 }
 
 impl Cluster {
-    /// Gives an order for a lock and waits for what comes of it.
+    /// Sends a request for the lock with ID `lock` and waits for its completion.
     fn carry_out(&self, lock: u64, order: &Order) -> Result<Answer, Errno> {
         self.say(order)?;
         self.answer(lock)
     }
 
-    /// Waits for what comes of a lock's order.
+    /// Waits for the completion of the request for lock ID `lock`. Fails with ESHUTDOWN if the connection
+    /// ends.
     fn answer(&self, lock: u64) -> Result<Answer, Errno> {
         let waiting = |state: &mut State| !state.is_lost && !state.answers.contains_key(&lock);
         let waited = self.changed.wait_while(self.state(), waiting);
         waited.unwrap_or_else(PoisonError::into_inner).answers.remove(&lock).ok_or(Errno::SHUTDOWN)
     }
 
-    /// Orders another mode for a lock, or none, and waits for what comes of it. False: it is as it was.
+    /// Acquires, converts or releases a glock and waits for the result. Returns false if the mode is
+    /// unchanged because of a conflict.
     fn change(&self, name: LockName, wanted: Option<Mode>, flags: Flags) -> Result<bool, Errno> {
         let mut state = self.state();
         let known = state.locks.get(&name).map(|(lock, _)| *lock);

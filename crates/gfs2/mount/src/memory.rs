@@ -1,4 +1,4 @@
-//! What the kernel remembers of a file system that other nodes change, too.
+//! Invalidates the kernel's caches on a shared mount, through FUSE notifications.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use gfs2_fs::Listener;
 
 use crate::attributes::node;
 
-/// Has it forget.
+/// Sends the FUSE notifications that drop cached attributes, dentries and pages before a glock is released.
 pub struct Memory {
     notifier: Notifier<Arc<Device>>,
     root: u64,
@@ -15,13 +15,15 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// The kernel remembers nothing yet.
+    /// Probes whether the kernel can expire dentries, by expiring them all. Call it before anything is
+    /// cached.
     pub fn new(notifier: Notifier<Arc<Device>>, root: u64) -> Self {
         let has_names = notifier.expire_all().is_ok();
         Self { notifier, root, has_names }
     }
 
-    /// Whether it can be told to forget names (7.44).
+    /// Returns whether the kernel supports expiring all dentries (FUSE 7.44). Otherwise it must not cache
+    /// them.
     pub fn has_names(&self) -> bool {
         self.has_names
     }
@@ -29,7 +31,8 @@ impl Memory {
 
 impl Listener for Memory {
     fn forget(&self, ino: u64, is_directory: bool) {
-        // Neither takes a lock that the caller of a request may hold. They fail when the mount has ended, and there is nothing to be forgotten.
+        // Neither notification takes a kernel lock that a pending request may hold. They fail only after
+        // unmount.
         let _ = self.notifier.invalidate_inode(node(ino, self.root), -1, 0);
         if is_directory && self.has_names {
             let _ = self.notifier.expire_all();
@@ -42,7 +45,7 @@ impl Listener for Memory {
 
     fn let_go(&self, ino: u64) {
         let (notifier, node) = (self.notifier.clone(), node(ino, self.root));
-        // It may wait for what a program had mapped to be written.
+        // Pruning may wait for the writeback of mapped pages, so it gets its own thread.
         std::thread::spawn(move || notifier.prune(&[node]));
     }
 }

@@ -1,4 +1,5 @@
-//! Inodes that have lost their last name. One is freed when the kernel knows it no more: until then somebody may have it open.
+//! Deferred deletion of unlinked inodes. An inode may still be open, so it is freed only after the kernel has
+//! sent its last FORGET.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -7,37 +8,43 @@ use std::time::{Duration, Instant};
 use gfs2_fs::FileSystem;
 use rustc_hash::FxHashSet;
 
-/// Between two resource groups that are looked through for inodes that an earlier mount has left.
+/// The pause between scanning two resource groups for unlinked inodes left by an earlier mount or a failed
+/// node.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// So long it may take, when the mount ends, to look for what is left, and others to let go of what they know. Whoever of them knows it last frees it then.
+/// How long an unmount may scan for unlinked inodes and wait for other nodes to release them. After that, the
+/// last node to release an inode deletes it.
 const PARTING: Duration = Duration::from_millis(500);
 
-/// What its thread has to do.
+/// Work for the thread that deletes unlinked inodes.
 #[derive(Clone, Copy, Debug)]
 pub enum Task {
-    /// The kernel forgets an inode. It may have been told of it again since, so that is no proof.
+    /// The kernel sent a FORGET for this inode. It may have looked the inode up again since, so the thread
+    /// must check.
     Forgotten(u64),
-    /// No other node knows one any more.
+    /// No other node references this inode any more.
     Unknown(u64),
-    /// Others may have left some.
+    /// Rescan all resource groups, because a failed node may have left unlinked inodes.
     Sweep,
 }
 
+/// Tracks unlinked inodes until no process on any node has them open. One thread runs `run_delete_worker`;
+/// the other methods queue work for it.
 #[derive(Debug)]
 pub struct Nameless {
     inodes: Mutex<FxHashSet<u64>>,
-    /// Those that are freed when nobody on another node knows them any more.
+    /// Inodes whose deletion waits for other nodes to release their iopen glock.
     known_elsewhere: Mutex<FxHashSet<u64>>,
-    /// One is taken from `inodes` and freed at a time, so that who has this knows the rest to be there.
+    /// Held while an inode is taken from `inodes` and deleted, so that `delete_all` leaves no deletion in
+    /// progress.
     freeing: Mutex<()>,
-    /// To the thread that frees them; none when the mount has ended.
+    /// The channel to the delete worker; `None` once the mount is ending.
     tasks: Mutex<Option<Sender<Task>>>,
     all_freed: OnceLock<()>,
 }
 
 impl Nameless {
-    /// With what its thread `free`s.
+    /// Creates the tracker, and the receiver to pass to `run_delete_worker`.
     pub fn new() -> (Self, Receiver<Task>) {
         let (tasks, to_do) = channel();
         let tasks = Mutex::new(Some(tasks));
@@ -57,41 +64,42 @@ impl Nameless {
         self.inodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An inode has lost its last name; the kernel knows it still.
+    /// Records an inode that has lost its last link but is still referenced by the kernel.
     pub fn add(&self, ino: u64) {
         self.inodes().insert(ino);
     }
 
     fn tell(&self, task: Task) {
         let tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
-        // Its thread is there as long as this is.
+        // The receiver outlives the sender, so this cannot fail.
         let _ = tasks.as_ref().map(|tasks| tasks.send(task));
     }
 
-    /// The kernel forgets an inode.
+    /// Handles a FORGET: queues the inode for deletion if it is unlinked.
     pub fn forgotten(&self, ino: u64) {
         if self.inodes().contains(&ino) {
             self.tell(Task::Forgotten(ino));
         }
     }
 
-    /// No other node knows an inode any more that this one wanted to free.
+    /// Queues an inode for deletion after its exclusive iopen glock was granted.
     pub fn is_unknown(&self, ino: u64) {
         self.tell(Task::Unknown(ino));
     }
 
-    /// Another node has died, and may have left some.
+    /// Starts a new scan for unlinked inodes after another node has failed.
     pub fn sweep(&self) {
         self.tell(Task::Sweep);
     }
 
-    /// The kernel knows nothing any more. Returns when everything is freed.
+    /// Stops the delete worker on unmount, and waits until it has deleted all remaining inodes.
     pub fn end(&self) {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner).take();
         self.all_freed.wait();
     }
 
-    /// Frees inodes until `end`, those that an earlier mount has left among them. `is_known` asks the kernel.
+    /// Deletes unlinked inodes, including those left by earlier mounts, until `shut_down`. `is_known` asks
+    /// the kernel whether it still references an inode.
     pub fn free(&self, fs: &FileSystem, to_do: &Receiver<Task>, is_known: impl Fn(u64) -> bool) {
         let mut has_left = true;
         loop {
@@ -115,7 +123,7 @@ impl Nameless {
                     let left = fs.next_nameless().unwrap_or(None);
                     has_left = left.is_some();
                     for ino in left.into_iter().flatten() {
-                        // Named first, so that a FORGET after the question finds it.
+                        // Add the inode before asking the kernel, so that a concurrent FORGET is not missed.
                         self.add(ino);
                         if !is_known(ino) && self.inodes().remove(&ino) {
                             self.free_one(fs, ino);
@@ -127,7 +135,7 @@ impl Nameless {
         }
         self.free_all(fs);
         let patience_ends = Instant::now() + PARTING;
-        // A node may have died just now.
+        // A node may have failed just before the unmount.
         while Instant::now() < patience_ends
             && let Some(left) = fs.next_nameless().unwrap_or(None)
         {
@@ -141,7 +149,7 @@ impl Nameless {
         self.all_freed.get_or_init(|| ());
     }
 
-    /// Frees all at once, where nobody can have any of them open. Returns when everything is freed.
+    /// Deletes all tracked inodes immediately. The caller must ensure that none of them is open on this node.
     pub fn free_all(&self, fs: &FileSystem) {
         let _freeing = self.freeing.lock();
         let all = std::mem::take(&mut *self.inodes());
@@ -152,7 +160,7 @@ impl Nameless {
         match fs.free(ino) {
             Ok(true) => drop(self.known_elsewhere().remove(&ino)),
             Ok(false) => drop(self.known_elsewhere().insert(ino)),
-            Err(why) => tracing::warn!(ino, %why, "not freed; whoever mounts it next does that"),
+            Err(why) => tracing::warn!(ino, %why, "cannot delete an unlinked inode; the next mount will free its space"),
         }
     }
 

@@ -1,8 +1,9 @@
-//! The daemon's own mount namespace.
+//! The daemon's private mount namespace.
 //!
-//! A process that ends leaves its namespaces before its files are closed. If it is the last one in a namespace with its own
-//! mount, the kernel unmounts that, waits for the answer of the process that is ending, and with it everybody who calls sync(2).
-//! So the daemon lives where its mount is not. Nor does it hold on to anybody else's: there is only what it works with.
+//! An exiting process leaves its namespaces before its files are closed. If it is the last one in a namespace
+//! that contains its own mount, the kernel unmounts that and waits for a reply from the exiting daemon, which
+//! also hangs every sync(2). So the daemon runs in a namespace without its mount. It drops all other mounts
+//! that it does not need, so that it does not keep them busy.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,13 +18,14 @@ use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount};
 use rustix::process::{chroot, fchdir};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
-/// What a program needs beside its own files.
+/// The directories whose mounts every process needs.
 const SYSTEM: [&str; 7] = ["/proc", "/sys", "/dev", "/etc", "/usr", "/lib", "/lib64"];
 
-/// Goes into a new namespace with the mounts that `needed` paths are on, and no others. For a process with one thread.
+/// Moves the process into a new mount namespace with only the mounts that contain system directories or
+/// `needed` paths. The process must be single-threaded.
 ///
 /// # Errors
-/// From the system: EPERM for who may not mount.
+/// EPERM without `CAP_SYS_ADMIN`, or other errors of the system calls.
 pub fn leave(needed: &[&Path]) -> io::Result<()> {
     // SAFETY: only namespaces are unshared, and no descriptors.
     unsafe { unshare_unsafe(UnshareFlags::NEWNS)? };
@@ -32,19 +34,19 @@ pub fn leave(needed: &[&Path]) -> io::Result<()> {
         SYSTEM.iter().map(Path::new).chain(needed.iter().copied()).any(|path| path.starts_with(point))
     };
     for mount in mountinfo::own()?.iter().rev().filter(|mount| !is_needed(&mount.point)) {
-        // One that lay below another is gone with it.
+        // This fails if the mount was already detached along with its parent.
         let _ = unmount(&mount.point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
     }
     Ok(())
 }
 
-/// Does something in the mount namespace and below the root of a process. For a thread that shares its root and working directory
-/// with no other.
+/// Runs `act` in the mount namespace and root directory of the process with ID `process`, then returns to the
+/// original ones. The calling thread permanently stops sharing its root and working directory.
 ///
 /// # Errors
-/// The process is gone, or from setns(2) and chroot(2).
+/// If the process has exited, or setns(2) or chroot(2) fails.
 pub fn of<T>(process: &str, act: impl FnOnce() -> T) -> io::Result<T> {
-    // A thread that shares its root and working directory with others cannot go elsewhere.
+    // setns(2) refuses a thread that shares its root and working directory.
     // SAFETY: only those two are unshared, and no descriptors.
     unsafe { unshare_unsafe(UnshareFlags::FS)? };
     let place = |process: &str| -> io::Result<[File; 2]> {
@@ -52,24 +54,25 @@ pub fn of<T>(process: &str, act: impl FnOnce() -> T) -> io::Result<T> {
         Ok([open("ns/mnt")?, open("root")?])
     };
     let enter = |[namespace, root]: &[File; 2]| -> io::Result<()> {
-        // That alone leads to the namespace's own root.
+        // setns(2) moves to the namespace's root, which need not be the process's root.
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Mount))?;
         fchdir(root)?;
         Ok(chroot(".")?)
     };
     let (home, there) = (place("thread-self")?, place(process)?);
-    // Half way there is not home.
+    // Return even if entering failed, because it may have partly succeeded.
     let done = enter(&there).map(|()| act());
     enter(&home)?;
     done
 }
 
-/// Unmounts a file system in all namespaces, or in none if anybody uses it. `device` is the number that its files have.
+/// Unmounts a file system in all mount namespaces, or in none if it is in use. `device` is the `st_dev` of
+/// its files.
 ///
 /// # Errors
-/// EBUSY where it is used; from the system.
+/// EBUSY if it is in use, or other errors of the system calls.
 pub fn unmount_everywhere(device: (u32, u32)) -> io::Result<()> {
-    // The kernel refuses to mark as expired what is in use, and otherwise leaves it where it is.
+    // The first pass only tests: `MNT_EXPIRE` fails on a busy mount, and otherwise leaves it mounted.
     for flags in [UnmountFlags::EXPIRE, UnmountFlags::empty()] {
         for process in one_of_each_namespace()? {
             let mounts = mountinfo::of(process)?.into_iter().rev().filter(|mount| mount.device == device);
@@ -87,7 +90,7 @@ pub fn unmount_everywhere(device: (u32, u32)) -> io::Result<()> {
 fn unmount_one(point: &str, device: (u32, u32), flags: UnmountFlags) -> Result<(), Errno> {
     let there = statx(CWD, point, AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
     if (there.stx_dev_major, there.stx_dev_minor) != device {
-        // Somebody has mounted something on top of it.
+        // Another file system is mounted over this one.
         return Err(Errno::BUSY);
     }
     match unmount(point, flags | UnmountFlags::NOFOLLOW) {
@@ -96,13 +99,13 @@ fn unmount_one(point: &str, device: (u32, u32), flags: UnmountFlags) -> Result<(
     }
 }
 
-/// Processes that together see all mounts.
+/// Returns one process ID for each mount namespace.
 fn one_of_each_namespace() -> io::Result<impl Iterator<Item = i32>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir("/proc")? {
         let entry = entry?;
         let Some(process) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-        // It may have ended.
+        // The process may have exited.
         let Ok(namespace) = entry.path().join("ns/mnt").read_link() else { continue };
         found.entry(namespace).or_insert(process);
     }

@@ -1,4 +1,4 @@
-//! What mount(8) passes on: a device, a directory, and a list of options.
+//! Parses the arguments from mount(8): device, directory and mount options.
 
 use std::ffi::OsString;
 use std::fmt::Write;
@@ -12,7 +12,7 @@ use gfs2_fs::{Options, QuotaMode};
 use mount_options::gfs2::{Quota, Setting, TABLE};
 use mount_options::{Effect, Invocation};
 
-/// The command line of `mount.gfs2`.
+/// The command-line definition of `mount.gfs2`, for parsing, help and the manual page.
 pub fn command_line() -> clap::Command {
     mount_options::command("mount.gfs2", "The block device", &TABLE)
         .about("Mount a GFS2 file system")
@@ -24,61 +24,64 @@ pub fn command_line() -> clap::Command {
         )
 }
 
-/// What mount tables show of a file system like this: mount(8) passes it on when it remounts one.
+/// FUSE options that appear in the mount table. mount(8) passes them back on a remount, where they are
+/// ignored.
 const SHOWN: &[&str] = &["user_id", "group_id", "default_permissions", "allow_other", "blksize", "max_read"];
 
-/// Everything that was asked for.
+/// The parsed arguments and options of a mount.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The device, or a file with an image.
+    /// The path of the block device.
     pub device: PathBuf,
-    /// Where it is to appear.
+    /// The mount point.
     pub directory: PathBuf,
-    /// What the kernel itself sees to.
+    /// The mount(2) flags, which the kernel enforces.
     pub flags: MountFlags,
-    /// SELinux's options for mount(2).
+    /// SELinux context options, which are passed to mount(2).
     pub labels: Vec<String>,
-    /// What the file system sees to.
+    /// The options that the file system core implements.
     pub options: Options,
-    /// `commit=`.
+    /// The maximum time between journal commits (`commit=`).
     pub commit: Duration,
-    /// `errors=panic`.
+    /// The daemon exits when the file system withdraws (`errors=panic`).
     pub ends_on_damage: bool,
-    /// `io_uring`: requests come that way.
+    /// FUSE requests arrive through io_uring instead of /dev/fuse (`io_uring`).
     pub over_io_uring: bool,
-    /// `localflocks`: other nodes need not know.
+    /// flock(2) and POSIX locks apply only on this node (`localflocks`).
     pub has_local_locks: bool,
-    /// `lockproto=lock_dlm`, whatever the superblock says.
+    /// `lockproto=lock_dlm` was given, which overrides the superblock.
     pub is_shared: bool,
-    /// `locktable=`.
+    /// Overrides the superblock's lock table name (`locktable=`).
     pub lock_table: Option<String>,
-    /// Unless `nowait`.
+    /// The mount waits for quorum and the lock manager. False with `nowait`.
     pub waits_for_majority: bool,
-    /// `remount`: it is mounted already, and gets other flags.
+    /// Change the options of an existing mount (`remount`).
     pub remounts: bool,
-    /// `-f`: everything but mounting.
+    /// Check the arguments without mounting (`-f`).
     pub is_dry: bool,
-    /// The options as they were given.
+    /// The option string as given, for passing to the daemon.
     pub words: String,
-    /// Options that are refused for a new mount. The daemon of one that an earlier version has made goes on without them.
+    /// Invalid options. They fail a new mount, but a worker that takes over from an older version ignores
+    /// them.
     pub mistakes: Vec<mount_options::Mistake>,
 }
 
-/// Why a remount is refused.
+/// The reason why a remount is refused.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Mistake {
-    /// An option that no mount can have.
+    /// An option is unknown or has an invalid value.
     #[error("mount.gfs2: {0}")]
     Option(mount_options::Mistake),
-    /// A remount that would change what cannot be.
+    /// The given options would change a setting that is fixed at mount time.
     #[error(
-        "journal, locks, labels, memory and io_uring cannot be changed while it is mounted, and `{0}` would"
+        "cannot remount with `{0}`: journal, locks, labels, memory and io_uring cannot be changed while the file system is mounted"
     )]
     Fixed(String),
 }
 
 impl Request {
-    /// From the words after the program's name. Exits as [`cli::matches`] does.
+    /// Parses the arguments after the program name. Exits on a usage error or `--help`, like
+    /// [`cli::matches`].
     pub fn read(words: &[String]) -> Self {
         let matches = cli::matches(command_line(), words, USAGE_ERROR);
         let call = Invocation::new(&matches);
@@ -105,17 +108,17 @@ impl Request {
         request
     }
 
-    /// What the kernel sees to is this.
+    /// Sets the mount flags and the matching read-only option. A spectator mount is always read-only.
     pub fn set_flags(&mut self, flags: MountFlags) {
         self.options.read_only = flags.contains(MountFlags::RDONLY) || self.options.spectator;
         self.flags = flags;
         self.flags.set(MountFlags::RDONLY, self.options.read_only);
     }
 
-    /// What a remount with these options makes of what is mounted so.
+    /// Returns the options that result from remounting with `options`.
     ///
     /// # Errors
-    /// `Mistake`.
+    /// If an option is invalid or cannot be changed on a mounted file system.
     pub fn remounted(&self, options: &str) -> Result<Self, Mistake> {
         let mut wanted = Self { flags: MountFlags::empty(), ..self.clone() };
         if let Some(mistake) = wanted.read_options(options).into_iter().next() {
@@ -128,7 +131,7 @@ impl Request {
         if fixed(&wanted) != fixed(self) || wanted.labels != self.labels {
             return Err(Mistake::Fixed(options.to_owned()));
         }
-        // As mount(2) has it.
+        // Like mount(2), keep the atime flags unless the remount specifies one.
         let accesses =
             MountFlags::NOATIME | MountFlags::NODIRATIME | MountFlags::RELATIME | MountFlags::STRICTATIME;
         let kept =
@@ -137,7 +140,8 @@ impl Request {
         Ok(wanted)
     }
 
-    /// Options by which `remounted` makes this of what it was at first.
+    /// Encodes all remountable settings as an option string, from which `remounted` restores them in the next
+    /// worker.
     pub fn changeable(&self) -> String {
         let flags = FLAGS.iter().filter(|(_, flag, sets)| *sets && self.flags.contains(*flag));
         let mut options: String = flags.map(|(word, ..)| format!("{word},")).collect();
@@ -149,15 +153,15 @@ impl Request {
         };
         let errors = if self.ends_on_damage { "panic" } else { "withdraw" };
         let discard = if self.options.discard { "discard" } else { "nodiscard" };
-        // Writing to a String does not fail.
+        // Writing to a String cannot fail.
         let _ = write!(options, "quota={quota},errors={errors},{discard},commit={}", self.commit.as_secs());
         options
     }
 
-    /// Words that say the same in any working directory.
+    /// The arguments for the daemon, with absolute paths, since it runs in another working directory.
     ///
     /// # Errors
-    /// Where the device or the directory is gone.
+    /// If the device or the directory does not exist.
     pub fn words_from_anywhere(&self) -> io::Result<[OsString; 4]> {
         let read_only = if self.flags.contains(MountFlags::RDONLY) { ",ro" } else { "" };
         let options = format!("{}{read_only}", self.words);
@@ -165,9 +169,9 @@ impl Request {
         Ok([device.into(), directory.into(), "-o".into(), options.into()])
     }
 
-    /// Returns the options that it has left out.
+    /// Applies a comma-separated option string, and returns errors for the invalid options, which it skips.
     fn read_options(&mut self, options: &str) -> Vec<mount_options::Mistake> {
-        // Writing to a String does not fail.
+        // Writing to a String cannot fail.
         let _ = write!(self.words, "{}{options}", if self.words.is_empty() { "" } else { "," });
         let mut mistakes: Vec<mount_options::Mistake> = Vec::new();
         for effect in TABLE.read(options) {

@@ -1,5 +1,5 @@
-//! Privileges of a file that go when it changes hands or content: the kernel says when, and leaves it to the server
-//! (`HANDLE_KILLPRIV_V2`).
+//! Clears setuid, setgid and file capabilities when a file's owner or content changes. With
+//! `HANDLE_KILLPRIV_V2`, the kernel leaves that to the server.
 
 use fuse::Errno;
 use fuse::abi::{FATTR_GID, FATTR_KILL_SUIDGID, FATTR_UID, SetattrIn};
@@ -9,7 +9,8 @@ const SET_USER: u32 = 0o4000;
 const SET_GROUP: u32 = 0o2000;
 const GROUP_EXECUTES: u32 = 0o010;
 
-/// A mode without its privileges (`setattr_should_drop_suidgid`).
+/// Returns `mode` without setuid, and without setgid if the file is group-executable
+/// (`setattr_should_drop_suidgid`).
 fn without(mode: u32) -> u32 {
     let group = if mode & GROUP_EXECUTES != 0 { SET_GROUP } else { 0 };
     mode & !SET_USER & !group
@@ -22,12 +23,13 @@ fn drop_capabilities(fs: &FileSystem, ino: u64) -> Result<(), Error> {
     }
 }
 
-/// What follows from a change that was allowed is not forbidden by `chattr`.
+/// A mode change that ignores the immutable and append-only flags, because it results from a change that was
+/// allowed.
 fn to_mode(mode: u32) -> Changes {
     Changes { mode: Some(mode), despite: Flags::IMMUTABLE | Flags::APPEND_ONLY, ..Changes::default() }
 }
 
-/// The content of a file changes.
+/// Removes a file's capabilities and its setuid and setgid bits before a write.
 pub fn drop_all(fs: &FileSystem, ino: u64) -> Result<(), Error> {
     let inode = fs.attributes(ino)?;
     if inode.has_xattrs {
@@ -39,7 +41,7 @@ pub fn drop_all(fs: &FileSystem, ino: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// Who may not give files to a group has changed its access list.
+/// Clears the setgid bit after an unprivileged caller outside the file's group has changed its ACL.
 pub fn drop_group(fs: &FileSystem, ino: u64) -> Result<(), Error> {
     let mode = fs.attributes(ino)?.mode;
     if mode & SET_GROUP == 0 {
@@ -48,7 +50,8 @@ pub fn drop_group(fs: &FileSystem, ino: u64) -> Result<(), Error> {
     fs.set_attributes(ino, &to_mode(mode & !SET_GROUP)).map(drop)
 }
 
-/// What SETATTR changes beside what it names.
+/// Removes capabilities, and adds the clearing of setuid and setgid to `changes`, if the SETATTR request
+/// requires that.
 pub fn after(fs: &FileSystem, ino: u64, asked: &SetattrIn, changes: Changes) -> Result<Changes, Error> {
     let is = |bits: u32| asked.valid & bits != 0;
     if !is(FATTR_KILL_SUIDGID | FATTR_UID | FATTR_GID) {

@@ -1,5 +1,5 @@
-//! `mount -o remount`: what is mounted gets other options. To become read-only, the kernel keeps writers out; the daemon leaves a disk on which nothing
-//! is to be replayed, and writes no more.
+//! `mount -o remount`, in the helper and in the daemon. To become read-only, the kernel first excludes
+//! writers; the daemon then marks the journal clean and stops writing.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,26 +14,27 @@ use crate::admin::path;
 use crate::handler::Handler;
 use crate::options::Request;
 
-/// Under what the holder keeps options that were given later.
+/// The name under which the supervisor stores remounted options for the next worker.
 pub const CHANGED: &str = "changed options";
 
-/// For the greeting; the daemon may have much to write.
+/// The timeout for connecting only. The remount itself may take longer, because it flushes the journal.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the daemon takes over its control socket.
+/// A request on the daemon's control socket.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(untagged)]
 pub enum Order {
-    /// Other options from now on, as mount(8) has them.
+    /// Changes the options of the mount.
     Remount {
-        /// After `-o`.
+        /// The comma-separated options, as given to `-o`.
         remount: String,
     },
-    /// The file system's own part.
+    /// A request that the file system itself executes.
     FileSystem(admin::Request),
 }
 
-/// What `mount.gfs2` does where the file system is mounted already.
+/// Applies a remount in the kernel and in the daemon. The kernel goes first for read-only, and last
+/// otherwise.
 pub fn remount(request: &Request) -> Result<(), String> {
     let kernel = || fuse::remount(&request.directory, request.flags).map_err(|why| why.to_string());
     let daemon = || {
@@ -52,20 +53,20 @@ pub fn remount(request: &Request) -> Result<(), String> {
     }
 }
 
-/// The daemon's side.
+/// Executes control requests in the daemon, and keeps the mount's options up to date.
 pub struct Remounts<'a> {
-    /// As it is mounted now.
+    /// The mount's current options.
     pub request: &'a Mutex<Request>,
-    /// Tells a successor.
+    /// The connection to the supervisor, which stores changed options for the next worker.
     pub holder: Mutex<Option<Holder>>,
 }
 
 impl Remounts<'_> {
-    /// Carries out an order.
+    /// Executes a control request. Failures are returned as `Reply::Refused`.
     pub fn answer(&self, handler: &Handler, order: Order) -> Reply {
         match order {
             Order::FileSystem(admin::Request::Upgrade) if self.request().over_io_uring => {
-                Reply::Refused("mounted with io_uring, it ends with its daemon: unmount it first".to_owned())
+                Reply::Refused("an io_uring mount cannot be upgraded in place; unmount it first".to_owned())
             }
             Order::FileSystem(request) => handler.fs.administer(request),
             Order::Remount { remount } => {
@@ -83,7 +84,7 @@ impl Remounts<'_> {
         let wanted = request.remounted(options).map_err(|why| why.to_string())?;
         let is_read_only = wanted.options.read_only;
         if is_read_only {
-            // The kernel has seen to it that nobody has any of them open.
+            // The kernel has verified that no unlinked inode is open.
             handler.nameless.free_all(&handler.fs);
         }
         handler.fs.set_read_only(is_read_only).map_err(|why| why.to_string())?;

@@ -1,4 +1,4 @@
-//! The mount as `lockstep status` shows it.
+//! Reports the mount's state to `lockstep status`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use rustix::mount::MountFlags;
 use crate::handler::Handler;
 use crate::options::Request;
 
-/// How soon a withdrawal, a lack of space or another node's freeze becomes an event.
+/// How often the state is sampled, which bounds the delay of events for a withdraw, low space or a freeze.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Makes the daemon visible. `lock_table` is that of a file system shared with other nodes.
+/// Registers the daemon for status queries. `lock_table` is given only for a shared mount.
 pub fn serve(handler: &Arc<Handler>, request: &Request, lock_table: Option<String>) -> Registration {
     let (handler, mounted) = (Arc::downgrade(handler), request.clone());
     let report = move || {
@@ -21,7 +21,7 @@ pub fn serve(handler: &Arc<Handler>, request: &Request, lock_table: Option<Strin
     observe::serve(Program::Gfs2Mount, &request.directory.to_string_lossy(), report).sampled(SAMPLE_INTERVAL)
 }
 
-/// Reads memory only: it waits for neither the disk nor a cluster lock.
+/// Builds the status report from memory, without waiting for the disk or a glock.
 fn describe(handler: &Handler, request: &Request, lock_table: Option<&str>) -> Subject {
     let mut subject = handler.traffic.subject(&request.directory, "gfs2", &request.device.to_string_lossy());
     let is_read_only = handler.flags().contains(MountFlags::RDONLY);
@@ -38,10 +38,10 @@ fn describe(handler: &Handler, request: &Request, lock_table: Option<&str>) -> S
     if let Some(why) = handler.fs.withdrawn() {
         subject.raise(&condition::FILESYSTEM_WITHDRAWN, why);
     } else if handler.cluster.as_ref().is_some_and(|cluster| !cluster.may_write()) {
-        subject.raise(&condition::FILESYSTEM_BLOCKED, "the cluster does not permit this node to write");
+        subject.raise(&condition::FILESYSTEM_BLOCKED, "this node has no write lease from the cluster");
     }
     if handler.fs.is_frozen() {
-        subject.raise(&condition::FILESYSTEM_FROZEN, "it was frozen, and writers wait");
+        subject.raise(&condition::FILESYSTEM_FROZEN, "the file system is frozen, and writers are blocked");
     }
     if let Ok(totals) = handler.fs.totals() {
         let [size, free] =

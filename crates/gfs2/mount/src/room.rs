@@ -1,13 +1,14 @@
-//! What happens when the disk gets full.
+//! Reports ENOSPC and EDQUOT to applications despite the kernel's writeback cache.
 //!
-//! The kernel collects writes: a program is told that its bytes are written before we see them, and might never learn that they
-//! did not fit. So while little room is left
+//! With that cache, write(2) succeeds before the daemon sees the data, and the application might never learn
+//! that it did not fit. So while free space is low:
 //!
-//! - a file that is opened to be written is written past the kernel's cache: what does not fit is refused at once;
-//! - of a file that was open before, the kernel's idea of its attributes is outdated by each write that arrives, so it asks for
-//!   them before it takes the next one. Then it first hands over what it has collected, and the program is told if that did not fit.
+//! - Files opened for writing use direct I/O, so a write that does not fit fails immediately.
+//! - For files opened earlier, each WRITE invalidates the attributes, so the kernel sends GETATTR before the
+//!   next write(2). That request first forces writeback, and fails if any of it was refused.
 //!
-//! The same helps where limits hold since a remount: the kernel has been told to collect writes, and that cannot be taken back.
+//! The same applies when a remount turns on quota enforcement, because the writeback cache cannot be turned
+//! off.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,17 +22,17 @@ use fuse::{Call, Device, Errno, Notifier};
 use gfs2_fs::{Error, FileSystem};
 use rustc_hash::FxHashMap;
 
-/// The handle of a file that is written through the kernel's cache.
+/// The file handle that marks a file as written through the writeback cache.
 const COLLECTED: u64 = 1;
 
-/// The kernel collects writes in a fifth of the memory.
+/// The kernel lets dirty pages use about one fifth of the memory.
 const MEMORY_PARTS: u64 = 5;
 
-/// Where a hundredth of that is less, the kernel is to collect about so much for this file system alone.
+/// The dirty page allowance to request for this mount if the default of one percent would be smaller.
 const COLLECTED_BYTES_MIN: u64 = 16 << 20;
 
-/// The share that the kernel may collect for one file system, in hundredths, and what that is in bytes. A hundredth is what it
-/// gives to any in user space.
+/// This mount's share of the kernel's dirty page limit, in percent and in bytes. The default for FUSE is one
+/// percent.
 pub fn collected() -> (u64, u64) {
     let memory = rustix::system::sysinfo();
     let all_bytes = (memory.totalram * u64::from(memory.mem_unit) / MEMORY_PARTS).max(1);
@@ -39,25 +40,26 @@ pub fn collected() -> (u64, u64) {
     (hundredths, all_bytes * hundredths / 100)
 }
 
+/// Detects low free space, and makes refused writeback visible to the writing application.
 #[derive(Debug)]
 pub struct Room {
     notifier: Notifier<Arc<Device>>,
     little_bytes: u64,
-    /// The kernel collects writes.
+    /// The FUSE writeback cache is enabled.
     collects: bool,
-    /// Limits hold although it does.
+    /// Quotas are enforced while the writeback cache is enabled, which is treated like low space.
     has_limits: AtomicBool,
-    /// Questions that wait for writes, to a thread that serves none; none when the mount has ended.
+    /// Sends deferred GETATTR requests to a thread outside the FUSE server; `None` once the mount has ended.
     questions: Mutex<Option<Sender<Call>>>,
-    /// Inodes with collected writes that were refused, until somebody is told.
+    /// The error of each inode's refused writeback, until it is reported.
     refused: Mutex<FxHashMap<u64, Errno>>,
 }
 
 impl Room {
-    /// With what its thread answers.
+    /// Creates the state, and the receiver to pass to `Handler::answer_deferred_getattrs`.
     pub fn new(notifier: Notifier<Arc<Device>>, collects: bool) -> (Self, Receiver<Call>) {
         let (questions, to_answer) = channel();
-        // By when it is known how much fits, more has been collected.
+        // Leave a margin: the kernel caches more data while earlier writes are still being allocated.
         let little_bytes = 4 * collected().1.max(COLLECTED_BYTES_MIN);
         let questions = Mutex::new(Some(questions));
         let has_limits = AtomicBool::new(false);
@@ -67,7 +69,7 @@ impl Room {
         )
     }
 
-    /// From now on, limits hold or do not.
+    /// Records whether quota limits are enforced.
     pub fn set_limits(&self, hold: bool) {
         self.has_limits.store(hold && self.collects, Relaxed);
     }
@@ -81,7 +83,7 @@ impl Room {
             || fs.totals().is_ok_and(|totals| totals.free * u64::from(totals.block_bytes) < self.little_bytes)
     }
 
-    /// How a file is opened.
+    /// Chooses the caching mode for an open file: direct I/O if it is opened for writing while space is low.
     pub fn open(&self, fs: &FileSystem, writes: bool) -> OpenOut {
         let open_flags = FOPEN_KEEP_CACHE | FOPEN_NOFLUSH;
         match writes {
@@ -93,49 +95,52 @@ impl Room {
         }
     }
 
-    /// A file that `open` had given this handle is closed.
+    /// Discards an unreported writeback error when a file that used the writeback cache is closed.
     pub fn closed(&self, ino: u64, handle: u64) {
         if handle == COLLECTED {
             self.refused().remove(&ino);
         }
     }
 
-    /// A write to `node`, which is `ino`, has come to this end.
+    /// Handles the result of a WRITE. For writeback while space is low, records any error and invalidates the
+    /// attributes.
     pub fn written(&self, fs: &FileSystem, node: u64, ino: u64, write: &WriteIn, done: &Result<(), Error>) {
         if write.write_flags & WRITE_CACHE == 0 || !self.is_little(fs) {
             return;
         }
         if let Err(error) = done {
             self.refused().insert(ino, error.errno());
-            // The kernel believes that the file is so long.
+            // The kernel assumes that the file has this size.
             let end = write.offset + u64::from(write.size);
             if fs.attributes(ino).is_ok_and(|inode| inode.size < end) {
-                // Where not even that is possible, it stays shorter.
+                // If even that fails, the file stays shorter.
                 let _ = fs.resize(ino, end);
             }
         }
-        // Attributes alone take no lock that this request's caller may hold.
+        // Invalidating only attributes takes no kernel lock that this request's caller may hold.
         let _ = self.notifier.invalidate_inode(node, -1, 0);
     }
 
-    /// Whether this question comes before a write and has to wait for earlier ones.
+    /// Returns whether this GETATTR precedes a cached write while space is low, and so must wait for
+    /// writeback.
     pub fn is_before_write(&self, fs: &FileSystem, asked: &GetattrIn) -> bool {
         self.collects && asked.getattr_flags & GETATTR_FH != 0 && asked.fh == COLLECTED && self.is_little(fs)
     }
 
-    /// Takes such a question.
+    /// Queues a GETATTR request to be answered after writeback.
     pub fn take(&self, question: Call) {
         let questions = self.questions.lock().unwrap_or_else(PoisonError::into_inner);
-        // Without a thread the mount has ended, and the question fails.
+        // Without the thread, the mount has ended, and dropping the request fails it.
         let _ = questions.as_ref().map(|questions| questions.send(question));
     }
 
-    /// No more questions.
+    /// Closes the channel of deferred requests, which ends its thread.
     pub fn end(&self) {
         self.questions.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// The kernel hands over what it has collected for `node`, which is `ino`; an error if some of it was refused.
+    /// Makes the kernel write back the inode's dirty pages. Fails if any writeback of the inode was refused
+    /// since the last call.
     pub fn collect(&self, node: u64, ino: u64) -> Result<(), Errno> {
         self.notifier.invalidate_inode(node, 0, 0).map_err(|_| Errno::IO)?;
         self.refused().remove(&ino).map_or(Ok(()), Err)

@@ -1,4 +1,5 @@
-//! The program `mount.gfs2`: it ends when the file system is mounted, and its daemon goes on.
+//! The entry point of `mount.gfs2`. The helper exits once the file system is mounted, and leaves its daemon
+//! running.
 
 use std::ffi::OsString;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -17,18 +18,18 @@ use crate::remount::remount;
 use crate::room::collected;
 use crate::{namespace, worker};
 
-/// What a worker that can have no successor keeps with its holder.
+/// The marker that a worker stores with its supervisor if the mount cannot survive a restart.
 pub const ALONE: &str = "alone";
 
-/// In the daemon's environment: where it reaches the mirror's daemon if the device is a mirror. It is looked for once: a successor
-/// must not read from somewhere else than its predecessor has written to.
+/// The environment variable with the NBD socket of the DRBD daemon, if the device is a DRBD device. It is
+/// resolved once, so that all workers of a mount use the same path to the data.
 pub const MIRROR: &str = "LOCKSTEP_GFS2_MIRROR";
 
-/// The first words of the daemon's processes.
+/// The first argument of the supervisor process, and of the worker process.
 const HOLDER: &str = "--holder";
 const WORKER: &str = "--worker";
 
-/// The personality `mount.gfs2`.
+/// Runs `mount.gfs2` as the helper, the supervisor or the worker, depending on the first argument.
 pub fn mount(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     if words.first().is_some_and(|word| word == HOLDER) {
@@ -54,19 +55,20 @@ pub fn mount(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Starts the daemon and waits until it has mounted the file system.
+/// Starts the daemon and waits until it has mounted the file system. Errors carry an exit status and a
+/// message.
 fn start(request: &Request) -> Result<(), (u8, String)> {
     let failed = |why: String| (FAILED, why);
     let kind = std::fs::metadata(&request.device).map_err(|why| failed(why.to_string()))?.file_type();
     if !kind.is_block_device() {
-        return Err(failed("not a block device; `mount -t gfs2` makes one of a file".to_owned()));
+        return Err(failed("not a block device; for an image file, use `mount -t gfs2`, which sets up a loop device".to_owned()));
     }
     let place = request.directory.display();
     match std::fs::metadata(&request.directory) {
         Ok(found) if found.is_dir() => {}
-        Ok(_) => return Err(failed(format!("{place} is no directory"))),
+        Ok(_) => return Err(failed(format!("{place} is not a directory"))),
         Err(why) if Errno::from_io_error(&why) == Some(Errno::NOTCONN) => {
-            return Err(failed(format!("what is mounted on {place} has lost its daemon: unmount it first")));
+            return Err(failed(format!("the file system mounted on {place} has lost its daemon; unmount it first")));
         }
         Err(why) => return Err(failed(format!("{place}: {why}"))),
     }
@@ -88,43 +90,44 @@ fn start(request: &Request) -> Result<(), (u8, String)> {
     Ok(())
 }
 
-/// How far ahead the kernel reads a file that is read from one end to the other.
+/// The kernel's read-ahead window for sequential reads.
 const READ_AHEAD_KIB: u64 = 2048;
 
-/// The kernel gives a file system in user space little of its cache, as anybody may have mounted it. This one is root's. Where /sys
-/// cannot be written it stays as it is.
+/// Raises the mount's read-ahead and dirty page limits, which the kernel keeps low for untrusted FUSE mounts.
+/// Does nothing if /sys is not writable.
 fn widen_cache(device: &Path) {
     let Ok(number) = device.metadata().map(|found| found.rdev()) else { return };
     let cache = PathBuf::from(format!("/sys/class/bdi/{}:{}-fuseblk", major(number), minor(number)));
-    // Without a share of its own, a disk that was idle has none while others write much, and its writers are kept waiting.
+    // Without `min_ratio`, an idle mount gets no dirty pages while other devices are busy, which stalls its
+    // writers.
     for (name, value) in [("read_ahead_kb", READ_AHEAD_KIB), ("max_ratio", collected().0), ("min_ratio", 1)] {
         let _ = std::fs::write(cache.join(name), value.to_string());
     }
 }
 
-/// The log of holder and worker. A file system is mounted even if it cannot be opened.
+/// The log of the supervisor and the worker. The mount proceeds even if the log cannot be opened.
 fn log(device: &Path) -> logging::Log {
     logging::Log::new("mount.gfs2").instance(device.display()).or_kernel()
 }
 
-/// The daemon's first process: keeps the kernel's end, and a worker running.
+/// Runs the supervisor, which holds the FUSE connection and restarts the worker.
 fn hold(args: &[OsString]) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::Gfs2Mount);
     let Ok(program) = std::env::current_exe() else { return ExitCode::from(SYSTEM_ERROR) };
-    // After the process that waits for us comes the device.
+    // The first argument is the helper's process ID, and the second is the device.
     let device = args.get(1).map(PathBuf::from).unwrap_or_default();
     let mirror = std::env::var_os(MIRROR).map(PathBuf::from).unwrap_or_default();
     let log = log(&device);
     let log_file = log.path().unwrap_or(Path::new("/"));
     if let Err(why) = namespace::leave(&[&program, &device, &gfs2_fs::admin::directory(), &mirror, log_file])
     {
-        println!("a mount namespace of its own: {why}");
+        println!("cannot create a private mount namespace: {why}");
         return ExitCode::from(SYSTEM_ERROR);
     }
     let _ = log.start();
     let words: Vec<OsString> =
         ["mount.gfs2", WORKER].map(OsString::from).into_iter().chain(args.iter().cloned()).collect();
-    // Its mount ends with it, and so may whatever it waits for.
+    // A worker that cannot be restarted takes its mount with it, so abort the connection to unblock it.
     let stuck = |kept: &[&str]| {
         if kept.contains(&ALONE)
             && let Ok(found) = rustix::fs::stat(&device)

@@ -1,4 +1,5 @@
-//! The process that has the file system.
+//! The worker process: opens the file system, mounts or resumes the FUSE session, and runs the background
+//! threads.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -32,34 +33,34 @@ use crate::remount::{CHANGED, Remounts};
 use crate::room::Room;
 use crate::start::{ALONE, MIRROR};
 
-/// Under what the holder keeps the kernel's end, what a successor does again, and where the daemon is asked.
+/// The names under which the supervisor stores the FUSE session, the redo log and the control socket.
 const SESSION: &str = "session";
 const REDO: &str = "redo";
 const ADMIN: &str = "admin";
 
-/// How often the journal is looked after.
+/// How often the worker checks whether a commit, a checkpoint or a quota sync is due.
 const TICK: Duration = Duration::from_millis(500);
 
-/// Several requests of this size are answered sooner, side by side, than one of them together.
+/// The maximum size of a READ request. Several parallel reads of this size finish sooner than one large read.
 const READ_BYTES_MAX: u32 = 128 << 10;
 
-/// `quota_quantum`: how often what was counted goes to the file that all nodes share.
+/// How often quota and statfs changes are synced to the shared files (`quota_quantum`).
 const QUOTA_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Why there is no mount.
+/// The reason why the worker cannot mount or keep serving the file system.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("{0}")]
     Open(#[from] OpenError),
-    #[error("with io_uring, and where several nodes have it mounted, a mount ends with its daemon")]
+    #[error("a mount with io_uring or lock_dlm cannot be resumed after its daemon has exited; unmount it and mount it again")]
     Ended,
     #[error("{0}")]
     Locks(#[from] locks::Failure),
     #[error(
-        "the kernel's FUSE has no io_uring, or may not use it (/sys/module/fuse/parameters/enable_uring, kernel.io_uring_disabled)"
+        "FUSE over io_uring is unsupported or disabled in this kernel (/sys/module/fuse/parameters/enable_uring, kernel.io_uring_disabled)"
     )]
     NoRings,
-    #[error("it is write-protected: `-o ro` mounts it to be read")]
+    #[error("the device is write-protected; mount it with `-o ro`")]
     WriteProtected,
     #[error("{0}")]
     FileSystem(#[from] gfs2_fs::Error),
@@ -71,13 +72,13 @@ fn system(step: &'static str) -> impl FnOnce(io::Error) -> Failure {
     move |source| Failure::System { step, source }
 }
 
-/// Serves a file system until it is unmounted.
-/// `caller` is the process that wants it mounted.
+/// Serves the file system until it is unmounted. `caller` is the ID of the process in whose mount namespace
+/// it is mounted.
 pub fn run(request: &Request, caller: &str) -> ExitCode {
     match serve(request, caller) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
-            tracing::error!(%why, "the mount ends");
+            tracing::error!(%why, "the mount daemon failed and exits");
             say(&why.to_string());
             ExitCode::from(FAILED)
         }
@@ -85,8 +86,8 @@ pub fn run(request: &Request, caller: &str) -> ExitCode {
 }
 
 fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
-    let mut holder = Holder::from_env().map_err(system("holder"))?;
-    let kept = holder.as_mut().map_or(Ok(Vec::new()), Holder::restore).map_err(system("holder"))?;
+    let mut holder = Holder::from_env().map_err(system("cannot exchange state with the supervisor"))?;
+    let kept = holder.as_mut().map_or(Ok(Vec::new()), Holder::restore).map_err(system("cannot exchange state with the supervisor"))?;
     let (mut session, mut left, mut asked, mut request) = (None, None, None, request.clone());
     for kept in kept {
         match kept.name.as_str() {
@@ -94,7 +95,7 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
             REDO => left = kept.fds.into_iter().next(),
             CHANGED => {
                 let changed = request.remounted(&String::from_utf8_lossy(&kept.data));
-                request = changed.map_err(|why| system("holder")(io::Error::other(why)))?;
+                request = changed.map_err(|why| system("cannot exchange state with the supervisor")(io::Error::other(why)))?;
             }
             ADMIN => asked = kept.fds.into_iter().next(),
             _ => {}
@@ -103,64 +104,64 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
     let table = lock_table(&request)?;
     let shared = table.clone().filter(|_| !request.options.is_alone);
     if shared.is_some() && request.over_io_uring {
-        // Its threads are so many and no more, and all of them could wait for another node.
+        // io_uring has a fixed number of threads, and all of them could end up waiting for another node.
         return Err(OpenError::Alone("io_uring").into());
     }
-    // What was left by a process that died before it had mounted anything is nothing.
+    // Ignore a redo log from a worker that died before it had mounted.
     let has_successor = !request.over_io_uring && shared.is_none();
     if !has_successor && session.is_some() {
         return Err(Failure::Ended);
     }
     let redo = match left.filter(|_| session.is_some()) {
         _ if !has_successor => None,
-        Some(left) => Some(Redo::left(left).map_err(system("what the last process left"))?),
-        None => Some(Redo::new().map_err(system("memory"))?),
+        Some(left) => Some(Redo::left(left).map_err(system("cannot read the previous worker's redo log"))?),
+        None => Some(Redo::new().map_err(system("cannot create the redo log"))?),
     };
     if let (Some(holder), Some(redo)) = (holder.as_mut(), &redo) {
-        holder.store(REDO, &[], &[redo.as_fd()]).map_err(system("holder"))?;
+        holder.store(REDO, &[], &[redo.as_fd()]).map_err(system("cannot exchange state with the supervisor"))?;
     }
     if let Some(holder) = holder.as_mut().filter(|_| !has_successor) {
-        holder.store(ALONE, &[], &[]).map_err(system("holder"))?;
+        holder.store(ALONE, &[], &[]).map_err(system("cannot exchange state with the supervisor"))?;
     }
     let writes = !request.options.spectator;
-    // Refused while anybody has it mounted; a successor's own mount is there already.
+    // `O_EXCL` fails if the device is mounted. A restarted worker skips it, since its own mount exists.
     let alone = if session.is_none() {
         let exclusive = OpenOptions::new().read(true).custom_flags(libc::O_EXCL).open(&request.device);
-        Some(exclusive.map_err(system("it is in use"))?)
+        Some(exclusive.map_err(system("the device is in use"))?)
     } else {
         None
     };
-    let device = FileDevice::open(&request.device, writes).map_err(system("open"))?;
+    let device = FileDevice::open(&request.device, writes).map_err(system("cannot open the device"))?;
     let mut options = request.options.clone();
-    if device.is_read_only().map_err(system("open"))? {
+    if device.is_read_only().map_err(system("cannot open the device"))? {
         if !options.read_only {
             return Err(Failure::WriteProtected);
         }
         options.spectator = true;
     }
     if session.is_none() {
-        device.empty_cache().map_err(system("empty the kernel's cache of it"))?;
+        device.empty_cache().map_err(system("cannot drop the device's page cache"))?;
     }
-    // A mirror's device has the sector size of its NBD export, so this covers both ways to the disk.
+    // A DRBD device has the sector size of its NBD export, so this check covers both paths to the data.
     if shared.is_some()
-        && let Some(topology) = device.topology().map_err(system("open"))?
+        && let Some(topology) = device.topology().map_err(system("cannot open the device"))?
     {
         gfs2_fs::check_sector_size(&device, topology.logical_sector_bytes)?;
     }
     if let Some(table) = table.filter(|_| request.options.is_alone) {
         let excluded = Cluster::exclude_others(&table);
-        // A successor goes on with what is mounted, whoever has come meanwhile.
+        // A restarted worker must keep serving its mount, even if another node has mounted meanwhile.
         if session.is_none() {
             excluded?;
         }
     }
     let device: Box<dyn Device> = match std::env::var_os(MIRROR) {
         Some(socket) => {
-            // Open, it would keep the mirror from becoming Secondary.
+            // An open descriptor would prevent the DRBD device from becoming Secondary.
             drop(device);
-            Box::new(NbdDisk::open(Path::new(&socket)).map_err(system("the mirror's daemon"))?)
+            Box::new(NbdDisk::open(Path::new(&socket)).map_err(system("cannot connect to the DRBD daemon"))?)
         }
-        None if shared.is_some() => Box::new(device.shared().map_err(system("open"))?),
+        None if shared.is_some() => Box::new(device.shared().map_err(system("cannot open the device"))?),
         None => Box::new(device),
     };
     let (fs, done, cluster) = match &shared {
@@ -180,17 +181,17 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
     let block_bytes = fs.totals()?.block_bytes;
     drop(alone);
     let server = match session {
-        Some(kept) => resume_session(kept).map_err(system("resume"))?,
+        Some(kept) => resume_session(kept).map_err(system("cannot resume the FUSE session"))?,
         None => mount(&request, caller, block_bytes, shared.is_some())?,
     };
     if let Some(holder) = holder.as_mut() {
-        // Open elsewhere, the mount would not end with this process.
+        // If the supervisor held the descriptors, the mount would hang instead of ending with this process.
         let fds: Vec<_> = server.descriptors().filter(|_| has_successor).collect();
-        holder.store(SESSION, &session_data(&server), &fds).map_err(system("holder"))?;
+        holder.store(SESSION, &session_data(&server), &fds).map_err(system("cannot exchange state with the supervisor"))?;
     }
     let admin = Admin::open(&request.device, asked);
     if let (Some(holder), Some(admin)) = (holder.as_mut(), &admin) {
-        holder.store(ADMIN, &[], &[admin.listener()]).map_err(system("holder"))?;
+        holder.store(ADMIN, &[], &[admin.listener()]).map_err(system("cannot exchange state with the supervisor"))?;
     }
     tracing::info!(directory = %request.directory.display(), "mounted");
 
@@ -199,7 +200,7 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
     let (room, questions) =
         Room::new(notifier.clone(), server.agreed().flags.contains(InitFlags::WRITEBACK_CACHE));
     room.set_limits(request.options.quota.is_enforced());
-    let signals = Signals::new([SIGTERM, SIGINT]).map_err(system("signals"))?;
+    let signals = Signals::new([SIGTERM, SIGINT]).map_err(system("cannot install signal handlers"))?;
     let no_signals = signals.handle();
     let (cluster, to_do) = cluster.unzip();
     let handler = Handler::new(fs, nameless, room, notifier.clone(), request.flags, done, cluster.clone())?;
@@ -213,7 +214,7 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
         let (ended, is_ended) = channel();
         let handler = &*handler;
         scope.spawn(move || {
-            // Whom the kernel does not answer about is not touched before the end.
+            // If the kernel does not answer, assume that the inode is open, and delete it on unmount.
             let is_known = |ino| notifier.is_known(handler.node(ino)).unwrap_or(true);
             handler.nameless.free(&handler.fs, &to_do_for_nameless, is_known);
         });
@@ -221,14 +222,16 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
         if let (Some(cluster), Some(to_do)) = (&cluster, to_do) {
             scope.spawn(move || cluster.serve(&handler.fs, &handler.nameless, &to_do));
             scope.spawn(move || {
-                // What others wait for to put things in order does not wait for that.
+                // Demotions must continue during recovery, because the recovering node may be waiting for
+                // them.
                 if locks::recovering(|| handler.fs.give_way()).is_err() {
-                    // It has withdrawn: the others look after its journal, and go on.
+                    // The file system has withdrawn. Leave uncleanly, so that the other nodes recover its
+                    // journal.
                     cluster.leave(false);
                 }
             });
         }
-        // It ends with the file system; why it ends earlier is said where that happens.
+        // The log writer ends when the file system closes. Its errors are logged where they occur.
         scope.spawn(move || drop(handler.fs.write_when_due()));
         let request = &request;
         scope.spawn(move || tend(handler, request, &is_ended));
@@ -236,7 +239,7 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
             scope.spawn(|| admin.serve(|order| remounts.answer(handler, order)));
         }
         scope.spawn(|| unmount_when_told(signals, &device, &remounts.holder));
-        let served = server.run(|call| handler.serve(call)).map_err(system("serve"));
+        let served = server.run(|call| handler.serve(call)).map_err(system("cannot serve FUSE requests"));
         drop(registration);
         drop(ended);
         no_signals.close();
@@ -245,7 +248,7 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
         }
         handler.room.end();
         handler.nameless.end();
-        // Whoever writes in the background ends with it, also where serving has failed.
+        // Closing also ends the background threads, so do it even if serving failed.
         let closed = handler.fs.close();
         if let Some(cluster) = &cluster {
             cluster.leave(closed.is_ok());
@@ -254,11 +257,11 @@ fn serve(request: &Request, caller: &str) -> Result<(), Failure> {
     })
 }
 
-/// The lock table of one that was made for a cluster, or is to be mounted as if it were.
+/// Returns the lock table name if the superblock or the options select `lock_dlm`.
 fn lock_table(request: &Request) -> Result<Option<String>, Failure> {
-    let device = FileDevice::open(&request.device, false).map_err(system("open"))?;
+    let device = FileDevice::open(&request.device, false).map_err(system("cannot open the device"))?;
     let own = gfs2_fs::lock_table(&device)?.or_else(|| request.is_shared.then(String::new));
-    // With lock_nolock its own tells whether other nodes have it mounted.
+    // With `lock_nolock`, ignore `locktable=`: the superblock's name is the one that other nodes use.
     Ok(own.map(|own| request.lock_table.clone().filter(|_| !request.options.is_alone).unwrap_or(own)))
 }
 
@@ -277,9 +280,9 @@ fn mount(request: &Request, caller: &str, block_bytes: u32, is_shared: bool) -> 
         max_read_bytes: Some(READ_BYTES_MAX),
     };
     let attach = || mount.attach_labelled(&request.directory, &request.labels);
-    let device = namespace::of(caller, attach).and_then(|attached| attached).map_err(system("mount"))?;
-    // Who writes too much is to be told so when he writes, not when the kernel gets round to it. And over io_uring, questions that wait
-    // for collected writes (`Room`) could keep these from coming in.
+    let device = namespace::of(caller, attach).and_then(|attached| attached).map_err(system("cannot mount"))?;
+    // With quotas, EDQUOT must reach the write(2) that causes it. With io_uring, requests deferred by
+    // `LowSpace` could occupy the queue that the writeback needs.
     let collects_writes = !request.options.quota.is_enforced() && !request.over_io_uring && !is_shared;
     let mut wishes = wishes(collects_writes);
     if is_shared && !request.has_local_locks {
@@ -288,7 +291,7 @@ fn mount(request: &Request, caller: &str, block_bytes: u32, is_shared: bool) -> 
     if request.over_io_uring {
         wishes.flags = wishes.flags.or(InitFlags::OVER_IO_URING);
     }
-    let started = Server::start(device, &wishes).map_err(system("mount")).and_then(|server| {
+    let started = Server::start(device, &wishes).map_err(system("cannot mount")).and_then(|server| {
         let has_rings = server.agreed().flags.contains(InitFlags::OVER_IO_URING);
         if request.over_io_uring && !has_rings { Err(Failure::NoRings) } else { Ok(server) }
     });
@@ -296,7 +299,7 @@ fn mount(request: &Request, caller: &str, block_bytes: u32, is_shared: bool) -> 
     started.inspect_err(|_| drop(detach()))
 }
 
-/// Where nobody else writes to the file system the kernel may collect writes.
+/// The FUSE features to request. The writeback cache is safe only if no other node writes to the file system.
 fn wishes(collects_writes: bool) -> Wishes {
     let write_back = if collects_writes { InitFlags::WRITEBACK_CACHE } else { InitFlags::default() };
     let flags = [
@@ -313,7 +316,7 @@ fn wishes(collects_writes: bool) -> Wishes {
         write_back,
         InitFlags::HAS_IOCTL_DIR,
         InitFlags::HAS_RESEND,
-        // What `Room` opens is written past the cache, and may be mapped all the same.
+        // Files that `LowSpace` opens with direct I/O must remain mappable.
         InitFlags::DIRECT_IO_ALLOW_MMAP,
     ];
     Wishes {
@@ -325,20 +328,22 @@ fn wishes(collects_writes: bool) -> Wishes {
     }
 }
 
-/// Unmounts the file system when this process is told to end, and ends with it. Who uses it is not disturbed.
+/// Unmounts the file system on SIGTERM or SIGINT, which ends the worker. If it is in use, logs that and keeps
+/// serving.
 fn unmount_when_told(mut signals: Signals, device: &Path, holder: &Mutex<Option<Holder>>) {
     for _ in signals.forever() {
         let number = rustix::fs::stat(device).map(|found| (major(found.st_rdev), minor(found.st_rdev)));
         if let Err(why) = number.map_err(Into::into).and_then(namespace::unmount_everywhere) {
-            tracing::error!(device = %device.display(), %why, "told to end, and not unmounted: it goes on");
+            tracing::error!(device = %device.display(), %why, "cannot unmount after a termination signal; the mount stays active");
             let mut holder = holder.lock().unwrap_or_else(PoisonError::into_inner);
             let stays = holder.as_mut().map_or(Ok(()), Holder::stay);
-            let _ = stays.inspect_err(|why| tracing::error!(%why, "should it die, it has no successor"));
+            let _ = stays.inspect_err(|why| tracing::error!(%why, "cannot re-enable automatic restart; the mount will fail if this daemon crashes"));
         }
     }
 }
 
-/// What is to be done from time to time, until `is_ended` says so.
+/// Runs periodic commits and quota and statfs syncs until `is_ended` disconnects. With `errors=panic`, exits
+/// after a withdraw.
 fn tend(handler: &Handler, request: &Mutex<Request>, is_ended: &Receiver<()>) {
     let (mut committed, mut counted) = (Instant::now(), Instant::now());
     while let Err(std::sync::mpsc::RecvTimeoutError::Timeout) = is_ended.recv_timeout(TICK) {
@@ -355,7 +360,7 @@ fn tend(handler: &Handler, request: &Mutex<Request>, is_ended: &Receiver<()>) {
             done = handler.fs.sync_quotas().and_then(|()| handler.fs.exchange_totals());
         }
         if done.is_err() && ends_on_damage {
-            tracing::error!("errors=panic: the mount ends");
+            tracing::error!("the file system has withdrawn; exiting because of errors=panic");
             std::process::exit(i32::from(FAILED));
         }
     }

@@ -1,16 +1,16 @@
-//! Users and groups by name, from wherever this machine has them.
+//! Translates between user or group names and numeric IDs.
 
 use std::collections::HashMap;
 use std::process::Command;
 
 use gfs2_fs::admin::Account;
 
-/// What asks the C library, which knows of directories in a network, too.
+/// getent(1) resolves names through NSS, which includes network directories such as LDAP.
 const PROGRAM: &str = "getent";
 
-/// Names and numbers of all of `keys` that are known, in one of its databases.
+/// Returns the name and ID of each of `keys` that exists in the NSS database `database`.
 fn look_up(database: &str, keys: &[String]) -> Vec<(String, u32)> {
-    // Without keys it lists everybody.
+    // Without keys, getent would list the whole database.
     if keys.is_empty() {
         return Vec::new();
     }
@@ -23,18 +23,18 @@ fn look_up(database: &str, keys: &[String]) -> Vec<(String, u32)> {
     text.lines().filter_map(entry).collect()
 }
 
-/// A user by name or number.
+/// Parses a user name or numeric user ID.
 ///
 /// # Errors
-/// There is none of this name.
+/// If no user has that name.
 pub fn user(word: &str) -> Result<Account, String> {
     number(word, "passwd").map(Account::User).ok_or_else(|| format!("no user {word}"))
 }
 
-/// A group by name or number.
+/// Parses a group name or numeric group ID.
 ///
 /// # Errors
-/// There is none of this name.
+/// If no group has that name.
 pub fn group(word: &str) -> Result<Account, String> {
     number(word, "group").map(Account::Group).ok_or_else(|| format!("no group {word}"))
 }
@@ -43,7 +43,7 @@ fn number(word: &str, database: &str) -> Option<u32> {
     word.parse().ok().or_else(|| Some(look_up(database, &[word.to_owned()]).first()?.1))
 }
 
-/// Names of those that have one.
+/// Looks up the names of `accounts`, omitting those that have none.
 pub fn names(accounts: impl Iterator<Item = Account>) -> HashMap<Account, String> {
     let (mut users, mut groups) = (Vec::new(), Vec::new());
     for account in accounts {

@@ -1,4 +1,4 @@
-//! The personality `gfs2`: what gfs2-utils has no program for, or not one that works here.
+//! `lockstep gfs2`: the commands for which gfs2-utils has no tool, or none that works over FUSE.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -24,12 +24,12 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Explain a block, also where it is damaged
+    /// Decode and check one block, even on a damaged file system
     Show {
-        /// The block device, or a file
+        /// The block device or image file
         device: PathBuf,
-        /// The block's number; or the path of a file, from the file system's root on; or one of its own: master, root,
-        /// rindex, journal0, statfs, quota, … [default: superblock]
+        /// A block number, an absolute path in the file system, or a system file: master, root, rindex,
+        /// journal0, statfs, quota, … [default: superblock]
         what: Option<String>,
         /// Print JSON
         #[arg(long)]
@@ -38,25 +38,25 @@ enum Command {
     /// Manage the quotas of a mounted file system
     #[command(subcommand)]
     Quota(quota::Command),
-    /// Write everything to the disk of a mounted file system, and let nothing change there until `thaw`
+    /// Flush a mounted file system to disk and block all changes until `thaw`
     Freeze(Place),
     /// Resume a frozen file system
     Thaw(Place),
-    /// Replace the daemon of a mounted file system by the program that is installed now; nobody who uses it notices
+    /// Replace a mount's daemon with the installed version, without interrupting applications
     Upgrade(Place),
 }
 
-/// What parses the command line.
+/// The command-line definition of `lockstep gfs2`, for help and the manual page.
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// The personality.
+/// Runs `lockstep gfs2` with the arguments after the subcommand name.
 pub fn gfs2(args: Vec<OsString>) -> ExitCode {
     let command = match CommandLine::try_parse_from(args) {
         Ok(CommandLine { command }) => command,
         Err(error) => {
-            // Help on a closed pipe is nobody's loss.
+            // Ignore a closed pipe while printing help.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
@@ -73,7 +73,7 @@ pub fn gfs2(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// What is to be printed.
+/// Executes a command and returns the text for standard output, or an error message.
 fn carry_out(command: &Command) -> Result<String, String> {
     match command {
         Command::Show { device, what, json } => {

@@ -1,4 +1,5 @@
-//! The personality `gfs2_grow`, with the options, texts and exit codes of gfs2-utils 3.5: the daemon that has a file system mounted makes it larger.
+//! `gfs2_grow`, compatible with gfs2-utils 3.5. Asks the mount's daemon to extend the file system to the end
+//! of its device.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -14,22 +15,22 @@ use gfs2_fs::admin::{Reply, Request};
 use crate::getopt::{self, flag, option};
 use crate::mounted;
 
-/// Upstream's -1.
+/// The exit status if the file system did not grow; upstream returns -1.
 const NOT_GROWN: u8 = 255;
 
-/// `MSG_…`: what is printed at this level of talkativeness.
+/// The verbosity levels of gfs2-utils (`MSG_*`).
 const ERROR: i32 = 3;
 const NOTICE: i32 = 5;
 const INFO: i32 = 6;
 
-/// What parses the command line.
+/// The command-line definition of `gfs2_grow`.
 pub fn command_line() -> Command {
     getopt::program("gfs2_grow")
         .about("Grow a GFS2 file system to fill its device")
         .long_about(
             "Expands a GFS2 file system after the device containing the file system has been expanded",
         )
-        .arg(option("D", "megabytes", "Accepted as gfs2-utils accepts it, and without effect").hide(true))
+        .arg(option("D", "megabytes", "Ignored; accepted for compatibility with gfs2-utils").hide(true))
         .arg(flag("h", "Display this usage information"))
         .arg(flag("q", "Quiet, reduce verbosity").action(ArgAction::Count))
         .arg(flag("T", "Do everything except update file system"))
@@ -47,7 +48,7 @@ fn usage() -> String {
     )
 }
 
-/// The personality.
+/// Runs `gfs2_grow` with the arguments after the program name.
 pub fn gfs2_grow(args: Vec<OsString>) -> ExitCode {
     let matches = match getopt::read(command_line(), args) {
         Ok(matches) => matches,
@@ -103,12 +104,13 @@ pub fn gfs2_grow(args: Vec<OsString>) -> ExitCode {
     ExitCode::from(status)
 }
 
-/// False where there is too little space.
+/// Grows one mounted file system, or only reports the growth if `is_test` is set. Returns false if no new
+/// resource group fits.
 fn grow(place: &Path, mount: &Mount, is_test: bool, level: i32) -> Result<bool, String> {
     let failed = |why: std::io::Error| format!("{}: {}", mount.source, crate::reason(&why));
     let status = rustix::fs::statfs(&mount.point).map_err(|errno| failed(errno.into()))?;
     let block = u32::try_from(status.f_bsize).ok().and_then(|bytes| BlockSize::new(bytes).ok());
-    let block = block.ok_or_else(|| format!("{}: blocks of {} bytes", mount.point, status.f_bsize))?;
+    let block = block.ok_or_else(|| format!("{}: unsupported block size of {} bytes", mount.point, status.f_bsize))?;
     let topology = FileDevice::open(Path::new(&mount.source), false).and_then(|device| device.topology());
     let stripe = topology.map_err(failed)?.map_or(Ok(Stripe::default()), |topology: Topology| {
         crate::stripe::of(topology, block).map_err(|why| why.to_string())
@@ -121,7 +123,7 @@ fn grow(place: &Path, mount: &Mount, is_test: bool, level: i32) -> Result<bool, 
         mounted::ask(place, &Request::Grow { stripe_width, stripe_unit, is_dry })
     };
     let Reply::Growth { begin, device, groups } = ask(true)? else {
-        return Err(format!("{}: the daemon answers something else", place.display()));
+        return Err(format!("{}: unexpected reply from the mount's daemon, which may be of another version", place.display()));
     };
     if groups == 0 {
         if level >= ERROR {

@@ -1,4 +1,4 @@
-//! The personality `gfs2_jadd`, with the options, texts and exit codes of gfs2-utils 3.5: the daemon that has a file system mounted adds journals.
+//! `gfs2_jadd`, compatible with gfs2-utils 3.5. Asks the mount's daemon to add journals.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -12,25 +12,25 @@ use gfs2_fs::admin::{Reply, Request};
 use crate::getopt::{self, flag, number, option};
 use crate::mounted;
 
-/// What upstream accepts here, although mkfs.gfs2 makes smaller ones.
+/// The journal sizes that upstream's `gfs2_jadd` accepts. mkfs.gfs2 also allows smaller ones.
 const JOURNAL_MIB: std::ops::RangeInclusive<u32> = 32..=1024;
 const QUOTA_CHANGE_MIB: std::ops::RangeInclusive<u32> = 1..=64;
 
-/// `LGFS2_DEFAULT_JSIZE`.
+/// The default journal size of gfs2-utils (`LGFS2_DEFAULT_JSIZE`).
 const DEFAULT_JOURNAL_MIB: u32 = 128;
 
-/// Exit status for what is wrong in the command line, and upstream's -1.
+/// The exit statuses for a usage error and for a failure (upstream's -1).
 const USAGE: u8 = 1;
 const FAILED: u8 = 255;
 
-/// What is asked for.
+/// The number and sizes of the journals to add.
 struct Wish {
     journals: u32,
     journal_mib: u32,
     quota_change_mib: u32,
 }
 
-/// What parses the command line.
+/// The command-line definition of `gfs2_jadd`.
 pub fn command_line() -> Command {
     getopt::program("gfs2_jadd")
         .about("Add journals so that more nodes can mount")
@@ -45,7 +45,7 @@ pub fn command_line() -> Command {
         .arg(mounted::places())
 }
 
-/// The personality.
+/// Runs `gfs2_jadd` with the arguments after the program name.
 pub fn gfs2_jadd(args: Vec<OsString>) -> ExitCode {
     match run(args) {
         Ok(text) => {
@@ -59,7 +59,7 @@ pub fn gfs2_jadd(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// What is to be printed.
+/// Executes the command. Returns the text for standard output, or an error message and exit status.
 fn run(args: Vec<OsString>) -> Result<String, (String, u8)> {
     let wrong = |text: &str| (text.to_owned(), USAGE);
     let matches = getopt::read(command_line(), args)
@@ -120,12 +120,12 @@ fn add(place: &Path, wish: &Wish, matches: &ArgMatches) -> Result<String, String
     Ok(format!("Filesystem: {shown}\nOld journals: {before}\nNew journals: {journals}\n"))
 }
 
-/// Looks whether there is room for all, before the first one is added.
+/// Checks that all new journals fit before any is added, and returns the file system's block size.
 fn check_fit(mount: &Mount, wish: &Wish) -> Result<BlockSize, String> {
     let status = rustix::fs::statfs(&mount.point)
         .map_err(|errno| format!("{}: {}", mount.point, crate::reason(&errno.into())))?;
     let block = u32::try_from(status.f_bsize).ok().and_then(|bytes| BlockSize::new(bytes).ok());
-    let block = block.ok_or_else(|| format!("{}: blocks of {} bytes", mount.point, status.f_bsize))?;
+    let block = block.ok_or_else(|| format!("{}: unsupported block size of {} bytes", mount.point, status.f_bsize))?;
     let geometry = Geometry::new(block);
     let of = |mib: u32| blocks_for(&geometry, (u64::from(mib) << 20) >> block.shift());
     let each = 2 + of(wish.quota_change_mib) + of(wish.journal_mib);
@@ -142,7 +142,8 @@ fn check_fit(mount: &Mount, wish: &Wish) -> Result<BlockSize, String> {
     Ok(block)
 }
 
-/// Blocks that a file needs for so many of content (`lgfs2_space_for_data`).
+/// The number of blocks, including dinode and indirect blocks, of a file with `content` data blocks
+/// (`lgfs2_space_for_data`).
 fn blocks_for(geometry: &Geometry, content: u64) -> u64 {
     let (mut level, mut all) = (content, content + 1);
     while level > geometry.dinode_pointers as u64 {

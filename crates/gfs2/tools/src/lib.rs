@@ -1,5 +1,8 @@
-//! What a person types about GFS2: `mkfs.gfs2`, `tunegfs2`, `gfs2_grow` and `gfs2_jadd` with the words, answers and exit codes of gfs2-utils 3.5, and
-//! `lockstep gfs2`.
+//! The GFS2 command-line tools: `lockstep gfs2`, and `mkfs.gfs2`, `tunegfs2`, `gfs2_grow` and `gfs2_jadd`
+//! with the options, output and exit statuses of gfs2-utils 3.5.
+//!
+//! `mkfs.gfs2`, `tunegfs2` and `lockstep gfs2 show` access the device directly. The other commands send
+//! requests to the control socket of a mount's daemon.
 
 mod accounts;
 mod command;
@@ -23,19 +26,19 @@ pub use mkfs::{command_line as mkfs_gfs2_command_line, mkfs_gfs2};
 pub use show::{Page, show};
 pub use tune::{command_line as tunegfs2_command_line, tunegfs2};
 
-/// An error in the system's words alone.
+/// Formats an I/O error like strerror(3), without Rust's "(os error N)" suffix.
 fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split_once(" (os error").map_or(text.clone(), |(words, _)| words.to_owned())
 }
 
-/// What `-V` prints.
+/// The output of `-V` for the named program.
 fn version(program: &str) -> String {
     const OURS: &str = env!("CARGO_PKG_VERSION");
     format!("{program} 3.5.0\nLockstep {OURS}, with the options of gfs2-utils 3.5\n")
 }
 
-/// A UUID in the one spelling that libuuid reads.
+/// Parses a UUID, accepting only the hyphenated form, as libuuid does.
 fn uuid_of(text: &str) -> Option<uuid::Uuid> {
     text.parse().ok().filter(|_| text.len() == uuid::fmt::Hyphenated::LENGTH)
 }

@@ -1,22 +1,22 @@
-//! Names of lock tables.
+//! Validates lock table names of the form `CLUSTER:NAME`.
 
-/// `CLUSTER:` at most, without the colon.
+/// Maximum length of the cluster name, before the colon.
 const CLUSTER_BYTES_MAX: usize = 32;
-/// `:NAME` at most, without the colon.
+/// Maximum length of the file system name, after the colon.
 const NAME_BYTES_MAX: usize = 30;
 
-/// The protocols with which several nodes share a file system. The second one is of another time.
+/// The cluster lock protocols that gfs2-utils accepts. `lock_gulm` is obsolete.
 const SHARED: [&str; 2] = ["lock_dlm", "lock_gulm"];
 
-/// Whether a file system with this protocol has a lock table.
+/// Returns whether the lock protocol `proto` requires a lock table name.
 pub fn is_needed(proto: &str) -> bool {
     SHARED.contains(&proto)
 }
 
-/// Checks a lock table's name.
+/// Validates a lock table name.
 ///
 /// # Errors
-/// What is wrong.
+/// The message that gfs2-utils prints for the same mistake.
 pub fn check(table: &str) -> Result<(), String> {
     find_fault(table).map_or(Ok(()), |fault| Err(format!("Invalid lock table: {fault}")))
 }

@@ -1,7 +1,7 @@
-//! Makes a file system, block for block the one that gfs2-utils 3.5 makes.
+//! Builds a new file system that is identical, block for block, to the one that gfs2-utils 3.5 makes.
 //!
-//! Everything is planned before the first byte is written, and the superblock is written last: whoever is interrupted
-//! leaves no GFS2 behind, neither the old one nor half a new one.
+//! The whole layout is planned before anything is written. The old superblock is erased first and the new one
+//! is written last, so an interrupted run leaves no mountable file system.
 
 mod directory;
 mod inode;
@@ -29,52 +29,51 @@ use output::Output;
 use own_files::{Content, OwnFiles};
 use space::{Space, Taken};
 
-/// `LGFS2_MIN_JSIZE`.
+/// Minimum journal size in MiB (`LGFS2_MIN_JSIZE`).
 pub const JOURNAL_MIB_MIN: u32 = 8;
 
-/// What is asked for. Sizes as gfs2-utils limits them.
+/// The parameters of a new file system. The caller validates the sizes against the limits of gfs2-utils.
 #[derive(Clone, Debug)]
 pub struct NewFileSystem {
-    /// Size of a block.
     pub block: BlockSize,
-    /// Size of the file system.
+    /// Size of the file system in blocks.
     pub blocks: u64,
-    /// How many nodes can mount it at a time; at least one.
+    /// Number of journals, which limits how many nodes can mount at once; at least 1.
     pub journals: u32,
-    /// Size of each journal.
+    /// Size of each journal in MiB.
     pub journal_mib: u32,
-    /// Size of each journal's file `quota_change`.
+    /// Size of each node's `quota_change` file in MiB.
     pub quota_change_mib: u32,
-    /// Size of a resource group at most.
+    /// Maximum size of a resource group in MiB.
     pub group_mib: u32,
-    /// Where resource groups should begin.
+    /// The RAID geometry to which resource groups are aligned.
     pub stripe: Stripe,
-    /// `sb_fs_format`.
+    /// The on-disk format version (`sb_fs_format`).
     pub format: u32,
-    /// `lock_dlm` or `lock_nolock`.
+    /// The lock protocol: `lock_dlm` or `lock_nolock`.
     pub lock_proto: String,
-    /// `CLUSTER:NAME`, or nothing.
+    /// The lock table name (`CLUSTER:NAME`), or an empty string.
     pub lock_table: String,
-    /// Its UUID.
     pub uuid: [u8; 16],
-    /// When it is made, in seconds since 1970.
+    /// The creation time in seconds since the Unix epoch.
     pub time_s: i64,
-    /// The number of each journal's first header, any that is smaller than the journal's blocks; 0 where none is given.
+    /// The sequence number of each journal's first log header, less than the journal's length in blocks.
+    /// Missing entries are 0.
     pub sequences: Vec<u64>,
-    /// New files are written through the journal (`root_inherit_jdata`).
+    /// Files created in the root directory have journaled data (`root_inherit_jdata`).
     pub inherits_jdata: bool,
 }
 
-/// Why a file system cannot be made. Nothing has been written.
+/// The reason why a file system cannot be laid out. Nothing has been written.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refusal {
-    /// There is less space than its own files need.
+    /// The device is too small for the journals and system files.
     #[error("gfs2 will not fit on this device.")]
     DoesNotFit,
-    /// A resource group would be longer than allowed.
+    /// Stripe alignment would make a resource group exceed the maximum size.
     #[error("{}", Indivisible::StripeTooWide)]
     StripeTooWide,
-    /// Their names do not fit into a directory.
+    /// The per-node files do not fit into a directory at this block size.
     #[error("Too many journals for this block size")]
     TooManyJournals,
 }
@@ -88,9 +87,10 @@ impl From<Indivisible> for Refusal {
     }
 }
 
-/// The size of a journal where none is asked for, in MiB; none where the file system is too small for its journals.
+/// The default journal size in MiB for a file system of `blocks` blocks, or `None` if it is too small for its
+/// journals.
 pub fn default_journal_mib(block: BlockSize, blocks: u64, journals: u32) -> Option<u32> {
-    /// Blocks for each journal below which it has so many.
+    /// Pairs of an upper bound on the blocks per journal and the journal size in blocks below that bound.
     const SIZES: [(u64, u64); 5] =
         [(512 << 10, 4096), (2 << 20, 8192), (4 << 20, 16384), (256 << 20, 32768), (2560 << 20, 131_072)];
     const BIGGEST: u64 = 262_144;
@@ -104,25 +104,25 @@ pub fn default_journal_mib(block: BlockSize, blocks: u64, journals: u32) -> Opti
     Some(((size << block.shift() >> 20) as u32).max(JOURNAL_MIB_MIN))
 }
 
-/// What `Image::write` is at.
+/// The stage that `Image::write` is about to start, for progress reports.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Step {
-    /// A journal with its resource group, by number.
+    /// Writing the journal with this number, and its resource group.
     Journal(u64),
-    /// A resource group, by number; journals' count.
+    /// Writing the resource group with this number. Numbering includes the journals' groups.
     Group(u64),
-    /// The file system's own files.
+    /// Writing the system files and the root directory.
     OwnFiles,
-    /// The superblock, after everything else is stable.
+    /// Flushing everything else, then writing the superblock.
     Superblock,
 }
 
-/// A file system that is planned and not written yet.
+/// The complete plan of a new file system, ready to be written.
 #[derive(Debug)]
 pub struct Image {
     geometry: Geometry,
     layout: Layout,
-    /// Dinodes, and the first header's number.
+    /// Each journal's dinode, and the sequence number of its first log header.
     journals: Vec<(Dinode, u64)>,
     journal: journal::Shape,
     taken: Vec<Taken>,
@@ -131,10 +131,10 @@ pub struct Image {
 }
 
 impl Image {
-    /// Decides where everything will be.
+    /// Plans the location of every resource group, journal and system file.
     ///
     /// # Errors
-    /// Where it does not fit.
+    /// If they do not fit.
     pub fn new(wanted: &NewFileSystem) -> Result<Self, Refusal> {
         let geometry = Geometry::new(wanted.block);
         let journal =
@@ -160,25 +160,25 @@ impl Image {
         Ok(Self { geometry, layout, journals, journal, taken, own, superblock })
     }
 
-    /// How many resource groups there are.
+    /// The number of resource groups, including those of the journals.
     pub fn groups(&self) -> u64 {
         self.layout.len()
     }
 
-    /// One of them.
+    /// Returns resource group number `index`, or `None` if there are fewer.
     pub fn group(&self, index: u64) -> Option<Group> {
         self.layout.group(index)
     }
 
-    /// Blocks from the beginning of the device to the end of the last resource group.
+    /// The number of blocks from the start of the device to the end of the last resource group.
     pub fn blocks(&self) -> u64 {
         self.layout.end()
     }
 
-    /// Ends what has been on the device: from here on there is no file system until the new one is whole.
+    /// Zeroes the start of the device, including any old superblock, and flushes.
     ///
     /// # Errors
-    /// From the disk.
+    /// If a write fails.
     pub fn forget_old(&self, device: &dyn Device) -> io::Result<()> {
         let mut output = Output::new(device, self.geometry.block.bytes());
         output.clear(0..self.superblock_addr() + 1)?;
@@ -189,10 +189,10 @@ impl Image {
         SUPERBLOCK_OFFSET >> self.geometry.block.shift()
     }
 
-    /// Writes it, after `forget_old`. `on` is told of each step before it is done.
+    /// Writes the file system, calling `on` before each step. Call `erase_superblock` first.
     ///
     /// # Errors
-    /// From the disk; there is no file system then.
+    /// If a write fails, which leaves no valid file system.
     pub fn write(&self, device: &dyn Device, mut on: impl FnMut(Step)) -> io::Result<()> {
         let block_bytes = self.geometry.block.bytes();
         let superblock = self.superblock_addr();
@@ -202,7 +202,7 @@ impl Image {
             let Some(group) = self.layout.group(index) else { break };
             let journal = self.journals.get(index as usize);
             on(if journal.is_some() { Step::Journal(index) } else { Step::Group(index) });
-            // Nobody is to find an old resource group between two new ones.
+            // Zero the gap, so that fsck.gfs2 cannot find an old resource group header between two new ones.
             output.clear(end..group.entry.addr.get())?;
             self.write_group(index, &group, &mut output)?;
             if let Some((dinode, sequence)) = journal {

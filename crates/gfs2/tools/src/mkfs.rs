@@ -1,4 +1,4 @@
-//! The personality `mkfs.gfs2`, with the options, texts and exit codes of gfs2-utils 3.5.
+//! `mkfs.gfs2`, with the options, output and exit statuses of gfs2-utils 3.5.
 
 mod contents;
 mod extended;
@@ -21,19 +21,19 @@ use crate::make::{Image, JOURNAL_MIB_MIN, NewFileSystem, Refusal, default_journa
 use crate::stripe;
 pub use options::{Options, command_line};
 
-/// Why no file system is made.
+/// The reason why `mkfs.gfs2` exits without creating a file system.
 #[derive(Debug)]
 pub enum Stop {
-    /// All that was asked for has been said.
+    /// The requested help or version text has been printed.
     Said,
-    /// What to print on stderr, and the exit status.
+    /// A failure, with the text for standard error and the exit status.
     Refused(String, u8),
 }
 
 impl Stop {
-    /// Exit status where something that was asked for cannot be.
+    /// The exit status for invalid options or an impossible layout.
     const REFUSED: u8 = 255;
-    /// Exit status where a device cannot be used or does not do what it should.
+    /// The exit status if the device cannot be opened, probed or written.
     const DEVICE: u8 = 1;
 
     fn said(text: &str) -> Self {
@@ -50,7 +50,7 @@ impl Stop {
     }
 }
 
-/// The personality.
+/// Runs `mkfs.gfs2` with the arguments after the program name.
 pub fn mkfs_gfs2(args: Vec<OsString>) -> ExitCode {
     match Options::read(args).and_then(|options| make(&options)) {
         Ok(()) | Err(Stop::Said) => ExitCode::SUCCESS,
@@ -114,7 +114,7 @@ fn open(path: &Path) -> Result<FileDevice, Stop> {
     Ok(device)
 }
 
-/// Checks the size of a block against what the device likes.
+/// Validates the block size, including against the device's sector sizes.
 fn choose_block(options: &Options, topology: Topology) -> Result<BlockSize, Stop> {
     let bytes = options.block_bytes;
     let block = BlockSize::new(bytes)
@@ -172,7 +172,8 @@ fn wanted(
     })
 }
 
-/// The size of a journal: half of the file system is for all of them at most.
+/// Chooses or validates the journal size in MiB. All journals together may use at most half of the file
+/// system.
 fn journal_mib(options: &Options, block: BlockSize, blocks: u64) -> Result<u32, Stop> {
     let journals = u64::from(options.journals);
     let Some(mib) = options.journal_mib else {
@@ -190,7 +191,8 @@ fn journal_mib(options: &Options, block: BlockSize, blocks: u64) -> Result<u32, 
     Err(Stop::refused(text))
 }
 
-/// Where resource groups are to begin: as was asked for, or as the device likes it.
+/// The stripe alignment for resource groups: from `-o sunit,swidth` if given, otherwise from the device's
+/// topology.
 fn stripe(options: &Options, block: BlockSize, topology: Topology) -> Result<Stripe, Stop> {
     let extended = &options.extended;
     let too_wide = |why: Indivisible| Stop::refused(why.to_string());
@@ -215,7 +217,7 @@ fn stripe(options: &Options, block: BlockSize, topology: Topology) -> Result<Str
     stripe::in_blocks(width, unit, block).map_err(too_wide)
 }
 
-/// Says what is about to be lost.
+/// Warns that the data on the device will be destroyed.
 fn warn(path: &Path) -> std::io::Result<()> {
     let mut shown = path.to_owned();
     if std::fs::symlink_metadata(path)?.is_symlink() {
@@ -229,7 +231,7 @@ fn warn(path: &Path) -> std::io::Result<()> {
 fn is_sure() -> bool {
     loop {
         print!("Are you sure you want to proceed? [y/n] ");
-        // Who does not see the question can still answer it.
+        // An answer can still be read if the prompt could not be shown.
         let _ = stdout().flush();
         let mut line = String::new();
         if !stdin().lock().read_line(&mut line).is_ok_and(|bytes| bytes > 0) {
@@ -244,7 +246,7 @@ fn is_sure() -> bool {
     }
 }
 
-/// Tells the device that nothing on it is needed any more. It does not have to listen.
+/// Discards the whole device. A failure is ignored, since discard is optional.
 fn discard(device: &FileDevice, options: &Options) {
     let size = device.size_bytes();
     if !options.is_quiet {

@@ -1,4 +1,4 @@
-//! Mounted file systems, which are asked through their daemon's socket.
+//! Finds mounted file systems, and sends requests to their daemons' control sockets.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,29 +9,30 @@ use control::{Client, ControlError};
 use gfs2_fs::admin::{Reply, Request, socket};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatxFlags, statx};
 
-/// For the greeting; what is asked may take longer.
+/// The timeout for connecting only. The request itself may take longer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Which file system.
+/// The argument that identifies a mounted file system.
 #[derive(Debug, clap::Args)]
 pub struct Place {
-    /// The device, or any directory of the file system
+    /// The block device, or any directory in the mounted file system
     #[arg(value_name = "DEVICE|DIRECTORY")]
     pub place: PathBuf,
 }
 
-/// The same where upstream's words are read.
+/// The positional arguments of `gfs2_grow` and `gfs2_jadd`: devices or mount points.
 pub fn places() -> Arg {
     Arg::new("place")
         .value_parser(value_parser!(PathBuf))
         .value_hint(ValueHint::AnyPath)
         .num_args(0..)
-        .help("The device of a mounted file system, or where it is mounted")
+        .help("The device or mount point of a mounted file system")
 }
 
-/// `MAJOR:MINOR` of files on the file system that is mounted from this device, or that has this directory or file.
+/// The device number, as `MAJOR:MINOR`, of the block device `place` or of the file system that contains
+/// `place`.
 fn number(place: &Path) -> Result<String, String> {
-    // The kernel knows it without asking the file system, which may be frozen or damaged.
+    // `AT_STATX_DONT_SYNC` avoids a request to the file system, which may be frozen or withdrawn.
     let asked = statx(CWD, place, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
     let status = asked.map_err(|errno| format!("{}: {}", place.display(), crate::reason(&errno.into())))?;
     Ok(match FileType::from_raw_mode(status.stx_mode.into()) {
@@ -40,16 +41,16 @@ fn number(place: &Path) -> Result<String, String> {
     })
 }
 
-/// Asks a file system by its device, or by any directory or file on it.
+/// Sends a request to the daemon of the file system identified by its device or by any path in it.
 ///
 /// # Errors
-/// It is not mounted, or refuses.
+/// If it is not mounted by `mount.gfs2`, or the daemon refuses the request.
 pub fn ask(place: &Path, request: &Request) -> Result<Reply, String> {
     let shown = place.display();
     let mut client =
         Client::connect(&socket(&number(place)?), CONNECT_TIMEOUT).map_err(|error| match error {
             ControlError::NotRunning { .. } => {
-                format!("{shown}: no GFS2 file system that mount.gfs2 has mounted")
+                format!("{shown}: not a GFS2 file system mounted by mount.gfs2")
             }
             error => format!("{shown}: {error}"),
         })?;
@@ -59,10 +60,10 @@ pub fn ask(place: &Path, request: &Request) -> Result<Reply, String> {
     }
 }
 
-/// The mount that gfs2-utils would find: by the device, or by the very directory where it is mounted.
+/// Finds a GFS2 mount as gfs2-utils does: by its device or by its exact mount point.
 ///
 /// # Errors
-/// There is nothing at this path.
+/// If `path` does not exist, or the mount table cannot be read.
 pub fn find(path: &Path) -> std::io::Result<Option<Mount>> {
     let of = |path: &Path| statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE | StatxFlags::INO);
     let found = of(path)?;
@@ -81,10 +82,10 @@ pub fn find(path: &Path) -> std::io::Result<Option<Mount>> {
     Ok(mountinfo::own()?.into_iter().find(is_wanted))
 }
 
-/// Has the kernel write what programs have written to that file system, as FIFREEZE does first.
+/// Flushes the kernel's dirty pages for the file system with syncfs(2), as FIFREEZE does before freezing.
 ///
 /// # Errors
-/// It is mounted nowhere, or a write failed.
+/// If it is not mounted, or a write fails.
 pub fn write_back(place: &Path) -> Result<(), String> {
     let root = mount_point(place)?;
     let opened = rustix::fs::open(&root, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty());
@@ -92,10 +93,10 @@ pub fn write_back(place: &Path) -> Result<(), String> {
     written.map_err(|errno| format!("{}: {}", root.display(), crate::reason(&errno.into())))
 }
 
-/// The directory where all of that file system is mounted.
+/// Returns a directory on which the root of the file system is mounted.
 ///
 /// # Errors
-/// There is none.
+/// If there is none in this mount namespace.
 pub fn mount_point(place: &Path) -> Result<PathBuf, String> {
     let number = number(place)?;
     let mounts =
@@ -103,5 +104,5 @@ pub fn mount_point(place: &Path) -> Result<PathBuf, String> {
     let is_wanted =
         |mount: &Mount| mount.root == "/" && format!("{}:{}", mount.device.0, mount.device.1) == number;
     let found = mounts.into_iter().find(is_wanted).map(|mount| PathBuf::from(mount.point));
-    found.ok_or_else(|| format!("{}: it is mounted nowhere", place.display()))
+    found.ok_or_else(|| format!("{}: the file system is not mounted", place.display()))
 }

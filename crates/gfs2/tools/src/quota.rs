@@ -1,4 +1,4 @@
-//! `lockstep gfs2 quota`: who has how much of a mounted file system, and how much each may have.
+//! `lockstep gfs2 quota`: lists, sets and recounts the quotas of a mounted file system.
 
 use std::collections::{BTreeMap, HashSet};
 use std::os::unix::fs::MetadataExt;
@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::accounts;
 use crate::mounted::{self, Place};
 
-/// Whose quota.
+/// The user or group whose quota is set.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct Whose {
@@ -25,21 +25,21 @@ pub struct Whose {
 
 impl Whose {
     fn account(&self) -> Account {
-        self.user.or(self.group).expect("one of them is required")
+        self.user.or(self.group).expect("clap requires a user or a group")
     }
 }
 
-/// What can be done.
+/// The subcommands of `lockstep gfs2 quota`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List usage and limits
     List {
         #[command(flatten)]
         place: Place,
-        /// This user alone, by name or number
+        /// Show only this user, by name or number
         #[arg(long, value_parser = accounts::user)]
         user: Option<Account>,
-        /// This group alone, by name or number
+        /// Show only this group, by name or number
         #[arg(long, value_parser = accounts::group, conflicts_with = "user")]
         group: Option<Account>,
         /// Print JSON
@@ -52,7 +52,7 @@ pub enum Command {
         place: Place,
         #[command(flatten)]
         whose: Whose,
-        /// Such as 500M or 2G; 0: no limit
+        /// The limit, such as 500M or 2G; 0 removes it
         #[arg(value_parser = size)]
         size: u64,
     },
@@ -62,11 +62,11 @@ pub enum Command {
         place: Place,
         #[command(flatten)]
         whose: Whose,
-        /// Such as 500M or 2G; 0: never
+        /// The threshold, such as 500M or 2G; 0 removes it
         #[arg(value_parser = size)]
         size: u64,
     },
-    /// Recount usage, as is needed after mounting with quota=off
+    /// Recount usage, which is needed after writing with quota=off
     Check {
         #[command(flatten)]
         place: Place,
@@ -78,9 +78,9 @@ pub enum Command {
 
 const UNITS: [&str; 7] = ["bytes", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
-/// A size with its unit.
+/// Parses a size with one of the binary suffixes K, M, G, T or P, or a plain 0.
 fn size(text: &str) -> Result<u64, String> {
-    let wrong = || "a number with K, M, G, T or P behind it, or 0".to_owned();
+    let wrong = || "expected a number followed by K, M, G, T or P, or 0".to_owned();
     if text == "0" {
         return Ok(0);
     }
@@ -98,10 +98,10 @@ fn shown(bytes: u64) -> String {
     }
 }
 
-/// What is to be printed.
+/// Executes a quota command and returns the text for standard output.
 ///
 /// # Errors
-/// What to tell instead.
+/// The message for standard error.
 pub fn carry_out(command: &Command) -> Result<String, String> {
     match command {
         Command::List { place: Place { place }, user, group, json } => {
@@ -128,13 +128,12 @@ fn set(place: &Path, request: &Request) -> Result<String, String> {
 
 fn ask(place: &Path) -> Result<Vec<Quota>, String> {
     let Reply::Quotas { are_counted, are_enforced, quotas } = mounted::ask(place, &Request::Quotas)? else {
-        return Err(format!("{}: its daemon is of another version", place.display()));
+        return Err(format!("{}: unexpected reply from the mount's daemon, which may be of another version", place.display()));
     };
-    let without = "is what it was when somebody last counted, and no limit holds; mount it with quota=on";
     if !are_counted {
-        eprintln!("{}: quota=off: what is used {without}", place.display());
+        eprintln!("{}: quota=off: usage may be out of date, and limits are not enforced; mount with quota=on", place.display());
     } else if !are_enforced {
-        eprintln!("{}: quota=account: no limit holds", place.display());
+        eprintln!("{}: quota=account: limits are not enforced", place.display());
     }
     Ok(quotas)
 }
@@ -184,7 +183,7 @@ fn for_people(quotas: &[Quota]) -> String {
     rows.iter().map(line).collect()
 }
 
-/// Compares what is said to be in use with what the files have.
+/// Compares the recorded usage with the sizes of all files, and corrects it if `repair` is set.
 fn check(place: &Path, repair: bool) -> Result<String, String> {
     let root = mounted::mount_point(place)?;
     let said: BTreeMap<Account, u64> =
@@ -201,7 +200,7 @@ fn check(place: &Path, repair: bool) -> Result<String, String> {
         }
         let (kind, id) = parts(account);
         let name = names.get(&account).cloned().unwrap_or_else(|| id.to_string());
-        text += &format!("{kind} {name}: {said} bytes, and the files have {counted}\n");
+        text += &format!("{kind} {name}: {said} bytes are recorded, but the files use {counted}\n");
         if repair {
             mounted::ask(place, &Request::Used(account, counted))?;
         }
@@ -209,12 +208,13 @@ fn check(place: &Path, repair: bool) -> Result<String, String> {
     if text.is_empty() || repair {
         return Ok(text);
     }
-    Err(text + "`--repair` puts it right")
+    Err(text + "run with `--repair` to correct the recorded usage")
 }
 
-/// Bytes of blocks that each user's and group's files have. Nobody should write meanwhile.
+/// Walks the tree and sums the allocated bytes of each user and group. The result is exact only if nothing is
+/// written meanwhile.
 fn count(root: &Path) -> std::io::Result<BTreeMap<Account, u64>> {
-    /// Of `st_blocks`.
+    /// The unit of `st_blocks`.
     const UNIT_BYTES: u64 = 512;
     let device = root.symlink_metadata()?.dev();
     let mut used = BTreeMap::new();
@@ -223,7 +223,7 @@ fn count(root: &Path) -> std::io::Result<BTreeMap<Account, u64>> {
     while let Some(path) = left.pop() {
         let file = match path.symlink_metadata() {
             Ok(file) if file.dev() == device => file,
-            // Something else is mounted there.
+            // Skip other file systems mounted below the root.
             Ok(_) => continue,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             Err(error) => return Err(error),

@@ -1,4 +1,5 @@
-//! Looks around in a file system that nobody has mounted, or that is damaged: one block at a time, none of it believed.
+//! Reads an unmounted or damaged file system block by block, without trusting its contents or replaying
+//! journals.
 
 use std::collections::HashSet;
 use std::io;
@@ -12,73 +13,71 @@ use gfs2_format::{
 use zerocopy::big_endian::U64;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-/// Leaves that may follow each other for the same hashes. Upstream has no limit; a chain that leads back into itself has
-/// no end.
+/// Maximum length of a directory leaf chain. Upstream has no limit, but a damaged chain may be a cycle.
 const CHAIN_MAX: usize = 1 << 16;
 
-/// Why something cannot be shown.
+/// The reason why a block, inode or path cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Trouble {
-    /// The disk does not give it.
+    /// Reading the block from the device failed.
     #[error("block {block}: {source}")]
     Disk {
-        /// Which one.
+        /// The address of the unreadable block.
         block: u64,
-        /// The disk's answer.
         source: io::Error,
     },
-    /// A block makes no sense.
+    /// The block's content failed validation.
     #[error("block {block}: {source}")]
     Malformed {
-        /// Which one.
+        /// The address of the invalid block.
         block: u64,
-        /// What is wrong with it.
         source: Malformed,
     },
-    /// Nothing is called so.
-    #[error("{what}: no number, no path from / on, and none of {names}")]
+    /// The argument is not a block number, an absolute path or the name of a system file.
+    #[error("{what}: not a block number, an absolute path, or one of {names}")]
     Unknown {
-        /// The word.
+        /// The argument as given.
         what: String,
-        /// What there is.
+        /// The valid system file names, separated by commas.
         names: String,
     },
-    /// There is no such name.
+    /// A directory has no entry with this name.
     #[error("{0}: no such file or directory")]
     NotFound(String),
 }
 
-/// A file system on a disk.
+/// Read-only, uncached access to the structures of a file system that may be damaged.
 pub struct Reader<'a> {
     device: &'a dyn Device,
-    /// What follows from the size of its blocks.
+    /// The capacities derived from the superblock's block size.
     pub geometry: Geometry,
-    /// As it is there.
+    /// The superblock as read, without validation.
     pub superblock: Superblock,
 }
 
-/// An inode's own block, and where it is.
+/// A validated dinode block and its address.
 #[derive(Clone, Debug)]
 pub struct Inode {
-    /// Its address.
+    /// The block address, which is also the inode number.
     pub addr: u64,
-    /// Its fixed part.
+    /// The fixed part of the block.
     pub dinode: Dinode,
-    /// What follows that.
+    /// The rest of the block: stuffed data, pointers or directory entries.
     pub after: Vec<u8>,
 }
 
-/// Pointers that are not 0, with their places; that of the first one is given.
+/// Returns the non-null block pointers in `pointers`, each with its index. The first pointer has the index
+/// `first`.
 pub fn places(pointers: &[u8], first: u64) -> Vec<(u64, u64)> {
     let pointers = pointers.chunks_exact(8).map(|bytes| U64::read_from_bytes(bytes).map_or(0, U64::get));
     (first..).zip(pointers).filter(|(_, block)| *block != 0).collect()
 }
 
 impl<'a> Reader<'a> {
-    /// Reads the superblock. If that does not say how large a block is, blocks are taken to have the usual size.
+    /// Reads the superblock. If its block size is invalid, the default is assumed.
     ///
     /// # Errors
-    /// From the disk, and where it ends before its superblock.
+    /// If the superblock cannot be read.
     pub fn new(device: &'a dyn Device) -> Result<Self, Trouble> {
         let block = SUPERBLOCK_OFFSET / BlockSize::DEFAULT.bytes() as u64;
         let mut superblock = Superblock::new_zeroed();
@@ -89,15 +88,15 @@ impl<'a> Reader<'a> {
         Ok(Self { device, geometry: Geometry::new(size), superblock })
     }
 
-    /// Blocks of the device.
+    /// The size of the device in file system blocks.
     pub fn device_blocks(&self) -> u64 {
         self.device.size_bytes() >> self.geometry.block.shift()
     }
 
-    /// The bytes of a block.
+    /// Reads the block at address `block`.
     ///
     /// # Errors
-    /// From the disk, and beyond its end.
+    /// If the read fails or the address is beyond the device.
     pub fn block(&self, block: u64) -> Result<Vec<u8>, Trouble> {
         let mut bytes = vec![0; self.geometry.block.bytes()];
         let read = if block < self.device_blocks() {
@@ -105,16 +104,16 @@ impl<'a> Reader<'a> {
         } else {
             Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                format!("the device has {}", self.device_blocks()),
+                format!("the device has only {} blocks", self.device_blocks()),
             ))
         };
         read.map(|()| bytes).map_err(|source| Trouble::Disk { block, source })
     }
 
-    /// An inode.
+    /// Reads and validates the dinode at `addr`.
     ///
     /// # Errors
-    /// There is none.
+    /// If the block is unreadable or not a valid dinode.
     pub fn inode(&self, addr: u64) -> Result<Inode, Trouble> {
         let bytes = self.block(addr)?;
         let dinode = Dinode::check(&bytes, addr, &self.geometry);
@@ -122,10 +121,10 @@ impl<'a> Reader<'a> {
         Ok(Inode { addr, dinode, after: bytes[DINODE_BYTES..].to_vec() })
     }
 
-    /// The block that has part `index` of an inode's content; none in a hole.
+    /// Returns the disk address of the inode's logical block `index`, or `None` for a hole.
     ///
     /// # Errors
-    /// A block of pointers is none.
+    /// If an indirect block is unreadable or invalid.
     pub fn map(&self, inode: &Inode, index: u64) -> Result<Option<u64>, Trouble> {
         let fan = self.geometry.indirect_pointers as u64;
         let mut pointers = inode.after.clone();
@@ -145,11 +144,11 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
-    /// All blocks of an inode's content that are there, with their places in it. A block of pointers counts once, wherever a
-    /// damaged tree has it again.
+    /// Returns the logical number and disk address of each allocated data block. An indirect block is
+    /// followed only once, even if a damaged tree repeats it.
     ///
     /// # Errors
-    /// From the disk, and from blocks of pointers that are none.
+    /// If an indirect block is unreadable or invalid.
     pub fn content_blocks(&self, inode: &Inode) -> Result<Vec<(u64, u64)>, Trouble> {
         let mut seen = HashSet::new();
         let mut level: Vec<(u64, u64)> = places(&inode.after, 0);
@@ -166,13 +165,13 @@ impl<'a> Reader<'a> {
         Ok(level)
     }
 
-    /// Content of an inode from byte `offset` on, as far as its block there reaches.
+    /// Reads the inode's content from byte `offset` to the end of that block or of the file.
     ///
     /// # Errors
-    /// From the disk, and from pointers that make no sense.
+    /// If a block is unreadable, or an indirect block is invalid.
     pub fn content(&self, inode: &Inode, offset: u64) -> Result<Vec<u8>, Trouble> {
         let left = usize::try_from(inode.dinode.size.get().saturating_sub(offset)).unwrap_or(usize::MAX);
-        // A directory's table is kept as journaled data.
+        // The blocks of a directory's hash table start with a metadata header.
         let head = if inode.dinode.is_directory() { HEADER_BYTES } else { 0 };
         let each = (self.geometry.block.bytes() - head) as u64;
         let (bytes, skip) = if inode.dinode.is_stuffed() {
@@ -187,18 +186,18 @@ impl<'a> Reader<'a> {
         Ok(rest[..rest.len().min(left)].to_vec())
     }
 
-    /// All content of a file that is at most `limit_bytes` long.
+    /// Reads the inode's content from the start, up to `limit_bytes`.
     ///
     /// # Errors
-    /// As `content`.
+    /// If a block is unreadable, or an indirect block is invalid.
     pub fn whole(&self, inode: &Inode, limit_bytes: u64) -> Result<Vec<u8>, Trouble> {
         self.bytes(inode, 0, usize::try_from(limit_bytes.min(inode.dinode.size.get())).unwrap_or(usize::MAX))
     }
 
-    /// So many bytes of the content from `offset` on, or what there is.
+    /// Reads `length` bytes at `offset`, or fewer at the end of the file.
     ///
     /// # Errors
-    /// As `content`.
+    /// If a block is unreadable, or an indirect block is invalid.
     pub fn bytes(&self, inode: &Inode, offset: u64, length: usize) -> Result<Vec<u8>, Trouble> {
         let mut bytes = Vec::new();
         while bytes.len() < length {
@@ -212,10 +211,10 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
-    /// The inode that a directory calls so.
+    /// Looks up `name` in `directory` and reads its inode.
     ///
     /// # Errors
-    /// It is no directory, has no such name, or makes no sense.
+    /// If `directory` is not one, lacks the name, or is damaged.
     pub fn find(&self, directory: &Inode, name: &str) -> Result<Inode, Trouble> {
         let hash = disk_hash(name.as_bytes());
         let is_it = |entry: &Entry<'_>| entry.name == name.as_bytes();
@@ -253,10 +252,10 @@ impl<'a> Reader<'a> {
         Err(missing())
     }
 
-    /// All names of a directory, with what they are names of, in the order of their leaves.
+    /// Lists the names and inodes of a directory's entries, in leaf order.
     ///
     /// # Errors
-    /// From the disk, and where it is no directory or makes no sense.
+    /// If a block is unreadable or invalid.
     pub fn names(&self, directory: &Inode) -> Result<Vec<(String, Inum)>, Trouble> {
         let mut names = Vec::new();
         let mut take = |bytes: &[u8], block: u64| {
@@ -271,7 +270,7 @@ impl<'a> Reader<'a> {
             return Ok(names);
         }
         let table = self.whole(directory, 8 << DEPTH_MAX)?;
-        // A leaf that was seen is not looked at again: neither are chains without an end.
+        // Visit each leaf once, which also ends cyclic chains.
         let mut seen = HashSet::new();
         for (_, mut block) in places(&table, 0) {
             while block != 0 && seen.insert(block) {
@@ -284,18 +283,18 @@ impl<'a> Reader<'a> {
         Ok(names)
     }
 
-    /// One of the file system's own files, by its path from their directory on.
+    /// Reads a system file's inode by its path relative to the master directory.
     ///
     /// # Errors
-    /// As `find`.
+    /// If a component is missing or damaged.
     pub fn own_file(&self, path: &str) -> Result<Inode, Trouble> {
         self.walk(self.superblock.master_dir.addr.get(), path)
     }
 
-    /// What a path leads to from the root directory on; links are not followed.
+    /// Reads an inode by its path from the root directory, without following symbolic links.
     ///
     /// # Errors
-    /// As `find`.
+    /// If a component is missing or damaged.
     pub fn path(&self, path: &str) -> Result<Inode, Trouble> {
         self.walk(self.superblock.root_dir.addr.get(), path)
     }

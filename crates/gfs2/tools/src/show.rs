@@ -1,4 +1,4 @@
-//! `lockstep gfs2 show`: any block, explained, also where it is damaged.
+//! `lockstep gfs2 show`: decodes and checks any block, even on a damaged file system.
 
 mod atlas;
 mod attributes;
@@ -21,20 +21,21 @@ use crate::reader::{Reader, Trouble};
 use atlas::{Atlas, Place};
 pub use page::Page;
 
-/// What to look at where nobody says.
+/// The block shown if the user names none.
 const SUPERBLOCK: &str = "superblock";
 
-/// Explains a block: `what` is its number, a path in the file system, or the name of one of its own files.
+/// Decodes one block. `what` is a block number, an absolute path or the name of a system file, and defaults
+/// to the superblock.
 ///
 /// # Errors
-/// There is none, or it cannot be read.
+/// If `what` cannot be resolved, or the block cannot be read.
 pub fn show(device: &dyn Device, what: Option<&str>) -> Result<Page, Trouble> {
     let atlas = Atlas::new(Reader::new(device)?);
     let addr = find(&atlas, what.unwrap_or(SUPERBLOCK))?;
     explain(&atlas, addr)
 }
 
-/// The block that somebody means.
+/// Resolves the user's argument to a block address.
 fn find(atlas: &Atlas<'_>, what: &str) -> Result<u64, Trouble> {
     let number =
         what.strip_prefix("0x").map_or_else(|| what.parse().ok(), |hex| u64::from_str_radix(hex, 16).ok());
@@ -59,7 +60,7 @@ fn find(atlas: &Atlas<'_>, what: &str) -> Result<u64, Trouble> {
 fn explain(atlas: &Atlas<'_>, addr: u64) -> Result<Page, Trouble> {
     let block = atlas.reader.block(addr)?;
     let place = atlas.place(addr);
-    // A block that has lost its own header is what its place is for.
+    // If the block's header is damaged, decode it as the kind that belongs at its address.
     let found = BlockKind::of(&block);
     let kind = found.or(place.kind());
     let mut page = Page::default();
@@ -69,7 +70,7 @@ fn explain(atlas: &Atlas<'_>, addr: u64) -> Result<Page, Trouble> {
     if let (Some(found), Some(expected)) = (found, place.kind())
         && found != expected
     {
-        page.fault(format!("this is a {}, and its place is for a {}", found.name(), expected.name()));
+        page.fault(format!("this is a {}, but its place is for a {}", found.name(), expected.name()));
     }
     if let Some(kind) = kind {
         check_header(&mut page, &block, kind);
@@ -103,7 +104,7 @@ fn explain(atlas: &Atlas<'_>, addr: u64) -> Result<Page, Trouble> {
     Ok(page)
 }
 
-/// What every block of metadata begins with.
+/// Reports a wrong magic number, type or format in a block's metadata header.
 fn check_header(page: &mut Page, block: &[u8], kind: BlockKind) {
     if BlockKind::of(block).is_none() {
         page.check(kind.check(block));
@@ -128,7 +129,7 @@ fn superblock(page: &mut Page, atlas: &Atlas<'_>, block: &[u8]) {
     page.field("journals", atlas.journals().count());
     if atlas.own_files.is_empty() {
         page.fault(format!(
-            "the directory of its own files, at block {}, is damaged",
+            "the master directory, at block {}, is damaged",
             superblock.master_dir.addr
         ));
     } else if atlas.groups.is_empty() {
@@ -138,7 +139,7 @@ fn superblock(page: &mut Page, atlas: &Atlas<'_>, block: &[u8]) {
     page.table("own files", &["name", "block"], rows.collect());
 }
 
-/// Names of the flags that are set; what has none is given as a number.
+/// Lists the names of the flags set in `value`, followed by any unknown bits in hexadecimal.
 fn flags(value: u32, names: &[(u32, &'static str)]) -> Value {
     let named = names.iter().filter(|(flag, _)| value & flag != 0);
     let mut set: Vec<Value> = named.clone().map(|(_, name)| json!(name)).collect();
@@ -149,13 +150,13 @@ fn flags(value: u32, names: &[(u32, &'static str)]) -> Value {
     set.into()
 }
 
-/// A point in time as ISO 8601 has it; the number where no calendar goes so far.
+/// Formats a timestamp as ISO 8601, or as plain seconds if it is out of range.
 fn time(s: i64, ns: u32) -> Value {
     let at = i32::try_from(ns).ok().and_then(|ns| jiff::Timestamp::new(s, ns).ok());
     at.map_or_else(|| json!(s), |at| json!(at.to_string()))
 }
 
-/// A pointer that may be 0, with its meaning.
+/// The value and explanation for a block pointer: null and "none" if it is 0.
 fn block_or_none(block: u64, meaning: &'static str) -> (Value, &'static str) {
     if block == 0 { (Value::Null, "none") } else { (json!(block), meaning) }
 }

@@ -1,5 +1,6 @@
-//! Freezing it on all nodes. All share a lock as long as they may write; whoever freezes it has that for himself alone. Who gives it away has frozen it
-//! on his node before, and goes on when he gets it back.
+//! Cluster-wide freeze. Every node holds the freeze glock shared while it may write, and the freezing node
+//! takes it exclusively. A node freezes itself before it releases the glock, and thaws when it has reacquired
+//! it.
 
 use std::sync::PoisonError;
 
@@ -11,10 +12,10 @@ use crate::file_system::FileSystem;
 use crate::stop::Error;
 
 impl FileSystem {
-    /// Has all other nodes freeze it, until `thaw_others`.
+    /// Takes the freeze glock exclusively, which freezes all other nodes until `thaw_others`.
     ///
     /// # Errors
-    /// EBUSY where somebody has done so already.
+    /// EBUSY if the file system is frozen already.
     pub(crate) fn freeze_others(&self) -> Result<(), Error> {
         let Some(locks) = &self.locks else { return Ok(()) };
         let mut core = self.core()?;
@@ -23,12 +24,12 @@ impl FileSystem {
         let holding = holding.ok_or(Error::Refused(Errno::BUSY))?;
         holding.pins = 1;
         if holding.mode == Some(LockMode::Exclusive) {
-            // Nobody has asked for it since the last time.
+            // No other node has requested the glock since the previous freeze.
             return Ok(());
         }
         holding.is_changing = true;
         drop(core);
-        // Two who both keep what they share, and want it alone, would wait for ever.
+        // Release first: two nodes that both convert from shared to exclusive would deadlock.
         let alone = locks
             .set(LockName::FREEZE, None, true)
             .and_then(|_| locks.set(LockName::FREEZE, Some(LockMode::Exclusive), true));
@@ -36,10 +37,10 @@ impl FileSystem {
         self.given(LockName::FREEZE, Some(LockMode::Exclusive))
     }
 
-    /// The others go on as soon as they ask.
+    /// Allows the freeze glock to be demoted, so that the other nodes can reacquire it and thaw.
     ///
     /// # Errors
-    /// EINVAL where this node has not frozen them.
+    /// EINVAL if this node did not freeze the file system.
     pub(crate) fn thaw_others(&self) -> Result<(), Error> {
         if self.locks.is_none() {
             return Ok(());
@@ -53,10 +54,10 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Another node freezes it: nothing changes here until that is over.
+    /// Freezes this node at another node's request, and blocks until that node thaws the file system.
     pub(super) fn freeze_with_others(&self) {
         let Some(locks) = &self.locks else { return };
-        // Refused where nothing can change anyway.
+        // A refusal is harmless: it means that the mount is read-only or frozen already.
         if let Err(Error::Withdrawn(_) | Error::Disk(_)) =
             self.stop_changes(FLUSH_FREEZE, |core| &mut core.is_frozen)
         {
@@ -76,7 +77,7 @@ impl FileSystem {
             core.is_frozen = false;
             drop(core);
             self.thawed.notify_all();
-            // Withdrawn, it says so elsewhere.
+            // An error means a withdraw, which is logged where it happens.
             let _ = self.given(LockName::FREEZE, Some(LockMode::Shared));
             self.locks_changed.notify_all();
         }

@@ -1,4 +1,4 @@
-//! Giving locks to other nodes.
+//! Demotes and releases glocks at the request of other nodes, and locks unlinked inodes for deletion.
 
 use std::cell::Cell;
 use std::sync::PoisonError;
@@ -11,11 +11,12 @@ use crate::commit::LOOK_UP;
 use crate::file_system::FileSystem;
 use crate::stop::Error;
 
-/// A lock that is given away: what this node had, and what it keeps.
+/// A pending demotion: the glock's name, its current mode and its target mode (`None` for unlocked).
 type Given = (LockName, Option<LockMode>, Option<LockMode>);
 
 impl FileSystem {
-    /// Another node wants a lock in this mode. Returns at once: `give_way` does it.
+    /// Handles a blocking callback (BAST): records that another node needs this glock in `mode` and wakes the
+    /// demote worker. Does not wait for the demotion.
     pub fn want(&self, name: LockName, mode: LockMode) {
         let mut core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(held) = core.held.as_mut() else { return };
@@ -35,11 +36,11 @@ impl FileSystem {
         }
     }
 
-    /// Gives other nodes what they want, as soon as nobody here relies on it any more, until the file system is closed. To be called by a
-    /// thread that does nothing else.
+    /// Demotes the glocks that other nodes request as soon as they have no local holders. Needs a dedicated
+    /// thread, and returns when the file system is closed.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn give_way(&self) -> Result<(), Error> {
         let Some(locks) = &self.locks else { return Ok(()) };
         std::thread::scope(|scope| self.give_way_in(scope, &**locks))
@@ -51,11 +52,12 @@ impl FileSystem {
         locks: &dyn Locks,
     ) -> Result<(), Error> {
         while let Some(given) = self.take_back(scope)? {
-            // What a quota's lock covers is in a file that has its own.
+            // Quota glocks need no flush: the records they protect are written under the `quota` file's inode
+            // glock.
             let covers =
                 |name: &LockName| matches!(name.kind, LockKind::Inode | LockKind::Group | LockKind::Open);
             if given.iter().any(|(name, mode, _)| *mode == Some(LockMode::Exclusive) && covers(name)) {
-                // Afterwards no replay puts anything back.
+                // After this, no replay of this journal can overwrite the next holder's changes.
                 self.empty_journal()?;
             }
             for (name, _, rest) in given {
@@ -67,7 +69,8 @@ impl FileSystem {
                 locks.set(name, rest, true).map_err(|errno| self.without_locks(errno))?;
                 self.given(name, rest)?;
                 if let Some(id) = shared_by {
-                    // Somebody has told what he has spent of a limit: so does this node. If it withdraws, it says so elsewhere.
+                    // Another node has synced its usage of a limited quota, so this node does too. A withdraw
+                    // is logged where it happens.
                     scope.spawn(move || drop(self.sync_quotas_of(&[id])));
                 }
             }
@@ -76,22 +79,23 @@ impl FileSystem {
         Ok(())
     }
 
-    /// All that this node has of a lock now is `rest`.
+    /// Records that the lock manager has changed a glock to the mode `target`, or released it if that is
+    /// `None`.
     pub(super) fn given(&self, name: LockName, rest: Option<LockMode>) -> Result<(), Error> {
         let mut core = self.core()?;
         let Some(held) = core.held.as_mut() else { return Ok(()) };
         match rest {
             None => drop(held.all.remove(&name)),
             Some(_) => {
-                let holding = held.all.get_mut(&name).expect("nobody else changes it");
+                let holding = held.all.get_mut(&name).expect("only this thread changes the glock");
                 (holding.mode, holding.is_changing) = (rest, false);
             }
         }
         Ok(())
     }
 
-    /// Waits until nobody relies on some of the wanted locks any more, and takes these: name, what this node had, what it keeps. None when
-    /// the file system is closed.
+    /// Blocks until at least one requested glock has no holders, marks those glocks as changing and returns
+    /// them. Returns `None` once the file system is closed.
     fn take_back<'scope>(
         &'scope self,
         scope: &'scope Scope<'scope, '_>,
@@ -101,9 +105,9 @@ impl FileSystem {
             self.check_alive()?;
             let Some(Held { all, wanted, mapped, idle, .. }) = core.held.as_mut() else { return Ok(None) };
             while idle.len() > IDLE_MAX {
-                let ino = idle.pop_front().expect("there are some");
+                let ino = idle.pop_front().expect("the queue is not empty");
                 if all.get(&LockName::open(ino)).is_some_and(|known| known.pins == 0) {
-                    // As if somebody wanted them.
+                    // Release the idle inode's glocks as if another node had requested them.
                     wanted.extend(
                         [LockName::inode(ino), LockName::open(ino)].map(|name| (name, LockMode::Exclusive)),
                     );
@@ -116,22 +120,24 @@ impl FileSystem {
                     patience = USE_INTERVAL;
                     return true;
                 }
-                // With whoever only reads, this node can go on reading.
+                // If the other node only wants to read, this node can keep a shared lock.
                 let rest = Some(LockMode::Shared).filter(|_| *mode == LockMode::Shared);
                 if holding.mode > rest && holding.must_forget_pages(rest, mapped.contains_key(&name.number)) {
                     if holding.kept == Kept::Some {
                         holding.kept = Kept::Going { more: false, is_again: false };
-                        // Who read them came before the others wanted it. What was changed in them has to be written first.
+                        // Admit holders again: page reads in progress must finish, and dirty pages must be
+                        // written back.
                         holding.is_wanted = false;
                         let name = *name;
-                        // It may need other locks, which other nodes give only if this one goes on giving.
+                        // Use a separate thread: writeback may need glocks that other nodes release only if
+                        // this worker keeps demoting.
                         scope.spawn(move || self.forget_pages(name));
                     }
                     return true;
                 }
                 if *name == LockName::FREEZE && rest.is_none() && !holding.is_changing && holding.pins == 0 {
                     holding.is_changing = true;
-                    // That may need other locks, too.
+                    // Freezing may need other glocks too, so it also gets its own thread.
                     scope.spawn(move || self.freeze_with_others());
                     return false;
                 }
@@ -150,21 +156,21 @@ impl FileSystem {
         }
     }
 
-    /// The others have gone on without this node: it writes no more.
+    /// Withdraws the file system because this node was evicted from the cluster.
     pub fn lost(&self) {
         if self.core.lock().unwrap_or_else(PoisonError::into_inner).held.is_some() {
-            self.withdraw("the other nodes have gone on without this one".to_owned());
+            self.withdraw("this node was evicted from the cluster and has lost its locks".to_owned());
         }
         self.locks_changed.notify_all();
     }
 
-    /// Gives everything back; nothing is changed or read any more.
+    /// Releases all glocks and the journal lock on unmount. No operation may follow.
     pub(crate) fn leave(&self) -> Result<(), Error> {
         let Some(locks) = &self.locks else { return Ok(()) };
         let held = self.core()?.held.take().unwrap_or_default();
         self.locks_changed.notify_all();
         let journal = self.journal.as_ref().map(|journal| LockName::journal(journal.jid));
-        // What is ordered ends with the connection.
+        // Outstanding asynchronous requests are cancelled when the connection closes.
         let all = held.all.into_iter().filter(|(_, holding)| !holding.is_ordered);
         for name in all.map(|(name, _)| name).chain(journal) {
             locks.set(name, None, true).map_err(|errno| self.without_locks(errno))?;
@@ -172,8 +178,8 @@ impl FileSystem {
         Ok(())
     }
 
-    /// An inode that has no name is nobody's but this node's, if nobody on any node knows it any more. If somebody does, `granted` is called when
-    /// that is over; then this is to be tried again.
+    /// Tries to take the iopen glock of an unlinked inode exclusively, which proves that no node has it open.
+    /// If that returns `None`, retry after `lock_granted` is called for the glock.
     pub(crate) fn take_nameless(&self, ino: u64) -> Result<Option<Pins<'_>>, Error> {
         let mut pins = Pins::none(self);
         let Some(locks) = &self.locks else { return Ok(Some(pins)) };
@@ -182,7 +188,7 @@ impl FileSystem {
         let Some(held) = core.held.as_mut() else { return Ok(None) };
         let holding = held.all.entry(name).or_default();
         if holding.is_changing || holding.pins > 0 {
-            // It was ordered already, or somebody here knows it.
+            // A request is outstanding already, or this node still references the inode.
             return Ok(None);
         }
         if holding.mode == Some(LockMode::Exclusive) {
@@ -197,7 +203,7 @@ impl FileSystem {
         ordered.map(|()| None).map_err(|errno| self.without_locks(errno))
     }
 
-    /// A lock that was ordered is this node's alone.
+    /// Records that the lock manager has granted an exclusive request made by [`LockModule::lock_async`].
     pub fn granted(&self, name: LockName) {
         let mut core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(holding) = core.held.as_mut().and_then(|held| held.all.get_mut(&name)) {
@@ -208,7 +214,8 @@ impl FileSystem {
         self.locks_changed.notify_all();
     }
 
-    /// What was there is freed, and can be anybody's.
+    /// Gives up the exclusive iopen glock of an inode that has been freed, so that any node can reuse its
+    /// address.
     pub(crate) fn leave_nameless(&self, ino: u64) -> Result<(), Error> {
         let Some(locks) = &self.locks else { return Ok(()) };
         let name = LockName::open(ino);
@@ -216,7 +223,7 @@ impl FileSystem {
         let holding = core.held.as_mut().and_then(|held| held.all.get_mut(&name));
         let Some(holding) = holding.filter(|holding| !holding.is_changing) else { return Ok(()) };
         holding.is_changing = true;
-        // Another inode may have its place already, and somebody here know that one.
+        // A new inode may have been created at this address already, and be referenced on this node.
         let rest = Some(LockMode::Shared).filter(|_| holding.pins > 0);
         drop(core);
         locks.set(name, rest, true).map_err(|errno| self.without_locks(errno))?;

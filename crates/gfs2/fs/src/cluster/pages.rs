@@ -1,8 +1,9 @@
-//! Bytes of files that the listener keeps: the kernel's cache.
+//! Keeps the kernel's page cache coherent across nodes.
 //!
-//! It has pages of an inode only as long as this node has the inode's lock, and alone if they could be changed there. To forget them takes longer than
-//! to forget attributes: what programs have changed through a mapping comes back as writes, and a page that is being read is waited for. So all that
-//! happens before the lock is taken from those who use it.
+//! The kernel may cache an inode's pages only while this node holds the inode's glock, and holds it
+//! exclusively if the pages can be modified through a mapping. Invalidating pages is slow: dirty pages come
+//! back as write requests, and reads in progress must finish. So pages are invalidated before the glock is
+//! closed to new holders.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -13,28 +14,29 @@ use crate::glock::Mode;
 use crate::stop::Error;
 use crate::transaction::Core;
 
-/// What the listener keeps of an inode's bytes.
+/// The state of an inode's pages in the kernel's page cache.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Kept {
-    /// Nothing.
+    /// The kernel has no pages of the inode.
     #[default]
     Nothing,
-    /// Some.
+    /// The kernel may have pages of the inode.
     Some,
-    /// He is being told to forget them.
+    /// An invalidation is in progress.
     Going {
-        /// Some were read since that began: he has to be told again.
+        /// Pages were read after the invalidation began, so it must be repeated.
         more: bool,
-        /// That has happened before.
+        /// The invalidation has been repeated at least once.
         is_again: bool,
     },
 }
 
-/// So long a reader waits for others to have a file that is read all the time. The kernel may be waiting for him.
+/// How long a read waits to let a repeated invalidation finish. It must be bounded, because the invalidation
+/// may be waiting for that read.
 const PATIENCE: Duration = Duration::from_millis(2);
 
 impl Holding {
-    /// Whether the listener has to forget bytes before this lock is only that much.
+    /// Returns whether cached pages must be invalidated before the glock is demoted to `target`.
     pub(super) fn must_forget_pages(&self, rest: Option<LockMode>, is_mapped: bool) -> bool {
         self.kept != Kept::Nothing && (rest.is_none() || is_mapped)
     }
@@ -47,7 +49,8 @@ impl Held {
 }
 
 impl FileSystem {
-    /// Fills `into` with a file's bytes from `offset` on, for the listener to keep until he is told to forget them; gives how many there were.
+    /// Reads file data at `offset` for the kernel's page cache, and records that it must be invalidated
+    /// before the glock is released. Returns the number of bytes read.
     ///
     /// # Errors
     /// EISDIR, EIO.
@@ -71,17 +74,19 @@ impl FileSystem {
         self.read_held(ino, offset, into)
     }
 
-    /// Whether the listener may keep bytes of an inode.
+    /// Returns whether the kernel may have cached pages of the inode. Always false unless the mount is
+    /// shared.
     pub fn is_kept(&self, ino: u64) -> bool {
         let core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
         let holding = core.held.as_ref().and_then(|held| held.all.get(&LockName::inode(ino)));
         holding.is_some_and(|holding| holding.kept != Kept::Nothing)
     }
 
-    /// From now on programs may change an inode's bytes in the listener's memory, until `unmapped` is called as often.
+    /// Registers an open file through which the inode's pages may be modified by a mapping. Pair each call
+    /// with `remove_mapping`.
     ///
     /// # Errors
-    /// If the file system withdraws, or had.
+    /// If the file system has withdrawn.
     pub fn mapped(&self, ino: u64) -> Result<(), Error> {
         if self.locks.is_some() {
             let _held = self.hold(ino, Mode::Exclusive)?;
@@ -92,7 +97,7 @@ impl FileSystem {
         Ok(())
     }
 
-    /// One who could do that has gone.
+    /// Undoes one call of `add_mapping`, when that file is closed.
     pub fn unmapped(&self, ino: u64) {
         let mut core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(held) = core.held.as_mut() else { return };
@@ -104,7 +109,8 @@ impl FileSystem {
         }
     }
 
-    /// Has the listener forget an inode's bytes; afterwards nobody new relies on its lock before others had it.
+    /// Invalidates an inode's pages until none are left, then closes its glock to new holders so that it can
+    /// be demoted.
     pub(super) fn forget_pages(&self, name: LockName) {
         loop {
             self.listener.get().into_iter().for_each(|listener| listener.forget_pages(name.number));

@@ -1,4 +1,4 @@
-//! Locks that something relies on.
+//! Acquires glocks, and tracks the holders that keep them from being demoted.
 
 use std::cell::RefCell;
 use std::sync::{MutexGuard, PoisonError};
@@ -14,20 +14,21 @@ use crate::glock::Mode;
 use crate::stop::Error;
 use crate::transaction::Core;
 
-/// Between two looks at a name whose inode another node is freeing.
+/// The delay before retrying the lookup of an inode that another node is deleting.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
 thread_local! {
-    /// What this thread relies on: it must not wait for itself.
+    /// The glocks that this thread holds, with counts, so that it never waits for itself.
     static MINE: RefCell<FxHashMap<LockName, u32>> = RefCell::default();
 }
 
-/// Whether this thread relies on a lock already.
+/// Returns whether the current thread already has a holder on the glock.
 pub(super) fn is_mine(name: LockName) -> bool {
     MINE.with_borrow(|mine| mine.contains_key(&name))
 }
 
-/// Locks that stay until this is dropped.
+/// Keeps a set of glocks from being demoted until dropped (`struct gfs2_holder`). Must be dropped on the
+/// thread that acquired it.
 pub(crate) struct Pins<'a> {
     fs: &'a FileSystem,
     names: Vec<LockName>,
@@ -42,7 +43,7 @@ impl Drop for Pins<'_> {
         let mut is_awaited = false;
         for name in self.names.drain(..) {
             MINE.with_borrow_mut(|mine| {
-                let count = mine.get_mut(&name).expect("it was counted");
+                let count = mine.get_mut(&name).expect("the holder is registered for this thread");
                 *count -= 1;
                 if *count == 0 {
                     mine.remove(&name);
@@ -62,14 +63,14 @@ impl<'a> Pins<'a> {
         Self { fs, names: Vec::new() }
     }
 
-    /// Takes over a pin that was counted for this thread.
+    /// Takes ownership of a holder that the caller has already counted in the glock.
     pub(super) fn add(&mut self, name: LockName) {
         MINE.with_borrow_mut(|mine| *mine.entry(name).or_default() += 1);
         self.names.push(name);
     }
 }
 
-/// A lock that one thread has to itself until this is dropped.
+/// Reserves an exclusive glock for the recovery thread, excluding all other local threads until dropped.
 pub(crate) struct Seized<'a> {
     fs: &'a FileSystem,
     name: LockName,
@@ -87,15 +88,15 @@ impl Drop for Seized<'_> {
 }
 
 impl FileSystem {
-    /// Has this node hold a lock alone, and no other thread rely on it. Only for whoever puts things in order: the others wait for him before they get
-    /// a lock, and so they do for this one if it was there.
+    /// Acquires a glock exclusively and excludes all other local threads from it, even though it is cached.
+    /// Only for journal recovery, during which other threads must not read the blocks that it protects.
     pub(crate) fn seize(&self, name: LockName) -> Result<Seized<'_>, Error> {
         let seized = || Ok(Seized { fs: self, name });
         let Some(locks) = &self.locks else { return seized() };
         let mut core = self.core()?;
         loop {
             self.check_alive()?;
-            // It is being unmounted.
+            // The file system is being unmounted.
             let Some(held) = core.held.as_mut() else { return seized() };
             let holding = held.all.entry(name).or_default();
             if holding.is_changing || holding.is_wanted || holding.pins > 0 {
@@ -112,7 +113,7 @@ impl FileSystem {
             let has = has.map_err(|errno| self.without_locks(errno))?;
             core = self.core()?;
             let Some(held) = core.held.as_mut() else { return seized() };
-            let holding = held.all.get_mut(&name).expect("nobody else changes it");
+            let holding = held.all.get_mut(&name).expect("only this thread changes the glock");
             (holding.mode, holding.since, holding.looked) = (has, Some(Instant::now()), None);
             if has == Some(LockMode::Exclusive) {
                 return seized();
@@ -121,7 +122,8 @@ impl FileSystem {
         }
     }
 
-    /// Has this node hold locks, and keeps them until what is returned is dropped. Nothing where no other node can have it mounted.
+    /// Acquires the required glocks in lock order and holds them until the result is dropped. Does nothing
+    /// unless the mount is shared.
     pub(crate) fn pin(&self, needs: &Needs) -> Result<Pins<'_>, Error> {
         let mut pins = Pins::none(self);
         if self.locks.is_some() {
@@ -135,14 +137,15 @@ impl FileSystem {
         Ok(pins)
     }
 
-    /// The same for one inode.
+    /// Acquires the glock of inode `ino` and holds it until the result is dropped.
     pub(crate) fn pin_inode(&self, ino: u64, mode: Mode) -> Result<Pins<'_>, Error> {
         self.pin(&Needs::from([(LockName::inode(ino), mode.into())]))
     }
 
-    /// Counts a pin. False for an inode that another node is freeing: whoever needs it still will find that its name is gone.
+    /// Acquires one glock and adds a holder to it. Returns false for the iopen glock of an inode that another
+    /// node is deleting; the retried operation then finds that the name is gone.
     fn acquire(&self, name: LockName, mode: LockMode) -> Result<bool, Error> {
-        let locks = self.locks.as_ref().expect("there are other nodes");
+        let locks = self.locks.as_ref().expect("the mount is shared");
         let is_mine = is_mine(name);
         let mut core = self.core()?;
         loop {
@@ -159,14 +162,14 @@ impl FileSystem {
                 holding.pins += 1;
                 return Ok(true);
             }
-            // Whoever relies on less than what is wanted now has to come to his end before.
+            // Holders of the weaker mode must finish before the glock is promoted.
             let others = holding.pins - u64::from(is_mine).min(holding.pins);
             if !is_free || others > 0 {
                 core = self.await_locks(core);
                 continue;
             }
             if !locks.is_in_order() {
-                // Whoever sees to that may need what this node has of the lock.
+                // Wait without marking the glock as changing, because recovery may need it.
                 drop(core);
                 locks.await_order();
                 core = self.core()?;
@@ -182,10 +185,10 @@ impl FileSystem {
             };
             let has = changed.map_err(|errno| self.without_locks(errno))?;
             core = self.core()?;
-            let held = core.held.as_mut().expect("it is there as long as it is mounted");
+            let held = core.held.as_mut().expect("the glock table exists until unmount");
             let (now, is_wanted) =
                 (Instant::now(), name.kind == LockKind::Inode && held.wanted.contains_key(&name));
-            let holding = held.all.get_mut(&name).expect("nobody else changes it");
+            let holding = held.all.get_mut(&name).expect("only this thread changes the glock");
             (holding.mode, holding.is_changing) = (has, false);
             (holding.since, holding.looked) = (Some(now), is_wanted.then_some(now));
             if has >= Some(mode) {
@@ -208,7 +211,7 @@ impl FileSystem {
         }
     }
 
-    /// Waits until something about the locks may have changed.
+    /// Registers the thread as a waiter and blocks until a glock may have changed.
     pub(super) fn await_locks<'a>(&'a self, mut core: MutexGuard<'a, Core>) -> MutexGuard<'a, Core> {
         let count = |core: &mut Core, by: i32| {
             let waiting = core.held.as_mut().map(|held| &mut held.waiting);
@@ -220,7 +223,8 @@ impl FileSystem {
         core
     }
 
-    /// The same for who gives locks away. Who withdraws may have `core`, and tells nobody: this looks up now and then.
+    /// Blocks until a glock may have changed, or for `timeout`. The timeout is needed because a withdraw
+    /// wakes no waiters.
     pub(super) fn await_news<'a>(
         &'a self,
         core: MutexGuard<'a, Core>,
@@ -229,7 +233,8 @@ impl FileSystem {
         self.locks_changed.wait_timeout(core, patience).unwrap_or_else(PoisonError::into_inner).0
     }
 
-    /// Gives what this node has of a lock afterwards: what it had if the listener has to forget something first, nothing if a node was lost meanwhile.
+    /// Asks the lock manager for a stronger mode, and returns the mode held afterwards. That is `before` if
+    /// pages must be invalidated first, and `None` if a node failed meanwhile.
     fn raise(
         &self,
         locks: &dyn Locks,
@@ -238,7 +243,8 @@ impl FileSystem {
         before: Option<LockMode>,
     ) -> Result<Option<LockMode>, Errno> {
         if before.is_some() {
-            // Two that both keep what they share, and want it alone, would wait for ever.
+            // Only try the conversion: two nodes that both wait to convert from shared to exclusive would
+            // deadlock.
             if locks.set(name, Some(mode), false)? {
                 return Ok(Some(mode));
             }
@@ -251,7 +257,9 @@ impl FileSystem {
         Ok(locks.set(name, Some(mode), true)?.then_some(mode))
     }
 
-    /// Whether the listener has to forget bytes before a lock can be given up: that is not for who serves a request, for the listener may wait for him.
+    /// If the kernel has pages under the glock, queues its release for the demote worker and returns true. A
+    /// thread that serves a request must not invalidate pages, because the kernel may be waiting for that
+    /// request.
     fn gives_way_first(&self, name: LockName, mode: LockMode) -> bool {
         let mut core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(held) = core.held.as_mut() else { return false };

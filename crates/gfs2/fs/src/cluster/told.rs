@@ -1,4 +1,4 @@
-//! What was told to somebody who remembers it: the kernel.
+//! Keeps the kernel's attribute and dentry caches coherent across nodes.
 
 use std::cell::RefCell;
 use std::sync::PoisonError;
@@ -9,40 +9,44 @@ use super::{Held, LockKind, LockName};
 use crate::file_system::FileSystem;
 use crate::transaction::Core;
 
-/// Somebody who remembers what he was told of inodes.
+/// Callbacks through which the file system invalidates the kernel's caches before it releases a glock.
 pub trait Listener: Send + Sync {
-    /// What he knows of an inode's attributes, and of a directory's names, is to be forgotten: another node may change it when this returns.
+    /// Invalidates an inode's cached attributes and, for a directory, its cached entries. Another node may
+    /// change the inode once this returns.
     fn forget(&self, ino: u64, is_directory: bool);
 
-    /// The same for all that he keeps of a file's bytes; what was changed there is written before this returns. Other threads go on reading and
-    /// writing the file meanwhile.
+    /// Writes back and invalidates an inode's cached pages. Other threads continue to read and write the file
+    /// meanwhile.
     fn forget_pages(&self, ino: u64);
 
-    /// Another node waits for an inode to be unknown, to free it: he is to let go of it as soon as nobody uses it.
+    /// Asks the kernel to drop the inode as soon as it is unused, because another node is waiting to delete
+    /// it.
     fn let_go(&self, ino: u64);
 }
 
-/// The locks of so many inodes are kept that nobody here knows any more: somebody may ask for them again.
+/// Maximum number of inodes whose glocks stay cached after the kernel has forgotten them.
 pub(super) const IDLE_MAX: usize = 10_000;
 
 thread_local! {
-    /// None: this thread tells nobody anything.
+    /// The glocks held for this thread's reply, or `None` outside the scope of a `ReplyGuard`.
     static TOLD: RefCell<Option<Covered>> = const { RefCell::new(None) };
 }
 
-/// The locks that cover what the last operation of a thread has said.
+/// The glocks that protect the result of a thread's last operation until its reply is sent.
 #[derive(Default)]
 struct Covered {
     names: Vec<LockName>,
-    /// No other node waits for one of them.
+    /// No other node is waiting for any of the glocks, so the kernel may cache the reply.
     is_lasting: bool,
 }
 
-/// As long as this is there, no other node changes anything of what the last operation of this thread has said.
+/// Holds the glocks of this thread's last operation until dropped, so that no other node changes the result
+/// before the FUSE reply is sent.
 pub struct Told<'a>(&'a FileSystem);
 
 impl Held {
-    /// Puts the locks that an operation has `used` in the place of those that the one before has.
+    /// Releases the previous operation's glocks in `reply` and holds those in `used` instead. Returns whether
+    /// waiting threads must be woken.
     fn cover(&mut self, covered: &mut Covered, used: &mut Vec<LockName>) -> bool {
         let mut is_awaited = false;
         for name in covered.names.drain(..) {
@@ -51,10 +55,10 @@ impl Held {
         covered.is_lasting = true;
         used.sort_unstable();
         used.dedup();
-        // Nobody is told which blocks are free.
+        // Replies never reveal resource group or quota state.
         for name in used.drain(..).filter(|name| matches!(name.kind, LockKind::Inode | LockKind::Open)) {
             let is_wanted = self.wanted.contains_key(&name);
-            let holding = self.all.get_mut(&name).expect("the operation had it");
+            let holding = self.all.get_mut(&name).expect("the operation held the glock");
             holding.pins += 1;
             holding.is_told = true;
             covered.is_lasting &= !holding.is_wanted && !is_wanted;
@@ -74,12 +78,14 @@ impl Drop for Told<'_> {
 }
 
 impl FileSystem {
-    /// Sets who is told to forget things; nobody else may have been told anything yet.
+    /// Installs the cache invalidation callbacks. Must be called at most once, before the first reply to the
+    /// kernel.
     pub fn set_listener(&self, listener: impl Listener + 'static) {
-        assert!(self.listener.set(Box::new(listener)).is_ok(), "there is one listener");
+        assert!(self.listener.set(Box::new(listener)).is_ok(), "the invalidator is set only once");
     }
 
-    /// What this thread's operations say is to be told to the listener. He has to have heard it when the returned value is dropped.
+    /// Starts holding the glocks of this thread's operations for a reply. Drop the guard only after the
+    /// kernel has received the reply.
     pub fn telling(&self) -> Told<'_> {
         if self.locks.is_some() {
             TOLD.set(Some(Covered::default()));
@@ -87,12 +93,13 @@ impl FileSystem {
         Told(self)
     }
 
-    /// Whether the listener may remember what this thread's last operation has said, until he is told to forget it.
+    /// Returns whether the kernel may cache the result of this thread's last operation until it is
+    /// invalidated.
     pub fn is_lasting(&self) -> bool {
         TOLD.with_borrow(|told| told.as_ref().is_none_or(|covered| covered.is_lasting))
     }
 
-    /// An operation has come to its end: from now on what it has said is covered.
+    /// Adds holders to the glocks that the finished attempt used, if this thread has a `ReplyGuard`.
     pub(crate) fn cover(&self, core: &mut Core) {
         let Some(held) = core.held.as_mut() else { return };
         let is_awaited = TOLD
@@ -102,7 +109,8 @@ impl FileSystem {
         }
     }
 
-    /// What the last operation has said is to be relied on no more: another one waits for locks.
+    /// Releases the glocks held for this thread's reply. Must precede any wait for other glocks, to preserve
+    /// the lock order.
     pub(crate) fn uncover(&self) {
         let names = TOLD.with_borrow_mut(|told| told.as_mut().map(std::mem::take)).unwrap_or_default().names;
         if names.is_empty() {
@@ -118,20 +126,20 @@ impl FileSystem {
         }
     }
 
-    /// The listener is told of an inode, once more: until he has forgotten it as often, no node frees it. It is one that this thread's last
-    /// operation has named.
+    /// Counts a kernel lookup of an inode that this thread's last operation returned. No node deletes the
+    /// inode until `dec_lookup_count` has balanced all lookups.
     pub fn introduced(&self, ino: u64) {
         if self.locks.is_none() {
             return;
         }
         let mut core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(held) = core.held.as_mut() {
-            held.all.get_mut(&LockName::open(ino)).expect("whoever names an inode has its lock").pins += 1;
+            held.all.get_mut(&LockName::open(ino)).expect("the operation holds the iopen glock").pins += 1;
         }
     }
 
-    /// The listener has forgotten an inode, so many times. True if he knows it no more and others have waited for that, to free it: they may be gone, and
-    /// it is this node's turn.
+    /// Handles a FUSE FORGET of `times` lookups. Returns true if none remain and another node was waiting to
+    /// delete the inode. That node may have failed since, so the caller should try to delete the inode.
     pub fn forgotten(&self, ino: u64, times: u64) -> bool {
         if self.locks.is_none() {
             return false;
@@ -153,7 +161,8 @@ impl FileSystem {
         is_wanted
     }
 
-    /// A lock is about to be given away, and nobody relies on it: nothing of what it covers is remembered any more. All of it is on the disk.
+    /// Drops everything cached under a glock, here and in the kernel, before the glock is released. It must
+    /// have no holders and no dirty blocks.
     pub(super) fn forget(&self, name: LockName) {
         let mut core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
         let holding = core.held.as_mut().and_then(|held| held.all.get_mut(&name));
@@ -162,7 +171,7 @@ impl FileSystem {
         core.forget(name);
         drop(core);
         if name.kind == LockKind::Inode && was_told {
-            // One that is not in memory any more may have been a directory.
+            // If the dinode is no longer cached, assume that it was a directory.
             let is_directory = dinode.is_none_or(|dinode| dinode.is_directory());
             self.listener.get().into_iter().for_each(|listener| listener.forget(name.number, is_directory));
         }

@@ -1,4 +1,5 @@
-//! The power fails at every point between two writes; what was synced is there afterwards, and the rest is whole.
+//! Simulates a power failure between every two writes. Synced changes must survive, and the file system must
+//! stay consistent.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use gfs2_fs::{
 use crate::disk::{Disk, Event};
 use crate::fsck;
 
-/// What is done, to the files `a` and `b` and to new ones.
+/// Names of the operations that `perform` applies to the files `a` and `b`, or to new files.
 const TO_NAMES: [&str; 5] = ["create", "rename", "replace", "unlink", "mkdir"];
 const TO_CONTENT: [&str; 5] = ["append", "overwrite", "truncate", "xattr", "allocate"];
 
@@ -18,7 +19,7 @@ fn new_file(kind: FileType) -> NewInode<'static> {
     NewInode { mode: kind as u32 | 0o644, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" }
 }
 
-/// Does something to a file system that has `a` (of 10,000 bytes) and `b` (of 100).
+/// Runs the operation `what` on a file system with the files `a` (10,000 bytes) and `b` (100 bytes).
 fn perform(fs: &FileSystem, what: &str, turn: usize) -> Result<(), Error> {
     let root = fs.root()?;
     let a = fs.lookup(root, b"a")?.ino;
@@ -47,7 +48,7 @@ fn perform(fs: &FileSystem, what: &str, turn: usize) -> Result<(), Error> {
     }
 }
 
-/// All there is, for comparison.
+/// The link count, data and `user.x` attribute of each entry of the root directory.
 type Content = BTreeMap<Vec<u8>, (u64, Vec<u8>, Vec<u8>)>;
 
 fn content(fs: &FileSystem) -> Content {
@@ -89,16 +90,16 @@ fn is_bulk(event: &Event) -> bool {
     matches!(event, Event::Write { bytes, .. } if bytes.len() >= 1 << 16)
 }
 
-/// Does `operations`, each synced, and lets the power fail at every point. Writes since the last flush are there or not, by
-/// chance.
+/// Runs and syncs each operation, then checks the disk as of every write. Each write since the last flush
+/// survives at random.
 fn run(prepared: &Disk, operations: &[&str], rng: &mut Rng, has_fsck: bool) {
     let disk = prepared.fork();
     let fs = mount(&disk);
-    // What has to be there after so many events.
+    // The expected content after each number of disk events.
     let mut states = vec![(0, content(&fs))];
     let mut events = Vec::new();
     for (turn, what) in operations.iter().enumerate() {
-        // `b` may be gone already.
+        // An earlier operation may have removed `b`.
         match perform(&fs, what, turn) {
             Ok(()) | Err(Error::Refused(_)) => {}
             Err(why) => panic!("{operations:?}: {why}"),
@@ -112,7 +113,7 @@ fn run(prepared: &Disk, operations: &[&str], rng: &mut Rng, has_fsck: bool) {
     for (point, event) in events.iter().enumerate() {
         let crashed = stable.fork();
         loose.iter().filter(|_| rng.bool()).for_each(|event| crashed.apply(event));
-        // In the middle of much data nothing else changes.
+        // Skip the points between two bulk data writes, where no metadata changes.
         if !(is_bulk(event) && point > 0 && is_bulk(&events[point - 1])) {
             check(&crashed, &states, point, operations, has_fsck);
         }
@@ -126,10 +127,11 @@ fn run(prepared: &Disk, operations: &[&str], rng: &mut Rng, has_fsck: bool) {
 
 fn check(crashed: &Disk, states: &[(usize, Content)], point: usize, operations: &[&str], has_fsck: bool) {
     if has_fsck {
-        // The original replays it, too, and has nothing to repair.
+        // fsck.gfs2 must be able to replay the journal too, and then find nothing to repair.
         let file = tempfile::NamedTempFile::new().unwrap();
         crashed.save(file.path()).unwrap();
-        // It reads the directories of journals before it replays any, and puts right afterwards what that has led to.
+        // fsck.gfs2 reads the journal directories before replaying, so an interrupted `gfs2_jadd` needs a
+        // second run.
         for _ in 0..if operations == ["journal"] { 2 } else { 1 } {
             let status = std::process::Command::new("fsck.gfs2")
                 .arg("-y")
@@ -145,12 +147,12 @@ fn check(crashed: &Disk, states: &[(usize, Content)], point: usize, operations: 
     }
     let fs = mount(crashed);
     let found = content(&fs);
-    let (synced, state) = states.iter().rev().find(|(since, _)| *since <= point).expect("the first one");
+    let (synced, state) = states.iter().rev().find(|(since, _)| *since <= point).expect("the initial state");
     let next = states.iter().find(|(since, _)| *since > point).map(|(_, state)| state);
     if *synced == point || next.is_none() {
-        assert!(&found == state, "{operations:?}, point {point}: what was synced is not there");
+        assert!(&found == state, "{operations:?}, point {point}: synced changes are lost");
     }
-    // In between, what the operation does not touch is as it was.
+    // During an operation, the files that it does not touch must be unchanged.
     for (name, before) in state {
         let is_touched = next.is_some_and(|next| next.get(name) != Some(before));
         assert!(

@@ -1,4 +1,4 @@
-//! A disk in memory that remembers in which order it was written.
+//! An in-memory disk that records its writes, discards and flushes in order.
 
 use std::collections::HashMap;
 use std::io;
@@ -10,10 +10,10 @@ use block::Device;
 
 const PAGE: usize = 4096;
 
-/// What is read where something was discarded: nothing that anybody has written.
+/// The fill byte of discarded ranges. It is not zero, so that reading discarded blocks is detected.
 const DISCARDED: u8 = 0xdd;
 
-/// What happened to a disk.
+/// One recorded request to a disk.
 #[derive(Clone, Debug)]
 pub enum Event {
     Write { offset: u64, bytes: Arc<[u8]> },
@@ -27,17 +27,18 @@ struct Changes {
     events: Vec<Event>,
 }
 
-/// All users of a clone see the same bytes.
+/// An in-memory disk: a base image plus modified pages. Clones share their contents; `fork` makes an
+/// independent copy.
 #[derive(Clone)]
 pub struct Disk {
     base: Arc<Vec<u8>>,
-    /// Pages of it that are not all zeroes: few.
+    /// The numbers of the base image's few non-zero pages.
     filled: Arc<Vec<usize>>,
     changes: Arc<Mutex<Changes>>,
 }
 
 impl Disk {
-    /// An image that was made by the originals.
+    /// Loads a fixture image made by gfs2-utils and the kernel's GFS2.
     pub fn image(name: &str) -> Self {
         let base = unpack(&format!("{name}.img"));
         let pages = base.chunks(PAGE).enumerate();
@@ -45,7 +46,7 @@ impl Disk {
         Self { filled: Arc::new(filled.collect()), base: Arc::new(base), changes: Arc::default() }
     }
 
-    /// The same on a larger disk.
+    /// Returns a copy of the disk with `bytes` zero bytes appended.
     pub fn enlarged(&self, bytes: usize) -> Self {
         let mut base = self.base.to_vec();
         base.resize(base.len() + bytes, 0);
@@ -56,12 +57,12 @@ impl Disk {
         self.changes.lock().unwrap()
     }
 
-    /// Everything that happened since the last call.
+    /// Returns the requests recorded since the previous call.
     pub fn take_events(&self) -> Vec<Event> {
         std::mem::take(&mut self.changes().events)
     }
 
-    /// Another disk with the same bytes.
+    /// Returns an independent disk with the same contents and no recorded events.
     pub fn fork(&self) -> Self {
         let pages = self.changes().pages.clone();
         let changes = Arc::new(Mutex::new(Changes { pages, events: Vec::new() }));
@@ -78,7 +79,7 @@ impl Disk {
         }
     }
 
-    /// Writes it to a file.
+    /// Writes the disk's contents to a sparse image file at `path`.
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let file = std::fs::File::create(path)?;
         file.set_len(self.base.len() as u64)?;
@@ -104,13 +105,13 @@ impl Changes {
     }
 }
 
-/// A compressed file of `tests/images`.
+/// Decompresses the fixture `tests/images/NAME.zst`.
 pub fn unpack(name: &str) -> Vec<u8> {
     let path = format!("{}/tests/images/{name}.zst", env!("CARGO_MANIFEST_DIR"));
     let file = std::fs::File::open(&path).unwrap_or_else(|why| panic!("{path}: {why}"));
-    let mut decoder = ruzstd::decoding::StreamingDecoder::new(file).expect("it is compressed by zstd");
+    let mut decoder = ruzstd::decoding::StreamingDecoder::new(file).expect("the fixture is compressed with zstd");
     let mut bytes = Vec::new();
-    io::Read::read_to_end(&mut decoder, &mut bytes).expect("it is whole");
+    io::Read::read_to_end(&mut decoder, &mut bytes).expect("the fixture is complete");
     bytes
 }
 

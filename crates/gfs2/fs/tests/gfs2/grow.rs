@@ -1,4 +1,4 @@
-//! A file system that grows, and gets more journals, while it is in use.
+//! Tests of growing a mounted file system and adding journals to it.
 
 use gfs2_fs::{Error, FileSystem, FileType, NewInode, Options, Redo, Stripe};
 use rustix::io::Errno;
@@ -25,7 +25,7 @@ fn check(disk: &Disk) {
     fsck(file.path());
 }
 
-/// Writes until there is no space; gives how many MiB there were.
+/// Writes a new file until ENOSPC, and returns its size in MiB.
 fn fill(fs: &FileSystem, name: &[u8]) -> u64 {
     let file = fs.create(fs.root().unwrap(), name, &NEW).unwrap().ino;
     for mib in 0.. {
@@ -51,7 +51,7 @@ fn a_full_one_grows() {
     let after = fs.totals().unwrap();
     assert!((99 << 8..=100 << 8).contains(&(after.blocks - before.blocks)), "{before:?} {after:?}");
     assert!((97..100).contains(&fill(&fs, b"after")));
-    assert!(matches!(fs.grow(Stripe::default()), Err(Error::Refused(Errno::NOSPC))), "it has grown already");
+    assert!(matches!(fs.grow(Stripe::default()), Err(Error::Refused(Errno::NOSPC))), "the device is fully used");
     fs.close().unwrap();
     check(&disk);
     assert_eq!(mount(&disk, &Options::default()).totals().unwrap().blocks, after.blocks);
@@ -80,14 +80,14 @@ fn what_does_not_fit_leaves_nothing() {
     let fs = mount(&disk, &Options::default());
     let before = fs.totals().unwrap();
     assert!(matches!(fs.add_journal(1024, 1, 0), Err(Error::Refused(Errno::NOSPC))));
-    // Two small files may have got their names.
+    // The two small per-node files may have been created before the failure.
     let left = before.free - fs.totals().unwrap().free;
-    assert!(left < 300, "{left} blocks are left of it");
+    assert!(left < 300, "{left} blocks leaked");
     fs.close().unwrap();
     check(&disk);
 }
 
-/// The process dies after it has grown, and its successor goes on.
+/// The daemon dies after growing the file system; the next daemon must see the new resource groups.
 #[test]
 fn a_successor_knows_it() {
     let disk = Disk::image("nolock-fresh").enlarged(100 << 20);

@@ -1,11 +1,12 @@
-//! Images that the kernel's GFS2 and gfs2-utils made are read to the last byte.
+//! Reads images made by the kernel's GFS2 and gfs2-utils, and compares every file with the kernel's manifest.
 
 use gfs2_fs::{FileSystem, OpenError, Options};
 
 use crate::disk::{Disk, unpack};
 use crate::manifest::manifest;
 
-/// What the kernel said. It told 0:0 of devices that it had read from the disk, which is a defect of Linux 6.1.
+/// The kernel's manifest of an image, with device numbers corrected: Linux 6.1 reports 0:0 for device nodes
+/// read from disk.
 fn expected(name: &str) -> Vec<String> {
     let text = String::from_utf8(unpack(&format!("{name}.tsv"))).unwrap();
     let device = |line: &str| match line.split('\t').next() {
@@ -40,7 +41,7 @@ fn a_clean_image_of_the_kernel() {
     compare(&manifest(&fs), &expected("nolock-clean"));
 }
 
-/// Its node lost power while it wrote.
+/// The image comes from a kernel node that lost power while writing.
 #[test]
 fn a_journal_of_the_kernel_is_replayed() {
     let disk = Disk::image("dlm-unclean");

@@ -1,4 +1,4 @@
-//! The file system over disks in memory and images of the originals.
+//! Tests of the file system on in-memory disks and on images made by the kernel's GFS2.
 
 mod crash;
 mod disk;
@@ -12,7 +12,7 @@ mod shared;
 use std::path::Path;
 use std::process::Command;
 
-/// `fsck.gfs2 -n` has nothing to say.
+/// Asserts that `fsck.gfs2 -n` finds no errors in the image. Skipped if fsck.gfs2 is not installed.
 #[track_caller]
 fn fsck(image: &Path) {
     match Command::new("fsck.gfs2").arg("-n").arg(image).output() {

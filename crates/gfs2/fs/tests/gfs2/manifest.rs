@@ -1,4 +1,4 @@
-//! Everything of a file system as text, a line for each inode of the tree.
+//! Describes a file system's whole tree as text, with one line per path.
 
 use std::fmt::Write;
 
@@ -25,7 +25,7 @@ fn escape(bytes: &[u8]) -> String {
     })
 }
 
-/// Files beyond this are known by the parts of them that have a place.
+/// For files larger than this, only the allocated extents are hashed.
 const WHOLE_MAX: u64 = 64 << 20;
 
 fn content(fs: &FileSystem, file: &Attributes) -> String {
@@ -90,7 +90,7 @@ fn line(fs: &FileSystem, path: &[u8], inode: &Attributes) -> String {
     )
 }
 
-/// All lines, sorted. Read in small parts, as the kernel asks for directories.
+/// Returns the sorted manifest lines. Lists directories in small batches, as the kernel does.
 pub fn manifest(fs: &FileSystem) -> Vec<String> {
     let root = fs.root().expect("root");
     let mut lines = vec![line(fs, b".", &fs.attributes(root).expect("root"))];

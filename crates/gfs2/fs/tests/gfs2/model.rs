@@ -1,4 +1,4 @@
-//! What a file system has to hold after operations of chance.
+//! A reference model that applies random operations to a file system and tracks the expected contents.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use gfs2_fs::{Changes, Error, FileSystem, FileType, Flags, Namespace, NewInode, 
 
 #[derive(Clone, Debug, Default)]
 struct Node {
-    /// Of a directory.
+    /// The entries of a directory; `None` for other file types.
     names: Option<BTreeMap<Vec<u8>, u64>>,
     content: Vec<u8>,
     target: Vec<u8>,
@@ -19,7 +19,7 @@ struct Node {
 pub struct Model {
     nodes: BTreeMap<u64, Node>,
     root: u64,
-    /// Files are this long at most.
+    /// Maximum size of a file in bytes.
     pub size_max: usize,
 }
 
@@ -81,7 +81,7 @@ impl Model {
                 mode: 0o640,
                 ..Node::default()
             };
-            assert!(self.nodes.insert(made.ino, node).is_none(), "inode {} was given twice", made.ino);
+            assert!(self.nodes.insert(made.ino, node).is_none(), "inode {} was allocated twice", made.ino);
             self.nodes.get_mut(&dir).unwrap().links += u32::from(is_directory);
         }
         ("create", result.map(drop))
@@ -144,7 +144,7 @@ impl Model {
             }
             let other_is_directory = there.is_some_and(|there| self.nodes[&there].names.is_some());
             if how == Renaming::Exchange {
-                self.names(from).insert(name, there.expect("it was there"));
+                self.names(from).insert(name, there.expect("the destination existed"));
                 if other_is_directory {
                     self.nodes.get_mut(&to).unwrap().links -= 1;
                     self.nodes.get_mut(&from).unwrap().links += 1;
@@ -248,7 +248,7 @@ impl Model {
         ("chmod", result.map(drop))
     }
 
-    /// One operation of chance. Whatever is refused has changed nothing.
+    /// Applies one random operation to the file system, and to the model if it succeeds.
     pub fn step(&mut self, fs: &FileSystem, rng: &mut Rng) -> Step {
         match rng.u8(0..100) {
             0..25 => self.create(fs, rng),
@@ -272,7 +272,7 @@ impl Model {
         ("jdata", fs.set_flags(ino, wanted, Flags::JDATA))
     }
 
-    /// Everything is as it has to be.
+    /// Asserts that the file system matches the model.
     pub fn check(&self, fs: &FileSystem) {
         for (ino, node) in &self.nodes {
             let found = fs.attributes(*ino).unwrap();
@@ -308,7 +308,7 @@ impl Model {
         assert_eq!(fs.read(ino, 0, &mut bytes).unwrap(), content.len());
         let differs = bytes.iter().zip(content).position(|(found, expected)| found != expected);
         assert_eq!(differs, None, "inode {ino} of {} bytes", content.len());
-        // Holes are zeroes.
+        // Every reported hole must contain only zeroes.
         let mut at = 0;
         while let Ok(hole) = fs.seek(ino, at, Seek::Hole) {
             let data = fs.seek(ino, hole, Seek::Data).unwrap_or(content.len() as u64);

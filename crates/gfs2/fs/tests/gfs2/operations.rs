@@ -1,4 +1,4 @@
-//! Operations of chance, held against a model, and `fsck.gfs2` afterwards.
+//! Tests of single-node operations, including random sequences checked against a model and by `fsck.gfs2`.
 
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -23,7 +23,7 @@ fn run(seed: u64, steps: usize) {
     run_on(file.path(), seed, steps);
 }
 
-/// A new file system for one node.
+/// Creates an image file with a new `lock_nolock` file system.
 fn make(bytes: u64, block_bytes: u32) -> tempfile::NamedTempFile {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(bytes).unwrap();
@@ -49,7 +49,7 @@ fn make(bytes: u64, block_bytes: u32) -> tempfile::NamedTempFile {
     file
 }
 
-/// The sizes of a block that are not usual.
+/// Runs random operations with every block size below 4 KiB.
 #[test]
 fn small_blocks() {
     for bytes in [512, 1024, 2048] {
@@ -57,7 +57,7 @@ fn small_blocks() {
     }
 }
 
-/// Who lists a large directory while it changes sees what stays in it, and that once.
+/// Listing a large directory while it changes returns each unchanged entry exactly once.
 #[test]
 fn a_directory_of_100_000() {
     const FILES: u32 = 100_000;
@@ -69,7 +69,7 @@ fn a_directory_of_100_000() {
     let root = fs.root().unwrap();
     let dir = fs.create(root, b"large", &NewInode { mode: 0o040_700, ..NEW }).unwrap().ino;
     let name = |number: u32| format!("file {number}").into_bytes();
-    // Names are what counts here: they are all of one file.
+    // Only the entries matter, so they are all links to one file.
     let file_ino = fs.create(root, b"file", &NEW).unwrap().ino;
     for number in 0..FILES {
         fs.link(file_ino, dir, &name(number)).unwrap();
@@ -80,7 +80,7 @@ fn a_directory_of_100_000() {
         let Some(last) = entries.last() else { break };
         from = last.next;
         seen.extend(entries.into_iter().map(|entry| entry.name));
-        // Every tenth one goes sooner or later, and others come.
+        // Remove every tenth entry and add new ones during the listing.
         for number in (step * 1000..(step + 1) * 1000).step_by(10).filter(|number| *number < FILES) {
             fs.unlink(dir, &name(number), false).unwrap();
             fs.link(file_ino, dir, format!("new {number}").as_bytes()).unwrap();
@@ -121,13 +121,13 @@ fn run_on(image: &Path, seed: u64, steps: usize) {
     model.check(&fs);
     fs.close().unwrap();
     fsck(image);
-    // Most of them did something.
+    // Most operations must succeed, or the test proves little.
     eprintln!("{counts:?}");
     let done: u32 = counts.iter().filter(|((_, is_ok), _)| *is_ok).map(|(_, count)| count).sum();
     assert!(done as usize > steps * 3 / 4, "{counts:?}");
 }
 
-/// The kernel keeps what is written to open files, and brings it when they may not be changed any more.
+/// The kernel's writeback cache may deliver writes after a file has become immutable.
 #[test]
 fn writes_from_before_a_file_was_protected() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
@@ -141,13 +141,13 @@ fn writes_from_before_a_file_was_protected() {
     assert_eq!(fs.set_attributes(ino, &Changes { despite: Flags::IMMUTABLE, ..now }).unwrap().mtime.s, 7);
 }
 
-/// As `relatime` has it.
+/// Access times follow the `relatime` rules.
 #[test]
 fn times_of_access() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
     let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
     let ino = fs.create(fs.root().unwrap(), b"file", &new).unwrap().ino;
-    assert!(fs.note_access(ino, false).unwrap(), "it was not read since it was made");
+    assert!(fs.note_access(ino, false).unwrap(), "the first read after creation updates atime");
     assert!(!fs.note_access(ino, false).unwrap());
     assert!(fs.note_access(ino, true).unwrap());
     fs.write(ino, 0, b"new").unwrap();
@@ -157,10 +157,10 @@ fn times_of_access() {
     fs.set_flags(ino, Flags::NO_ATIME, Flags::NO_ATIME).unwrap();
     assert!(!fs.note_access(ino, true).unwrap());
     fs.freeze().unwrap();
-    assert!(!fs.note_access(ino, true).unwrap(), "who reads does not wait");
+    assert!(!fs.note_access(ino, true).unwrap(), "a read does not block while frozen");
 }
 
-/// The kernel lets callers with `CAP_SYS_RESOURCE` use more than a limit, and counts it.
+/// As in the kernel, a caller with `CAP_SYS_RESOURCE` may exceed a quota, and the usage is still counted.
 #[test]
 fn a_limit_stops_whom_it_is_for() {
     const OWNER: u32 = 1000;
@@ -173,12 +173,13 @@ fn a_limit_stops_whom_it_is_for() {
     let refused = fs.write(ino, 0, &more);
     assert!(matches!(refused, Err(Error::Refused(Errno::DQUOT))), "{refused:?}");
     beyond_limits(|| fs.write(ino, 0, &more)).unwrap();
-    // With the inode's own block.
+    // Twenty data blocks and the dinode.
     assert_eq!(fs.quota(QuotaId::User(OWNER)).unwrap().used, 21);
     assert!(fs.write(ino, 20 * 4096, &more).is_err());
 }
 
-/// Whoever else looks at the disk then finds nothing to replay and all that was done, and nothing changes under his eyes.
+/// While the mount is read-only, the journal is clean, all earlier changes are on disk, and nothing is
+/// written.
 #[test]
 fn read_only_for_a_while() {
     let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
@@ -218,7 +219,7 @@ fn read_only_for_a_while() {
     crate::fsck(image.path());
 }
 
-/// The process dies again and again: its successor has all that was done, committed or not.
+/// The daemon dies repeatedly; each new one must recover all completed operations, committed or not.
 #[test]
 fn successors_go_on() {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -245,7 +246,7 @@ fn successors_go_on() {
         let root = fs.root().unwrap();
         let made = for_request(life, || fs.create(root, &name, &new)).unwrap();
         drop(fs);
-        // Some die before they have answered anything.
+        // Some daemons die before they answer any request.
         for _ in 0..rng.u8(0..3) {
             drop(succeed());
         }

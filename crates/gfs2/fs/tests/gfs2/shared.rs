@@ -1,4 +1,4 @@
-//! Several nodes on one disk.
+//! Tests of several nodes sharing one disk, as threads with an in-process lock manager.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use crate::disk::{Disk, Event};
 use crate::fsck;
 
-/// A lock manager for all nodes of this process.
+/// An in-process lock manager shared by all test nodes.
 #[derive(Default)]
 struct Table {
     state: Mutex<State>,
@@ -28,22 +28,22 @@ struct Table {
 #[derive(Default)]
 struct State {
     holders: BTreeMap<LockName, BTreeMap<usize, LockMode>>,
-    /// Who is told that he is in the way.
+    /// The mounted nodes, which receive blocking callbacks.
     nodes: BTreeMap<usize, Arc<FileSystem>>,
-    /// They are off, and what they were doing is being put in order.
+    /// The nodes that have failed.
     gone: BTreeSet<usize>,
-    /// It will be, as soon as whoever puts things in order asks for an inode.
+    /// A node that fails as soon as the recovering thread requests an inode glock.
     dies_then: Option<usize>,
-    /// Orders that have no end yet. A lock manager takes one at a time for each lock.
+    /// Requests in progress. A lock manager accepts only one at a time for each node and lock.
     open: BTreeSet<(usize, LockName)>,
 }
 
 thread_local! {
-    /// This thread does that, and may have what the other node had.
+    /// This thread runs recovery, so it may take the locks of failed nodes.
     static RECOVERS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Frees an inode, as soon as no other node has it.
+/// Deletes an unlinked inode, retrying until no other node references it.
 fn free(fs: &FileSystem, ino: u64) -> Result<(), Error> {
     while !fs.free(ino)? {
         std::thread::sleep(Duration::from_micros(100));
@@ -51,7 +51,7 @@ fn free(fs: &FileSystem, ino: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// One node's end of it.
+/// One node's connection to the in-process lock manager, with its node number.
 struct End(Arc<Table>, usize);
 
 impl Locks for End {
@@ -78,7 +78,7 @@ impl Locks for End {
 
     fn set(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno> {
         let order = (self.1, name);
-        assert!(self.0.state.lock().unwrap().open.insert(order), "{order:?} while it has another order");
+        assert!(self.0.state.lock().unwrap().open.insert(order), "{order:?} while another request for the lock is pending");
         let done = self.carry_out(name, mode, waits);
         self.0.state.lock().unwrap().open.remove(&order);
         done
@@ -123,7 +123,7 @@ impl End {
             drop(state);
             told.iter().for_each(|node| node.want(name, mode.unwrap()));
             state = table.state.lock().unwrap();
-            // Something may have changed meanwhile.
+            // Wait with a timeout, because a change while the mutex was released would be missed.
             state = table.changed.wait_timeout(state, Duration::from_millis(1)).unwrap().0;
         }
     }
@@ -141,7 +141,7 @@ impl Node {
 
     fn try_mount(table: &Arc<Table>, device: Box<dyn Device>, node: usize) -> Result<Self, OpenError> {
         let locks = Arc::new(End(Arc::clone(table), node));
-        // Everybody is counted, and few have limits.
+        // Enforce quotas in all tests, although few of them set limits.
         let options = Options { quota: QuotaMode::On, ..Options::default() };
         let fs = Arc::new(FileSystem::open_shared(device, &options, locks)?);
         table.state.lock().unwrap().nodes.insert(node, Arc::clone(&fs));
@@ -267,7 +267,7 @@ fn several_may_be_gone_at_once() {
     end(&disk, [node]);
 }
 
-/// A disk that one node reaches until it is turned off.
+/// A node's path to the shared disk, which fails after a set number of writes.
 struct Cable {
     disk: Disk,
     writes_left: AtomicI64,
@@ -312,7 +312,7 @@ impl Device for Plug {
 }
 
 impl Table {
-    /// The others go on without a node. Nobody gets what it had before one of them has looked after its journal.
+    /// Fails the node `gone` and has `survivor` recover its journal before its locks are released.
     fn lose(self: &Arc<Self>, gone: usize, survivor: &FileSystem) {
         let mut state = self.state.lock().unwrap();
         state.nodes.remove(&gone);
@@ -330,7 +330,7 @@ impl Table {
     }
 }
 
-/// The second node dies after each possible number of writes, while the first one goes on.
+/// The second node fails after varying numbers of writes, while the first keeps working.
 #[test]
 fn what_a_dead_node_leaves_is_put_in_order() {
     const TURNS: usize = 12;
@@ -393,7 +393,7 @@ fn what_a_dead_node_leaves_is_put_in_order() {
             let file = first.fs.lookup(first.root, name.as_bytes()).unwrap();
             assert!(first.content(file.ino) == vec![turn as u8; 9000], "{name} after {writes} writes");
         }
-        // What the dead one had no name for any more is freed as after any crash.
+        // Delete the unlinked inodes that the failed node left, as after any crash.
         while let Some(left) = first.fs.next_nameless().unwrap() {
             left.into_iter().for_each(|ino| free(&first.fs, ino).unwrap());
         }
@@ -407,7 +407,7 @@ fn what_a_dead_node_leaves_is_put_in_order() {
     }
 }
 
-/// The third node dies while the first puts in order what the second has left. It was the last one that wrote down the totals.
+/// Node 3, which last wrote the `statfs` file, fails while node 1 recovers node 2.
 #[test]
 fn another_one_dies_while_a_journal_is_put_in_order() {
     let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
@@ -429,7 +429,7 @@ fn another_one_dies_while_a_journal_is_put_in_order() {
     end(&disk, [first]);
 }
 
-/// The fourth node goes on wherever the first has stopped.
+/// Node 1 fails after each write of its recovery in turn, and node 4 must complete the recovery.
 #[test]
 fn who_puts_journals_in_order_may_die_as_well() {
     let ready = {
@@ -467,7 +467,7 @@ fn who_puts_journals_in_order_may_die_as_well() {
     }
 }
 
-/// One node has it grow while the others write; all of them use the new room.
+/// One node grows the file system while both write; the other can then use the new space.
 #[test]
 fn a_larger_disk_is_everybodys() {
     const MIB: usize = 30;
@@ -488,7 +488,7 @@ fn a_larger_disk_is_everybodys() {
             });
         }
     });
-    // More than there was.
+    // Write more than the original free space.
     let large = nodes[1].make(nodes[1].root, "large", FileType::Regular).unwrap().ino;
     let size = (before.free * u64::from(before.block_bytes)) as usize + (MIB << 20);
     for at in (0..size).step_by(1 << 20) {
@@ -506,7 +506,7 @@ fn a_larger_disk_is_everybodys() {
     end(&disk, nodes);
 }
 
-/// A node mounts it with a journal that was added, and dies: one that was there before puts in order what it has left.
+/// A node mounts with a newly added journal and fails; a node that mounted earlier must recover it.
 #[test]
 fn a_further_node_gets_a_new_journal() {
     let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
@@ -531,7 +531,7 @@ fn a_further_node_gets_a_new_journal() {
     end(&disk, nodes);
 }
 
-/// Blocks that a user may have, whichever node he writes on.
+/// A user's quota limit applies to the sum of allocations on all nodes.
 #[test]
 fn a_limit_holds_on_all_nodes() {
     const USER: u32 = 4711;
@@ -557,11 +557,11 @@ fn a_limit_holds_on_all_nodes() {
     });
     let used = |node: &Node| node.fs.quota(id).unwrap().used;
     nodes.iter().for_each(|node| node.fs.sync_quotas().unwrap());
-    // As with the kernel's GFS2: what one of two has not told yet is a half of the limit at most.
+    // As in the kernel's GFS2, with two nodes the unsynced usage is at most half the limit.
     assert!((LIMIT - 10..=LIMIT * 3 / 2).contains(&used(&nodes[0])), "{}", used(&nodes[0]));
     assert_eq!(used(&nodes[0]), used(&nodes[1]));
 
-    // What one node gives back the other one can have, as soon as the first has told it.
+    // Space freed on one node is available on the other after a quota sync.
     for name in nodes[0].names(nodes[0].root) {
         let (ino, _) = nodes[0].fs.unlink(nodes[0].root, name.as_bytes(), false).unwrap();
         free(&nodes[0].fs, ino).unwrap();
@@ -572,7 +572,7 @@ fn a_limit_holds_on_all_nodes() {
     end(&disk, nodes);
 }
 
-/// One node freezes it while the others write: nothing changes on the disk, and all of them can read.
+/// While one node has frozen the file system, no node writes to the disk, and all can read.
 #[test]
 fn one_node_freezes_it_for_all() {
     let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
@@ -604,7 +604,7 @@ fn one_node_freezes_it_for_all() {
             assert!(!second.names(second.root).is_empty());
             assert!(
                 matches!(second.fs.thaw(), Err(Error::Refused(Errno::INVAL))),
-                "only who froze it thaws it"
+                "only the freezing node can thaw"
             );
             assert!(matches!(second.fs.freeze(), Err(Error::Refused(Errno::BUSY))));
             std::thread::sleep(Duration::from_millis(50));

@@ -1,4 +1,4 @@
-//! Locks that programs have on files, of flock(2) and fcntl(2): they hold on all nodes.
+//! Cluster-wide flock(2) and fcntl(2) locks for applications.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::PoisonError;
@@ -10,36 +10,38 @@ use rustix::io::Errno;
 
 use super::{Cluster, NO_VALUE, State};
 
-/// More than there can be that threads have taken and not looked at.
+/// Number of interrupted request IDs to remember; more than the server's threads can have received and not
+/// yet started.
 const INTERRUPTED_MAX: usize = 1000;
 
-/// See the module.
+/// The flock(2) and POSIX locks that local applications hold or are waiting for.
 #[derive(Default)]
 pub(super) struct OfPrograms {
-    /// Those of flock(2), by inode and who has it open.
+    /// The lock ID of each held flock(2) lock, by inode and lock owner.
     flocks: FxHashMap<(u64, u64), u64>,
-    /// By inode, who may have locked bytes of it, and through which open file.
+    /// The inode, lock owner and file handle of every possible holder of a POSIX lock.
     lockers: BTreeSet<(u64, u64, u64)>,
-    /// What has become of orders about bytes.
+    /// Completed POSIX lock requests by ID, until the waiting thread collects them.
     answers: FxHashMap<u64, RangeAnswer>,
-    /// Requests that wait for others, with the orders by which they do not any more.
+    /// For each blocked FUSE request, the lock manager request that cancels it.
     interruptible: FxHashMap<u64, Order>,
-    /// The latest that nobody waits for any more.
+    /// The IDs of the most recently interrupted FUSE requests.
     interrupted: VecDeque<u64>,
 }
 
 impl OfPrograms {
-    /// An order about bytes of a file has its end.
+    /// Stores the result of the POSIX lock request `number` for its waiting thread.
     pub(super) fn answered(&mut self, number: u64, answer: RangeAnswer) {
         self.answers.insert(number, answer);
     }
 }
 
 impl Cluster {
-    /// flock(2) of an inode, for one who has it open. What he had is given up first. `request` can be interrupted if it `waits`.
+    /// Sets or releases the flock(2) lock of `owner` on an inode, releasing any previous lock first. If
+    /// `waits` is set, an interrupt of the FUSE request `request` cancels the wait.
     ///
     /// # Errors
-    /// EAGAIN where others have it; EINTR.
+    /// EAGAIN on a conflict without `waits`; EINTR.
     pub fn flock(
         &self,
         ino: u64,
@@ -74,10 +76,11 @@ impl Cluster {
         }
     }
 
-    /// fcntl(2) locks of an inode, through an open file. `request` can be interrupted if it waits.
+    /// Tests, sets or releases a POSIX byte-range lock through the file handle `open_file`. An interrupt of
+    /// the FUSE request `request` cancels a wait.
     ///
     /// # Errors
-    /// EINTR.
+    /// EINTR; ESHUTDOWN if the lock manager connection has ended.
     pub fn lock_bytes(
         &self,
         act: RangeAct,
@@ -103,18 +106,19 @@ impl Cluster {
         }
     }
 
-    /// A process has closed a file: none of its bytes are locked by him any more, through whichever open file he did that.
+    /// Releases all POSIX locks of `owner` on an inode, as closing any descriptor of the file requires.
     ///
     /// # Errors
-    /// ESHUTDOWN.
+    /// ESHUTDOWN if the lock manager connection has ended.
     pub fn closed_by(&self, ino: u64, owner: u64) -> Result<(), Errno> {
         self.unlock_bytes(ino, |(_, locker, _)| *locker == owner)
     }
 
-    /// Nobody has an open file any more: what is still locked through it was the open file's own (`F_OFD_SETLK`).
+    /// Releases the locks still held through a file handle on its last close. These are open file description
+    /// locks (`F_OFD_SETLK`).
     ///
     /// # Errors
-    /// ESHUTDOWN.
+    /// ESHUTDOWN if the lock manager connection has ended.
     pub fn released(&self, ino: u64, open_file: u64) -> Result<(), Errno> {
         self.unlock_bytes(ino, |(_, _, through)| *through == open_file)
     }
@@ -141,7 +145,8 @@ impl Cluster {
         state.latest
     }
 
-    /// What a request waits for has been ordered: only now it can be cancelled, and it may have to be at once.
+    /// Registers how to cancel a lock request that was just sent, and cancels it at once if its FUSE request
+    /// is already interrupted.
     fn allow_interrupt(&self, request: u64, cancel: Order) -> Result<(), Errno> {
         let mut state = self.state();
         let is_interrupted = state.of_programs.interrupted.contains(&request);
@@ -150,7 +155,8 @@ impl Cluster {
         if is_interrupted { self.say(&cancel) } else { Ok(()) }
     }
 
-    /// Nobody waits for a request any more. It may not have been looked at yet.
+    /// Handles a FUSE INTERRUPT: cancels the lock wait of `request`, or remembers the ID in case that wait
+    /// has not started yet.
     pub fn interrupt(&self, request: u64) {
         let mut state = self.state();
         let of_programs = &mut state.of_programs;
@@ -160,7 +166,7 @@ impl Cluster {
         }
         let cancel = of_programs.interruptible.get(&request).cloned();
         drop(state);
-        // If that fails, everybody is told soon that nothing is locked any more.
+        // If sending fails, the connection has ended, which wakes all waiters anyway.
         let _ = cancel.map(|cancel| self.say(&cancel));
     }
 }

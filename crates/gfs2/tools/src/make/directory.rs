@@ -1,4 +1,5 @@
-//! Directories of a new file system: names in the dinode's own block and, when these are too many, in leaves.
+//! Builds the directories of a new file system. Entries are stuffed into the dinode, or hashed into leaves if
+//! they do not fit.
 
 use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags};
 use gfs2_format::directory::{
@@ -13,10 +14,9 @@ use super::inode::{self, grow};
 use super::space::Space;
 use super::tree::Tree;
 
-/// A directory that gets its names.
+/// A directory under construction, held in memory until `blocks` serializes it.
 #[derive(Debug)]
 pub struct Directory<'a> {
-    /// Its inode.
     pub dinode: Dinode,
     geometry: &'a Geometry,
     names: Names,
@@ -24,32 +24,32 @@ pub struct Directory<'a> {
 
 #[derive(Debug)]
 enum Names {
-    /// After the dinode.
+    /// The entry area that follows the dinode.
     Here(Vec<u8>),
     Hashed(Table),
 }
 
-/// A hash table and its leaves.
+/// The extendible hash table of a directory, and its leaves.
 #[derive(Debug)]
 struct Table {
-    /// For each value of the highest `depth` bits of a hash the leaf, by its place in `leaves`.
+    /// For each value of a hash's top `depth` bits, the index of its leaf in `leaves`.
     leaf: Vec<usize>,
     depth: u16,
     leaves: Vec<LeafBlock>,
-    /// Blocks of the table itself; none while it has room in the dinode's.
+    /// The block map of the table, or `None` while the table is stuffed into the dinode.
     tree: Option<Tree>,
 }
 
 #[derive(Debug)]
 struct LeafBlock {
     addr: u64,
-    /// Names in it agree in so many of the highest bits of their hash.
+    /// Number of leading hash bits that all entries in this leaf have in common.
     depth: u16,
     names: Vec<u8>,
 }
 
-/// Names that this module has put there make sense.
-const OURS: &str = "entries that were inserted here";
+/// The `expect` message for parsing entries that this module wrote itself.
+const OURS: &str = "entries written by this module are valid";
 
 impl LeafBlock {
     fn new(addr: u64, depth: u16, geometry: &Geometry) -> Self {
@@ -65,13 +65,13 @@ impl LeafBlock {
     }
 }
 
-/// Puts a name there if there is room.
+/// Inserts an entry into an entry area. Returns false if it does not fit.
 fn put(names: &mut [u8], new: &NewEntry<'_>) -> bool {
     let room = find_room(names, new.name.len()).expect(OURS);
     room.inspect(|at| insert(names, *at, new)).is_some()
 }
 
-/// All names, in their order.
+/// Returns the name, inode and type of each entry, in on-disk order.
 fn list(names: &[u8]) -> Vec<(Vec<u8>, Inum, u16)> {
     let entries = entries(names).collect::<Result<Vec<_>, Malformed>>().expect(OURS);
     let owned = |entry: &gfs2_format::directory::Entry<'_>| {
@@ -81,7 +81,8 @@ fn list(names: &[u8]) -> Vec<(Vec<u8>, Inum, u16)> {
 }
 
 impl<'a> Directory<'a> {
-    /// With the names of itself and of its parent; none: its own.
+    /// Starts a directory with the entries `.` and `..`. Without a `parent`, `..` refers to the directory
+    /// itself.
     pub fn new(mut dinode: Dinode, parent: Option<Inum>, geometry: &'a Geometry) -> Self {
         let mut names = vec![0; geometry.stuffed_bytes_max];
         clear(&mut names);
@@ -97,10 +98,10 @@ impl<'a> Directory<'a> {
         Self { dinode, geometry, names: Names::Here(names) }
     }
 
-    /// Gives an inode a name.
+    /// Adds an entry for `dinode`, allocating leaves and table blocks as needed.
     ///
     /// # Errors
-    /// There is no space, or more names with almost the same hash than a directory can have.
+    /// If no block is free, or a leaf overflows at the maximum hash depth.
     pub fn add(&mut self, name: &str, dinode: &Dinode, space: &mut Space<'_>) -> Result<(), Refusal> {
         let kind = dinode.file_type().map_or(0, FileType::dirent_kind);
         let new = NewEntry::new(name.as_bytes(), dinode.num, kind);
@@ -120,7 +121,7 @@ impl<'a> Directory<'a> {
         Ok(())
     }
 
-    /// All its blocks, with their addresses.
+    /// Serializes the directory into its blocks, each with its address.
     pub fn blocks(mut self) -> Vec<(u64, Vec<u8>)> {
         let (addr, block_bytes) = (self.dinode.num.addr.get(), self.geometry.block.bytes());
         let table = match &self.names {
@@ -148,7 +149,7 @@ impl<'a> Directory<'a> {
 }
 
 impl Table {
-    /// For names that have been in the dinode's own block (`dir_make_exhash`).
+    /// Creates a table with one leaf from the entries of a stuffed directory (`dir_make_exhash`).
     fn new(
         names: &[u8],
         dinode: &mut Dinode,
@@ -199,7 +200,7 @@ impl Table {
         }
     }
 
-    /// The lower half of a leaf's hashes gets a leaf of its own (`dir_split_leaf`).
+    /// Moves the lower half of a leaf's hash range to a new leaf at `addr` (`dir_split_leaf`).
     fn split(&mut self, at: usize, addr: u64, geometry: &Geometry) {
         let new_leaf = self.leaves.len();
         let old = &mut self.leaves[self.leaf[at]];
@@ -221,7 +222,7 @@ impl Table {
         self.leaves.push(new);
     }
 
-    /// Twice as many entries, each old one for two new ones (`dir_double_exhash`).
+    /// Doubles the table, repeating each entry twice (`dir_double_exhash`).
     fn double(
         &mut self,
         dinode: &mut Dinode,
@@ -230,7 +231,7 @@ impl Table {
     ) -> Result<(), Refusal> {
         let block_bytes = geometry.block.bytes();
         let tree = self.tree.get_or_insert_with(|| Tree::new(geometry, 1));
-        // In upstream's order, from the end on: half a block of entries becomes a whole one.
+        // Allocate in upstream's order, from the end: each half block of entries becomes a whole block.
         for part in (0..self.leaf.len() * 8 / (block_bytes / 2)).rev() {
             let bytes = part * block_bytes..(part + 1) * block_bytes;
             for index in bytes.start / geometry.payload_bytes..bytes.end.div_ceil(geometry.payload_bytes) {

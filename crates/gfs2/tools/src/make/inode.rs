@@ -1,4 +1,4 @@
-//! What all inodes of a new file system have in common.
+//! Creates the dinodes of a new file system.
 
 use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags, Timestamp};
 use gfs2_format::resource_group::BlockState;
@@ -9,20 +9,20 @@ use zerocopy::{FromZeros, IntoBytes};
 use super::Refusal;
 use super::space::Space;
 
-/// Numbers that no longer name anything are not given again: one counter for all inodes (`no_formal_ino`).
+/// Creates dinodes with consecutive formal inode numbers (`no_formal_ino`) and a common timestamp.
 #[derive(Debug)]
 pub struct Numbers {
-    /// The next one.
+    /// The formal inode number for the next dinode.
     pub next: u64,
-    /// When the file system is made.
+    /// The creation time of the file system.
     pub time: Timestamp,
 }
 
 impl Numbers {
-    /// An inode in a block of its own.
+    /// Allocates a block and returns a new dinode for it.
     ///
     /// # Errors
-    /// There is no space.
+    /// If no block is free.
     pub fn inode(
         &mut self,
         space: &mut Space<'_>,
@@ -34,7 +34,7 @@ impl Numbers {
         Ok(self.inode_at(addr, kind, permissions, flags))
     }
 
-    /// An inode in this block.
+    /// Returns a new dinode for the already allocated block `addr`.
     pub fn inode_at(&mut self, addr: u64, kind: FileType, permissions: u32, flags: Flags) -> Dinode {
         let mut dinode = Dinode::new_zeroed();
         dinode.header = BlockKind::Dinode.header(0);
@@ -53,10 +53,10 @@ impl Numbers {
     }
 }
 
-/// One more block for an inode.
+/// Allocates one more block for an inode, updates its block count, and returns the address.
 ///
 /// # Errors
-/// There is no space.
+/// If no block is free.
 pub fn grow(dinode: &mut Dinode, space: &mut Space<'_>) -> Result<u64, Refusal> {
     let addr = space.take(BlockState::Used)?;
     dinode.goal_meta = U64::new(addr);
@@ -64,7 +64,7 @@ pub fn grow(dinode: &mut Dinode, space: &mut Space<'_>) -> Result<u64, Refusal> 
     Ok(addr)
 }
 
-/// A dinode's whole block.
+/// Serializes a dinode and the content that follows it into a zero-padded block.
 pub fn block(dinode: &Dinode, after: &[u8], block_bytes: usize) -> Vec<u8> {
     let mut block = vec![0; block_bytes];
     block[..DINODE_BYTES].copy_from_slice(dinode.as_bytes());

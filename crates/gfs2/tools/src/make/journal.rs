@@ -1,4 +1,4 @@
-//! Journals: a dinode, its blocks of pointers and the content, one after the other.
+//! Lays out and writes a journal as one contiguous run: dinode, indirect blocks, then content.
 
 use std::io;
 
@@ -10,14 +10,14 @@ use zerocopy::big_endian::{U16, U64};
 
 use super::output::Output;
 
-/// How many blocks there are of each: dinode, pointers to pointers, …, content.
+/// The number of blocks at each level of a journal's block map, from the dinode down to the content.
 #[derive(Clone, Debug)]
 pub struct Shape {
     levels: Vec<u64>,
 }
 
 impl Shape {
-    /// For a journal of so many blocks.
+    /// Computes the shape of a journal with `blocks` content blocks.
     pub fn new(geometry: &Geometry, blocks: u64) -> Self {
         let mut levels = vec![blocks];
         while levels[0] > geometry.dinode_pointers as u64 {
@@ -27,17 +27,17 @@ impl Shape {
         Self { levels }
     }
 
-    /// All of them.
+    /// The number of blocks at all levels, including the dinode.
     pub fn total(&self) -> u64 {
         self.levels.iter().sum()
     }
 
-    /// Blocks of content.
+    /// The number of content blocks.
     pub fn content(&self) -> u64 {
         self.levels[self.levels.len() - 1]
     }
 
-    /// Says in the dinode what follows it.
+    /// Sets the size, block count, height and allocation goals in the journal's dinode.
     pub fn describe(&self, dinode: &mut Dinode, geometry: &Geometry) {
         let last = dinode.num.addr.get() + self.total() - 1;
         dinode.size = U64::new(self.content() << geometry.block.shift());
@@ -47,11 +47,11 @@ impl Shape {
         dinode.height = U16::new(self.levels.len() as u16 - 1);
     }
 
-    /// Writes a journal in which nothing is to be replayed. `sequence` is its first header's number; the numbers begin
-    /// again at 0 when there is one for each block.
+    /// Writes a clean journal in which every block is an unmount header. Their sequence numbers start at
+    /// `sequence` and wrap at the journal's length.
     ///
     /// # Errors
-    /// From the disk.
+    /// If a write fails.
     pub fn write(
         &self,
         dinode: &Dinode,

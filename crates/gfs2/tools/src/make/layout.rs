@@ -1,4 +1,5 @@
-//! Where the resource groups of a new file system lie: one for each journal, then the rest of the disk in equal parts.
+//! Places the resource groups of a new file system: one for each journal, then the rest of the device in
+//! equal parts.
 
 use gfs2_format::SUPERBLOCK_OFFSET;
 use gfs2_format::group_plan::{Run, divide, length_for};
@@ -7,26 +8,26 @@ use zerocopy::IntoBytes;
 
 use super::{NewFileSystem, Refusal};
 
-/// A resource group in its place.
+/// The position and size of one planned resource group.
 #[derive(Clone, Copy, Debug)]
 pub struct Group {
-    /// What the file `rindex` says of it.
+    /// The resource group's entry in the `rindex` file.
     pub entry: IndexEntry,
-    /// Blocks to the next one, or 0.
+    /// Distance in blocks to the next resource group, or 0 for the last one.
     pub skip: u32,
 }
 
-/// All resource groups.
+/// The positions of all resource groups of a new file system.
 #[derive(Clone, Debug)]
 pub struct Layout {
     runs: [Run; 3],
 }
 
 impl Layout {
-    /// Plans them, each journal's with room for `journal_blocks`.
+    /// Plans the resource groups, giving each journal one with at least `journal_blocks` blocks.
     ///
     /// # Errors
-    /// Where they do not fit.
+    /// If they do not fit on the device.
     pub fn new(wanted: &NewFileSystem, journal_blocks: u64) -> Result<Self, Refusal> {
         let (block, stripe) = (wanted.block, wanted.stripe);
         let superblock = SUPERBLOCK_OFFSET >> block.shift();
@@ -42,12 +43,12 @@ impl Layout {
         Ok(Self { runs: [journals, longer, shorter] })
     }
 
-    /// How many there are.
+    /// The number of resource groups.
     pub fn len(&self) -> u64 {
         self.runs.iter().map(Run::groups).sum()
     }
 
-    /// One of them.
+    /// Returns resource group number `index`, or `None` if there are fewer.
     pub fn group(&self, index: u64) -> Option<Group> {
         let mut at = index;
         for run in &self.runs {
@@ -60,7 +61,7 @@ impl Layout {
         None
     }
 
-    /// What the file `rindex` has from byte `from` on.
+    /// Fills `into` with the content of the `rindex` file starting at byte `from`.
     pub fn write_index(&self, from: u64, into: &mut [u8]) {
         const ENTRY_BYTES: u64 = size_of::<IndexEntry>() as u64;
         let (mut index, mut skipped) = (from / ENTRY_BYTES, (from % ENTRY_BYTES) as usize);
@@ -75,12 +76,12 @@ impl Layout {
         }
     }
 
-    /// The block after the last one that a resource group has.
+    /// The address of the first block after the last resource group.
     pub fn end(&self) -> u64 {
         self.len().checked_sub(1).and_then(|last| self.group(last)).map_or(0, |group| group.entry.end())
     }
 
-    /// Blocks that files can have.
+    /// The total number of allocatable blocks.
     pub fn data_blocks(&self) -> u64 {
         self.runs.iter().map(|run| run.groups() * u64::from(run.data())).sum()
     }

@@ -1,32 +1,31 @@
-//! Blocks on their way to the disk, in large pieces where they follow each other.
+//! Buffers block writes, merging consecutive blocks into large requests.
 
 use std::io;
 
 use block::{Buffer, Device};
 
-/// What is written at once at most.
+/// Maximum size of one write request.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Collects blocks. What is left is written by `finish`.
+/// A write buffer for a device. Call `finish` to write the remaining blocks.
 pub struct Output<'a> {
     device: &'a dyn Device,
     block_bytes: usize,
-    /// Where the collected bytes belong.
+    /// The device offset in bytes of the buffered blocks.
     offset: u64,
     piece: Buffer,
     collected: usize,
 }
 
 impl<'a> Output<'a> {
-    /// To this disk.
     pub fn new(device: &'a dyn Device, block_bytes: usize) -> Self {
         Self { device, block_bytes, offset: 0, piece: Buffer::new(PIECE_BYTES), collected: 0 }
     }
 
-    /// The block of this address, to be filled; it is all zeroes.
+    /// Returns a zeroed buffer for the block at `addr`, which the caller fills.
     ///
     /// # Errors
-    /// From the disk, about earlier ones.
+    /// If writing earlier blocks fails.
     pub fn block(&mut self, addr: u64) -> io::Result<&mut [u8]> {
         let offset = addr * self.block_bytes as u64;
         if self.collected == self.piece.len() || self.offset + self.collected as u64 != offset {
@@ -39,10 +38,10 @@ impl<'a> Output<'a> {
         Ok(block)
     }
 
-    /// Writes zeroes.
+    /// Overwrites a range of blocks with zeroes.
     ///
     /// # Errors
-    /// From the disk.
+    /// If a write fails.
     pub fn clear(&mut self, mut blocks: std::ops::Range<u64>) -> io::Result<()> {
         blocks.try_for_each(|addr| self.block(addr).map(drop))
     }
@@ -52,10 +51,10 @@ impl<'a> Output<'a> {
         if collected == 0 { Ok(()) } else { self.device.write_at(&self.piece[..collected], self.offset) }
     }
 
-    /// Writes what is left, and returns when everything is stable.
+    /// Writes the buffered blocks and flushes the device.
     ///
     /// # Errors
-    /// From the disk.
+    /// If the write or the flush fails.
     pub fn finish(mut self) -> io::Result<()> {
         self.write()?;
         self.device.flush()

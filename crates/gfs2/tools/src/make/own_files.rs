@@ -1,4 +1,4 @@
-//! The file system's own files, and its empty root directory.
+//! Builds the system files and the empty root directory of a new file system.
 
 use std::collections::BTreeMap;
 
@@ -16,23 +16,23 @@ use super::space::Space;
 use super::tree::Tree;
 use super::{NewFileSystem, Refusal};
 
-/// `GFS2_FORMAT_RI`.
+/// The payload format of the `rindex` file (`GFS2_FORMAT_RI`).
 const INDEX_FORMAT: u32 = 1100;
-/// `GFS2_FORMAT_QU`.
+/// The payload format of the `quota` file (`GFS2_FORMAT_QU`).
 const QUOTA_FORMAT: u32 = 1500;
 
-/// What a block of these files has.
+/// The content of one system file block. Bulky content is generated only when it is written.
 #[derive(Clone, Debug)]
 pub enum Content {
-    /// This.
+    /// The complete block.
     Bytes(Vec<u8>),
-    /// No changes of quotas.
+    /// An empty block of a `quota_change` file.
     QuotaChange,
-    /// The file `rindex` from this byte on.
+    /// The part of the `rindex` file that starts at this byte offset.
     ResourceIndex(u64),
 }
 
-/// Places the files one after the other.
+/// Allocates and builds the system files in memory, in upstream's order.
 pub struct OwnFiles<'a> {
     geometry: &'a Geometry,
     space: Space<'a>,
@@ -40,28 +40,27 @@ pub struct OwnFiles<'a> {
     blocks: BTreeMap<u64, Content>,
 }
 
-/// What came of it.
+/// The planned system files and root directory.
 pub struct Placed<'a> {
-    /// All blocks by address.
+    /// The content of each block, by address.
     pub blocks: BTreeMap<u64, Content>,
-    /// What is in use now.
+    /// The allocator, with all these blocks marked as used.
     pub space: Space<'a>,
-    /// The directory of these files.
+    /// The master directory, which contains the system files.
     pub master: Inum,
-    /// The root directory.
     pub root: Inum,
 }
 
 impl<'a> OwnFiles<'a> {
-    /// In the space that journals leave.
+    /// Prepares to allocate the system files from the space left after the journals.
     pub fn new(geometry: &'a Geometry, space: Space<'a>, numbers: Numbers) -> Self {
         Self { geometry, space, numbers, blocks: BTreeMap::new() }
     }
 
-    /// All of them, in upstream's order, which decides where they lie.
+    /// Builds all system files. Their order follows upstream, because it determines their addresses.
     ///
     /// # Errors
-    /// There is no space.
+    /// If they do not fit.
     pub fn place(
         mut self,
         wanted: &NewFileSystem,
@@ -97,7 +96,7 @@ impl<'a> OwnFiles<'a> {
         Ok(Placed { blocks: self.blocks, space: self.space, master: inums.0, root: inums.1 })
     }
 
-    /// What each node has of its own.
+    /// Builds the `per_node` directory, with three files for each journal.
     fn per_node(&mut self, master: &mut Directory<'_>, wanted: &NewFileSystem) -> Result<(), Refusal> {
         let mut per_node = self.directory(master, "per_node")?;
         let changes = (u64::from(wanted.quota_change_mib) << 20) >> self.geometry.block.shift();
@@ -108,7 +107,7 @@ impl<'a> OwnFiles<'a> {
             let statfs_change = self.file(&mut per_node, &format!("statfs_change{node}"), journaled)?;
             self.keep_file(statfs_change, StatfsChange::default().as_bytes());
             let quota_change = self.file(&mut per_node, &format!("quota_change{node}"), Flags::SYSTEM)?;
-            // Upstream makes the tree as high as one block more would need.
+            // Upstream sizes the block map for one block more than the file has.
             let tree = Tree::new(self.geometry, changes + 1);
             let bytes = changes << self.geometry.block.shift();
             self.keep_tree(quota_change, tree, changes, bytes, |_| Content::QuotaChange)?;
@@ -135,7 +134,7 @@ impl<'a> OwnFiles<'a> {
         self.keep_tree(rindex, tree, blocks, bytes, |at| Content::ResourceIndex(at << shift))
     }
 
-    /// The first user and the first group have one block each: the root directory's.
+    /// Builds the `quota` file. User 0 and group 0 each start with one block: the root directory's dinode.
     fn quota(&mut self, master: &mut Directory<'_>) -> Result<(), Refusal> {
         let mut quota = self.file(master, "quota", Flags::SYSTEM | Flags::JDATA)?;
         quota.payload_format = U32::new(QUOTA_FORMAT);
@@ -160,7 +159,7 @@ impl<'a> OwnFiles<'a> {
         self.blocks.extend(directory.blocks().into_iter().map(|(addr, block)| (addr, Content::Bytes(block))));
     }
 
-    /// A file whose content is in its dinode's block.
+    /// Stores a file whose content is stuffed into its dinode.
     fn keep_file(&mut self, mut dinode: Dinode, content: &[u8]) {
         dinode.size = U64::new(content.len() as u64);
         let block = inode::block(&dinode, content, self.geometry.block.bytes());

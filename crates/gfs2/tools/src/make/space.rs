@@ -1,5 +1,5 @@
-//! Which blocks of a new file system are in use: always the first free one, so that of each resource group they are a
-//! run from its beginning.
+//! The block allocator for a new file system. It always takes the first free block, so the used blocks of
+//! each resource group form a prefix.
 
 use gfs2_format::Geometry;
 use gfs2_format::resource_group::{BLOCKS_PER_BYTE, BlockState, IndexEntry, set_state};
@@ -7,17 +7,18 @@ use gfs2_format::resource_group::{BLOCKS_PER_BYTE, BlockState, IndexEntry, set_s
 use super::Refusal;
 use super::layout::Layout;
 
-/// What is in use of one resource group.
+/// The blocks allocated in one resource group.
 #[derive(Clone, Debug, Default)]
 pub struct Taken {
-    /// How many blocks, from the first on.
+    /// Number of allocated blocks, counted from the group's first allocatable block.
     pub blocks: u32,
-    /// Those of them that are dinodes, counted from the first, in their order.
+    /// The offsets of the allocated blocks that are dinodes, in ascending order.
     pub dinodes: Vec<u32>,
 }
 
 impl Taken {
-    /// Fills a part of the bitmap. `entry` is the resource group's, `part` the number of the bitmap's block.
+    /// Writes the allocation states into `block`, which is bitmap block number `part` of the resource group
+    /// `entry`.
     pub fn draw(&self, block: &mut [u8], entry: &IndexEntry, part: u32, geometry: &Geometry) {
         let (first, bytes) = entry.part(part, geometry);
         let bitmap = &mut block[bytes];
@@ -33,27 +34,27 @@ impl Taken {
     }
 }
 
-/// Gives blocks away.
+/// Allocates blocks in ascending order across the resource groups.
 #[derive(Debug)]
 pub struct Space<'a> {
     layout: &'a Layout,
-    /// Of the first resource groups; all others are empty.
+    /// The allocations in the first resource groups. All later ones are empty.
     taken: Vec<Taken>,
-    /// No resource group before this one has a free block.
+    /// The first resource group that may have a free block.
     at: usize,
 }
 
 impl<'a> Space<'a> {
-    /// Of a file system whose journals are in their places, each from the beginning of its resource group on.
+    /// Creates an allocator in which each journal already occupies the start of its resource group.
     pub fn new(layout: &'a Layout, journals: u32, journal_blocks: u32) -> Self {
         let journal = Taken { blocks: journal_blocks, dinodes: vec![0] };
         Self { layout, taken: vec![journal; journals as usize], at: 0 }
     }
 
-    /// The first free block, which is free no longer.
+    /// Allocates the first free block, in the given bitmap state, and returns its address.
     ///
     /// # Errors
-    /// There is none.
+    /// If no block is free.
     pub fn take(&mut self, state: BlockState) -> Result<u64, Refusal> {
         loop {
             let group = self.layout.group(self.at as u64).ok_or(Refusal::DoesNotFit)?;
@@ -72,14 +73,14 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// Blocks in use, and how many of them are dinodes.
+    /// Returns the number of allocated blocks, and how many of them are dinodes.
     pub fn used(&self) -> (u64, u64) {
         self.taken.iter().fold((0, 0), |(blocks, dinodes), taken| {
             (blocks + u64::from(taken.blocks), dinodes + taken.dinodes.len() as u64)
         })
     }
 
-    /// What is in use of each of the first resource groups.
+    /// Returns the allocations of each resource group up to the last one in use.
     pub fn into_taken(self) -> Vec<Taken> {
         self.taken
     }

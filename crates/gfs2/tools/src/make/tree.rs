@@ -1,4 +1,4 @@
-//! The pointers of a file that grows block by block.
+//! Builds the block map of a system file, one block at a time.
 
 use gfs2_format::{BlockKind, Geometry, HEADER_BYTES};
 use zerocopy::IntoBytes;
@@ -6,18 +6,18 @@ use zerocopy::big_endian::U64;
 
 use super::Refusal;
 
-/// Which blocks a file has. Where one is needed, it is asked for; pointers before what they lead to.
+/// A file's block map under construction. Indirect blocks are allocated before the blocks that they point to.
 #[derive(Clone, Debug)]
 pub struct Tree {
     dinode_pointers: u64,
     indirect_pointers: u64,
-    /// Addresses by level: of the content's blocks, of the blocks that point to these, and so on; the dinode points to
-    /// the last level. 0: none.
+    /// The block addresses at each level, starting with the data blocks. The dinode points to the last level.
+    /// 0 means not allocated.
     levels: Vec<Vec<u64>>,
 }
 
 impl Tree {
-    /// Without blocks, and as high as `blocks` need.
+    /// Creates an empty map that is high enough for `blocks` data blocks.
     pub fn new(geometry: &Geometry, blocks: u64) -> Self {
         let mut tree = Self {
             dinode_pointers: geometry.dinode_pointers as u64,
@@ -30,27 +30,27 @@ impl Tree {
         tree
     }
 
-    /// `di_height`.
+    /// The number of pointer levels, as stored in `di_height`.
     pub fn height(&self) -> u16 {
         self.levels.len() as u16
     }
 
-    /// Blocks of content that it can have at its height.
+    /// The number of data blocks that the map can address at its current height.
     fn reach(&self) -> u64 {
         (1..self.levels.len()).fold(self.dinode_pointers, |blocks, _| blocks * self.indirect_pointers)
     }
 
-    /// Makes sure that the block number `index` of the content is there.
+    /// Allocates data block number `index`, and any missing indirect blocks above it, by calling `take`.
     ///
     /// # Errors
-    /// Those of `take`.
+    /// If `take` fails.
     pub fn reserve(
         &mut self,
         index: u64,
         mut take: impl FnMut() -> Result<u64, Refusal>,
     ) -> Result<(), Refusal> {
         while self.reach() <= index {
-            // What the dinode pointed to is behind one block now.
+            // The dinode's pointers move into a new indirect block.
             let has_pointers = self.levels.last().is_some_and(|level| !level.is_empty());
             self.levels.push(if has_pointers { vec![take()?] } else { Vec::new() });
         }
@@ -66,17 +66,17 @@ impl Tree {
         Ok(())
     }
 
-    /// Addresses of the content's blocks.
+    /// The addresses of the data blocks, in file order.
     pub fn content(&self) -> &[u64] {
         &self.levels[0]
     }
 
-    /// The dinode's pointers.
+    /// The serialized top-level pointers, which follow the dinode.
     pub fn pointers(&self) -> Vec<u8> {
         self.levels.last().map(|level| as_bytes(level)).unwrap_or_default()
     }
 
-    /// All blocks of pointers, with their addresses.
+    /// Serializes all indirect blocks, each with its address.
     pub fn indirect_blocks(&self, block_bytes: usize) -> impl Iterator<Item = (u64, Vec<u8>)> {
         self.levels.windows(2).flat_map(move |levels| {
             let below = levels[0].chunks(self.indirect_pointers as usize);

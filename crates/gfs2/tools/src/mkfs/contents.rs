@@ -1,15 +1,15 @@
-//! What is on a device that is about to lose it.
+//! Probes a device for an existing file system or partition table, for the warning before it is overwritten.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Whom to ask: util-linux knows every file system, and the ways disks are put together and divided.
+/// wipefs(8) from util-linux recognizes file systems, RAID members and partition tables.
 const PROGRAM: &str = "wipefs";
 
-/// Says what the device appears to contain; none: nothing that is known.
+/// Returns a sentence about the signature found on `device`, or `None` if there is none.
 ///
 /// # Errors
-/// Nobody can tell.
+/// If wipefs cannot be run or fails.
 pub fn look(device: &Path) -> Result<Option<String>, String> {
     let output = Command::new(PROGRAM)
         .args(["--no-act", "--noheadings", "--output", "USAGE,TYPE", "--"])
@@ -23,7 +23,7 @@ pub fn look(device: &Path) -> Result<Option<String>, String> {
     Ok(describe(&String::from_utf8_lossy(&output.stdout)))
 }
 
-/// From lines of a usage and a type. A file system counts more than a partition table.
+/// Builds the sentence from the `USAGE TYPE` lines of wipefs, preferring a file system to a partition table.
 fn describe(lines: &str) -> Option<String> {
     let mut found: Vec<_> =
         lines.lines().filter_map(|line| line.trim().rsplit_once(char::is_whitespace)).collect();

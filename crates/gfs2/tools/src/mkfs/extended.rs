@@ -1,10 +1,10 @@
-//! What `-o` takes.
+//! The extended options of `mkfs.gfs2 -o`.
 
 use block::Topology;
 use cli::Keyword;
 use gfs2_format::Superblock;
 
-/// A documented key.
+/// An extended option that `-o help` lists.
 #[derive(Clone, Copy)]
 pub enum Key {
     Help,
@@ -14,7 +14,7 @@ pub enum Key {
     Format,
 }
 
-/// The options that the original's `-o help` lists. It accepts two more.
+/// The options that `-o help` lists in gfs2-utils. `root_inherit_jdata` and `test_topology` are accepted too.
 pub const OPTIONS: &[Keyword<Key>] = &[
     Keyword::new("help", "Display this help, then exit", Key::Help),
     Keyword::new(
@@ -31,26 +31,26 @@ pub const OPTIONS: &[Keyword<Key>] = &[
     Keyword::new("format=N", "Specify the format version number", Key::Format),
 ];
 
-/// What `-o help` prints.
+/// The output of `-o help`.
 pub fn help() -> String {
     let lines: String = OPTIONS.iter().map(|row| format!("{:>15}  {}\n", row.syntax, row.help)).collect();
     format!("Extended options:\n{lines}")
 }
 
-/// Extended options.
+/// The parsed values of all `-o` options.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Extended {
-    /// `sunit`, in bytes.
+    /// The stripe unit (`sunit`), which overrides the device's topology.
     pub stripe_unit_bytes: Option<u64>,
-    /// `swidth`, in bytes.
+    /// The stripe width (`swidth`), which overrides the device's topology.
     pub stripe_width_bytes: Option<u64>,
-    /// `align`.
+    /// Resource groups are aligned to the stripe (`align`).
     pub is_aligned: bool,
-    /// `test_topology`: what the device would say.
+    /// Replaces the device's probed topology (`test_topology`).
     pub topology: Option<Topology>,
-    /// `format`.
+    /// The on-disk format version (`format`).
     pub format: u32,
-    /// `root_inherit_jdata`.
+    /// Files created in the root directory have journaled data (`root_inherit_jdata`).
     pub inherits_jdata: bool,
 }
 
@@ -67,22 +67,22 @@ impl Default for Extended {
     }
 }
 
-/// Why options cannot be used.
+/// The reason why parsing an `-o` argument stopped.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Stop {
-    /// `help` was asked for.
+    /// `-o help` was given.
     Help,
-    /// There is none of this name: what to say before the help.
+    /// An option is unknown. Holds the error message, which is printed along with the help.
     Unknown(String),
-    /// What is wrong with one.
+    /// An option has an invalid value. Holds the error message.
     Wrong(String),
 }
 
 impl Extended {
-    /// Takes one `-o`: options with commas between them.
+    /// Applies the comma-separated options of one `-o` argument.
     ///
     /// # Errors
-    /// One of them cannot be used.
+    /// If an option is unknown or invalid, or is `help`.
     pub fn take(&mut self, options: &str, block_bytes: u32) -> Result<(), Stop> {
         options.split(',').try_for_each(|option| {
             let mut parts = option.split('=');
@@ -129,7 +129,7 @@ impl Extended {
     }
 }
 
-/// Five sizes with colons between them; none where there is no size of a sector.
+/// Parses the five colon-separated sizes of `test_topology`. Returns `None` if either sector size is 0.
 fn topology(text: &str, block_bytes: u32) -> Result<Option<Topology>, Stop> {
     let size = |text| {
         size(text, block_bytes).ok_or_else(|| Stop::Wrong("Value of 'test_topology' is invalid".to_owned()))
@@ -148,7 +148,8 @@ fn topology(text: &str, block_bytes: u32) -> Result<Option<Topology>, Stop> {
     }))
 }
 
-/// A size in bytes: decimal or `0x…`, in blocks with `b`, in sectors with `s`, or with one of `kmgtpe`.
+/// Parses a size in bytes: decimal or `0x…`, with an optional suffix `b` (blocks), `s` (sectors) or one of
+/// `kmgtpe`.
 fn size(text: &str, block_bytes: u32) -> Option<u64> {
     let unit = text.chars().last()?.to_ascii_lowercase();
     let hexadecimal = text.strip_prefix("0x");

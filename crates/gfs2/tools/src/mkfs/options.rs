@@ -13,48 +13,48 @@ use crate::getopt::{self, flag, number, option, value};
 use crate::lock_table;
 use crate::make::JOURNAL_MIB_MIN;
 
-/// `LGFS2_MAX_JSIZE`.
+/// Maximum journal size in MiB (`LGFS2_MAX_JSIZE`).
 const JOURNAL_MIB_MAX: u32 = 1024;
 const QUOTA_CHANGE_MIB_MAX: u32 = 64;
-/// Of a block that is not asked for.
+/// The block size if `-b` is not given.
 const BLOCK_BYTES: u32 = 4096;
 
-/// A command line that was understood.
+/// The parsed and validated arguments of `mkfs.gfs2`.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The device, or a file.
+    /// The block device or image file to format.
     pub device: PathBuf,
-    /// Size of the file system in blocks; none: all of the device.
+    /// Size of the file system in blocks, or `None` for the whole device.
     pub blocks: Option<u64>,
-    /// `-b`.
+    /// The block size (`-b`).
     pub block_bytes: u32,
-    /// `-c`.
+    /// The size of each `quota_change` file (`-c`).
     pub quota_change_mib: u32,
-    /// `-D`.
+    /// Print debugging output (`-D`).
     pub is_verbose: bool,
-    /// `-J`.
+    /// The size of each journal (`-J`), or `None` to derive it from the device size.
     pub journal_mib: Option<u32>,
-    /// `-j`.
+    /// The number of journals (`-j`).
     pub journals: u32,
-    /// `-K` was not given.
+    /// Discard the device's contents first; false with `-K`.
     pub discards: bool,
-    /// `-O`.
+    /// Do not ask for confirmation (`-O`).
     pub is_sure: bool,
-    /// `-o`.
+    /// The extended options (`-o`).
     pub extended: Extended,
-    /// `-p`.
+    /// The lock protocol (`-p`).
     pub lock_proto: String,
-    /// `-q`.
+    /// Suppress progress and the summary (`-q`).
     pub is_quiet: bool,
-    /// `-r`.
+    /// The resource group size (`-r`).
     pub group_mib: u32,
-    /// `-t`.
+    /// The lock table name (`-t`), or an empty string.
     pub lock_table: String,
-    /// `-U`.
+    /// The UUID as given with `-U`, not yet parsed.
     pub uuid: Option<String>,
 }
 
-/// What parses it.
+/// The command-line definition of `mkfs.gfs2`.
 pub fn command_line() -> Command {
     getopt::program("mkfs.gfs2")
         .about("Create a GFS2 file system")
@@ -81,12 +81,12 @@ pub fn command_line() -> Command {
             Arg::new("device")
                 .value_parser(value_parser!(PathBuf))
                 .value_hint(ValueHint::AnyPath)
-                .help("The block device, or a file"),
+                .help("The block device or image file"),
         )
-        .arg(Arg::new("size").help("Size of the file system in blocks, if it is not to be the whole device"))
+        .arg(Arg::new("size").help("Size of the file system in blocks [default: the whole device]"))
 }
 
-/// What `-h` prints.
+/// The output of `-h`.
 fn usage() -> String {
     let text = "Usage:\nmkfs.gfs2 [options] <device> [size]\n\n\
                 Create a gfs2 file system on a device. If a size, in blocks, is not specified, the whole device will \
@@ -95,10 +95,10 @@ fn usage() -> String {
 }
 
 impl Options {
-    /// Reads the words after the program's name.
+    /// Parses and validates the arguments after the program name.
     ///
     /// # Errors
-    /// They are wrong, or all that was asked for has been printed.
+    /// If they are invalid, or only asked for help or the version, which has then been printed.
     pub fn read(args: Vec<OsString>) -> Result<Self, Stop> {
         let matches = getopt::read(command_line(), args).map_err(|wrong| {
             Stop::refused(match wrong {
@@ -161,19 +161,19 @@ impl Options {
         Err(Stop::refused(wrong))
     }
 
-    /// The UUID that was asked for, or a new one.
+    /// Returns the UUID given with `-U`, or a random one.
     ///
     /// # Errors
-    /// It is none.
+    /// If the given UUID is malformed.
     pub fn uuid(&self) -> Result<Uuid, Stop> {
         let Some(text) = &self.uuid else { return Ok(Uuid::new_v4()) };
         let uuid = crate::uuid_of(text);
-        // Upstream's text has no end of line, either.
+        // Upstream's message has no trailing newline either.
         uuid.ok_or_else(|| Stop::Refused("Failed to parse UUID option.".to_owned(), Stop::REFUSED))
     }
 }
 
-/// Whether protocol and table go together.
+/// Checks that the lock protocol is known, and has a valid lock table if it needs one.
 fn check_locking(proto: &str, table: Option<&str>) -> Result<(), String> {
     match table {
         _ if !lock_table::is_needed(proto) && proto != "lock_nolock" => {

@@ -1,4 +1,4 @@
-//! What is told while a file system is made, and afterwards.
+//! The progress, debugging and summary output of `mkfs.gfs2`.
 
 use std::io::{IsTerminal, Write, stdout};
 use std::time::{Duration, Instant};
@@ -9,27 +9,26 @@ use uuid::Uuid;
 use super::Options;
 use crate::make::{Image, NewFileSystem, Step};
 
-/// How often a count is told anew.
+/// The interval between updates of the progress counter.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Tells of each step; at a terminal how far it is, too.
+/// Prints a heading for each stage of mkfs and, on a terminal, a progress counter.
 pub struct Progress {
     is_quiet: bool,
     is_terminal: bool,
     journals: u64,
     groups: u64,
-    /// The step's heading, and since when its count stands there.
+    /// The current stage's heading, and when its counter was last printed.
     told: Option<(&'static str, Option<Instant>)>,
 }
 
 impl Progress {
-    /// Of an image.
     pub fn new(image: &Image, journals: u32, is_quiet: bool) -> Self {
         let journals = u64::from(journals);
         Self { is_quiet, is_terminal: stdout().is_terminal(), journals, groups: image.groups(), told: None }
     }
 
-    /// This is done now.
+    /// Reports that `step` is starting.
     pub fn at(&mut self, step: Step) {
         let (heading, count) = match step {
             Step::Journal(number) => ("Adding journals: ", Some((number + 1, self.journals))),
@@ -54,11 +53,11 @@ impl Progress {
             print!("{text}{}", "\u{8}".repeat(text.len()));
             self.told = Some((heading, Some(Instant::now())));
         }
-        // Who does not see it loses nothing.
+        // Progress output is not essential, so ignore a failure.
         let _ = stdout().flush();
     }
 
-    /// The step that was told of last has ended.
+    /// Erases the counter and prints "Done" for the current stage, if there is one.
     pub fn done(&mut self) {
         let Some((_, counted)) = self.told.take() else { return };
         if counted.is_some() {
@@ -69,7 +68,7 @@ impl Progress {
     }
 }
 
-/// `-D`: what was asked for.
+/// Prints the effective parameters, for `-D`.
 pub fn options(options: &Options, wanted: &NewFileSystem) {
     println!("File system options:");
     println!("  bsize = {}", wanted.block.bytes());
@@ -89,7 +88,7 @@ pub fn options(options: &Options, wanted: &NewFileSystem) {
     }
 }
 
-/// `-D`: where resource groups are.
+/// Prints the `rindex` entry of each resource group, for `-D`.
 pub fn groups(image: &Image) {
     for entry in (0..image.groups()).filter_map(|index| image.group(index)).map(|group| group.entry) {
         println!(
@@ -99,12 +98,12 @@ pub fn groups(image: &Image) {
     }
 }
 
-/// In GB with two digits, counted as upstream counts: in single precision.
+/// Formats a size in GB with two decimals. Uses single precision, to round like upstream.
 pub fn gigabytes(bytes: f32) -> String {
     format!("{:.2} GB", bytes / (1 << 30) as f32)
 }
 
-/// What has come of it.
+/// Prints the summary of the new file system.
 pub fn results(options: &Options, wanted: &NewFileSystem, image: &Image, device_bytes: u64) {
     let block_bytes = wanted.block.bytes() as u64;
     let device_blocks = device_bytes / block_bytes;

@@ -1,4 +1,4 @@
-//! The same file systems as gfs2-utils makes, byte for byte.
+//! Compares new file systems byte for byte with those of gfs2-utils.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -18,7 +18,7 @@ use crate::reader::Reader;
 
 const ORIGINAL: &str = "/usr/sbin/mkfs.gfs2";
 
-/// Sizes in KiB, and options.
+/// The device size in KiB and the mkfs options of each test case.
 const CASES: &[(u64, &str)] = &[
     (20 << 10, "-p lock_nolock"),
     (65 << 10, "-t pacemaker:pcmk"),
@@ -62,7 +62,7 @@ fn the_same_bytes_as_gfs2_utils() {
     }
 }
 
-/// What was drawn or read from the clock.
+/// Copies the random and time-dependent parameters from the file system that gfs2-utils made.
 fn take_chance(theirs: &FileDevice, wanted: &mut NewFileSystem) {
     let reader = Reader::new(theirs).unwrap();
     wanted.uuid = reader.superblock.uuid;
@@ -75,8 +75,8 @@ fn take_chance(theirs: &FileDevice, wanted: &mut NewFileSystem) {
     wanted.sequences = (0..wanted.journals).map(first_header).collect();
 }
 
-/// In the reserved fields of `rindex` the original leaves whatever was in its memory; those of an empty entry after the
-/// last one, too.
+/// Zeroes the reserved fields of the `rindex` entries, including the spare one at the end. gfs2-utils leaves
+/// them uninitialized.
 fn clear_reserved(theirs: &FileDevice) {
     const ENTRY_BYTES: usize = size_of::<IndexEntry>();
     let reader = Reader::new(theirs).unwrap();
@@ -96,7 +96,7 @@ fn clear_reserved(theirs: &FileDevice) {
     }
 }
 
-/// Where both files have holes there is nothing to compare.
+/// Asserts that the files `theirs` and `ours` are equal, skipping ranges that are holes in both.
 fn compare(folder: &Path, case: &str) {
     const PIECE_BYTES: u64 = 1 << 16;
     let files = ["theirs", "ours"].map(|name| File::open(folder.join(name)).unwrap());

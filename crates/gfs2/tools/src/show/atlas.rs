@@ -1,4 +1,4 @@
-//! Where blocks lie, and what the file system's own files say of them.
+//! Determines the role of any block address from the resource group index, the bitmaps and the journals.
 
 use gfs2_format::resource_group::{BlockState, IndexEntry, state};
 use gfs2_format::{BlockKind, SUPERBLOCK_OFFSET};
@@ -6,47 +6,46 @@ use zerocopy::FromBytes;
 
 use crate::reader::{Inode, Reader, Trouble};
 
-/// No resource group is smaller; a damaged `rindex` says how large it is only so far.
+/// A lower bound on a resource group's size, which limits how much of a damaged `rindex` is read.
 const GROUP_BLOCKS_MIN: u64 = 1024;
 
-/// One of the file system's own files and directories.
+/// A system file or directory.
 #[derive(Clone, Debug)]
 pub struct OwnFile {
-    /// From `master` on.
+    /// The path relative to the master directory.
     pub path: String,
-    /// Its dinode.
+    /// The address of its dinode.
     pub addr: u64,
 }
 
-/// A file system with its maps. What is damaged is missing in them.
+/// The resource groups and system files of a file system. Damaged ones are omitted.
 pub struct Atlas<'a> {
-    /// The file system.
     pub reader: Reader<'a>,
-    /// All resource groups, by their places.
+    /// The valid `rindex` entries, sorted by address.
     pub groups: Vec<IndexEntry>,
-    /// All own files.
+    /// The master and root directories, and all system files.
     pub own_files: Vec<OwnFile>,
 }
 
-/// What a place is for.
+/// The role of a block address in the file system's layout.
 #[derive(Clone, Debug)]
 pub enum Place {
-    /// For the superblock.
+    /// The address of the superblock.
     Superblock,
-    /// The header of a resource group, or, from 1 on, a part of its bitmap.
+    /// A resource group's header (part 0) or one of its further bitmap blocks.
     Head(IndexEntry, u32),
-    /// A block of a journal's content, by the journal's number and the place in it.
+    /// A block of a journal, with the journal's path and the block's number in it.
     Journal(String, u32),
-    /// Any block of a resource group, which its bitmap says is so; none where there is no bitmap.
+    /// An allocatable block, with its bitmap state, or `None` if the bitmap is damaged.
     Block(IndexEntry, Option<BlockState>),
-    /// Before the first resource group, or between them.
+    /// A block outside all resource groups.
     Unused,
 }
 
-/// What the file `rindex` says, right or wrong.
+/// Reads the entries of the `rindex` file without validating them.
 ///
 /// # Errors
-/// From the disk.
+/// If the file cannot be read.
 pub fn index(reader: &Reader<'_>, rindex: &Inode) -> Result<Vec<IndexEntry>, Trouble> {
     let entries_max = reader.device_blocks() / GROUP_BLOCKS_MIN + 1;
     let bytes = reader.whole(rindex, entries_max * size_of::<IndexEntry>() as u64)?;
@@ -55,7 +54,7 @@ pub fn index(reader: &Reader<'_>, rindex: &Inode) -> Result<Vec<IndexEntry>, Tro
 }
 
 impl<'a> Atlas<'a> {
-    /// Reads what there is.
+    /// Reads the system directories and `rindex`, skipping whatever is damaged.
     pub fn new(reader: Reader<'a>) -> Self {
         let mut atlas = Self { reader, groups: Vec::new(), own_files: Vec::new() };
         atlas.own_files = atlas.find_own_files().unwrap_or_default();
@@ -75,7 +74,7 @@ impl<'a> Atlas<'a> {
                 continue;
             }
             found.push(named(&name, inum.addr.get()));
-            // A damaged directory has no files that could be found.
+            // Skip the files below a damaged directory.
             let Ok(directory) = self.reader.inode(inum.addr.get()) else { continue };
             if directory.dinode.is_directory() {
                 let names = self.reader.names(&directory).unwrap_or_default();
@@ -94,18 +93,18 @@ impl<'a> Atlas<'a> {
         Ok(groups)
     }
 
-    /// The own file that has this dinode.
+    /// Returns the system file whose dinode is at `addr`, if any.
     pub fn own_file(&self, addr: u64) -> Option<&OwnFile> {
         self.own_files.iter().find(|file| file.addr == addr)
     }
 
-    /// Journals, with their paths.
+    /// Iterates over the journals, each with the result of reading its inode.
     pub fn journals(&self) -> impl Iterator<Item = (&OwnFile, Result<Inode, Trouble>)> {
         let is_journal = |file: &&OwnFile| file.path.starts_with("jindex/");
         self.own_files.iter().filter(is_journal).map(|file| (file, self.reader.inode(file.addr)))
     }
 
-    /// What the place of a block is for.
+    /// Determines the role of the block at `addr`.
     pub fn place(&self, addr: u64) -> Place {
         if addr == SUPERBLOCK_OFFSET >> self.reader.geometry.block.shift() {
             return Place::Superblock;
@@ -126,7 +125,7 @@ impl<'a> Atlas<'a> {
         Place::Block(*group, self.state(group, addr))
     }
 
-    /// Whether some file can have this block.
+    /// Returns whether `addr` is an allocatable block of some resource group.
     pub fn is_for_files(&self, addr: u64) -> bool {
         let after = self.groups.partition_point(|group| group.addr <= addr);
         self.groups[..after].last().is_some_and(|group| group.contains(addr))
@@ -143,7 +142,7 @@ impl<'a> Atlas<'a> {
 }
 
 impl Place {
-    /// What has to be there; none where it can be anything.
+    /// The kind of metadata that must be at this address, or `None` if any content is possible.
     pub fn kind(&self) -> Option<BlockKind> {
         match self {
             Self::Superblock => Some(BlockKind::Superblock),
@@ -154,7 +153,7 @@ impl Place {
         }
     }
 
-    /// In words.
+    /// Describes the role for the `place` field of the output.
     pub fn words(&self) -> String {
         let of = |group: &IndexEntry| format!("resource group at {}", group.addr);
         match self {

@@ -1,4 +1,4 @@
-//! Extended attributes.
+//! Shows extended attributes.
 
 use gfs2_format::attribute::{Value, attributes};
 use gfs2_format::dinode::{Dinode, Flags};
@@ -8,16 +8,16 @@ use serde_json::json;
 use super::page::Page;
 use crate::reader::{Reader, Trouble, places};
 
-/// A block of them.
+/// Adds a table of the attributes in one attribute block.
 pub fn block(page: &mut Page, block: &[u8]) {
     let rows = rows(page, block);
     table(page, rows);
 }
 
-/// All that an inode has.
+/// Adds a table of all extended attributes of an inode.
 ///
 /// # Errors
-/// From the disk.
+/// If a block cannot be read.
 pub fn of(page: &mut Page, reader: &Reader<'_>, dinode: &Dinode) -> Result<(), Trouble> {
     let first = dinode.eattr.get();
     if first == 0 {
@@ -59,7 +59,7 @@ fn rows(page: &mut Page, block: &[u8]) -> Vec<Vec<serde_json::Value>> {
     rows
 }
 
-/// Access lists and the like are no text.
+/// Formats a value as text if it is printable, otherwise (as for ACLs) in hexadecimal.
 fn text_or_hex(value: &[u8]) -> String {
     let is_text = |text: &&str| !text.chars().any(char::is_control);
     std::str::from_utf8(value).ok().filter(is_text).map_or_else(

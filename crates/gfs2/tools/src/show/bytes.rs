@@ -1,4 +1,4 @@
-//! Bytes that mean nothing to the file system.
+//! Shows file data as a hex dump.
 
 use serde_json::json;
 
@@ -6,7 +6,7 @@ use super::page::Page;
 
 const LINE_BYTES: usize = 16;
 
-/// In lines; one that is as the one before it is left out.
+/// Adds a hex dump of `bytes`, omitting each line that repeats the previous one.
 pub fn dump(page: &mut Page, bytes: &[u8]) {
     let mut before = None;
     let mut rows = Vec::new();

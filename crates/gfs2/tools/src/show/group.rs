@@ -1,4 +1,4 @@
-//! Resource groups.
+//! Shows resource group headers and bitmaps.
 
 use gfs2_format::resource_group::{
     BLOCKS_PER_BYTE, BlockState, GroupHeader, IndexEntry, NO_ALLOCATION, TRIMMED, count, state,
@@ -10,13 +10,13 @@ use zerocopy::FromBytes;
 use super::atlas::Atlas;
 use super::{flags, page::Page};
 
-/// The header.
+/// Shows a resource group's header block, and checks it against its `rindex` entry and its bitmap.
 pub fn header(page: &mut Page, atlas: &Atlas<'_>, block: &[u8], entry: Option<&IndexEntry>) {
     let Ok((group, _)) = GroupHeader::ref_from_prefix(block) else { return };
     page.field("free", group.free.get());
-    page.explained("inodes", group.dinodes.get(), "with and without a name");
+    page.explained("inodes", group.dinodes.get(), "including unlinked ones");
     page.field("flags", flags(group.flags.get(), &[(NO_ALLOCATION, "no allocation"), (TRIMMED, "trimmed")]));
-    page.explained("next group", group.skip.get(), "blocks from here to there; 0: none, or unknown");
+    page.explained("next group", group.skip.get(), "distance in blocks; 0 if none or unknown");
     page.field("generation", group.generation.get());
     let Some(entry) = entry else {
         page.fault("rindex has no resource group here");
@@ -29,7 +29,7 @@ pub fn header(page: &mut Page, atlas: &Atlas<'_>, block: &[u8], entry: Option<&I
     bitmap(page, block, entry, 0, &atlas.reader.geometry);
 }
 
-/// Header and bitmap have to agree.
+/// Reports a fault if the header's free and dinode counts differ from the bitmap.
 fn check_counts(page: &mut Page, atlas: &Atlas<'_>, group: &GroupHeader, entry: &IndexEntry) {
     let (mut free, mut dinodes) = (0, 0);
     for part in 0..entry.length.get() {
@@ -55,7 +55,7 @@ fn check_counts(page: &mut Page, atlas: &Atlas<'_>, group: &GroupHeader, entry: 
     }
 }
 
-/// A part of the bitmap: runs of blocks in the same state.
+/// Adds a table of one bitmap block, as runs of blocks in the same state.
 pub fn bitmap(page: &mut Page, block: &[u8], entry: &IndexEntry, part: u32, geometry: &Geometry) {
     let (first, bytes) = entry.part(part, geometry);
     let bitmap = &block[bytes];

@@ -1,4 +1,4 @@
-//! Inodes, and the pointers of large ones.
+//! Shows dinodes and indirect blocks.
 
 use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags};
 use gfs2_format::{BlockKind, HEADER_BYTES};
@@ -23,10 +23,10 @@ const FLAGS: &[(u32, &str)] = &[
     (Flags::INHERIT_JDATA.0, "inherit journaled data"),
 ];
 
-/// An inode's own block. A copy in a journal tells itself where it belongs.
+/// Shows a dinode and its content. A copy in a journal is validated against the address that it records.
 ///
 /// # Errors
-/// From the disk.
+/// If a related block cannot be read.
 pub fn inode(
     page: &mut Page,
     atlas: &Atlas<'_>,
@@ -44,7 +44,7 @@ pub fn inode(
     }
     let own = atlas.own_file(home).map(|file| file.path.clone());
     if let Some(path) = &own {
-        page.explained("name", path.clone(), "one of the file system's own");
+        page.explained("name", path.clone(), "a system file");
     }
     describe(page, dinode);
     if !is_sound {
@@ -86,14 +86,14 @@ pub fn inode(
 }
 
 fn describe(page: &mut Page, dinode: &Dinode) {
-    page.explained("number", dinode.num.formal_ino.get(), "no other inode has ever had it");
+    page.explained("number", dinode.num.formal_ino.get(), "the formal inode number");
     page.field("type", dinode.file_type().map(words));
     page.field("mode", format!("{:04o}", dinode.mode.get() & 0o7777));
     page.field("uid", dinode.uid.get());
     page.field("gid", dinode.gid.get());
     page.field("links", dinode.nlink.get());
     page.explained("size", dinode.size.get(), "bytes");
-    page.explained("blocks", dinode.blocks.get(), "with this one");
+    page.explained("blocks", dinode.blocks.get(), "including the dinode");
     for (name, at) in
         [("accessed", dinode.atime()), ("modified", dinode.mtime()), ("changed", dinode.ctime())]
     {
@@ -114,10 +114,10 @@ fn describe(page: &mut Page, dinode: &Dinode) {
             page.explained(
                 "depth",
                 dinode.depth.get(),
-                "the hash table has two to the power of this entries",
+                "log2 of the number of hash table entries",
             );
         }
-        page.explained("entries", dinode.entries.get(), "names, with . and ..");
+        page.explained("entries", dinode.entries.get(), "including . and ..");
     }
     let (block, meaning) = block_or_none(dinode.eattr.get(), "");
     page.explained("attributes at", block, meaning);
@@ -125,7 +125,7 @@ fn describe(page: &mut Page, dinode: &Dinode) {
     page.explained(
         "goal",
         json!([dinode.goal_meta.get(), dinode.goal_data.get()]),
-        "the next blocks are looked for here",
+        "where the next allocation starts",
     );
 }
 
@@ -141,18 +141,19 @@ fn words(kind: FileType) -> &'static str {
     }
 }
 
-/// A block of pointers.
+/// Shows the pointers of an indirect block.
 pub fn indirect(page: &mut Page, atlas: &Atlas<'_>, block: &[u8]) {
     page.check(BlockKind::Indirect.check(block));
     pointers(page, atlas, &block[HEADER_BYTES..], 0);
 }
 
-/// Pointers in runs. `height` of them lead to the content, where that is known.
+/// Adds a table of pointers, merged into contiguous runs. `height` is the inode's tree height, or 0 if
+/// unknown.
 fn pointers(page: &mut Page, atlas: &Atlas<'_>, pointers: &[u8], height: u16) {
     let mut runs: Vec<(u64, u64, u64)> = Vec::new();
     for (place, block) in places(pointers, 0) {
         if !atlas.groups.is_empty() && !atlas.is_for_files(block) {
-            page.fault(format!("pointer {place} leads to block {block}, which no file can have"));
+            page.fault(format!("pointer {place} leads to block {block}, which is outside the allocatable blocks"));
         }
         match runs.last_mut() {
             Some((first, blocks, to)) if *first + *blocks == place && *to + *blocks == block => *blocks += 1,
@@ -160,7 +161,7 @@ fn pointers(page: &mut Page, atlas: &Atlas<'_>, pointers: &[u8], height: u16) {
         }
     }
     if height > 1 {
-        page.explained("leads to", "pointers", format!("{} levels of them", height - 1));
+        page.explained("leads to", "pointers", format!("{} levels of indirect blocks", height - 1));
     }
     let rows = runs.into_iter().map(|(place, blocks, to)| vec![json!(place), json!(blocks), json!(to)]);
     page.table("pointers", &["pointer", "pointers", "block"], rows.collect());

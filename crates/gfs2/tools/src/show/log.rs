@@ -1,4 +1,4 @@
-//! Journals and what is in them.
+//! Shows journals, log headers and log descriptors.
 
 use gfs2_format::log::{
     DESCRIPTOR_BYTES, DescriptorKind, FLUSH_FREEZE, FLUSH_NORMAL, FLUSH_SHUTDOWN, FLUSH_SYNC, LogDescriptor,
@@ -20,7 +20,7 @@ const FLAGS: &[(u32, &str)] = &[
     (FLUSH_FREEZE, "freeze"),
     (RECOVERY, "recovery"),
     (USERSPACE, "userspace"),
-    // Why the kernel has written it (`GFS2_LFC_*`).
+    // The kernel function that caused the flush (`GFS2_LFC_*`).
     (0x0000_0100, "for shutdown"),
     (0x0000_0200, "for jdata_wpages"),
     (0x0000_0400, "for set_flags"),
@@ -42,30 +42,30 @@ const FLAGS: &[(u32, &str)] = &[
     (0x0400_0000, "for logd_ail_flush_reqd"),
 ];
 
-/// A log header, which is at place `at` of its journal if that is known.
+/// Shows a log header. `at` is its block number in its journal, if known.
 pub fn header(page: &mut Page, block: &[u8], at: Option<u32>) {
     let Ok((header, _)) = LogHeader::ref_from_prefix(block) else { return };
     page.check(LogHeader::read(block, at.unwrap_or(header.block.get())));
-    page.explained("sequence", header.sequence.get(), "the highest one of a journal is its last header's");
+    page.explained("sequence", header.sequence.get(), "the highest one marks the journal's head");
     page.field("flags", flags(header.flags.get(), FLAGS));
     page.field("place", header.block.get());
-    page.explained("tail", header.tail.get(), "the oldest place that is still needed");
+    page.explained("tail", header.tail.get(), "the oldest journal block that replay needs");
     page.field("written", time(header.time_s.get().cast_signed(), header.time_ns.get()));
     page.field("journal", header.journal.get());
     page.explained(
         "total",
         header.statfs.total.get(),
-        "what this node has changed of the file system's blocks",
+        "this node's unsynced change of the block count",
     );
     page.field("free", header.statfs.free.get());
     page.field("inodes", header.statfs.dinodes.get());
 }
 
-/// A descriptor: which blocks follow it.
+/// Shows a log descriptor and the block addresses that it lists.
 pub fn descriptor(page: &mut Page, block: &[u8]) {
     let Ok((descriptor, rest)) = LogDescriptor::ref_from_prefix(block) else { return };
     let kind = page.check(LogDescriptor::read(block, u32::MAX)).and_then(|(_, kind)| kind);
-    page.explained("of", descriptor.kind.get(), kind.map_or("nothing that is known", words));
+    page.explained("of", descriptor.kind.get(), kind.map_or("unknown kind", words));
     page.explained(
         "length",
         descriptor.length.get(),
@@ -76,7 +76,7 @@ pub fn descriptor(page: &mut Page, block: &[u8]) {
     page.table("blocks", &["block"], addresses.into_iter().map(|addr| vec![json!(addr)]).collect());
 }
 
-/// Further addresses of a descriptor of revokes.
+/// Shows a continuation block of a revoke list.
 pub fn revokes(page: &mut Page, block: &[u8]) {
     let rows = places(&block[HEADER_BYTES..], 0).into_iter().map(|(_, addr)| vec![json!(addr)]);
     page.table("revoked", &["block"], rows.collect());
@@ -85,35 +85,35 @@ pub fn revokes(page: &mut Page, block: &[u8]) {
 fn words(kind: DescriptorKind) -> &'static str {
     match kind {
         DescriptorKind::Metadata => "metadata",
-        DescriptorKind::Revoke => "revokes: earlier copies of these blocks are not put back",
+        DescriptorKind::Revoke => "revokes: earlier copies of these blocks are not replayed",
         DescriptorKind::JournaledData => "data",
     }
 }
 
 fn addresses(rest: &[u8], kind: Option<DescriptorKind>, count: u32) -> Vec<u64> {
-    // An address of data has a word beside it.
+    // Each journaled data address is followed by an escape flag.
     let each = if kind == Some(DescriptorKind::JournaledData) { 16 } else { 8 };
     let addresses =
         rest.chunks_exact(each).map(|bytes| places(&bytes[..8], 0).first().map_or(0, |(_, addr)| *addr));
     addresses.take(count as usize).collect()
 }
 
-/// What a run of a journal's blocks is.
+/// One row of a journal's summary: consecutive blocks with the same role.
 #[derive(Debug)]
 struct Run {
     at: u32,
     blocks: u32,
     what: &'static str,
-    /// Addresses; of headers the first number, the last one, and their flags.
+    /// For a descriptor, its addresses. For headers, the first and last sequence numbers and the flags.
     says: Vec<Value>,
 }
 
 const HEADER: &str = "header";
 
-/// A whole journal: whether there is anything to be put back, and what is in it.
+/// Summarizes a whole journal: how much needs replay, and its headers and descriptors.
 ///
 /// # Errors
-/// From the disk.
+/// If a block cannot be read.
 pub fn journal(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<(), Trouble> {
     let blocks = reader.content_blocks(inode)?;
     let mut runs: Vec<Run> = Vec::new();
@@ -129,7 +129,7 @@ pub fn journal(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<()
             follow = 0;
             add_header(&mut runs, at, &header);
         } else if follow > 0 {
-            // It belongs to the descriptor before it.
+            // This block is payload of the preceding descriptor.
             follow -= 1;
         } else if BlockKind::of(&block) == Some(BlockKind::LogDescriptor)
             && let Ok((descriptor, kind)) = LogDescriptor::read(&block, blocks.len() as u32)
@@ -149,12 +149,12 @@ pub fn journal(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<()
         }
     }
     match &last {
-        None => page.fault("the journal has no header that is whole"),
-        Some(last) if last.flags.get() & UNMOUNT != 0 => page.explained("to be put back", 0, "it was closed"),
+        None => page.fault("the journal has no valid log header"),
+        Some(last) if last.flags.get() & UNMOUNT != 0 => page.explained("to be put back", 0, "the journal is clean"),
         Some(last) => {
             let length = blocks.len() as u32;
             let left = (last.block.get() + length - last.tail.get() % length.max(1)) % length.max(1);
-            page.explained("to be put back", left, format!("blocks from place {} on", last.tail));
+            page.explained("to be put back", left, format!("blocks to replay, starting at journal block {}", last.tail));
         }
     }
     page.field("last header", last.map(|last| last.block.get()));
@@ -164,7 +164,8 @@ pub fn journal(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<()
     Ok(())
 }
 
-/// Headers with one number after the other are one run: `mkfs.gfs2` fills a journal with them.
+/// Adds a header to the summary, merging consecutive sequence numbers, since `mkfs.gfs2` fills a journal with
+/// headers.
 fn add_header(runs: &mut Vec<Run>, at: u32, header: &LogHeader) {
     let (number, flags) = (header.sequence.get(), flags(header.flags.get(), FLAGS));
     if let Some(run) = runs.last_mut()
@@ -179,7 +180,7 @@ fn add_header(runs: &mut Vec<Run>, at: u32, header: &LogHeader) {
     runs.push(Run { at, blocks: 1, what: HEADER, says: vec![json!(number), json!(number), flags] });
 }
 
-/// What earlier rounds have left.
+/// Adds a stale block from an earlier pass around the ring to the summary.
 fn add_rest(runs: &mut Vec<Run>, at: u32) {
     const REST: &str = "left over";
     match runs.last_mut() {

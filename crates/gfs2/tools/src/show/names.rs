@@ -1,4 +1,4 @@
-//! Directories: names, leaves and the table that leads to them.
+//! Shows directory entries, leaves and hash tables.
 
 use gfs2_format::dinode::FileType;
 use gfs2_format::directory::{DEPTH_MAX, LEAF_BYTES, Leaf, entries};
@@ -10,7 +10,7 @@ use super::page::Page;
 use super::{block_or_none, time};
 use crate::reader::places;
 
-/// `DT_*` in words.
+/// The name of a `DT_*` file type, or the number if it is unknown.
 fn kind(number: u16) -> Value {
     let types = [
         (FileType::Regular, "file"),
@@ -27,7 +27,7 @@ fn kind(number: u16) -> Value {
         .map_or(json!(number), |(_, name)| json!(name))
 }
 
-/// The names in a place, which should be so many.
+/// Adds a table of the directory entries in `bytes`, and reports wrong hashes or a number other than `count`.
 pub fn names(page: &mut Page, bytes: &[u8], count: u32) {
     let mut rows = Vec::new();
     for entry in entries(bytes) {
@@ -46,12 +46,12 @@ pub fn names(page: &mut Page, bytes: &[u8], count: u32) {
         ]);
     }
     if rows.len() != count as usize {
-        page.fault(format!("it says that it has {count} names, and has {}", rows.len()));
+        page.fault(format!("the entry count is {count}, but the block has {} entries", rows.len()));
     }
     page.table("names", &["name", "type", "number", "block"], rows);
 }
 
-/// A leaf.
+/// Shows a directory leaf's header and entries.
 pub fn leaf(page: &mut Page, block: &[u8]) {
     page.check(Leaf::check(block));
     let Ok((leaf, rest)) = Leaf::ref_from_prefix(block) else { return };
@@ -59,17 +59,17 @@ pub fn leaf(page: &mut Page, block: &[u8]) {
     page.explained(
         "depth",
         leaf.depth.get(),
-        "so many of the highest bits of their hash have all names in common",
+        "leading hash bits that all entries share",
     );
     page.field("entries", leaf.entries.get());
-    let (next, meaning) = block_or_none(leaf.next.get(), "more names with the same bits");
+    let (next, meaning) = block_or_none(leaf.next.get(), "overflow leaf for the same hashes");
     page.explained("next leaf", next, meaning);
-    page.explained("distance", leaf.distance.get(), "its place in the chain of such leaves");
+    page.explained("distance", leaf.distance.get(), "position in the overflow chain");
     page.field("changed", time(leaf.time_s.get().cast_signed(), leaf.time_ns.get()));
     names(page, rest, leaf.entries.get().into());
 }
 
-/// Entries of a directory's hash table, from number `first` on: which leaf has the names of which hashes.
+/// Adds a table of hash table entries, numbered from `first`, merging those that point to the same leaf.
 pub fn hash_table(page: &mut Page, pointers: &[u8], first: u64) {
     let mut rows: Vec<(u64, u64, u64)> = Vec::new();
     for (place, leaf) in places(pointers, first) {

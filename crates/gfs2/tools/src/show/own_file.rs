@@ -1,4 +1,4 @@
-//! What the file system's own files have.
+//! Shows the content of system files.
 
 use gfs2_format::quota::{InumRange, Quota, QuotaChange, QuotaId, StatfsChange};
 use gfs2_format::{BlockKind, HEADER_BYTES};
@@ -10,10 +10,10 @@ use super::log;
 use super::page::Page;
 use crate::reader::{Inode, Reader, Trouble};
 
-/// Explains the content of an own file; false if it is none whose content is known.
+/// Decodes the content of the system file at `path`. Returns false if its format is not known.
 ///
 /// # Errors
-/// From the disk.
+/// If a block cannot be read.
 pub fn content(page: &mut Page, atlas: &Atlas<'_>, path: &str, inode: &Inode) -> Result<bool, Trouble> {
     let name =
         path.rsplit('/').next().unwrap_or_default().trim_end_matches(|letter: char| letter.is_ascii_digit());
@@ -34,11 +34,11 @@ pub fn content(page: &mut Page, atlas: &Atlas<'_>, path: &str, inode: &Inode) ->
         "inum_range" => {
             let Ok((range, _)) = InumRange::ref_from_prefix(&inode.after) else { return Ok(false) };
             page.explained("next number", range.start.get(), "for a new inode of this node");
-            page.explained("numbers", range.length.get(), "it has left");
+            page.explained("numbers", range.length.get(), "remaining in the range");
         }
         "statfs" | "statfs_change" => {
             let Ok((totals, _)) = StatfsChange::ref_from_prefix(&inode.after) else { return Ok(false) };
-            page.explained("total", totals.total.get(), "blocks that files can have");
+            page.explained("total", totals.total.get(), "allocatable blocks");
             page.field("free", totals.free.get());
             page.field("inodes", totals.dinodes.get());
         }
@@ -68,7 +68,8 @@ fn whom(id: QuotaId) -> [Value; 2] {
     }
 }
 
-/// The file has room for every user there could be: only what is there is read.
+/// Shows the non-zero records of the `quota` file. Reads only allocated blocks, because the file can be huge
+/// and sparse.
 fn quotas(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<(), Trouble> {
     const RECORD_BYTES: u64 = size_of::<Quota>() as u64;
     let block_bytes = reader.geometry.block.bytes() as u64;
@@ -104,7 +105,7 @@ fn quotas(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<(), Tro
     Ok(())
 }
 
-/// A block of a node's changes of quotas.
+/// Shows the used records in one block of a `quota_change` file.
 pub fn changes(page: &mut Page, block: &[u8]) {
     page.check(BlockKind::QuotaChange.check(block));
     let records = block[HEADER_BYTES..].chunks_exact(size_of::<QuotaChange>());

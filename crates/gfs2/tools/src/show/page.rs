@@ -1,11 +1,11 @@
-//! What there is to say of a block, the same for people and for programs.
+//! The decoded form of a block, which renders as text or as JSON.
 
 use std::fmt::Write;
 
 use gfs2_format::Malformed;
 use serde_json::{Map, Value, json};
 
-/// A block, explained.
+/// A decoded block: named fields, tables, and the faults found in it.
 #[derive(Debug, Default)]
 pub struct Page {
     fields: Vec<Field>,
@@ -17,7 +17,7 @@ pub struct Page {
 struct Field {
     name: &'static str,
     value: Value,
-    /// What the value means, for people.
+    /// An explanation of the value, shown only in the text output.
     meaning: String,
 }
 
@@ -29,32 +29,32 @@ struct Table {
 }
 
 impl Page {
-    /// One more value, by its name in words.
+    /// Adds a field. In JSON, the spaces in `name` become underscores.
     pub fn field(&mut self, name: &'static str, value: impl Into<Value>) {
         self.explained(name, value, "");
     }
 
-    /// The same, with what it means.
+    /// Adds a field with an explanation for the text output.
     pub fn explained(&mut self, name: &'static str, value: impl Into<Value>, meaning: impl Into<String>) {
         self.fields.push(Field { name, value: value.into(), meaning: meaning.into() });
     }
 
-    /// Several of a kind. A table without rows is not shown to people.
+    /// Adds a table. The text output omits it if it has no rows.
     pub fn table(&mut self, name: &'static str, columns: &'static [&'static str], rows: Vec<Vec<Value>>) {
         self.tables.push(Table { name, columns, rows });
     }
 
-    /// Something is wrong.
+    /// Records an inconsistency found in the block.
     pub fn fault(&mut self, fault: impl Into<String>) {
         self.faults.push(fault.into());
     }
 
-    /// What a check found wrong.
+    /// Returns the value of a successful check, or records its error as a fault.
     pub fn check<T>(&mut self, checked: Result<T, Malformed>) -> Option<T> {
         checked.map_err(|malformed| self.fault(malformed.to_string())).ok()
     }
 
-    /// For programs.
+    /// Renders the page as a JSON object with one key per field and table, plus `faults`.
     pub fn json(&self) -> Value {
         let key = |name: &str| name.replace(' ', "_");
         let mut object: Map<String, Value> =
@@ -75,7 +75,7 @@ impl Page {
         object.into()
     }
 
-    /// For people.
+    /// Renders the page as aligned text.
     pub fn text(&self) -> String {
         let width = self.fields.iter().map(|field| field.name.len()).max().unwrap_or_default();
         let mut text = String::new();
@@ -95,14 +95,14 @@ impl Page {
     }
 }
 
-/// Without what stands behind it.
+/// Appends a line without trailing whitespace.
 fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
     let line = line.to_string();
-    // Writing to a String does not fail.
+    // Writing to a String cannot fail.
     let _ = writeln!(text, "{}", line.trim_end());
 }
 
-/// A value as people read it; names from a disk do not command the terminal.
+/// Formats a value as text, escaping control characters so that on-disk names cannot affect the terminal.
 fn shown(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
@@ -112,7 +112,7 @@ fn shown(value: &Value) -> String {
     }
 }
 
-/// The same in a table, where long lists are cut.
+/// Formats a value for a table cell, truncating long lists.
 fn cell(value: &Value) -> String {
     const LISTED_MAX: usize = 10;
     match value.as_array() {
@@ -136,14 +136,14 @@ impl Table {
             cells.iter().map(|row| row[column].chars().count()).max().unwrap_or_default().max(head)
         };
         let widths: Vec<usize> = (0..self.columns.len()).map(width).collect();
-        // Numbers end where the others of their column do.
+        // Numeric columns are right-aligned.
         let is_number = |column: usize| self.rows.iter().all(|row| row[column].is_number());
         let aligned: Vec<bool> = (0..self.columns.len()).map(is_number).collect();
         let heads = self.columns.iter().map(|name| (*name).to_owned()).collect();
         for row in [heads].iter().chain(&cells) {
             let mut cells = String::new();
             for (cell, (width, is_number)) in row.iter().zip(widths.iter().zip(&aligned)) {
-                // Writing to a String does not fail.
+                // Writing to a String cannot fail.
                 let _ = if *is_number {
                     write!(cells, "  {cell:>width$}")
                 } else {

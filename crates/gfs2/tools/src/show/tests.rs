@@ -1,4 +1,4 @@
-//! Every block of a file system, whole and damaged.
+//! Tests `show` on the blocks of intact and damaged file systems.
 
 use std::fs::File;
 
@@ -44,7 +44,7 @@ fn open(file: File) -> FileDevice {
     FileDevice::of(file).unwrap()
 }
 
-/// What is said of a thing by its name.
+/// Returns the JSON output of `show` for the argument `what`.
 fn shown(device: &FileDevice, what: &str) -> Value {
     let atlas = Atlas::new(Reader::new(device).unwrap());
     let addr = find(&atlas, what).unwrap();
@@ -55,7 +55,7 @@ fn shown(device: &FileDevice, what: &str) -> Value {
 fn a_whole_file_system_has_no_faults() {
     let (device, _) = file_system();
     let atlas = Atlas::new(Reader::new(&device).unwrap());
-    // Of the journal's content a few blocks do.
+    // A sample of the journal's blocks is enough.
     for addr in (0..60).chain(2050..2400).chain([BLOCKS - 1]) {
         let page = explain(&atlas, addr).unwrap();
         assert_eq!(page.json()["faults"], json!([]), "block {addr}:\n{}", page.text());
@@ -76,7 +76,7 @@ fn damage_is_named() {
     let at = |what: &str| shown(&device, what)["block"].as_u64().unwrap() * 4096;
     let root = at("root");
     for (offset, what, fault) in [
-        // The magic, a type, and numbers that contradict others.
+        // Corrupt magic numbers, types, and counts that must match other fields.
         (SUPERBLOCK_OFFSET, "superblock", "superblock: mh_magic is"),
         (SUPERBLOCK_OFFSET + 27, "superblock", "superblock: sb_fs_format is"),
         (root + 2, &(root / 4096).to_string(), "dinode: mh_magic is"),
@@ -86,7 +86,7 @@ fn damage_is_named() {
         (group * 4096 + 31, &group.to_string(), "rgrp: rg_free is"),
         (group * 4096 + 200, &group.to_string(), "which the bitmap has"),
         (at("rindex") + DINODE_BYTES as u64 + 11, "rindex", "entry 0: rindex: ri_data0 is"),
-        (19 * 4096 + 500, "19", "which no file can have"),
+        (19 * 4096 + 500, "19", "which is outside the allocatable blocks"),
         (30 * 4096 + 30, "30", "log header: lh_hash is"),
     ] {
         let mut whole = [0];
@@ -98,7 +98,7 @@ fn damage_is_named() {
     }
 }
 
-/// Nothing on a disk ends the program or keeps it busy for ever.
+/// Random corruption causes neither a panic nor an endless loop.
 #[test]
 fn any_damage_is_shown() {
     let (device, image) = file_system();
@@ -118,7 +118,7 @@ fn any_damage_is_shown() {
             .collect();
         let atlas = Atlas::new(Reader::new(&device).unwrap());
         for offset in &offsets {
-            // What cannot be read is an answer, too.
+            // A read error is an acceptable result.
             let _ = explain(&atlas, offset >> atlas.reader.geometry.block.shift()).map(|page| page.text());
         }
         for (offset, byte) in offsets.iter().zip(&whole).rev() {
