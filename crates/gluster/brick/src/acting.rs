@@ -1,19 +1,20 @@
-//! Permissions: the kernel checks them, on behalf of who called.
+//! Runs system calls with a client's credentials, so that the kernel does the permission checks.
 
 use gluster_format::rpc::Caller;
 
-/// This thread acts as a caller until this is dropped: files that it makes are the caller's, and what the caller may not do fails.
-/// Attributes in `trusted.` can be written all the while, since that takes a capability that the file system's user does not change.
+/// Switches the current thread to a caller's fsuid, fsgid and groups until dropped. New files belong to the
+/// caller, and the kernel denies what the caller may not do. `trusted.*` xattrs stay writable, because
+/// changing the fsuid does not drop `CAP_SYS_ADMIN`.
 ///
-/// It changes fsuid(7) of the calling thread only, which is why it is neither `Send` nor to be held over anything that is not a system
-/// call of its own.
+/// The switch affects only the current thread. The guard is therefore not `Send`, and should be held only
+/// around the system calls made for the caller.
 pub struct Acting {
     is_other: bool,
     _thread: std::marker::PhantomData<*const ()>,
 }
 
 impl Acting {
-    /// Begins to act as this caller. Root costs nothing: the thread is root already.
+    /// Switches to the caller's credentials. Makes no system call for root.
     pub fn begin(caller: &Caller<'_>) -> Self {
         let is_other = caller.uid != 0 || caller.gid != 0;
         if is_other {
@@ -31,10 +32,11 @@ impl Drop for Acting {
     }
 }
 
-/// The group comes first: only root may change it.
+/// Sets the thread's file system credentials. The groups are set first, while the fsuid is still 0.
 fn become_user(uid: u32, gid: u32, groups: &[u32]) {
-    // SAFETY: the calls take numbers and a slice that outlives them. They are made directly because those of the C library change all
-    // threads, or report nothing: setfsuid(2) has no way to fail but to answer with the old number, which is asked for below.
+    // SAFETY: the calls take only numbers and a slice that outlives them. Raw system calls are used because
+    // the C library's `setgroups` changes all threads. setfsuid(2) reports no errors, so the last call reads
+    // back the current fsuid.
     let now = unsafe {
         libc::syscall(libc::SYS_setfsuid, 0);
         libc::syscall(libc::SYS_setfsgid, gid);
@@ -42,9 +44,9 @@ fn become_user(uid: u32, gid: u32, groups: &[u32]) {
         libc::syscall(libc::SYS_setfsuid, uid);
         libc::syscall(libc::SYS_setfsuid, u32::MAX)
     };
-    // Going on with more rights than the caller has would be worse than not going on at all.
+    // Continuing with more privileges than the caller has would be worse than aborting.
     assert_eq!(
         now as u32, uid,
-        "this process may not act for its clients: it needs CAP_SETUID and CAP_SETGID"
+        "cannot switch to a client's credentials: the brick process needs CAP_SETUID and CAP_SETGID"
     );
 }

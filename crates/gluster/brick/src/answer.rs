@@ -1,30 +1,29 @@
-//! What an operation comes to.
+//! The result of a file operation, and its encoding as a reply.
 
 use gluster_format::dict::Dict;
 use gluster_format::fop::Reply;
 use gluster_format::xdr::Xdr;
 use rustix::io::Errno;
 
-/// A result, with a dictionary beside it.
+/// The fields of a successful reply.
 #[derive(Debug)]
 pub struct Done<B> {
-    /// `op_ret`.
+    /// `op_ret`: 0, or a count of bytes or entries.
     pub result: i32,
-    /// `op_errno` of a success: some say there how they ended.
+    /// `op_errno`. READ and READDIR set it to ENOENT on success to signal the end of the file or directory.
     pub errno: i32,
-    /// What was asked for.
+    /// The operation-specific part of the reply.
     pub body: B,
-    /// What else was asked for.
+    /// Answers to the keys in the request's xdata.
     pub xdata: Dict<'static>,
 }
 
 impl<B> Done<B> {
-    /// A result with this beside it.
     pub fn with(body: B, xdata: Dict<'static>) -> Self {
         Self { result: 0, errno: 0, body, xdata }
     }
 
-    /// The same with another `op_ret`.
+    /// Sets `op_ret` to a count of bytes or entries.
     pub fn counting(self, result: usize) -> Self {
         Self { result: result as i32, ..self }
     }
@@ -36,12 +35,10 @@ impl<B> From<B> for Done<B> {
     }
 }
 
-/// A failure; a few say more than a number.
+/// A failed operation. A few failures carry details in xdata.
 #[derive(Debug)]
 pub struct Failed {
-    /// As on Linux.
     pub errno: Errno,
-    /// What else there is to say.
     pub xdata: Dict<'static>,
 }
 
@@ -51,10 +48,9 @@ impl From<Errno> for Failed {
     }
 }
 
-/// Either.
 pub type Outcome<B> = Result<Done<B>, Failed>;
 
-/// The bytes of a reply. After a failure the body is there as well, and empty.
+/// Encodes an outcome as XDR. A failure is encoded with a default body, as the protocol requires.
 pub fn encode<'a, B: Xdr<'a> + Default>(outcome: Outcome<B>) -> Vec<u8> {
     let reply = match outcome {
         Ok(Done { result, errno, body, xdata }) => Reply { result, errno, xdata, body },

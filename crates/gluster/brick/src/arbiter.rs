@@ -1,5 +1,5 @@
-//! An arbiter has the names and attributes of files and nothing of what is in them (`features/arbiter`): on a small disk it tells which of
-//! two replicas is right.
+//! `features/arbiter`. An arbiter brick stores names and metadata but no file data, so a small disk can break
+//! ties between two data replicas.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{ANONYMOUS_FD, PrePost, Request};
@@ -11,7 +11,8 @@ use crate::serve::Answer;
 use crate::{Brick, Call};
 
 impl Brick {
-    /// What an arbiter answers to a request about the contents of a file; none to others, which it serves as any brick does.
+    /// Answers a data operation without touching file data: writes succeed, reads fail with ENOSYS. Returns
+    /// `None` for all other requests, which an arbiter serves like any brick.
     pub(crate) fn arbitrate(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Answer> {
         let (fd, gfid, wishes, size) = match request {
             Request::Read(_) | Request::Seek(_) => return Some(refused(request, Errno::NOSYS)),

@@ -1,4 +1,5 @@
-//! Attributes of an inode as clients see them: the file system's, with the times that the clients keep.
+//! Builds the `iatt` that clients see from `stat` and the client-supplied times in `trusted.glusterfs.mdata`
+//! (`features.ctime`).
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,23 +12,23 @@ use rustix::io::Result;
 
 use crate::object::Object;
 
-/// `IATT_INO` and `IATT_GFID`.
+/// The `iatt` validity flags `IATT_INO` and `IATT_GFID`.
 const WITH_GFID: u64 = 0x1100;
 
-/// `st_blocks` counts these.
+/// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-/// Which of an inode's times a call changes.
+/// Selects which set of time flags in the RPC header applies.
 #[derive(Clone, Copy, Debug)]
 pub enum Whose {
-    /// Those of the inode that it works on.
+    /// The flags for the inode that the operation works on.
     Inode,
-    /// Those of the directory that the inode's name is in.
+    /// The flags for its parent directory.
     Parent,
 }
 
-/// Attributes from those of the file system. A file's handle is no name that anybody should count, and the number of an inode is the
-/// end of its gfid, so that it is the same on each brick.
+/// Converts a `stat` to an `iatt`. The gfid handle is not counted in `nlink`. The inode number is the low
+/// half of the gfid, so all bricks report the same one.
 pub fn iatt(gfid: Option<Gfid>, stat: &Stat, times: Option<&Times>) -> Iatt {
     let is_directory = FileType::from_raw_mode(stat.st_mode).is_dir();
     let nlink = stat.st_nlink as u32;
@@ -48,7 +49,7 @@ pub fn iatt(gfid: Option<Gfid>, stat: &Stat, times: Option<&Times>) -> Iatt {
         dev: stat.st_dev,
         rdev: u64::from(major) << 32 | u64::from(minor),
         size: stat.st_size as u64,
-        // What the file system keeps beside the data is no part of them, and differs from brick to brick.
+        // Blocks beyond the file size hold file system metadata and differ between bricks.
         blocks: (stat.st_blocks as u64).min((stat.st_size as u64).div_ceil(BLOCK_BYTES)),
         atime: times.atime,
         mtime: times.mtime,
@@ -65,17 +66,18 @@ pub fn iatt(gfid: Option<Gfid>, stat: &Stat, times: Option<&Times>) -> Iatt {
     }
 }
 
-/// The times that clients keep of an inode; none if they never did.
+/// Reads `trusted.glusterfs.mdata`. Returns `None` if the xattr is missing or malformed.
 pub fn times(object: &Object) -> Result<Option<Times>> {
     Ok(object.xattr(brick::MDATA)?.and_then(|bytes| brick::decode_mdata(&bytes).ok()))
 }
 
-/// All attributes of an inode.
+/// Reads an inode's `iatt`, preferring the times in `trusted.glusterfs.mdata`.
 pub fn of(object: &Object, gfid: Gfid) -> Result<Iatt> {
     Ok(iatt(Some(gfid), &object.stat()?, times(object)?.as_ref()))
 }
 
-/// What is read, changed and written of an inode, or of a name, is done by one thread at a time; few of them share a lock by chance.
+/// A fixed set of mutexes, selected by hash, that serializes read-modify-write sequences on an inode or a
+/// name. Unrelated keys can share a mutex.
 #[derive(Debug)]
 pub struct Turns {
     locks: [Mutex<()>; 64],
@@ -89,12 +91,12 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Waits for its turn, which lasts as long as the guard.
+    /// Locks the stripe of one key.
     pub fn take(&self, of: &impl Hash) -> MutexGuard<'_, ()> {
         self.lock(self.place(of))
     }
 
-    /// The same for several at once, in the order in which all threads take them.
+    /// Locks the stripes of several keys in ascending order, which prevents deadlock.
     pub fn take_all(&self, all: impl Iterator<Item = impl Hash>) -> Vec<MutexGuard<'_, ()>> {
         let mut places: Vec<usize> = all.map(|of| self.place(&of)).collect();
         places.sort_unstable();
@@ -111,7 +113,8 @@ impl Turns {
     }
 }
 
-/// Attributes after a call has changed an inode, whose times it moves forward, never back: calls of several clients may come in any order.
+/// Advances the times that the call's flags select and returns the new attributes. Times never move
+/// backwards, because calls from different clients can arrive in any order.
 pub fn touched(
     object: &Object,
     gfid: Gfid,
@@ -148,7 +151,7 @@ pub fn touched(
     Ok(iatt(Some(gfid), &object.stat()?, Some(&new)))
 }
 
-/// The times of an inode that was made at this instant.
+/// The times of a new inode: atime, mtime and ctime are all the given instant.
 pub fn all_at((s, nsec): (i64, u32)) -> Times {
     Times { atime: s, mtime: s, ctime: s, atime_nsec: nsec, mtime_nsec: nsec, ctime_nsec: nsec }
 }

@@ -1,4 +1,4 @@
-//! What is in files: opened, read, written, cut.
+//! Operations on file data: open, read, write, truncate, allocate and sync.
 
 use std::sync::Arc;
 
@@ -22,19 +22,17 @@ use crate::interest::WRITTEN;
 use crate::object::Object;
 use crate::{Brick, Call};
 
-/// The most that one call reads: upstream's clients ask for 128 KiB, or what their options say.
+/// The largest READ that is served. Upstream's clients ask for 128 KiB by default.
 const READ_BYTES_MAX: u32 = 4 << 20;
 
-/// Says that there is nothing behind what was read.
+/// The `op_errno` of a successful READ that reached the end of the file.
 const AT_END: i32 = Errno::NOENT.raw_os_error();
 
 impl Brick {
-    /// STAT.
     pub(crate) fn stat(&self, request: &Stat<'_>) -> Outcome<Attributes> {
         self.told(&self.inode(&request.gfid)?, request.gfid, &request.xdata)
     }
 
-    /// FSTAT.
     pub(crate) fn fstat(&self, call: &Call<'_>, request: &FStat<'_>) -> Outcome<Attributes> {
         self.told(&self.inode_of(call, request.fd, &request.gfid)?, request.gfid, &request.xdata)
     }
@@ -45,7 +43,6 @@ impl Brick {
         Ok(Done::with(Attributes { attributes }, self.requested(object, gfid, &stat, wishes)))
     }
 
-    /// READLINK.
     pub(crate) fn read_link(&self, call: &Call<'_>, request: &ReadLink<'_>) -> Outcome<Target<'static>> {
         let object = self.inode(&request.gfid)?;
         let Object::At(directory, path) = &object else { return Err(Errno::INVAL.into()) };
@@ -56,7 +53,7 @@ impl Brick {
         Ok(Done::from(Target { attributes, path: target.into() }).counting(length))
     }
 
-    /// ACCESS: access(2) as the caller.
+    /// Handles ACCESS by running access(2) with the caller's credentials.
     pub(crate) fn access(&self, call: &Call<'_>, request: &Access<'_>) -> Outcome<()> {
         let inode = self.inode(&request.gfid)?.pin()?;
         let access = rustix::fs::Access::from_bits_truncate(request.mask);
@@ -65,7 +62,6 @@ impl Brick {
         Ok(().into())
     }
 
-    /// OPEN.
     pub(crate) fn open_file(&self, call: &Call<'_>, request: &Open<'_>) -> Outcome<OpenedFd> {
         let flags = OFlags::from_bits_retain(request.flags) - (OFlags::CREATE | OFlags::EXCL);
         let object = self.inode(&request.gfid)?;
@@ -79,7 +75,7 @@ impl Brick {
         Ok(OpenedFd { fd: fd as i64 }.into())
     }
 
-    /// Whoever opens something has looked into it, where the volume keeps such times (`ctime.noatime off`).
+    /// Updates the atime on open if the client asks for it (`ctime.noatime off`).
     fn looked_into(&self, call: &Call<'_>, object: &Object, gfid: Gfid) -> rustix::io::Result<()> {
         if call.caller.time.is_some_and(|time| time.changes != 0) {
             self.touched(call, object, gfid, Whose::Inode)?;
@@ -87,7 +83,7 @@ impl Brick {
         Ok(())
     }
 
-    /// OPENDIR: each has a place of its own in the listing.
+    /// Handles OPENDIR. Each open gets its own descriptor, and so its own position in the listing.
     pub(crate) fn open_directory(&self, call: &Call<'_>, request: &OpenDir<'_>) -> Outcome<OpenedFd> {
         let fd = match self.index.folder(&request.gfid)? {
             Some(fd) => fd,
@@ -106,7 +102,8 @@ impl Brick {
         Ok(OpenedFd { fd: fd as i64 }.into())
     }
 
-    /// What an open file is, or the inode opened for this one call.
+    /// Returns the descriptor of a client's open file. For an anonymous descriptor, opens the inode for this
+    /// call only.
     fn descriptor(&self, call: &Call<'_>, fd: i64, gfid: &Gfid, flags: OFlags) -> rustix::io::Result<Fd> {
         if fd == fop::ANONYMOUS_FD {
             return self.inode(gfid)?.pin()?.open(flags);
@@ -114,7 +111,7 @@ impl Brick {
         call.client.files.get(fd).map(|file| Arc::clone(&file.fd))
     }
 
-    /// READ: the reply and the bytes that follow it.
+    /// Handles READ. Returns the reply and the data that follows it on the wire.
     pub(crate) fn read(
         &self,
         call: &Call<'_>,
@@ -136,7 +133,6 @@ impl Brick {
         Ok((reply, bytes))
     }
 
-    /// WRITE.
     pub(crate) fn write(&self, call: &Call<'_>, request: &Write<'_>, bytes: &[u8]) -> Outcome<PrePost> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::WRONLY)?;
         let object = Object::Open(Arc::clone(&fd));
@@ -170,8 +166,8 @@ impl Brick {
         Ok(Done::with(PrePost { pre, post }, xdata).counting(written))
     }
 
-    /// Waits until nobody else writes, if the client counts on what has changed between the attributes before and after: whether the
-    /// write was at the end, by how much a file of several pieces has grown. Also if it copies the file, or changes a copy.
+    /// Takes the inode's write lock if the client relies on exact pre-op and post-op attributes (to detect an
+    /// append, or to track a sharded file's size), or if the write belongs to a migration.
     fn alone(&self, gfid: &Gfid, wishes: &Dict<'_>) -> Option<std::sync::MutexGuard<'_, ()>> {
         let counts = [
             "glusterfs.write-is-append",
@@ -182,7 +178,8 @@ impl Brick {
         counts.iter().any(|key| wishes.contains(key)).then(|| self.writes.take(gfid))
     }
 
-    /// Something that changes an inode, between its attributes before and after.
+    /// Runs `change`, updates the inode's times, notifies other clients and returns the pre-op and post-op
+    /// attributes.
     fn changed(
         &self,
         call: &Call<'_>,
@@ -197,7 +194,6 @@ impl Brick {
         Ok(PrePost { pre, post }.into())
     }
 
-    /// TRUNCATE.
     pub(crate) fn truncate(&self, call: &Call<'_>, request: &Truncate<'_>) -> Outcome<PrePost> {
         let object = self.inode(&request.gfid)?;
         let inode = object.pin()?;
@@ -207,13 +203,12 @@ impl Brick {
         })
     }
 
-    /// FTRUNCATE.
     pub(crate) fn ftruncate(&self, call: &Call<'_>, request: &FTruncate<'_>) -> Outcome<PrePost> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::WRONLY)?;
         self.changed(call, &Object::Open(Arc::clone(&fd)), request.gfid, || fd.truncate(request.offset))
     }
 
-    /// FSYNC and FSYNCDIR.
+    /// Handles both FSYNC and FSYNCDIR.
     pub(crate) fn fsync(&self, call: &Call<'_>, request: &fop::Fsync<'_>) -> Outcome<PrePost> {
         let Fsync { gfid, fd, data_only, .. } = request;
         let fd = self.descriptor(call, *fd, gfid, OFlags::RDONLY)?;
@@ -223,25 +218,23 @@ impl Brick {
         })
     }
 
-    /// FALLOCATE.
     pub(crate) fn fallocate(&self, call: &Call<'_>, request: &Fallocate<'_>) -> Outcome<PrePost> {
         let flags = FallocateFlags::from_bits_retain(request.flags);
         self.allocate(call, request.fd, request.gfid, flags, request.offset, request.size, &request.xdata)
     }
 
-    /// DISCARD: a hole.
+    /// Handles DISCARD by punching a hole. The file size stays the same.
     pub(crate) fn discard(&self, call: &Call<'_>, request: &Discard<'_>) -> Outcome<PrePost> {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         self.allocate(call, request.fd, request.gfid, flags, request.offset, request.size, &request.xdata)
     }
 
-    /// ZEROFILL.
     pub(crate) fn zero_fill(&self, call: &Call<'_>, request: &ZeroFill<'_>) -> Outcome<PrePost> {
         let flags = FallocateFlags::ZERO_RANGE;
         self.allocate(call, request.fd, request.gfid, flags, request.offset, request.size, &request.xdata)
     }
 
-    #[allow(clippy::too_many_arguments, reason = "what three requests have in common")]
+    #[allow(clippy::too_many_arguments, reason = "shared by FALLOCATE, DISCARD and ZEROFILL")]
     fn allocate(
         &self,
         call: &Call<'_>,
@@ -258,14 +251,15 @@ impl Brick {
         self.changed(call, &object, gfid, || fd.allocate(flags, offset, size))
     }
 
-    /// COPY_FILE_RANGE: the attributes are those of the source, and of the target before and after.
+    /// Handles COPY_FILE_RANGE. The reply holds the source's attributes, then the target's pre-op and post-op
+    /// attributes.
     pub(crate) fn copy_range(&self, call: &Call<'_>, request: &CopyFileRange<'_>) -> Outcome<Linked> {
         let from = call.client.files.get(request.fd)?;
         let to = self.descriptor(call, request.to_fd, &request.to_gfid, OFlags::WRONLY)?;
         let object = Object::Open(Arc::clone(&to));
         let pre = self.attributes(&object, request.to_gfid)?;
         let length = from.fd.copy(request.offset, &*to, request.to_offset, request.size as usize)?;
-        // Only the source was read, only the target was written.
+        // The source gets only a new atime, and the target only a new mtime and ctime.
         let touched = |object: &Object, gfid, changes: u32| {
             let time = call.caller.time.map(|time| CallTime { changes: time.changes & changes, ..time });
             self.touched_at(time, object, gfid, Whose::Inode)
@@ -279,7 +273,7 @@ impl Brick {
         Ok(Done::from(body).counting(length))
     }
 
-    /// SEEK: the next data or hole.
+    /// Handles SEEK: finds the next data or the next hole at or after an offset.
     pub(crate) fn seek(&self, call: &Call<'_>, request: &Seek<'_>) -> Outcome<SeekOffset> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
         let whence = match request.what {
@@ -290,7 +284,7 @@ impl Brick {
         Ok(SeekOffset { offset: fd.seek(whence)? }.into())
     }
 
-    /// RCHECKSUM: what tells a self-heal whether two bricks have the same there.
+    /// Handles RCHECKSUM, which data self-heal uses to skip ranges that are equal on two bricks.
     pub(crate) fn checksum(&self, call: &Call<'_>, request: &RChecksum<'_>) -> Outcome<Checksum<'static>> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
         let bytes = fd.read(request.offset, request.size.min(READ_BYTES_MAX) as usize)?;
@@ -305,11 +299,11 @@ impl Brick {
     }
 }
 
-/// `gf_rsync_weak_checksum`: Adler-32 (RFC 1950), begun with 0.
+/// `gf_rsync_weak_checksum`: Adler-32 (RFC 1950) with an initial value of 0.
 fn weak_checksum(bytes: &[u8]) -> u32 {
     const MODULO: u32 = 65_521;
     let (mut a, mut b) = (0, 0);
-    // So many bytes fit before a sum could run over.
+    // 5552 is the most bytes that can be summed before a `u32` overflows.
     for chunk in bytes.chunks(5552) {
         for &byte in chunk {
             a += u32::from(byte);

@@ -1,4 +1,4 @@
-//! Files that are being moved to this brick while others change them.
+//! Protects client writes to a file that a rebalance process is migrating to this brick.
 
 use gluster_format::brick::{CHANGED, LINK_TO};
 use gluster_format::dict::{Dict, Value};
@@ -7,13 +7,14 @@ use rustix::io::{Errno, Result};
 
 use crate::object::Object;
 
-/// `GF_AVOID_OVERWRITE`: who copies a file wants no write that comes too late.
+/// `GF_AVOID_OVERWRITE`: marks a write by the rebalance process, which must not overwrite newer client data.
 pub const GIVES_WAY: &str = "glusterfs.avoid.overwrite";
 
-/// `GF_CLEAN_WRITE_PROTECTION`: he begins anew.
+/// `GF_CLEAN_WRITE_PROTECTION`: the rebalance process is starting the copy afresh.
 const BEGINS: &str = "glusterfs.clean.writexattr";
 
-/// Before a write: notes that somebody has changed the copy, or refuses whoever would cover that.
+/// Runs before each write. A client's write marks the destination file as changed. A write by the rebalance
+/// process fails with EBUSY once that mark is set.
 pub fn guard(object: &Object, wishes: &Dict<'_>) -> Result<()> {
     if let Some(value) = wishes.get(CHANGED).and_then(Value::as_bytes) {
         return object.set_xattr(CHANGED, value, XattrFlags::empty());
@@ -22,15 +23,16 @@ pub fn guard(object: &Object, wishes: &Dict<'_>) -> Result<()> {
     if is_covered { Err(Errno::BUSY) } else { Ok(()) }
 }
 
-/// A lookup may be the beginning of a copy.
+/// Clears the changed mark if a lookup announces a new migration.
 pub fn begin(object: &Object, wishes: &Dict<'_>) {
     if wishes.contains(BEGINS) {
-        // As a rule there is nothing to forget.
+        // The mark is usually absent.
         let _ = object.remove_xattr(CHANGED);
     }
 }
 
-/// Whether a file only points at another subvolume. The source of a migration has the attribute too, but not the mode.
+/// Whether the file is a DHT link file. The source of a migration also has the `linkto` xattr, but not the
+/// mode `---------T`.
 pub fn is_link_file(object: &Object) -> Result<bool> {
     Ok(object.stat()?.st_mode & 0o7777 == 0o1000 && object.xattr(LINK_TO)?.is_some())
 }

@@ -1,4 +1,5 @@
-//! New inodes. A regular file gets its name when everything else is in place, so that nobody ever finds half of one.
+//! CREATE, MKNOD, SYMLINK and MKDIR. A regular file is linked into its directory last, so no client sees it
+//! half initialized.
 
 use std::sync::Arc;
 
@@ -18,10 +19,11 @@ use crate::object::Object;
 use crate::tree::Directory;
 use crate::{Brick, Call, Opening};
 
-/// Names an attribute of the directory that must have the value that the client knows, or its layout is out of date.
+/// This xdata key names an xattr of the parent directory. If the xattr differs from the value that the client
+/// sends, the client's DHT layout is stale.
 const PREOP_KEY: &str = "glusterfs.preop.parent.key";
 
-/// Flags of open(2) that a file keeps; the others only say how it comes to be.
+/// The open(2) flags that apply to the open file. All others affect only its creation.
 const LASTING: OFlags = OFlags::APPEND
     .union(OFlags::DIRECT)
     .union(OFlags::DSYNC)
@@ -30,7 +32,7 @@ const LASTING: OFlags = OFlags::APPEND
     .union(OFlags::NONBLOCK);
 
 impl Brick {
-    /// CREATE: a new file, or the one of that name, opened.
+    /// Handles CREATE: creates and opens a file, or opens the existing file of that name.
     pub(crate) fn create(&self, call: &Call<'_>, request: &Create<'_>) -> Outcome<Created> {
         let directory = self.parent(&request.parent, &request.name)?;
         let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
@@ -46,7 +48,7 @@ impl Brick {
                 self.new_file(call, &directory, mode, flags & LASTING, gfid, &request.xdata, &request.name)?;
             match fd {
                 Some(fd) => Opening { fd, gfid },
-                // Another client was faster.
+                // Another client created the name first.
                 None => self.open_existing(call, &directory, request, flags)?,
             }
         };
@@ -75,9 +77,9 @@ impl Brick {
         Ok(Opening { fd: pinned.open(flags.difference(OFlags::CREATE))?, gfid })
     }
 
-    /// Makes a regular file; none if the name is taken. Before it has the name it has no other than its handle, and whatever is left
-    /// behind by a crash is a handle that nothing refers to.
-    #[allow(clippy::too_many_arguments, reason = "what makes a file what it is")]
+    /// Creates a regular file. Returns `None` if the name exists. The file gets its xattrs and its gfid
+    /// handle before its name, so a crash leaves at most an unreferenced handle.
+    #[allow(clippy::too_many_arguments, reason = "all are properties of the new file")]
     fn new_file(
         &self,
         call: &Call<'_>,
@@ -106,7 +108,7 @@ impl Brick {
         }
     }
 
-    /// The attributes of a new inode.
+    /// Sets a new inode's xattrs: times, gfid2path, those that the client sent, and the gfid.
     fn furnish(
         &self,
         call: &Call<'_>,
@@ -121,34 +123,36 @@ impl Brick {
             let times = attributes::all_at((time.s as i64, time.nsec));
             object.set_xattr(brick::MDATA, &brick::encode_mdata(&times), XattrFlags::empty())?;
         }
-        // A healer sends changelogs along.
+        // Self-heal sends AFR changelogs with the create.
         self.index.expect(&gfid, xdata, &Dict::ABSENT)?;
         entitle(object, directory, name, xdata)?;
-        // Last: a crash must not leave an inode that counts, without the changelog that says that it is empty.
+        // The gfid comes last: a crash must not leave a valid inode without the changelog that marks it as
+        // empty.
         object.set_xattr(brick::GFID, &gfid, XattrFlags::CREATE)
     }
 
-    /// The permissions of something new: where a directory has a default list, it counts instead of the umask (acl(5)).
+    /// Computes a new inode's permissions. A default ACL on the parent replaces the umask (acl(5)).
     fn mode(&self, directory: &Directory, mode: u32, umask: u32, is_directory: bool) -> Result<Mode> {
         let is_masked = mode & umask != 0 && directory.object().xattr("system.posix_acl_default")?.is_none();
         let mode = if is_masked { mode & !umask } else { mode };
         Ok(Mode::from_raw_mode(self.policy().modes(is_directory).apply(mode) & 0o7777))
     }
 
-    /// MKNOD: a file, a pipe, a socket, a device.
+    /// Handles MKNOD for regular files, FIFOs, sockets and devices.
     pub(crate) fn mknod(&self, call: &Call<'_>, request: &MkNod<'_>) -> Outcome<Linked> {
         let directory = self.parent(&request.parent, &request.name)?;
         let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
         let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
-        // A pointer to a file that this brick has under another name is one more name of it.
-        // Asked anew for the second attempt: the name that gave way may have been its last.
+        // A link file for a gfid that already exists on this brick becomes a hard link to that inode. The
+        // closure runs again for the second attempt, because the replaced name may have been the inode's
+        // last.
         let existing = || match request.xdata.contains("glusterfs-internal-fop") {
             true => self.inode(&gfid).ok().or_else(|| self.opened.any_object(&gfid)),
             false => None,
         };
         let mode = self.mode(&directory, request.mode, request.umask, false)?;
         let kind = match FileType::from_raw_mode(request.mode) {
-            // As mknod(2) has it; who cuts files into pieces counts on it.
+            // mknod(2) treats type 0 as a regular file, and the shard translator relies on that.
             FileType::Unknown => FileType::RegularFile,
             kind => kind,
         };
@@ -180,7 +184,6 @@ impl Brick {
         self.made(call, &directory, parent_pre, gfid)
     }
 
-    /// SYMLINK.
     pub(crate) fn symlink(&self, call: &Call<'_>, request: &SymLink<'_>) -> Outcome<Linked> {
         let directory = self.parent(&request.parent, &request.name)?;
         let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
@@ -194,7 +197,6 @@ impl Brick {
         self.made(call, &directory, parent_pre, gfid)
     }
 
-    /// MKDIR.
     pub(crate) fn mkdir(&self, call: &Call<'_>, request: &MkDir<'_>) -> Outcome<Linked> {
         let directory = self.parent(&request.parent, &request.name)?;
         let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
@@ -210,7 +212,8 @@ impl Brick {
         self.made(call, &directory, parent_pre, gfid)
     }
 
-    /// Something that could only be made with its name gets the rest; if that fails, the name goes.
+    /// Adds the xattrs and the handle to an inode that had to be created with its name. Removes the name
+    /// again on failure.
     fn settle(
         &self,
         call: &Call<'_>,
@@ -223,7 +226,8 @@ impl Brick {
         let is_directory = FileType::from_raw_mode(object.stat()?.st_mode).is_dir();
         let furnish = || self.furnish(call, &object, directory, name, gfid, xdata);
         let settled = if is_directory {
-            // The handle first: a healer would make a directory again that has a gfid and cannot be reached by it.
+            // The handle comes first: self-heal would create a second copy of a directory that has a gfid but
+            // no handle.
             self.tree.forget(&gfid);
             self.tree.add_directory(&gfid, &directory.gfid, name).and_then(|()| furnish())
         } else {
@@ -231,7 +235,7 @@ impl Brick {
         };
         settled.inspect_err(|_| {
             let flags = if is_directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
-            // The first error is the one to tell.
+            // Cleanup errors are ignored in favour of the original error.
             let _ = directory.fd.unlink(name, flags);
             if self.tree.is_at(&gfid, &directory.gfid, name) {
                 let _ = self.tree.remove(&gfid);
@@ -255,7 +259,7 @@ impl Brick {
     }
 }
 
-/// What an inode gets with a name: an attribute that tells it, and those that the client sends along.
+/// Sets the gfid2path xattr for a new name, and the xattrs that the client sent in xdata.
 fn entitle(object: &Object, directory: &Directory, name: &[u8], xdata: &Dict<'_>) -> Result<()> {
     if !FileType::from_raw_mode(object.stat()?.st_mode).is_dir() {
         let (key, value) = brick::gfid2path(&directory.gfid, name);
@@ -280,7 +284,7 @@ fn linked(outcome: Result<()>) -> Result<bool> {
     }
 }
 
-/// Refuses what a client puts here by an old layout of the volume.
+/// Fails with EIO if the client chose this brick by a stale DHT layout.
 fn check_layout(directory: &Directory, xdata: &Dict<'_>) -> std::result::Result<(), Failed> {
     let Some(key) = xdata.text(PREOP_KEY).and_then(|key| std::str::from_utf8(key).ok()) else {
         return Ok(());

@@ -1,6 +1,7 @@
-//! The brick's port to its file system: one method for each system call, with the kernel's flags and errors.
+//! The brick's interface to its file system: one method per system call, with the kernel's flags and errors.
 //!
-//! A server runs on `Local`. The simulation has a file system in memory behind the same trait, which loses what was not synced.
+//! A server uses [`Local`]. The simulation implements the same trait with an in-memory file system that loses
+//! unsynced data in a crash.
 
 mod local;
 mod xattr_at;
@@ -17,103 +18,93 @@ use rustix::io::Result;
 
 pub use local::Local;
 
-/// An open file or directory, closed with its last clone.
+/// A shared descriptor of an open file or directory. Dropping the last clone closes it.
 pub type Fd = Arc<dyn Descriptor>;
 
-/// The path that means the descriptor's own inode, as with `AT_EMPTY_PATH`.
+/// The path that refers to the descriptor's own inode, as with `AT_EMPTY_PATH`.
 pub const ITSELF: &[u8] = b"";
 
-/// An entry of a directory (getdents64(2)).
+/// A directory entry as getdents64(2) returns it.
 #[derive(Clone, Copy, Debug)]
 pub struct DirEntry<'a> {
-    /// `d_name`.
     pub name: &'a [u8],
-    /// `d_ino`.
+    /// `d_ino`: the inode number in the local file system, unrelated to the gfid.
     pub ino: u64,
-    /// `d_type`; a file system may leave it unknown.
+    /// `d_type`. Some file systems leave it unknown.
     pub kind: FileType,
-    /// `d_off`: where a listing continues after this entry.
+    /// `d_off`: the offset at which a listing continues after this entry.
     pub next: u64,
 }
 
-/// What is made durable.
+/// Selects how much [`Descriptor::sync`] makes durable.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Flush {
-    /// fdatasync(2).
+    /// The file's data, as fdatasync(2).
     Data,
-    /// fsync(2).
+    /// The file's data and metadata, as fsync(2).
     Inode,
-    /// syncfs(2).
+    /// The whole file system, as syncfs(2).
     FileSystem,
 }
 
-/// The system calls on a file descriptor. Paths are relative to it, and a symbolic link at their end is never followed. Two descriptors
-/// in one call must be of the same file system (`EXDEV`).
+/// The system calls on a file descriptor. Paths are relative to the descriptor, and a final symbolic link is
+/// never followed. Two descriptors in one call must belong to the same file system (`EXDEV`).
 pub trait Descriptor: Any + Debug + Send + Sync {
-    /// openat(2). `ITSELF` opens the inode again, without the need to search the directories above it.
+    /// openat(2). The path [`EMPTY_PATH`] reopens the inode without needing search permission on its
+    /// ancestors.
     fn open(&self, path: &[u8], flags: OFlags, mode: Mode) -> Result<Fd>;
-    /// fstatat(2); takes `ITSELF`.
+    /// fstatat(2). Accepts [`EMPTY_PATH`].
     fn stat(&self, path: &[u8]) -> Result<Stat>;
-    /// fstatvfs(3).
     fn statvfs(&self) -> Result<StatVfs>;
-    /// faccessat(2) with `AT_EACCESS`.
+    /// Checks access with the thread's effective credentials: faccessat(2) with `AT_EACCESS`.
     fn access(&self, access: Access) -> Result<()>;
-    /// chown(2).
     fn chown(&self, uid: Option<u32>, gid: Option<u32>) -> Result<()>;
-    /// chmod(2).
     fn chmod(&self, mode: Mode) -> Result<()>;
-    /// utimensat(2).
+    /// Sets the atime and mtime, as utimensat(2).
     fn set_times(&self, times: &Timestamps) -> Result<()>;
 
-    /// getxattr(2): the value's length; takes `ITSELF`.
+    /// getxattr(2). Returns the value's length. Accepts [`EMPTY_PATH`].
     fn get_xattr(&self, path: &[u8], name: &str, value: &mut [u8]) -> Result<usize>;
-    /// listxattr(2): the list's length; takes `ITSELF`.
+    /// listxattr(2). Returns the list's length. Accepts [`EMPTY_PATH`].
     fn list_xattrs(&self, path: &[u8], list: &mut [u8]) -> Result<usize>;
-    /// setxattr(2); takes `ITSELF`.
+    /// setxattr(2). Accepts [`EMPTY_PATH`].
     fn set_xattr(&self, path: &[u8], name: &str, value: &[u8], flags: XattrFlags) -> Result<()>;
-    /// removexattr(2); takes `ITSELF`.
+    /// removexattr(2). Accepts [`EMPTY_PATH`].
     fn remove_xattr(&self, path: &[u8], name: &str) -> Result<()>;
 
-    /// mkdirat(2).
     fn mkdir(&self, path: &[u8], mode: Mode) -> Result<()>;
-    /// mknodat(2).
     fn mknod(&self, path: &[u8], kind: FileType, mode: Mode, device: u64) -> Result<()>;
-    /// symlinkat(2).
     fn symlink(&self, path: &[u8], target: &[u8]) -> Result<()>;
-    /// readlinkat(2).
     fn read_link(&self, path: &[u8]) -> Result<Vec<u8>>;
-    /// linkat(2); takes `ITSELF` as `path`.
+    /// linkat(2). Accepts [`EMPTY_PATH`] as `path`.
     fn link(&self, path: &[u8], to: &dyn Descriptor, to_path: &[u8]) -> Result<()>;
-    /// renameat(2).
     fn rename(&self, path: &[u8], to: &dyn Descriptor, to_path: &[u8]) -> Result<()>;
-    /// unlinkat(2).
     fn unlink(&self, path: &[u8], flags: AtFlags) -> Result<()>;
-    /// Visits a directory's entries from `offset` on, `.` and `..` among them. Moves the descriptor's position: one caller at a time.
+    /// Visits a directory's entries from `offset` on, including `.` and `..`. Moves the descriptor's
+    /// position, so calls must not overlap.
     fn list(&self, offset: u64, visit: &mut dyn FnMut(DirEntry<'_>) -> ControlFlow<()>) -> Result<()>;
 
-    /// pread(2): at most `size` bytes.
+    /// pread(2). Returns at most `size` bytes.
     fn read(&self, offset: u64, size: usize) -> Result<Vec<u8>>;
-    /// pwrite(2): how many bytes were written.
+    /// pwrite(2). Returns the number of bytes written.
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<usize>;
-    /// copy_file_range(2): how many bytes were copied.
+    /// copy_file_range(2). Returns the number of bytes copied.
     fn copy(&self, offset: u64, to: &dyn Descriptor, to_offset: u64, size: usize) -> Result<usize>;
-    /// ftruncate(2).
     fn truncate(&self, size: u64) -> Result<()>;
-    /// fallocate(2).
+    /// Allocates, zeroes or punches a range, as fallocate(2).
     fn allocate(&self, flags: FallocateFlags, offset: u64, size: u64) -> Result<()>;
-    /// lseek(2), for the next data or hole.
+    /// Finds the next data or hole, as lseek(2).
     fn seek(&self, to: SeekFrom) -> Result<u64>;
-    /// Waits for stable storage.
+    /// Blocks until the selected state is on stable storage.
     fn sync(&self, what: Flush) -> Result<()>;
 }
 
 impl dyn Descriptor {
-    /// Opens a directory for reading.
     pub fn open_directory(&self, path: &[u8]) -> Result<Fd> {
         self.open(path, OFlags::DIRECTORY, Mode::empty())
     }
 
-    /// The first `most` wanted names of a directory, without `.` and `..`.
+    /// Lists up to `limit` names that pass the filter, without `.` and `..`.
     pub fn names(&self, is_wanted: impl Fn(&[u8]) -> bool, most: usize) -> Result<Vec<Vec<u8>>> {
         let mut names = Vec::new();
         self.list(0, &mut |entry| {

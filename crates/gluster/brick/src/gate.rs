@@ -1,4 +1,5 @@
-//! What the volume's options forbid, whoever asks and whatever a file's own permissions say.
+//! Rejects requests that volume options forbid regardless of file permissions: `read-only`, `worm` and
+//! `storage.reserve`.
 
 use std::sync::atomic::Ordering;
 
@@ -15,11 +16,12 @@ use crate::answer::encode;
 use crate::serve::{Answer, read_answer};
 use crate::{Brick, Call};
 
-/// Says that GlusterFS itself does this, for somebody else.
+/// The xdata key that marks an operation that GlusterFS issues internally.
 const INTERNAL: &str = "glusterfs-internal-fop";
 
 impl Brick {
-    /// Why a request is not carried out, if it is not. What GlusterFS does by itself always is.
+    /// Returns the errno with which a request must be rejected, if any. Internal clients (negative pid) are
+    /// never rejected.
     pub(crate) fn forbids(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Errno> {
         if call.caller.pid < 0 {
             return None;
@@ -35,12 +37,12 @@ impl Brick {
         if !is_full() || !self.fills(call, request) {
             return None;
         }
-        // It may have grown since, or somebody has cleaned up.
+        // The cached flag may be stale: the file system can have grown, or files been deleted.
         self.look_at_space();
         is_full().then_some(Errno::NOSPC)
     }
 
-    /// Whether a request may take room on the disk.
+    /// Whether the request may allocate disk space. Internal operations are exempt.
     fn fills(&self, call: &Call<'_>, request: &Request<'_>) -> bool {
         let xdata = match request {
             Request::MkNod(r) => &r.xdata,
@@ -59,7 +61,7 @@ impl Brick {
         !xdata.contains(INTERNAL)
     }
 
-    /// Whether an open file has no holes, and goes so far.
+    /// Whether the open file has no holes and already covers the range.
     fn has_blocks(&self, call: &Call<'_>, fd: i64, offset: u64, size: u64) -> bool {
         let stat = call.client.files.get(fd).and_then(|file| file.object().stat());
         stat.is_ok_and(|stat| {
@@ -68,7 +70,7 @@ impl Brick {
     }
 }
 
-/// Requests that a brick which is only read refuses.
+/// Whether a read-only brick must reject the request.
 fn changes(request: &Request<'_>) -> bool {
     match request {
         Request::Open(r) => opens(r.flags, OFlags::WRONLY | OFlags::RDWR),
@@ -102,7 +104,7 @@ fn changes(request: &Request<'_>) -> bool {
     }
 }
 
-/// Requests that a brick which is written once refuses: all that touch what is there already.
+/// Whether a WORM brick must reject the request because it alters existing files.
 fn rewrites(request: &Request<'_>) -> bool {
     match request {
         Request::Open(r) => opens(r.flags, OFlags::WRONLY | OFlags::RDWR | OFlags::APPEND | OFlags::TRUNC),
@@ -130,7 +132,7 @@ fn is_zero(values: &Dict<'_>) -> bool {
     bytes.flatten().all(|&byte| byte == 0)
 }
 
-/// The answer to a request that is not carried out: each has its own form, also after a failure.
+/// Encodes a failure in the reply type that belongs to the request.
 pub fn refused(request: &Request<'_>, errno: Errno) -> Answer {
     fn failed<'a, B: Xdr<'a> + Default>(errno: Errno) -> Vec<u8> {
         encode::<B>(Err(errno.into()))

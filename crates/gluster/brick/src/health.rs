@@ -1,4 +1,4 @@
-//! Whether the disk works, and what is left to be cleared away on it.
+//! The disk health check, and cleanup of `.glusterfs/landfill`.
 
 use gluster_format::{Gfid, brick};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
@@ -9,20 +9,20 @@ use crate::disk::Fd;
 use crate::naming::LINKS_OF_ONE_NAME;
 use crate::object::Object;
 
-/// Written and read again.
+/// The file that the health check writes and reads back.
 const PROOF: &[u8] = b".glusterfs/health_check";
 
-/// Where directories go that are removed with everything in them.
+/// A forced RMDIR moves the directory here with its contents, for later deletion.
 const LANDFILL: &[u8] = b".glusterfs/landfill";
 
-/// Names of one directory that are held in memory while it is cleared.
+/// How many names of one directory are held in memory while it is emptied.
 const BATCH: usize = 4096;
 
 impl Brick {
-    /// Writes something to the disk and reads it again, as upstream does.
+    /// Writes `pattern` to the health check file and reads it back, as upstream does.
     ///
     /// # Errors
-    /// If one of both fails, or something else comes back.
+    /// If the write or the read fails, or the data differs (EIO).
     pub fn try_disk(&self, proof: &[u8]) -> Result<()> {
         let flags = OFlags::CREATE | OFlags::TRUNC | OFlags::RDWR;
         let file = self.tree.root.fd.open(PROOF, flags, Mode::from_raw_mode(0o644))?;
@@ -33,15 +33,16 @@ impl Brick {
         }
     }
 
-    /// Removes what was removed with everything in it, and the handles of all that.
+    /// Deletes everything in the landfill, together with its gfid handles.
     ///
     /// # Errors
-    /// If something cannot be removed.
+    /// If an entry cannot be removed.
     pub fn clear_landfill(&self) -> Result<()> {
         self.clear(&self.tree.root.fd.open_directory(LANDFILL)?, None)
     }
 
-    /// `parent` is the gfid of the folder, if its entries have handles that lead there.
+    /// Empties a directory recursively. `parent` is its gfid, if handles of its subdirectories can refer to
+    /// it.
     fn clear(&self, folder: &Fd, parent: Option<Gfid>) -> Result<()> {
         loop {
             let names = folder.names(|_| true, BATCH)?;
@@ -56,7 +57,7 @@ impl Brick {
         let object = Object::within(folder, name);
         let gfid = object.xattr(brick::GFID)?.and_then(|bytes| Gfid::try_from(bytes).ok());
         let stat = object.stat()?;
-        // A heal may have made the same again elsewhere: then the handle is not this one's.
+        // Self-heal may have recreated the gfid elsewhere. The handle then belongs to that copy.
         let has_handle = if FileType::from_raw_mode(stat.st_mode).is_dir() {
             self.clear(&folder.open_directory(name)?, gfid)?;
             folder.unlink(name, AtFlags::REMOVEDIR)?;

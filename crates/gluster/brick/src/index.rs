@@ -1,6 +1,8 @@
-//! The index of what needs healing (`features/index`): for each inode whose counters are not 0 an entry that has its gfid as name.
+//! The heal index (`features/index`): one entry, named by gfid, for each inode whose AFR changelog is not
+//! zero.
 //!
-//! Self-heal daemons read it as directories of the volume that have gfids of their own, new ones with each start.
+//! Self-heal daemons read the index through virtual directories, which get new random gfids each time the
+//! brick starts.
 
 use std::num::NonZeroUsize;
 use std::sync::{Mutex, PoisonError};
@@ -16,26 +18,28 @@ use uuid::Uuid;
 use crate::disk::Fd;
 use crate::tree::{Tree, is_name};
 
-/// Where the index is, below the brick's root.
+/// The index directory, below `.glusterfs`.
 const FOLDER: &str = "indices";
 
-/// Folders of single directories that a self-heal daemon has looked up and not read yet.
-const FOUND_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("not 0");
+/// How many virtual gfids of `entry-changes` subdirectories are cached between a self-heal daemon's LOOKUP
+/// and its READDIR.
+const FOUND_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant is nonzero");
 
-/// The coarsest clock that a file system keeps times by (ext4 with small inodes).
+/// The coarsest timestamp granularity among supported file systems (ext4 with small inodes).
 const TICK: Duration = Duration::from_secs(1);
 
-/// Permissions of files that only root looks at.
+/// The mode of base files, which only root accesses.
 const MODE_000: Mode = Mode::empty();
 
-/// One of its folders.
+/// One of the three subdirectories of the index.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Part {
-    /// Counters of other bricks are not 0.
+    /// `xattrop`: inodes whose changelog blames another brick.
     Pending,
-    /// A change was begun and not finished everywhere.
+    /// `dirty`: inodes with a transaction that has started and not completed on all bricks.
     Dirty,
-    /// Names that were added to a directory or removed from it, a folder for each.
+    /// `entry-changes`: one subdirectory per directory, listing the names added or removed (granular entry
+    /// heal).
     Entries,
 }
 
@@ -50,7 +54,7 @@ impl Part {
         }
     }
 
-    /// The attribute that tells the folder's gfid.
+    /// The virtual xattr through which clients get this index directory's gfid.
     const fn gfid_key(self) -> &'static [u8] {
         match self {
             Self::Pending => b"glusterfs.xattrop_index_gfid",
@@ -60,24 +64,26 @@ impl Part {
     }
 }
 
-/// The index of a brick.
+/// A brick's heal index. An entry is added before the changelog becomes nonzero and removed after it returns
+/// to zero, so a crash can leave a stale entry but cannot lose one.
 #[derive(Debug)]
 pub struct Index {
     root: Fd,
-    /// Of each part, in their order.
+    /// The virtual gfid of each index directory, in the order of `INDEX_KINDS`.
     gfids: [Gfid; 3],
-    /// `trusted.afr.VOLUME-`.
+    /// `trusted.afr.VOLUME-`, the prefix of this volume's changelog xattrs.
     pending_prefix: String,
-    /// Entries are links to one empty file, since links cost no inode; it is replaced when it has as many as it can have.
+    /// The current base file of each index. Entries are hard links to it, which costs no inodes. A new base
+    /// file replaces one that reaches the link limit.
     bases: Mutex<[Uuid; 3]>,
-    /// Folders of `Entries` by the gfids that they got when they were looked up.
+    /// Maps the virtual gfids given out by LOOKUP to paths in the index.
     found: Mutex<LruCache<Gfid, String>>,
-    /// When the folder of `Pending` was changed last, and whether it had entries then.
+    /// Caches whether `xattrop` has entries, together with the directory's mtime at that check.
     pending: Mutex<Option<(SystemTime, bool)>>,
 }
 
 impl Index {
-    /// Opens the index of a brick, or begins one.
+    /// Opens a brick's index, creating missing subdirectories.
     pub fn open(tree: &Tree, volume: &str) -> Result<Self> {
         let path = format!("{}/{FOLDER}", brick::PRIVATE);
         let root = tree.root.fd.open_directory(path.as_bytes())?;
@@ -106,18 +112,19 @@ impl Index {
         })
     }
 
-    /// What a gfid of the index stands for: a path below its root.
+    /// Maps a virtual gfid to its path below the index root.
     fn place(&self, gfid: &Gfid) -> Option<String> {
         let part = self.gfids.iter().position(|own| own == gfid).map(|at| PARTS[at].folder().to_owned());
         part.or_else(|| self.found.lock().unwrap_or_else(PoisonError::into_inner).get(gfid).cloned())
     }
 
-    /// Opens a directory of the index; none if the gfid is an ordinary one.
+    /// Opens the index directory with this virtual gfid. Returns `None` for an ordinary gfid.
     pub fn folder(&self, gfid: &Gfid) -> Result<Option<Fd>> {
         self.place(gfid).map(|place| open(&self.root, &place)).transpose()
     }
 
-    /// An answer to GETXATTR that only the index has, and its `op_ret`.
+    /// Answers GETXATTR for the index's virtual xattrs with a value and an `op_ret`. Returns `None` for other
+    /// names.
     pub fn answer(&self, name: &[u8]) -> Option<(Value<'static>, usize)> {
         let part = PARTS.iter().position(|part| part.gfid_key() == name);
         if let Some(at) = part {
@@ -131,19 +138,20 @@ impl Index {
         Some((Value::Uint(self.count(part, usize::MAX) as u64), 0))
     }
 
-    /// How many entries there are, so many at most.
+    /// Counts the entries of one index, up to `limit`.
     fn count(&self, part: Part, most: usize) -> usize {
         let names =
             open(&self.root, part.folder()).and_then(|fd| fd.names(|name| !Self::is_base(name), most));
         names.map_or(0, |names| names.len())
     }
 
-    /// How many inodes are to be healed, so many at most.
+    /// Counts the inodes that need healing, up to `limit`.
     pub fn pending_count(&self, most: usize) -> usize {
         self.count(Part::Pending, most)
     }
 
-    /// Whether anything is to be healed, as LOOKUP asks. The folder is read when it has changed, whoever did that.
+    /// Whether any inode needs healing (the `link-count` key of LOOKUP). Rereads the directory only when its
+    /// mtime has changed, which also catches changes by other processes.
     pub fn has_pending(&self) -> bool {
         let stat = self.root.stat(Part::Pending.folder().as_bytes());
         let changed = stat.ok().and_then(|stat| {
@@ -154,7 +162,7 @@ impl Index {
         if let Some((_, has_entries)) = pending.filter(|(known, _)| Some(*known) == changed) {
             return has_entries;
         }
-        // Another change within the same tick would leave the time as it is.
+        // A recent mtime is not cached: another change within the same tick would not alter it.
         let is_settled = |at: &SystemTime| at.elapsed().is_ok_and(|since| since > TICK);
         let settled = changed.filter(is_settled);
         let has_entries = self.count(Part::Pending, 1) > 0;
@@ -162,7 +170,7 @@ impl Index {
         has_entries
     }
 
-    /// Which part an attribute belongs to.
+    /// The index that tracks this xattr, if any.
     fn part(&self, key: &[u8]) -> Option<Part> {
         match key {
             b"trusted.afr.dirty" => Some(Part::Dirty),
@@ -171,7 +179,8 @@ impl Index {
         }
     }
 
-    /// Parts of which an attribute is there, and whether all of them are 0.
+    /// For the pending and dirty indices: whether all of their xattrs in `values` are zero, or `None` if
+    /// `values` has none of them.
     fn zeroes(&self, values: &Dict<'_>) -> [(Part, Option<bool>); 2] {
         [Part::Pending, Part::Dirty].map(|part| {
             let own = values.pairs.iter().filter(|(key, _)| self.part(key) == Some(part));
@@ -181,7 +190,8 @@ impl Index {
         })
     }
 
-    /// Before counters change: an inode of which one will not be 0 is entered, and a name that is about to change.
+    /// Runs before an xattrop. Adds the inode to each index whose changelog changes, and records the name for
+    /// granular entry heal.
     pub fn expect(&self, gfid: &Gfid, changes: &Dict<'_>, wishes: &Dict<'_>) -> Result<()> {
         for (part, is_zero) in self.zeroes(changes) {
             if is_zero == Some(false) {
@@ -197,7 +207,7 @@ impl Index {
         }
     }
 
-    /// After they have changed: an inode whose counters are all 0 again is taken out.
+    /// Runs after an xattrop. Removes the inode from each index whose changelog is zero again.
     pub fn settle(
         &self,
         gfid: &Gfid,
@@ -210,7 +220,8 @@ impl Index {
         for (part, is_zero) in self.zeroes(values) {
             if is_zero == Some(true) {
                 let path = format!("{}/{name}", part.folder());
-                // After a write it is not pending as a rule, and an unlink would lock the folder.
+                // After a normal write there is no pending entry. `stat` avoids the directory lock that an
+                // unlink would take.
                 if part != Part::Pending || self.root.stat(path.as_bytes()).is_ok() {
                     self.remove(&path, AtFlags::empty())?;
                 }
@@ -227,7 +238,7 @@ impl Index {
         Ok(())
     }
 
-    /// Whether another brick lacks something of this inode from here on, and lacked nothing before.
+    /// Whether this xattrop raised a counter that blames another brick from zero.
     pub fn is_first_lack(&self, changes: &Dict<'_>, values: &Dict<'_>) -> bool {
         changes.pairs.iter().any(|(key, change)| {
             let change = change.as_bytes().unwrap_or_default();
@@ -239,7 +250,7 @@ impl Index {
     }
 
     fn enter(&self, part: Part, path: &str) -> Result<()> {
-        let at = PARTS.iter().position(|other| *other == part).expect("one of them");
+        let at = PARTS.iter().position(|other| *other == part).expect("every index kind is listed");
         let mut bases = self.bases.lock().unwrap_or_else(PoisonError::into_inner);
         for _ in 0..2 {
             let base = format!("{0}/{0}-{1}", part.folder(), bases[at]);
@@ -263,7 +274,8 @@ impl Index {
         }
     }
 
-    /// A folder with names left in it gets a name that refers to nothing: a self-heal daemon finds it and clears it away.
+    /// Removes an `entry-changes` subdirectory. A non-empty one is renamed to a random gfid, which a
+    /// self-heal daemon later finds stale and deletes.
     fn remove_folder(&self, path: &str) -> Result<()> {
         match self.remove(path, AtFlags::REMOVEDIR) {
             Err(Errno::NOTEMPTY | Errno::EXIST) => {
@@ -274,7 +286,7 @@ impl Index {
         }
     }
 
-    /// Removes a folder with the names in it.
+    /// Removes an `entry-changes` subdirectory with its entries.
     fn clear_folder(&self, path: &str) -> Result<()> {
         while let Err(errno) = self.remove(path, AtFlags::REMOVEDIR) {
             let folder = open(&self.root, path)?;
@@ -287,7 +299,8 @@ impl Index {
         Ok(())
     }
 
-    /// LOOKUP in the index: what a name or a gfid of it is; none if they are ordinary ones.
+    /// Handles LOOKUP in the index, by name or by gfid. Returns the gfid, the attributes and the type of the
+    /// directory's entries, or `None` if the request is not for the index.
     pub fn lookup(
         &self,
         parent: &Gfid,
@@ -299,7 +312,7 @@ impl Index {
             return Some(self.find(&place, name));
         }
         let place = self.place(gfid)?;
-        // `ia_type_t`: the entries are files, or folders.
+        // The `ia_type_t` of the entries: 2 is a directory, 1 a regular file.
         let kind = if place == Part::Entries.folder() { 2 } else { 1 };
         Some(self.root.stat(place.as_bytes()).map(|stat| (*gfid, stat, Some(kind))))
     }
@@ -314,7 +327,8 @@ impl Index {
         Ok((gfid, stat, None))
     }
 
-    /// UNLINK and RMDIR in the index, and the folder's attributes; none if the parent is an ordinary directory.
+    /// Handles UNLINK and RMDIR in the index and returns the parent's attributes. Returns `None` if the
+    /// parent is an ordinary directory.
     pub fn unlink(&self, parent: &Gfid, name: &[u8], is_folder: bool) -> Option<Result<Stat>> {
         let place = self.place(parent)?;
         Some((|| {
@@ -329,7 +343,7 @@ impl Index {
         })())
     }
 
-    /// Whether an entry of a listing is a base file, which nobody is to see.
+    /// Whether a name is that of a base file, which listings must hide.
     pub fn is_base(name: &[u8]) -> bool {
         PARTS.iter().any(|part| {
             name.strip_prefix(part.folder().as_bytes()).is_some_and(|rest| rest.first() == Some(&b'-'))

@@ -1,4 +1,5 @@
-//! Who has seen what (`features/upcall`): clients may believe for minutes what they know of an inode, if they are told when others change it.
+//! Cache invalidation (`features/upcall`). The brick tracks which clients have accessed each inode and
+//! notifies them of changes by other clients, so they can cache metadata for minutes.
 
 use std::num::NonZeroUsize;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,29 +15,29 @@ use uuid::Uuid;
 use crate::notice::Notice;
 use crate::{Brick, ClientId};
 
-/// `UP_*`: size and times.
+/// The `UP_*` flags for a data change: size and times.
 pub const WRITTEN: u32 = 0x18;
-/// Permissions, owner, size and times.
+/// The `UP_*` flags for a metadata change: mode, owner, size and times.
 pub const SET: u32 = 0x5e;
-/// An entry was made in the directory.
+/// The `UP_*` flags for a directory that has a new entry.
 pub const ENTERED: u32 = 0x10;
-/// The inode has a name more or less, and its directory has changed.
+/// The `UP_*` flags for an added or removed name: link count, times and the parent's times.
 pub const NAMED: u32 = 0x211;
-/// The inode has another name, and the directories have changed.
+/// The `UP_*` flags for a rename, including both parents' times.
 pub const MOVED: u32 = 0x280;
-/// What was known of the inode counts no more.
+/// The `UP_*` flag that invalidates all cached attributes of the inode.
 pub const VOID: u32 = 0x2000;
 
-/// `UP_FORGET`.
+/// Tells a client that the brick no longer tracks the inode.
 const FORGOTTEN: u32 = 0x100;
 
-/// `GF_UPCALL_CACHE_INVALIDATION`.
+/// The event type `GF_UPCALL_CACHE_INVALIDATION`.
 const EVENT: u32 = 1;
 
-/// Inodes of which it is known who has seen them. Of others nothing more is told, and clients hear that.
-const INODES_MAX: NonZeroUsize = NonZeroUsize::new(64 << 10).expect("not 0");
+/// How many inodes are tracked. When one is evicted, its clients receive `UP_FORGET`.
+const INODES_MAX: NonZeroUsize = NonZeroUsize::new(64 << 10).expect("the constant is nonzero");
 
-/// A client, and when it last had to do with an inode.
+/// A client and the time of its last access to an inode.
 type Seen = (ClientId, Instant);
 
 #[derive(Debug)]
@@ -45,7 +46,7 @@ struct Known {
     notices: Vec<Notice>,
 }
 
-/// All that was seen, and what is to be told of it.
+/// Tracks which clients may cache which inodes, and queues the invalidations for them.
 #[derive(Debug)]
 pub struct Interests(Mutex<Known>);
 
@@ -60,7 +61,7 @@ impl Interests {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is to be told now.
+    /// Takes the queued invalidations, for the caller to send.
     pub fn take(&self) -> Vec<Notice> {
         std::mem::take(&mut self.known().notices)
     }
@@ -97,14 +98,15 @@ fn told(client: ClientId, gfid: Gfid, flags: u32, lasts: Duration, own: &Iatt, p
 }
 
 impl Brick {
-    /// A client has seen the attributes of an inode.
+    /// Records that a client may now cache the inode's attributes.
     pub(crate) fn seen(&self, client: ClientId, gfid: Gfid) {
         if let Some(lasts) = self.policy().cached_for {
             self.interests.see(gfid, client, lasts);
         }
     }
 
-    /// A client has changed an inode, or a name of it; `parents` are its directory and the one where it was before.
+    /// Queues an invalidation for every other client that has accessed the inode recently. `parents` holds
+    /// the parent directory's attributes, then the old parent's for a rename.
     pub(crate) fn changed_by(&self, client: ClientId, gfid: Gfid, flags: u32, own: &Iatt, parents: &[&Iatt]) {
         let Some(lasts) = self.policy().cached_for else { return };
         let (mut known, now) = (self.interests.known(), Instant::now());

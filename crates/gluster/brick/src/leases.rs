@@ -1,8 +1,11 @@
-//! Leases: every request passes here, of whichever client (docs/gluster-leases.md).
+//! Leases on inodes (docs/gluster-leases.md). Every request from every client passes through this module.
 //!
-//! *Invariant:* an inode is changed only while no other client holds a lease on it, and locked only while it is delegated to no other
-//! client. *Invariant:* a lease is granted before anything is read that the client may keep under it. *Invariant:* no
-//! program sees a holder's change of names or attributes while that holder's kernel may still show the state before it.
+//! Invariants:
+//! - An inode is changed only while no other client holds a lease on it, and locked only while it is not
+//!   delegated to another client.
+//! - A lease is granted before the brick reads anything that the client may cache under it.
+//! - No application sees a holder's change of names or attributes while that holder's kernel may still show
+//!   the old state.
 
 mod compound;
 mod statement;
@@ -24,16 +27,18 @@ use crate::attributes::Turns;
 use crate::gate::refused;
 use crate::{Answer, Brick, Call, Client, ClientId, Notice, Ticket};
 
-/// How often [`Brick::tick`] is to be called.
+/// The interval at which the server must call [`Brick::tick`].
 pub const TICK: Duration = Duration::from_millis(250);
 
-/// The leases of a brick.
+/// A brick's lease table and the locks that keep it consistent with the file system.
 #[derive(Debug, Default)]
 pub struct Leases {
     table: Mutex<Table>,
-    /// By directory: between resolving a name and changing it, it stays the same inode's.
+    /// Locked per parent directory, so that a name refers to the same inode from its resolution until its
+    /// change.
     directories: Turns,
-    /// A deferred changelog update has failed, so clients are to wait for the answers to theirs.
+    /// A deferred changelog update has failed. No more delegations are granted, so clients wait for the
+    /// replies to their updates.
     has_failed: AtomicBool,
 }
 
@@ -43,18 +48,18 @@ impl Leases {
     }
 }
 
-/// A request as it has come.
+/// A request as received, with everything needed to park and resume it.
 struct Asked<'a> {
     call: &'a Call<'a>,
     xid: u32,
     request: &'a Request<'a>,
     payload: &'a [u8],
-    /// It came in a compound call: its client takes leases.
+    /// The request arrived in a compound call, so its client accepts leases.
     is_compound: bool,
 }
 
 impl Asked<'_> {
-    /// Recalls the leases that are in its way and parks it; none if there are none.
+    /// Recalls the conflicting leases and parks the request. Returns `None` if no lease conflicts.
     fn wait_for_recalls(&self, table: &mut Table, inodes: &[Gfid], effect: Effect) -> Option<Answer> {
         let &Self { call, xid, request, payload, is_compound } = self;
         let held: Vec<_> =
@@ -67,7 +72,8 @@ impl Asked<'_> {
 }
 
 impl Brick {
-    /// Carries out a request, now or when other clients have returned their leases; `payload` is what followed it.
+    /// Executes a request, or parks it until other clients have returned conflicting leases. `payload` is the
+    /// data that followed the request.
     pub fn serve(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Answer {
         let translated = call.client.translate(request);
         let request = translated.as_ref().unwrap_or(request);
@@ -76,7 +82,8 @@ impl Brick {
         answer
     }
 
-    /// Advances the clock of leases by [`TICK`]. Gives notices to send, and clients to disconnect because they ignore a recall.
+    /// Advances the lease clock by [`TICK`]. Returns the upcalls to send and the clients to disconnect for
+    /// ignoring a recall.
     pub fn tick(&self) -> (Vec<Notice>, Vec<ClientId>) {
         let mut table = self.leases.table();
         (std::mem::take(&mut table.notices), table.advance(TICK))
@@ -98,9 +105,10 @@ impl Brick {
         self.withhold(asked).map_or(done, |answer| (answer, Statement::default()))
     }
 
-    /// Parks a request that has just read what a lagging holder has changed. Asked before the reading, a change could come in between.
+    /// Parks a request that has just read what a lagging holder changed. The check follows the read, because
+    /// a change could slip in between an earlier check and the read.
     fn withhold(&self, asked: &Asked<'_>) -> Option<Answer> {
-        // Healers and movers show nothing to programs.
+        // Self-heal and rebalance show nothing to applications.
         if asked.call.caller.pid < 0 || !self.leases.table().has_lagging() {
             return None;
         }
@@ -118,7 +126,7 @@ impl Brick {
         self.execute(asked.call, asked.xid, asked.request, asked.payload)
     }
 
-    /// A change or a lock request: it is parked if leases have to be recalled for it.
+    /// Executes a modifying or locking request, or parks it if leases must be recalled first.
     fn break_leases(&self, asked: &Asked<'_>, reach: &Reach<'_>) -> (Answer, Statement<'static>) {
         let &Asked { call, is_compound, .. } = asked;
         let client = call.client.id;
@@ -143,19 +151,19 @@ impl Brick {
 
     fn grant(&self, client: ClientId, gfid: Gfid) -> Grant<'static> {
         let policy = self.policy();
-        // A delegate does not wait for OPEN, and so would hear too late that it may not write.
+        // A delegate does not wait for the reply to OPEN, so it would learn too late that it may not write.
         let refuses =
             policy.is_read_only || policy.is_write_once || self.leases.has_failed.load(Ordering::Relaxed);
         let mut table = self.leases.table();
         table.grant(client, gfid, !refuses && !self.locks.has_others(&gfid, client))
     }
 
-    /// The inodes that have a request's names now.
+    /// The gfids that the names in a request currently resolve to.
     fn named(&self, reach: &Reach<'_>) -> impl Iterator<Item = Gfid> {
         reach.names().filter_map(|(directory, name)| self.resolve(&directory, name).ok()?)
     }
 
-    /// The inode of a name; none if the directory is there and the name is not.
+    /// Resolves a name to its gfid. Returns `None` if the directory exists but the name does not.
     pub(crate) fn resolve(&self, directory: &Gfid, name: &[u8]) -> Result<Option<Gfid>> {
         match self.tree.entry(&*self.parent(directory, name)?, name) {
             Err(Errno::NOENT) => Ok(None),
@@ -163,18 +171,18 @@ impl Brick {
         }
     }
 
-    /// Tries parked calls again; gives their answers, and those of calls that waited for them.
+    /// Retries parked calls. Returns their replies, and those of the calls that they unblock.
     fn resume(&self, parked: Vec<Parked>) -> Vec<Ticket> {
         let mut turns = Vec::new();
         for Parked { client, xid, call, is_compound } in parked {
-            let (caller, request, payload) = call.unpack().expect("the brick has written it");
+            let (caller, request, payload) = call.unpack().expect("the brick encoded this call itself");
             let call = &Call { caller: &caller, client: &client };
             let (mut answer, statement) =
                 self.pass(&Asked { call, xid, request: &request, payload, is_compound });
             self.leases.table().notices.append(&mut answer.notices);
             turns.append(&mut answer.turns);
             if client.is_gone.load(Ordering::SeqCst) {
-                // It was forgotten before this call took a lock or opened a file.
+                // The client was released before this call took a lock or opened a file, so release it again.
                 turns.extend(self.forget(&client));
             } else if let Some(reply) = answer.reply {
                 let answer = if is_compound { statement.before(&reply) } else { reply };
@@ -184,7 +192,7 @@ impl Brick {
         turns
     }
 
-    /// Ends all leases of a client; gives the answers to the calls that waited for them.
+    /// Ends all leases of a client. Returns the replies to the calls that waited for them.
     pub(crate) fn end_leases(&self, client: &Client) -> Vec<Ticket> {
         let parked = self.leases.table().forget(client.id);
         self.resume(parked)

@@ -1,7 +1,12 @@
-//! A local file system as a brick of a GlusterFS volume: what `storage/posix` and the translators above it do, with the same files.
+//! Serves a local directory as a GlusterFS brick. Does the work of upstream's `storage/posix` and the
+//! brick-side translators above it, with the same on-disk layout.
 //!
-//! Straight-line code above system calls (`disk`). Whoever serves clients gives it requests, and sends what it answers. The process must have a
-//! umask of 0: which permissions new files get is the clients' business.
+//! The crate is blocking code on top of the system calls in [`disk`] and has no sockets or threads. The
+//! server passes each decoded request to [`Brick::serve`], from any number of threads, and sends the reply
+//! and the upcalls that come back. It also calls [`Brick::tick`] periodically and [`Brick::release_client`]
+//! after a disconnect.
+//!
+//! The process must run with umask 0, because clients send the mode and umask of each new file.
 
 mod acting;
 mod answer;
@@ -66,14 +71,18 @@ pub use setup::{Options, SetupError};
 pub use space::Reserve;
 pub use statistics::{Busy, Busyness};
 
-/// A brick that is served.
+/// An open brick: its gfid handles, heal index, open files, locks and leases. Shared by all threads that
+/// serve requests.
+///
+/// A path that a client sends is a single name below a directory identified by gfid. No operation follows a
+/// symbolic link, so a client cannot reach anything outside the brick.
 #[derive(Debug)]
 pub struct Brick {
     options: Options,
     policy: RwLock<Arc<Policy>>,
     tree: Tree,
     turns: Turns,
-    /// Writes between whose attributes before and after there is to be no other.
+    /// Serializes writes to one inode when the client needs exact pre-op and post-op attributes.
     writes: Turns,
     opened: Opened,
     index: Index,
@@ -81,24 +90,25 @@ pub struct Brick {
     leases: Leases,
     interests: Interests,
     statistics: Statistics,
-    /// Its disk has no more room than what is to be kept free.
+    /// Free space has fallen to `storage.reserve`.
     is_full: AtomicBool,
 }
 
-/// One of those who use a brick. What it has open and has locked ends with it: `Brick::forget`.
+/// The brick's state for one client connection. Its open files, locks and leases last until
+/// [`Brick::release_client`].
 #[derive(Clone, Debug)]
 pub struct Client {
-    /// Tells its locks from those of others.
+    /// Identifies the connection in the lock and lease tables.
     pub id: ClientId,
     files: Arc<Files>,
     preludes: Arc<Preludes>,
     is_gone: Arc<AtomicBool>,
-    /// The subdirectory that it has mounted, if any.
+    /// The gfid of the mounted subdirectory, for a subdirectory mount.
     root: OnceLock<Gfid>,
 }
 
 impl Client {
-    /// Somebody who has nothing open yet. No two may have the same number.
+    /// Creates the state for a new connection. `id` must be unique among the brick's clients.
     pub fn new(id: ClientId) -> Self {
         Self {
             id,
@@ -110,37 +120,36 @@ impl Client {
     }
 }
 
-/// Who wants something, and through which connection.
+/// The origin of a request: the caller's credentials and the connection that it arrived on.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
-    /// On whose behalf.
+    /// The uid, gids, pid and lock owner from the RPC header.
     pub caller: &'a Caller<'a>,
-    /// The connection's owner.
     pub client: &'a Client,
 }
 
 impl Brick {
-    /// Its root.
+    /// The path of the brick's root directory.
     pub fn folder(&self) -> &std::path::Path {
         &self.options.directory
     }
 
-    /// The name of its volume.
     pub fn volume(&self) -> &str {
         &self.options.volume
     }
 
-    /// Locks that are held or waited for.
+    /// The number of granted and blocked locks of all kinds.
     pub fn lock_count(&self) -> usize {
         self.locks.total()
     }
 
-    /// Inodes whose changes another replica has missed, so many at most. Reads the index on the disk.
+    /// Counts the inodes in the heal index, up to `limit`. Reads the index directory from disk.
     pub fn pending_heals(&self, most: usize) -> usize {
         self.index.pending_count(most)
     }
 
-    /// An inode by its gfid, also one that has lost all its names and is open. If it is gone, the client has to look again.
+    /// Resolves a gfid, including an unlinked inode that is still open. Fails with ESTALE if the inode no
+    /// longer exists, which makes the client repeat its lookup.
     fn inode(&self, gfid: &Gfid) -> Result<Object> {
         match self.tree.object(gfid) {
             Err(Errno::NOENT) => self.opened.object(gfid).ok_or(Errno::STALE),
@@ -148,7 +157,7 @@ impl Brick {
         }
     }
 
-    /// An inode by an open file, or by its gfid if it was opened by nobody.
+    /// Resolves a client's file descriptor, or the gfid if the descriptor is anonymous.
     fn inode_of(&self, call: &Call<'_>, fd: i64, gfid: &Gfid) -> Result<Object> {
         if fd == gluster_format::fop::ANONYMOUS_FD {
             return self.inode(gfid);
@@ -156,7 +165,8 @@ impl Brick {
         call.client.files.get(fd).map(|file| file.object())
     }
 
-    /// A directory in which something is to be named.
+    /// Resolves the parent directory for an entry operation. Rejects invalid names (EINVAL) and `.glusterfs`
+    /// in the root (EPERM).
     fn parent(&self, gfid: &Gfid, name: &[u8]) -> Result<Arc<Directory>> {
         if !tree::is_name(name) {
             return Err(Errno::INVAL);
@@ -167,7 +177,8 @@ impl Brick {
         self.directory(gfid)
     }
 
-    /// A directory by its gfid. If it is gone, the client has to look again.
+    /// Resolves a directory's gfid. Fails with ESTALE if the directory no longer exists, which makes the
+    /// client repeat its lookup.
     fn directory(&self, gfid: &Gfid) -> Result<Arc<Directory>> {
         match self.tree.directory(gfid) {
             Err(Errno::NOENT) => Err(Errno::STALE),
@@ -175,17 +186,19 @@ impl Brick {
         }
     }
 
-    /// The times that clients keep of an inode; none if they never did, or are not to.
+    /// The inode's times from `trusted.glusterfs.mdata`, or `None` if the xattr is missing or
+    /// `features.ctime` is off.
     fn times(&self, object: &Object) -> Result<Option<Times>> {
         if self.policy().keeps_times { attributes::times(object) } else { Ok(None) }
     }
 
-    /// All attributes of an inode.
+    /// Builds the inode's `iatt` as clients see it.
     fn attributes(&self, object: &Object, gfid: Gfid) -> Result<Iatt> {
         Ok(attributes::iatt(Some(gfid), &object.stat()?, self.times(object)?.as_ref()))
     }
 
-    /// Attributes of an inode that a call has changed.
+    /// Advances the inode's times as the call requests, registers the client for cache invalidation, and
+    /// returns the new attributes.
     fn touched(&self, call: &Call<'_>, object: &Object, gfid: Gfid, whose: Whose) -> Result<Iatt> {
         self.seen(call.client.id, gfid);
         self.touched_at(call.caller.time, object, gfid, whose)
@@ -198,7 +211,7 @@ impl Brick {
         attributes::touched(object, gfid, time, whose, &self.turns)
     }
 
-    /// Its state as a part of a statedump.
+    /// Formats the brick's posix and locks sections of a statedump.
     pub fn dump(&self) -> String {
         let (volume, files) = (&self.options.volume, self.opened.files());
         let mut text = format!(
@@ -215,7 +228,8 @@ impl Brick {
         text
     }
 
-    /// A client is gone: its files are closed, its locks are free, and those who waited for them have them.
+    /// Closes the files of a disconnected client and releases its locks and leases. Returns the replies for
+    /// other clients' calls that this unblocks.
     pub fn forget(&self, client: &Client) -> Vec<Ticket> {
         client.is_gone.store(true, Ordering::SeqCst);
         client.files.clear(&self.opened);
@@ -225,7 +239,7 @@ impl Brick {
     }
 }
 
-/// A file that is opened for a client, and what it is.
+/// A file that CREATE has opened, with its gfid.
 struct Opening {
     fd: Fd,
     gfid: Gfid,

@@ -1,4 +1,4 @@
-//! READDIR and READDIRP.
+//! Directory listings: READDIR and READDIRP.
 
 use std::ops::ControlFlow;
 use std::sync::PoisonError;
@@ -16,13 +16,13 @@ use crate::object::Object;
 use crate::opened::OpenFile;
 use crate::{Brick, Call};
 
-/// What upstream counts for each entry beside its name, out of the size that the client has room for (`gf_dirent_t`).
+/// The size that upstream charges per entry, besides its name, against the client's buffer (`gf_dirent_t`).
 pub const ENTRY_BYTES: usize = 256;
 
-/// The answer's `op_errno` when no entry follows.
+/// The `op_errno` of a successful reply that reached the end of the directory.
 pub const AT_END: i32 = Errno::NOENT.raw_os_error();
 
-/// Entries, and whether they are the last ones.
+/// The entries for one reply, and whether they end the directory.
 struct Found {
     entries: Vec<Entry<'static>>,
     is_end: bool,
@@ -35,7 +35,6 @@ impl Found {
 }
 
 impl Brick {
-    /// READDIR.
     pub(crate) fn read_dir(
         &self,
         call: &Call<'_>,
@@ -45,7 +44,7 @@ impl Brick {
         let mut found = entries(&file, request.offset, request.size as usize)?;
         let errno = found.errno();
         let count = found.entries.len();
-        // A self-heal daemon reads the index, whose names are gfids, and wants to know what they are.
+        // A self-heal daemon that reads the index wants the type of the inode that each gfid names.
         if request.xdata.contains("get-gfid-type") {
             for entry in &mut found.entries {
                 entry.kind = self.kind_of_gfid(&entry.name);
@@ -54,7 +53,7 @@ impl Brick {
         Ok(Done { errno, ..Done::from(Listing(found.entries)).counting(count) })
     }
 
-    /// READDIRP: with attributes and whatever else is asked for.
+    /// Handles READDIRP: lists entries with their attributes and the xattrs requested in xdata.
     pub(crate) fn read_dir_plus(
         &self,
         call: &Call<'_>,
@@ -79,7 +78,8 @@ impl Brick {
         stat.map_or(0, |stat| FileType::from_raw_mode(stat.st_mode).as_raw_mode() >> 12)
     }
 
-    /// An entry that is gone meanwhile has no attributes; the client looks it up, and finds that out.
+    /// Adds attributes and xattrs to an entry. An entry deleted in the meantime gets none, so the client
+    /// looks it up and sees that it is gone.
     fn with_attributes(
         &self,
         file: &OpenFile,
@@ -106,7 +106,7 @@ impl Brick {
     }
 }
 
-/// Entries after an offset, as many as have room.
+/// Reads the entries after `offset` that fit in `size` bytes. Hides `.glusterfs` and the index's base files.
 fn entries(file: &OpenFile, offset: u64, size: usize) -> rustix::io::Result<Found> {
     let _listing = file.listing.lock().unwrap_or_else(PoisonError::into_inner);
     let (mut entries, mut room, mut is_end) = (Vec::new(), size, true);
@@ -131,7 +131,7 @@ fn entries(file: &OpenFile, offset: u64, size: usize) -> rustix::io::Result<Foun
             ino: entry.ino,
             offset: entry.next,
             length: name.len() as u32,
-            // `d_type` is the kind of `st_mode`, shifted (readdir(3)).
+            // `d_type` is the file type bits of `st_mode`, shifted right (readdir(3)).
             kind: kind.as_raw_mode() >> 12,
             name: name.to_vec().into(),
         });

@@ -1,6 +1,8 @@
-//! Locks (`features/locks`): those that GlusterFS itself takes on ranges and on names, in domains, and those of programs.
+//! `features/locks`: GlusterFS's internal inode and entry locks (INODELK, ENTRYLK), which are grouped in
+//! domains, and applications' POSIX locks (LK).
 //!
-//! Data only: whoever waits gets a ticket, and whatever frees something says whose turn it is now.
+//! This module never blocks and does no I/O. A blocked request leaves a [`PendingReply`], which is returned
+//! by the operation that unblocks it.
 
 mod dump;
 mod entry;
@@ -27,38 +29,36 @@ use range::{Range, RangeLock};
 
 use crate::notice::Notice;
 
-/// Locks that one client has or waits for at most: one that floods costs no more, and only itself.
+/// The maximum number of granted and blocked locks per client. A client that floods the table harms only
+/// itself.
 const LOCKS_MAX: usize = 64 << 10;
 
-/// What became of a request for a lock.
+/// The result of a lock or unlock request.
 #[derive(Debug, Eq, PartialEq)]
 pub enum Verdict {
-    /// It is there, or gone, as wanted; these others have their turn.
+    /// The lock was granted or released. Holds the replies to the requests that this unblocked.
     Done(Vec<Ticket>),
-    /// The answer comes when the lock is free; these have it, and are told.
+    /// The request is queued until the lock is free. Holds contention upcalls for the current holders.
     Waits(Vec<Notice>),
-    /// Others have it, and the caller does not wait.
+    /// A non-blocking request conflicts. Holds contention upcalls for the current holders.
     Taken(Vec<Notice>),
 }
 
-/// What all requests for GlusterFS's own locks say.
+/// The fields common to INODELK and ENTRYLK requests.
 #[derive(Debug)]
 pub struct Claim<'a> {
-    /// On which inode.
     pub gfid: Gfid,
-    /// Locks of different domains have nothing to do with each other.
+    /// Locks in different domains never conflict.
     pub domain: &'a [u8],
-    /// For whom.
     pub owner: Owner,
-    /// The caller's process.
+    /// The pid from the RPC header.
     pub pid: u32,
-    /// The call.
+    /// The reply to send if the request blocks and is granted later.
     pub ticket: Ticket,
-    /// How often at most clients are told that others want what they have; none: never.
+    /// The minimum interval between contention upcalls for one lock. `None` disables them.
     pub pause: Option<Duration>,
 }
 
-/// The locks of one inode.
 #[derive(Debug, Default)]
 struct OfInode {
     ranges: HashMap<Vec<u8>, Queue<RangeLock>>,
@@ -67,7 +67,7 @@ struct OfInode {
 }
 
 impl OfInode {
-    /// Held or waited for.
+    /// The number of granted and blocked locks of all kinds.
     fn len(&self) -> usize {
         let ranges: usize = self.ranges.values().map(Queue::len).sum();
         let entries: usize = self.entries.values().map(Queue::len).sum();
@@ -78,12 +78,12 @@ impl OfInode {
 #[derive(Debug, Default)]
 struct All {
     inodes: HashMap<Gfid, OfInode>,
-    /// How many locks each client has or waits for.
+    /// The number of granted and blocked locks per client.
     counts: HashMap<ClientId, usize>,
     mounts: HashMap<ClientId, u64>,
 }
 
-/// All locks of a brick.
+/// The lock table of a brick. It has an entry only for inodes with granted or blocked locks.
 #[derive(Debug, Default)]
 pub struct Locks(Mutex<All>);
 
@@ -92,7 +92,8 @@ impl Locks {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does something with the locks of an inode for a client, who may have so many and no more.
+    /// Runs `run` on one inode's locks and updates the client's lock count. Fails with ENOLCK if a client at
+    /// its limit acquires another lock.
     fn on<T>(
         &self,
         gfid: Gfid,
@@ -119,7 +120,7 @@ impl Locks {
         outcome
     }
 
-    /// INODELK: a range of an inode.
+    /// Handles INODELK: locks or unlocks a byte range of an inode.
     pub fn range(&self, claim: Claim<'_>, wanted: &LockRange<'_>, command: u32) -> Result<Verdict, Errno> {
         let command = LockCommand::of(command).ok_or(Errno::INVAL)?;
         let kind = LockKind::of(wanted.kind).ok_or(Errno::INVAL)?;
@@ -149,7 +150,7 @@ impl Locks {
         })
     }
 
-    /// ENTRYLK: a name in a directory, or all of them.
+    /// Handles ENTRYLK: locks or unlocks one name in a directory, or all names if `name` is empty.
     pub fn entry(&self, claim: Claim<'_>, name: &[u8], command: u32) -> Result<Verdict, Errno> {
         let command = EntryLockCommand::of(command).ok_or(Errno::INVAL)?;
         let name = (!name.is_empty()).then(|| name.to_vec());
@@ -165,7 +166,8 @@ impl Locks {
         })
     }
 
-    /// LK: fcntl(2) and flock(2) of programs. With `Get` the lock in the way, if there is one.
+    /// Handles LK, which carries applications' fcntl(2) and flock(2) locks. For `Get`, also returns the
+    /// conflicting lock, if any.
     pub fn program(
         &self,
         gfid: Gfid,
@@ -189,38 +191,41 @@ impl Locks {
         })
     }
 
-    /// An owner waits no longer for locks on exactly this range: the calls that asked for them.
+    /// Cancels an owner's blocked POSIX lock requests for exactly this range, and returns their pending
+    /// replies.
     pub fn interrupt(&self, gfid: Gfid, owner: &Owner, range: &LockRange<'_>) -> Vec<Ticket> {
         let Some(range) = Range::of(range) else { return Vec::new() };
         let is_meant = |lock: &Held| lock.owner == *owner && lock.range == range;
         self.on(gfid, owner.client, false, |inode| Ok(inode.program.interrupt(is_meant))).unwrap_or_default()
     }
 
-    /// FLUSH: a program closes a file, and with it all its locks there are gone (fcntl(2)).
+    /// Handles FLUSH: closing a file releases all of the owner's POSIX locks on it (fcntl(2)).
     pub fn flush(&self, gfid: &Gfid, owner: &Owner) -> Vec<Ticket> {
         let is_meant = |lock: &Held| lock.owner == *owner;
         self.on(*gfid, owner.client, false, |inode| Ok(inode.program.release(is_meant))).unwrap_or_default()
     }
 
-    /// RELEASE: the last descriptor of an open file is closed, and with it its locks are gone (flock(2)).
+    /// Handles RELEASE: drops the POSIX locks that were requested through this descriptor (flock(2)).
     pub fn release(&self, gfid: &Gfid, client: ClientId, fd: i64) -> Vec<Ticket> {
         let is_meant = |lock: &Held| lock.owner.client == client && lock.fd == fd;
         self.on(*gfid, client, false, |inode| Ok(inode.program.forget(is_meant))).unwrap_or_default()
     }
 
-    /// A client belongs to a mount.
+    /// Records which mount a connection belongs to.
     pub(crate) fn identify(&self, client: ClientId, mount: u64) {
         self.all().mounts.insert(client, mount);
     }
 
-    /// Moves the locks that a client holds for programs to another; returns how many, or None if it belongs to no mount.
+    /// Transfers a client's granted POSIX locks to another client. Returns their number, or `None` if `from`
+    /// has not identified its mount.
     pub(crate) fn hand_over(&self, from: ClientId, to: ClientId) -> Option<usize> {
         let mut all = self.all();
         all.mounts.get(&from)?;
         Some(all.inodes.values_mut().map(|inode| inode.program.hand_over(from, to)).sum())
     }
 
-    /// A client is gone, and with it all that it had and waited for; whose turn it is now.
+    /// Drops all granted and blocked locks of a disconnected client. Returns the replies to the requests that
+    /// this unblocks.
     pub fn forget(&self, client: ClientId) -> Vec<Ticket> {
         let mut turns = Vec::new();
         let is_gone = |owner: &Owner| owner.client == client;
@@ -251,7 +256,8 @@ impl Locks {
         })
     }
 
-    /// Locks on ranges of an inode that are held or waited for: in one domain, or in the one that has most.
+    /// Counts granted and blocked INODELKs in one domain, or in the domain that has the most if `domain` is
+    /// `None`.
     pub fn ranges_count(&self, gfid: &Gfid, domain: Option<&[u8]>) -> usize {
         let all = self.all();
         let Some(inode) = all.inodes.get(gfid) else { return 0 };
@@ -261,7 +267,8 @@ impl Locks {
         }
     }
 
-    /// Locks on names of a directory that are held or waited for: on one name, or on any.
+    /// Counts granted and blocked ENTRYLKs that cover `name` (any name if `None`), in the domain that has the
+    /// most.
     pub fn entries_count(&self, gfid: &Gfid, name: Option<&[u8]>) -> usize {
         let all = self.all();
         let Some(inode) = all.inodes.get(gfid) else { return 0 };
@@ -273,8 +280,8 @@ impl Locks {
     }
 }
 
-/// `LLONG_MAX - 1`. A lock from there on is for an inode's attributes, and whoever writes to it meanwhile does not mind: it is in a domain of its
-/// own (`_pl_convert_volume_for_special_range`).
+/// `LLONG_MAX - 1`. A lock from this offset is a metadata lock. It goes into a separate domain so that it
+/// does not conflict with data locks (`_pl_convert_volume_for_special_range`).
 const METADATA_START: u64 = i64::MAX as u64 - 1;
 const METADATA: &[u8] = b":metadata";
 
@@ -293,7 +300,7 @@ mod tests {
         Claim { gfid: ROOT, domain: b"dom", owner, pid: 101, ticket, pause: Some(PAUSE) }
     }
 
-    /// The arguments are those of 10.3 to the same question.
+    /// The expected bytes were captured from GlusterFS 10.3 for the same requests.
     #[test]
     fn who_has_what_another_wants_is_told_once() {
         let (locks, kind) = (Locks::default(), LockKind::Write as u32);
@@ -301,7 +308,7 @@ mod tests {
         let part = LockRange { start: 5, length: 10, ..whole.clone() };
         let (now, waits) = (LockCommand::Set as u32, LockCommand::SetWait as u32);
         assert_eq!(locks.range(claim(1), &whole, now), Ok(Verdict::Done(Vec::new())));
-        let Ok(Verdict::Waits(notices)) = locks.range(claim(2), &part, waits) else { panic!("it is taken") };
+        let Ok(Verdict::Waits(notices)) = locks.range(claim(2), &part, waits) else { panic!("the request should block") };
         let [Notice { client: ClientId(1), arguments, .. }] = &notices[..] else { panic!("{notices:?}") };
         let hex: String = arguments.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
@@ -336,9 +343,9 @@ mod tests {
         };
         assert_eq!(ask(1), Ok((Verdict::Done(Vec::new()), None)));
         assert_eq!(ask(2), Ok((Verdict::Waits(Vec::new()), None)));
-        assert_eq!(locks.interrupt(ROOT, &claim(1).owner, &range), [], "it has its lock");
+        assert_eq!(locks.interrupt(ROOT, &claim(1).owner, &range), [], "a granted lock cannot be interrupted");
         assert_eq!(locks.interrupt(ROOT, &claim(2).owner, &range), [claim(2).ticket]);
-        assert_eq!(locks.forget(ClientId(1)), [], "nobody waits");
+        assert_eq!(locks.forget(ClientId(1)), [], "no request is blocked");
     }
 
     #[test]
@@ -347,7 +354,7 @@ mod tests {
         let take = |client, number: u64| {
             let wanted =
                 LockRange { kind: LockKind::Write as u32, start: number, length: 1, ..LockRange::default() };
-            // As many inodes as locks, none of which there is.
+            // One lock per inode. The inodes need not exist.
             let gfid = u128::from(number).to_be_bytes();
             locks.range(Claim { gfid, ..claim(client) }, &wanted, now)
         };

@@ -1,4 +1,4 @@
-//! Names: looked up, added, moved, removed.
+//! Operations on directory entries: LOOKUP, LINK, UNLINK, RMDIR and RENAME.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Link, Linked, Lookup, PrePost, Rename, Renamed, RmDir, Unlink};
@@ -17,14 +17,15 @@ use crate::object::Object;
 use crate::tree::Directory;
 use crate::{Brick, Call};
 
-/// Asks how many names a file had before this one went.
+/// The xdata key that requests a file's link count from before the operation.
 const LINK_COUNT: &str = "get-link-count";
 
-/// A file with one name has two links: its handle is one.
+/// The `st_nlink` of a file with one name. The second link is its gfid handle.
 pub const LINKS_OF_ONE_NAME: u64 = 2;
 
 impl Brick {
-    /// LOOKUP: by gfid alone, or by a name in a directory.
+    /// Handles LOOKUP by gfid (nameless lookup) or by name. A named lookup also assigns a missing gfid and
+    /// repairs a missing handle.
     pub(crate) fn lookup(&self, call: &Call<'_>, request: &Lookup<'_>) -> Outcome<PrePost> {
         if let Some(found) = self.index.lookup(&request.parent, &request.name, &request.gfid) {
             let (gfid, stat, kind) = found?;
@@ -35,7 +36,7 @@ impl Brick {
             let inode = Iatt { ino: u64::MAX, ..attributes::iatt(Some(gfid), &stat, None) };
             return Ok(Done::with(PrePost { pre: inode, post: Iatt::default() }, xdata));
         }
-        // A directory has itself as an entry: what asks for pending heals looks the root up so.
+        // `glfsheal` looks up the root as the entry "." of itself.
         let is_itself = *request.name == *b".";
         if request.name.is_empty() || is_itself {
             let gfid = if is_itself { request.parent } else { request.gfid };
@@ -80,7 +81,8 @@ impl Brick {
         Ok(Done::with(PrePost { pre: inode, post: parent }, xdata))
     }
 
-    /// A power cut may come between a name and its handle, without which nobody reaches the inode. Whether there was something to mend.
+    /// Restores a gfid handle that a power failure left missing or stale. Returns whether a repair was
+    /// needed.
     fn mend_handle(
         &self,
         directory: &Directory,
@@ -90,7 +92,7 @@ impl Brick {
         stat: &rustix::fs::Stat,
     ) -> Result<bool> {
         if !FileType::from_raw_mode(stat.st_mode).is_dir() {
-            // The handle is a link itself.
+            // The handle counts as one link.
             let is_missing = stat.st_nlink < LINKS_OF_ONE_NAME;
             return if is_missing {
                 self.tree.add_file(gfid, &object.pin()?).map(|()| true)
@@ -102,7 +104,7 @@ impl Brick {
         if is_right() {
             return Ok(false);
         }
-        // Somebody may be moving it: then this waits, and finds it elsewhere.
+        // A rename may be in progress. Wait for it, then check again.
         let _turn = self.turns.take(gfid);
         let is_here = self.tree.entry(directory, name).is_ok_and(|(_, found)| found == Some(*gfid));
         if !is_here || is_right() {
@@ -111,7 +113,7 @@ impl Brick {
         self.tree.add_directory(gfid, &directory.gfid, name).map(|()| true)
     }
 
-    /// Something that was put on the brick by other means gets the gfid that the client proposes.
+    /// Assigns the gfid that the client proposes to an inode that was created directly on the brick.
     fn adopt(
         &self,
         directory: &Directory,
@@ -130,7 +132,7 @@ impl Brick {
         }
         match object.set_xattr(brick::GFID, &gfid, XattrFlags::CREATE) {
             Ok(()) => Ok(Some(gfid)),
-            // Somebody else was faster: theirs counts.
+            // Another client assigned a gfid first. Use that one.
             Err(Errno::EXIST) => {
                 self.tree.remove(&gfid)?;
                 Ok(object.xattr(brick::GFID)?.and_then(|bytes| Gfid::try_from(bytes).ok()))
@@ -139,13 +141,12 @@ impl Brick {
         }
     }
 
-    /// LINK: another name for a file.
     pub(crate) fn link(&self, call: &Call<'_>, request: &Link<'_>) -> Outcome<Linked> {
         let directory = self.parent(&request.new_parent, &request.new_name)?;
         let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
         let object = self.inode(&request.gfid)?;
         let names_max = self.policy().names_max;
-        // One link is the handle.
+        // One of the links is the handle.
         if names_max != 0 && object.stat()?.st_nlink > names_max {
             return Err(Errno::MLINK.into());
         }
@@ -166,7 +167,8 @@ impl Brick {
         Ok(Linked { attributes, parent_pre, parent_post }.into())
     }
 
-    /// A pointer to another subvolume (`---------T`) is in the way of the file itself, and is removed if the request says so.
+    /// Removes a DHT link file (`---------T`) that occupies the name, if the request has `force-replace`.
+    /// Returns whether it did.
     pub(crate) fn gives_way(&self, directory: &Directory, name: &[u8], wishes: &Dict<'_>) -> Result<bool> {
         if !wishes.contains("force-replace") {
             return Ok(false);
@@ -180,18 +182,18 @@ impl Brick {
         Ok(is_pointer)
     }
 
-    /// Removes a name, and with the last one the handle.
+    /// Unlinks a name, and also the gfid handle if the name was the last.
     fn remove_file(&self, directory: &Directory, name: &[u8], gfid: Option<Gfid>, links: u64) -> Result<()> {
         directory.fd.unlink(name, AtFlags::empty())?;
         self.name_is_gone(directory, name, gfid, links)
     }
 
-    /// What goes with a name: its attribute, or with the last one the handle.
+    /// Cleans up after a name was removed: drops its gfid2path xattr, or the handle if it was the last name.
     fn name_is_gone(&self, directory: &Directory, name: &[u8], gfid: Option<Gfid>, links: u64) -> Result<()> {
         let Some(gfid) = gfid else { return Ok(()) };
         let (key, _) = brick::gfid2path(&directory.gfid, name);
         if links <= LINKS_OF_ONE_NAME {
-            // The handle has to go anyway. An inode that is not parked cannot come back while it is open.
+            // The handle must go even if parking fails. The inode then cannot be relinked while it is open.
             let _ = self.park(&gfid, &key);
             return match self.tree.remove(&gfid) {
                 Err(Errno::NOENT) => Ok(()),
@@ -204,7 +206,6 @@ impl Brick {
         }
     }
 
-    /// UNLINK.
     pub(crate) fn unlink(&self, call: &Call<'_>, request: &Unlink<'_>) -> Outcome<PrePost> {
         if let Some(folder) = self.index.unlink(&request.parent, &request.name, false) {
             return in_index(request.parent, &folder?);
@@ -243,7 +244,7 @@ impl Brick {
         Ok(Done::with(PrePost { pre, post }, xdata))
     }
 
-    /// RMDIR. With everything in it, a directory goes to a folder from which nobody reads, as upstream's does.
+    /// Handles RMDIR. A forced RMDIR moves the directory with its contents to the landfill, as upstream does.
     pub(crate) fn rmdir(&self, call: &Call<'_>, request: &RmDir<'_>) -> Outcome<PrePost> {
         if let Some(folder) = self.index.unlink(&request.parent, &request.name, true) {
             return in_index(request.parent, &folder?);
@@ -251,19 +252,19 @@ impl Brick {
         let directory = self.parent(&request.parent, &request.name)?;
         let pre = self.attributes(&directory.object(), directory.gfid)?;
         let (_, gfid) = self.tree.entry(&directory, &request.name)?;
-        // Nobody but root may remove what is in it without being asked for each of it.
+        // Only root may force, because forcing skips the permission checks on the contents.
         if request.flags == 0 || call.caller.uid != 0 {
             let _acting = Acting::begin(call.caller);
             directory.fd.unlink(&request.name, AtFlags::REMOVEDIR)?;
         } else {
             let grave = format!("{}/landfill/{}", brick::PRIVATE, Uuid::new_v4());
             directory.fd.rename(&request.name, &*self.tree.root.fd, grave.as_bytes())?;
-            // Directories below it would still be found by their gfids.
+            // The cache would still resolve the gfids of its subdirectories.
             self.tree.forget_all();
         }
         if let Some(gfid) = gfid {
             self.tree.forget(&gfid);
-            // The handle may tell another place already: the directory was moved here by a heal.
+            // Self-heal may already have pointed the handle to another location.
             if self.tree.is_at(&gfid, &directory.gfid, &request.name) {
                 self.tree.remove(&gfid)?;
             }
@@ -275,7 +276,6 @@ impl Brick {
         Ok(PrePost { pre, post }.into())
     }
 
-    /// RENAME.
     pub(crate) fn rename(&self, call: &Call<'_>, request: &Rename<'_>) -> Outcome<Renamed> {
         let old = self.parent(&request.old_parent, &request.old_name)?;
         let new = self.parent(&request.new_parent, &request.new_name)?;
@@ -294,13 +294,13 @@ impl Brick {
             old.fd.rename(&request.old_name, &*new.fd, &request.new_name)
         };
         if is_directory {
-            // Whoever looks a directory up takes it for lost while its handle tells the old place.
+            // Keeps LOOKUP from repairing the handle while it still points to the old location.
             let _turn = self.turns.take(&gfid);
             self.tree.move_directory(&gfid, (&new.gfid, &request.new_name), rename)?;
         } else {
             rename()?;
         }
-        // Two names of one file: nothing was moved (rename(2)).
+        // If both names refer to the same inode, rename(2) does nothing.
         let is_same = victim.as_ref().is_some_and(|(_, other)| *other == Some(gfid));
         let mut xdata = Dict::default();
         if let Some((stat, victim)) = victim.filter(|_| !is_same) {
@@ -311,14 +311,14 @@ impl Brick {
         }
         let object = if is_directory {
             if is_same {
-                // After a crash a heal had made it a second time, and that one may be the one that is open.
+                // Self-heal created a second copy after a crash, and the cache may hold that copy.
                 self.tree.forget(&gfid);
             }
             self.tree.directory(&gfid)?.object()
         } else {
             let object = self.inode(&gfid)?;
             if !is_same {
-                // It never tells no name at all, whatever comes in between.
+                // Adding before removing ensures that the inode always has a gfid2path xattr.
                 let (key, value) = brick::gfid2path(&new.gfid, &request.new_name);
                 object.set_xattr(&key, &value, XattrFlags::empty())?;
                 let _ = object.remove_xattr(&brick::gfid2path(&old.gfid, &request.old_name).0);
@@ -334,7 +334,7 @@ impl Brick {
         Ok(Done::with(body, xdata))
     }
 
-    /// What had the new name has lost it.
+    /// Cleans up after the inode that a rename has replaced.
     fn victim_is_gone(
         &self,
         directory: &Directory,
@@ -354,13 +354,13 @@ impl Brick {
     }
 }
 
-/// The answer to a removal from a folder of the index.
+/// Builds the reply to UNLINK or RMDIR in an index directory.
 fn in_index(folder: Gfid, stat: &rustix::fs::Stat) -> Outcome<PrePost> {
     let iatt = attributes::iatt(Some(folder), stat, None);
     Ok(PrePost { pre: iatt.clone(), post: iatt }.into())
 }
 
-/// The gfid that a client proposes for something new.
+/// Extracts the gfid that the client proposes for a new inode (`gfid-req`). Rejects the null and root gfids.
 pub fn gfid_request(wishes: &Dict<'_>) -> Option<Gfid> {
     let bytes = wishes.get("gfid-req")?.as_bytes()?;
     Gfid::try_from(bytes).ok().filter(|gfid| *gfid != Gfid::default() && *gfid != ROOT)

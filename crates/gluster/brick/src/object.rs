@@ -1,4 +1,5 @@
-//! Something on the brick, and how it is reached without ever following a link that a client has made.
+//! References to inodes on the brick. None of their operations follows a symbolic link that a client has
+//! created.
 
 use std::sync::Arc;
 
@@ -7,23 +8,23 @@ use rustix::io::{Errno, Result};
 
 use crate::disk::{Descriptor, Fd, ITSELF};
 
-/// The longest value that the kernel keeps (`XATTR_SIZE_MAX`).
+/// The kernel's limit on the size of an xattr value (`XATTR_SIZE_MAX`).
 const XATTR_BYTES_MAX: usize = 64 << 10;
 
-/// What most values fit into.
+/// The buffer size for a first attempt, enough for most xattr values.
 const XATTR_BYTES: usize = 256;
 
-/// An inode.
+/// A reference to an inode, by descriptor or by path.
 #[derive(Clone, Debug)]
 pub enum Object {
-    /// Open: a directory, or a file that a client has open.
+    /// A descriptor of a directory, or of a file that a client has open.
     Open(Fd),
-    /// By a path below a directory, whose last part is not followed.
+    /// A path relative to a directory. A final symbolic link is not followed.
     At(Fd, Vec<u8>),
 }
 
 impl Object {
-    /// What has this name in an open directory.
+    /// Refers to the entry `name` of an open directory.
     pub fn within(directory: &Fd, name: &[u8]) -> Self {
         Self::At(Arc::clone(directory), name.to_vec())
     }
@@ -35,13 +36,12 @@ impl Object {
         }
     }
 
-    /// Its attributes.
     pub fn stat(&self) -> Result<Stat> {
         let (fd, path) = self.place();
         fd.stat(path)
     }
 
-    /// The value of an extended attribute; none if there is no such attribute.
+    /// Reads an xattr. Returns `None` if it does not exist.
     pub fn xattr(&self, name: &str) -> Result<Option<Vec<u8>>> {
         let (fd, path) = self.place();
         let read = |buffer: &mut [u8]| fd.get_xattr(path, name, buffer);
@@ -59,7 +59,7 @@ impl Object {
         }
     }
 
-    /// The names of all extended attributes, in whatever encoding they have.
+    /// Lists all xattr names. Invalid UTF-8 is replaced.
     pub fn xattr_names(&self) -> Result<Vec<String>> {
         let (fd, path) = self.place();
         let read = |buffer: &mut [u8]| fd.list_xattrs(path, buffer);
@@ -75,19 +75,18 @@ impl Object {
         Ok(names.map(|name| String::from_utf8_lossy(name).into_owned()).collect())
     }
 
-    /// Gives an extended attribute a value.
     pub fn set_xattr(&self, name: &str, value: &[u8], flags: XattrFlags) -> Result<()> {
         let (fd, path) = self.place();
         fd.set_xattr(path, name, value, flags)
     }
 
-    /// Removes an extended attribute.
     pub fn remove_xattr(&self, name: &str) -> Result<()> {
         let (fd, path) = self.place();
         fd.remove_xattr(path, name)
     }
 
-    /// The inode itself, held fast: whoever replaces it meanwhile changes nothing for the holder.
+    /// Takes a descriptor on the inode, so that a concurrent rename or unlink cannot change what later calls
+    /// refer to.
     pub fn pin(&self) -> Result<Pinned> {
         Ok(Pinned(match self {
             Self::Open(fd) => Arc::clone(fd),
@@ -96,17 +95,19 @@ impl Object {
     }
 }
 
-/// An inode that is held by a descriptor. It is reached also by a user who could not walk to it.
+/// An inode held by a descriptor. It is accessible even with credentials that lack search permission on its
+/// ancestors.
 #[derive(Debug)]
 pub struct Pinned(Fd);
 
 impl Pinned {
-    /// For calls that neither read nor write contents.
+    /// The descriptor, for metadata calls only: it may have been opened with `O_PATH`.
     pub fn fd(&self) -> &dyn Descriptor {
         &*self.0
     }
 
-    /// Opens a file or a directory. Links lead elsewhere, devices are this server's and not the client's, and who opens a pipe waits.
+    /// Opens a regular file or directory. Rejects other types: a symbolic link could lead out of the brick, a
+    /// device would be the server's own, and opening a FIFO blocks.
     pub fn open(&self, flags: OFlags) -> Result<Fd> {
         match FileType::from_raw_mode(self.0.stat(ITSELF)?.st_mode) {
             FileType::RegularFile | FileType::Directory => {}
@@ -116,12 +117,12 @@ impl Pinned {
         self.0.open(ITSELF, flags, Mode::empty())
     }
 
-    /// Its number in the file system.
+    /// The inode number in the local file system.
     pub fn inode(&self) -> Result<u64> {
         Ok(self.0.stat(ITSELF)?.st_ino)
     }
 
-    /// Another name for it.
+    /// Creates a hard link to the inode.
     pub fn link(&self, directory: &Fd, name: &[u8]) -> Result<()> {
         self.0.link(ITSELF, &**directory, name)
     }

@@ -1,4 +1,4 @@
-//! Files and directories that clients have open.
+//! Open files: a descriptor table per client, and a brick-wide index by gfid.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,27 +11,25 @@ use crate::disk::Fd;
 use crate::object::Object;
 use crate::parked::Parked;
 
-/// Something open.
+/// A file or directory that a client has open.
 #[derive(Debug)]
 pub struct OpenFile {
-    /// Which inode.
     pub gfid: Gfid,
-    /// The brick's own descriptor for it.
+    /// The brick's descriptor, as opposed to the number that the client uses.
     pub fd: Fd,
-    /// Not a file.
     pub is_directory: bool,
-    /// Where a directory's listing was; one thread reads it at a time.
+    /// Serializes listings, which move the descriptor's position.
     pub listing: Mutex<()>,
 }
 
 impl OpenFile {
-    /// As an inode like any other.
     pub fn object(&self) -> Object {
         Object::Open(Arc::clone(&self.fd))
     }
 }
 
-/// Which inodes are open, whoever opened them: an inode that has lost its last name is reached through them.
+/// The open inodes of all clients, by gfid. An unlinked inode has no handle and can be reached only through
+/// this table.
 #[derive(Debug, Default)]
 pub struct Opened(Mutex<All>);
 
@@ -42,14 +40,14 @@ struct All {
     files: OpenFiles,
 }
 
-/// How many files are open, directories aside.
+/// Counts open files, excluding directories.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenFiles {
-    /// Now.
+    /// The current count.
     pub now: u64,
-    /// At most, since somebody began to count.
+    /// The highest count since the statistics were last cleared.
     pub most: u64,
-    /// When that was.
+    /// When the highest count was reached.
     pub most_at: SystemTime,
 }
 
@@ -87,23 +85,22 @@ impl Opened {
         }
     }
 
-    /// How often an inode is open.
+    /// The number of open descriptors on an inode, across all clients.
     pub fn count(&self, gfid: &Gfid) -> usize {
         self.all().by_gfid.get(gfid).map_or(0, Vec::len)
     }
 
-    /// How many files are open.
     pub fn files(&self) -> OpenFiles {
         self.all().files
     }
 
-    /// Counts how many there were at most from now on.
+    /// Resets the high-water mark of open files.
     pub fn forget_most(&self) {
         let mut all = self.all();
         all.files = OpenFiles { now: all.files.now, ..OpenFiles::default() };
     }
 
-    /// Keeps an inode's name in the folder of parked ones until it is closed.
+    /// Keeps the link in `.glusterfs/unlink` until the inode's last descriptor is closed.
     pub fn park(&self, gfid: Gfid, parked: Parked) {
         let mut all = self.all();
         if all.by_gfid.contains_key(&gfid) {
@@ -111,18 +108,18 @@ impl Opened {
         }
     }
 
-    /// It has a name in the volume again.
+    /// Removes the link in `.glusterfs/unlink` after the inode has got a name again.
     pub fn unpark(&self, gfid: &Gfid) {
         self.all().parked.remove(gfid);
     }
 
-    /// An inode that is open and not parked: a client that asks for a parked one has to look on other bricks.
-    /// Not a directory: once removed it is gone, and a heal may make it again.
+    /// Returns an open file's inode, unless it is parked: a client must look for a parked file on other
+    /// bricks. Never returns a directory, because self-heal may recreate a removed one.
     pub fn object(&self, gfid: &Gfid) -> Option<Object> {
         self.any_object(gfid).filter(|_| !self.all().parked.contains_key(gfid))
     }
 
-    /// An inode that is open.
+    /// Returns an open file's inode, even if it is parked.
     pub fn any_object(&self, gfid: &Gfid) -> Option<Object> {
         self.all()
             .by_gfid
@@ -133,14 +130,14 @@ impl Opened {
     }
 }
 
-/// Open files of one client at most, of the million descriptors that a brick's process has for all.
+/// The maximum number of open files per client. The brick process has about a million descriptors in total.
 const FILES_MAX: usize = 64 << 10;
 
-/// What one client has open, by the numbers that it knows.
+/// One client's open files, indexed by the descriptor numbers used on the wire.
 #[derive(Debug, Default)]
 pub struct Files {
     all: Mutex<Vec<Option<Arc<OpenFile>>>>,
-    /// Numbers that the client has chosen for a deferred OPEN, and how that has gone.
+    /// Maps the numbers that the client chose for deferred OPENs to the result of each OPEN.
     aliases: Mutex<HashMap<i64, Result<i64>>>,
 }
 
@@ -153,7 +150,8 @@ impl Files {
         self.aliases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The client knows a file by a number of its choice. If that could not be opened, each use of the number says why.
+    /// Binds a client-chosen number to the result of a deferred OPEN. If the OPEN failed, every use of the
+    /// number returns its error.
     pub fn alias(&self, chosen: i64, opened: Result<i64>) -> Result<()> {
         let mut aliases = self.aliases();
         if aliases.len() >= 2 * FILES_MAX {
@@ -163,7 +161,7 @@ impl Files {
         Ok(())
     }
 
-    /// The lowest free number for an open file.
+    /// Registers an open file under the lowest free number. Fails with EMFILE at the client's limit.
     pub fn add(&self, gfid: Gfid, fd: Fd, is_directory: bool, opened: &Opened) -> Result<u64> {
         let file = Arc::new(OpenFile { gfid, fd, is_directory, listing: Mutex::new(()) });
         let mut all = self.all();
@@ -179,14 +177,14 @@ impl Files {
         Ok(free as u64)
     }
 
-    /// The file of a number.
+    /// Looks up a descriptor number or alias. Fails with EBADF if it is not open.
     pub fn get(&self, number: i64) -> Result<Arc<OpenFile>> {
         let number = self.aliases().get(&number).copied().unwrap_or(Ok(number))?;
         let number = usize::try_from(number).map_err(|_| Errno::BADF)?;
         self.all().get(number).cloned().flatten().ok_or(Errno::BADF)
     }
 
-    /// The client has closed it.
+    /// Closes a descriptor number or alias and returns its file.
     pub fn remove(&self, number: i64, opened: &Opened) -> Result<Arc<OpenFile>> {
         let number = self.aliases().remove(&number).unwrap_or(Ok(number))?;
         let number = usize::try_from(number).map_err(|_| Errno::BADF)?;
@@ -195,7 +193,7 @@ impl Files {
         Ok(file)
     }
 
-    /// Moves some files to another client; returns how many.
+    /// Transfers the selected files to another client's table and returns their number.
     pub fn hand_over(&self, to: &Self, is_meant: impl Fn(&OpenFile) -> bool) -> usize {
         let moved: Vec<_> =
             self.all().iter_mut().filter_map(|file| file.take_if(|file| is_meant(file))).collect();
@@ -204,7 +202,7 @@ impl Files {
         count
     }
 
-    /// The client is gone.
+    /// Closes all files of a disconnected client.
     pub fn clear(&self, opened: &Opened) {
         for file in std::mem::take(&mut *self.all()).into_iter().flatten() {
             opened.remove(&file);

@@ -1,7 +1,9 @@
-//! Link files that lose their last name while they are open: the sources of migrations.
+//! Keeps a link to each DHT link file that is unlinked while open. These are the sources of finished
+//! migrations.
 //!
-//! A client with an idle descriptor has not noticed the move. If the file comes back, it must be the same inode, or that client would write
-//! to a dead one. Linux cannot link an inode without names again, so it keeps one in `.glusterfs/unlink`, as with upstream
+//! A client with an idle descriptor has not noticed the migration. If the file later migrates back, it must
+//! reuse the same inode, or that client would write to a deleted one. Linux cannot relink an inode whose link
+//! count is 0, so the brick parks a link in `.glusterfs/unlink`, as upstream does
 //! (`posix_create_link_if_gfid_exists`).
 
 use std::sync::Arc;
@@ -17,10 +19,10 @@ use crate::disk::Fd;
 use crate::object::Object;
 use crate::tree::Directory;
 
-/// Below the brick's root.
+/// The directory of parked links, relative to the brick's root.
 pub const FOLDER: &str = ".glusterfs/unlink";
 
-/// A name in that folder, removed when this is dropped.
+/// A link in `.glusterfs/unlink`, removed on drop.
 #[derive(Debug)]
 pub struct Parked {
     root: Fd,
@@ -29,19 +31,20 @@ pub struct Parked {
 
 impl Drop for Parked {
     fn drop(&mut self) {
-        // What stays is removed at the next start.
+        // A leftover link is removed at the next start.
         let _ = self.root.unlink(self.path.as_bytes(), AtFlags::empty());
     }
 }
 
-/// Removes what an earlier process has left.
+/// Removes the links that an earlier brick process left behind.
 pub fn clear(root: &Fd) -> Result<()> {
     let folder = root.open_directory(FOLDER.as_bytes())?;
     folder.names(|_| true, usize::MAX)?.iter().try_for_each(|name| folder.unlink(name, AtFlags::empty()))
 }
 
 impl Brick {
-    /// Parks an inode whose handle is about to go, if it is an open link file. `name_key` is the attribute of its last name.
+    /// Parks an inode that is about to lose its handle, if it is an open link file. `name_key` is the
+    /// gfid2path xattr of its last name.
     pub(crate) fn park(&self, gfid: &Gfid, name_key: &str) -> Result<()> {
         let Some(object) = self.opened.object(gfid) else { return Ok(()) };
         if is_link_file(&object)? {
@@ -54,7 +57,7 @@ impl Brick {
         Ok(())
     }
 
-    /// Gives an inode another name; a parked one gets its handle back, too.
+    /// Creates a hard link to an inode. A parked inode also gets its gfid handle back.
     pub(crate) fn relink(
         &self,
         object: &Object,

@@ -1,4 +1,4 @@
-//! XATTROP: attributes that are added up. Replication counts with them what another brick lacks.
+//! XATTROP: atomic addition to arrays of counters in xattrs. AFR keeps its changelogs this way.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FXattrOp, Values, XattrOp};
@@ -12,22 +12,21 @@ use crate::interest::VOID;
 use crate::object::Object;
 use crate::{Brick, Call};
 
-/// `gf_xattrop_flags_t`.
+/// Values of `gf_xattrop_flags_t`.
 const ADD: u32 = 0;
 const ADD_64: u32 = 1;
 const GET_AND_SET: u32 = 4;
 
-/// `DHT_MODE_IN_XDATA_KEY`: by the mode a client sees that the file is being moved, and repeats the addition on the destination.
+/// `DHT_MODE_IN_XDATA_KEY`: requests the file's mode, from which a client detects a migration and repeats the
+/// xattrop on the destination.
 const WITH_MODE: &str = "dht-get-mode-in-xattr";
 
 impl Brick {
-    /// XATTROP.
     pub(crate) fn add_up(&self, call: &Call<'_>, request: &XattrOp<'_>) -> Outcome<Values<'static>> {
         let object = self.inode(&request.gfid)?;
         self.add(call, &object, request.gfid, request.flags, &request.values, &request.xdata)
     }
 
-    /// FXATTROP.
     pub(crate) fn add_up_of_fd(&self, call: &Call<'_>, request: &FXattrOp<'_>) -> Outcome<Values<'static>> {
         let object = self.inode_of(call, request.fd, &request.gfid)?;
         self.add(call, &object, request.gfid, request.flags, &request.values, &request.xdata)
@@ -44,7 +43,7 @@ impl Brick {
     ) -> Outcome<Values<'static>> {
         let turn = self.turns.take(&gfid);
         let is_indexed = operation == ADD || operation == ADD_64;
-        // The index has it before the attribute says so: a crash in between leaves one entry too many, not one too few.
+        // Index first: a crash in between then leaves a stale entry instead of a missing one.
         if is_indexed {
             self.index.expect(&gfid, changes, wishes)?;
         }
@@ -64,8 +63,8 @@ impl Brick {
             self.index.settle(&gfid, is_directory, &values, wishes)?;
             drop(turn);
             if self.index.is_first_lack(changes, &values) {
-                // Only this brick has what clients are told is safe. If it forgot that in a power cut, the other one's old copy would
-                // count as much as its own.
+                // Only this brick has data that clients will be told is safe. If it lost the changelog in a
+                // power failure, the other brick's stale copy would look just as good.
                 self.tree.keep(object)?;
                 self.changed_by(call.client.id, gfid, VOID, &Iatt::default(), &[]);
             }
@@ -78,12 +77,13 @@ impl Brick {
     }
 }
 
-/// Whether an attribute may be added up: not what an inode is, and where.
+/// Whether XATTROP may modify this xattr: any `trusted.*` xattr except those that identify the inode.
 fn is_counter(name: &str) -> bool {
     name.starts_with("trusted.") && !brick::is_identity(name)
 }
 
-/// The value after a change; what is not there counts as 0, and a change by 0 changes nothing.
+/// Applies an operation to one xattr and returns the new value (the old one for `GET_AND_SET`). A missing
+/// xattr counts as zero, and adding zero writes nothing.
 fn added(object: &Object, name: &str, change: &[u8], operation: u32) -> Result<Option<Vec<u8>>> {
     let old = object.xattr(name)?;
     if operation == GET_AND_SET {

@@ -1,4 +1,4 @@
-//! What the volume's options say of how a brick is to be served. They may change while it is.
+//! The volume options that affect a brick. They can change while the brick is serving.
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -7,38 +7,41 @@ use crate::Brick;
 use crate::setup::SetupError;
 use crate::space::Reserve;
 
-/// Options of the translators that upstream has in a brick, by what they mean; the defaults are upstream's.
+/// The parsed options of upstream's brick-side translators, with upstream's defaults.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Policy {
-    /// `features/arbiter` is there: the brick has no contents of files.
+    /// The volfile has `features/arbiter`, so the brick stores no file data.
     pub is_arbiter: bool,
-    /// `read-only`: nobody changes anything.
+    /// `read-only`: modifying requests fail with EROFS.
     pub is_read_only: bool,
-    /// `worm`: what is written stays as it is.
+    /// `worm`: existing files cannot be opened for writing, renamed or deleted.
     pub is_write_once: bool,
-    /// `reserve`: what is kept free.
+    /// `reserve`: the disk space that clients may not use.
     pub reserve: Reserve,
-    /// `shared-brick-count`: bricks on the same file system, each of which tells its share of it.
+    /// `shared-brick-count`: the number of bricks on this file system. Each reports an equal share in STATFS.
     pub shared_by: u64,
-    /// `brick-uid`, `brick-gid`: whose the root is.
+    /// `brick-uid` and `brick-gid`: the owner of the brick's root directory.
     pub owner: (Option<u32>, Option<u32>),
-    /// `create-mask`, `force-create-mode`.
+    /// `create-mask` and `force-create-mode`, applied to everything but directories.
     pub file_modes: Modes,
-    /// `create-directory-mask`, `force-directory-mode`.
+    /// `create-directory-mask` and `force-directory-mode`, applied to directories.
     pub directory_modes: Modes,
-    /// `max-hardlinks`: names that a file may have; 0: as many as the file system lets it.
+    /// `max-hardlinks`: the most names that a file may have. 0 leaves only the file system's limit.
     pub names_max: u64,
-    /// `health-check-interval`: how often the disk is tried; none: never.
+    /// `health-check-interval`: how often the disk is checked. `None` disables the check.
     pub health_interval: Option<Duration>,
-    /// `health-check-timeout`: how long it may take.
+    /// `health-check-timeout`: how long one check may take.
     pub health_timeout: Duration,
-    /// `notify-contention`, `notify-contention-delay`: how often at most a client is told that others want a lock of its; none: never.
+    /// `notify-contention` and `notify-contention-delay`: the minimum interval between contention upcalls for
+    /// one lock. `None` disables them.
     pub contention_pause: Option<Duration>,
-    /// `cache-invalidation`, `cache-invalidation-timeout`: for how long clients are told of changes to what they have seen; none: never.
+    /// `cache-invalidation` and `cache-invalidation-timeout`: how long after an access a client receives
+    /// invalidations for the inode. `None` disables them.
     pub cached_for: Option<Duration>,
-    /// `ctime`: clients keep an inode's times, the same on all bricks.
+    /// `ctime`: times come from the clients and are stored in an xattr, so they are equal on all bricks.
     pub keeps_times: bool,
-    /// `selinux`: labels are kept where the server's own kernel does not take them for its.
+    /// `selinux`: clients' labels are stored in `trusted.glusterfs.selinux`, where the server's kernel
+    /// ignores them.
     pub keeps_labels: bool,
 }
 
@@ -64,12 +67,12 @@ impl Default for Policy {
     }
 }
 
-/// What becomes of the permissions that something new is to have.
+/// Restricts the permission bits that clients can set.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Modes {
-    /// Only these.
+    /// Bits outside this mask are cleared.
     pub kept: u32,
-    /// Always these.
+    /// These bits are always set.
     pub forced: u32,
 }
 
@@ -86,28 +89,28 @@ impl Modes {
 }
 
 impl Policy {
-    /// What becomes of the permissions of a directory, or of anything else.
+    /// Selects the mode restrictions for a directory or for any other file type.
     pub(crate) const fn modes(&self, is_directory: bool) -> Modes {
         if is_directory { self.directory_modes } else { self.file_modes }
     }
 }
 
 impl Brick {
-    /// What is so now.
+    /// A snapshot of the current options.
     pub fn policy(&self) -> Arc<Policy> {
         Arc::clone(&self.policy.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// From here on this is so.
+    /// Replaces the options, sets the root's owner and rechecks the free space.
     ///
     /// # Errors
-    /// If the root cannot be given to whom it is to belong.
+    /// If the owner of the root directory cannot be changed.
     pub fn change_policy(&self, policy: Policy) -> Result<(), SetupError> {
         let (uid, gid) = policy.owner;
         if (uid, gid) != (None, None) {
             self.tree.root.fd.chown(uid, gid).map_err(|errno| {
                 let path = self.options.directory.clone();
-                SetupError::System("its owner cannot be changed", path, errno)
+                SetupError::System("cannot change the owner of the brick directory", path, errno)
             })?;
         }
         *self.policy.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);

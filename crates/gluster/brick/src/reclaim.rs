@@ -1,17 +1,20 @@
-//! What a mount can reclaim on a new connection: the locks of its programs, and open files that have no name any more.
+//! Preserves what a mount can reclaim after reconnecting: its applications' POSIX locks and its open unlinked
+//! files.
 
 use crate::{Brick, Client, ClientId};
 
-/// Set in the id of a keeper; no connection has such a number.
+/// Set in the id of a placeholder client. No connection has this bit.
 const KEEPER: u64 = 1 << 63;
 
 impl Brick {
-    /// The client belongs to this mount. A lock owner is the same on all connections of one mount.
+    /// Records which mount the client belongs to. A lock owner is the same across all connections of one
+    /// mount.
     pub fn identify(&self, client: &Client, mount: u64) {
         self.locks.identify(client.id, mount);
     }
 
-    /// Hands what a disconnected client's mount can reclaim to a keeper, which holds it until [`Brick::forget`]. None if there is nothing.
+    /// Moves a disconnected client's reclaimable locks and files to a placeholder client, which holds them
+    /// until [`Brick::release_client`]. Returns `None` if there is nothing to reclaim.
     pub fn keep_for_reclaim(&self, client: &Client) -> Option<Client> {
         let keeper = Client::new(ClientId(client.id.0 | KEEPER));
         let locks = self.locks.hand_over(client.id, keeper.id)?;

@@ -1,4 +1,4 @@
-//! What the dictionary of a request asks for beside the attributes (`posix_xattr_fill`).
+//! Answers the keys in a request's xdata, like upstream's `posix_xattr_fill`.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::{Gfid, brick};
@@ -8,15 +8,16 @@ use crate::Brick;
 use crate::copying;
 use crate::object::Object;
 
-/// The contents of a file, if it has no more bytes than this.
+/// Requests the file's data, if its size is at most the key's value.
 const CONTENT: &[u8] = b"glusterfs.content";
 const OPEN_FDS: &[u8] = b"glusterfs.open-fd-count";
-/// The same of those that were used for writing; all count, as upstream does without its io-stats of them.
+/// Requests the number of descriptors used for writing. This brick counts all open descriptors, as upstream
+/// does without io-stats.
 const ACTIVE_FDS: &[u8] = b"glusterfs.open-active-fd-count";
-/// All attributes that are nobody else's business.
+/// Requests all xattrs except the brick's internal ones.
 const LIST: &[u8] = b"list-xattr";
 
-/// Asked for by LOOKUP, and for others to answer: locks and the index.
+/// LOOKUP keys that other modules handle, such as the lock table and the index.
 const ELSEWHERE: [&[u8]; 9] = [
     b"gfid-req",
     b"glusterfs-internal-fop",
@@ -29,11 +30,12 @@ const ELSEWHERE: [&[u8]; 9] = [
     b"link-count",
 ];
 
-/// Attributes that `LIST` leaves out.
+/// The xattrs that `list-xattr` omits.
 const UNLISTED: [&str; 3] = [brick::GFID, brick::VOLUME_ID, "security.selinux"];
 
 impl Brick {
-    /// The answer to all keys that an inode itself can answer.
+    /// Answers every xdata key that needs only the inode: xattrs by name or pattern, file content and
+    /// descriptor counts.
     pub(crate) fn requested(
         &self,
         object: &Object,
@@ -85,7 +87,7 @@ fn push(object: &Object, name: &str, answer: &mut Dict<'static>) {
     }
 }
 
-/// As fnmatch(3), of which only `*` is ever used.
+/// Matches like fnmatch(3), but supports only `*`, the one wildcard that clients use.
 fn matches(pattern: &str, name: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == name,
@@ -98,7 +100,7 @@ fn matches(pattern: &str, name: &str) -> bool {
 fn content(object: &Object, bytes: usize) -> rustix::io::Result<Vec<u8>> {
     let file = match object {
         Object::Open(_) => object.pin()?.open(OFlags::RDONLY)?,
-        // It was a file a moment ago; if it is a pipe now, nobody waits for who writes to it.
+        // The name may have been replaced by a FIFO since the `stat`, so the open must not block.
         Object::At(directory, path) => directory.open(path, OFlags::NONBLOCK, Mode::empty())?,
     };
     file.read(0, bytes)

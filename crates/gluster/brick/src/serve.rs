@@ -1,4 +1,4 @@
-//! Requests in, answers out.
+//! Dispatches each request to its handler and encodes the reply.
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
@@ -13,16 +13,16 @@ use crate::gate::refused;
 use crate::locks::{Claim, Owner, Verdict};
 use crate::{Brick, Call, Notice, Ticket};
 
-/// What a request comes to.
+/// Everything that the server must send as a result of one request.
 #[derive(Debug, Default)]
 pub struct Answer {
-    /// The results of the call; none if it waits for a lock, or for a lease to be returned.
+    /// The encoded reply. `None` if the call is blocked on a lock or a lease recall.
     pub reply: Option<Vec<u8>>,
-    /// Bytes that follow them.
+    /// The data that follows the reply to a READ.
     pub payload: Vec<u8>,
-    /// Others whose turn has come.
+    /// Replies to earlier blocked calls that this request has unblocked.
     pub turns: Vec<Ticket>,
-    /// What others are told.
+    /// Upcalls for any of the brick's clients.
     pub notices: Vec<Notice>,
 }
 
@@ -32,13 +32,14 @@ impl From<Vec<u8>> for Answer {
     }
 }
 
-/// Replies that have no body.
+/// Encodes the outcome of an operation whose reply has no body.
 fn plain(outcome: Outcome<()>) -> Answer {
     encode(outcome).into()
 }
 
 impl Brick {
-    /// Carries out a request, if the volume's options let it; `payload` is what followed it.
+    /// Executes a request unless the volume options forbid it. Ignores leases. `payload` is the data that
+    /// followed the request.
     pub(crate) fn execute(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Answer {
         let arbitrates = self.policy().is_arbiter;
         let mut answer = match self.forbids(call, request) {
@@ -148,7 +149,7 @@ impl Brick {
             }
             Request::Lk(r) => self.lock_for_program(call, xid, r),
             Request::CopyFileRange(r) => encode(self.copy_range(call, r)).into(),
-            // Nobody asks for these but where options ask for translators that are not here.
+            // Clients send these only with translators that this brick does not implement.
             Request::Ipc(_)
             | Request::Lease(_)
             | Request::GetActiveLk(_)
@@ -187,7 +188,7 @@ impl Brick {
         }
     }
 
-    /// A program does not wait any longer: the call that asked for its lock fails.
+    /// Cancels an application's blocked lock request, which then fails with EINTR.
     fn interrupt(&self, call: &Call<'_>, request: &FGetXattr<'_>) -> Answer {
         let range = request.name.strip_prefix(INTERRUPT_LOCK.as_bytes()).and_then(interrupted);
         let Some(range) = range else { return encode::<Values<'_>>(Err(Errno::INVAL.into())).into() };
@@ -205,7 +206,7 @@ impl Brick {
         Answer { turns, ..encode(Ok(Values { values, ..Values::default() }.into())).into() }
     }
 
-    /// Adds the numbers of locks that a request asks for, and whether anything waits to be healed.
+    /// Adds the lock counts and the pending-heal flag (`link-count`) that the request's xdata asks for.
     pub(crate) fn counted<B>(
         &self,
         mut outcome: Outcome<B>,
@@ -266,7 +267,7 @@ fn answered(verdict: Result<Verdict, Errno>) -> Answer {
     }
 }
 
-/// What F_GETLK answers: the lock in the way, or the question with `F_UNLCK`.
+/// Builds the reply to F_GETLK: the conflicting lock, or the requested range with `F_UNLCK`.
 fn held_range<'a>(held: Option<crate::locks::Held>, asked: &LockRange<'a>) -> LockRange<'a> {
     match held {
         None => LockRange { kind: gluster_format::fop::LockKind::Unlock as u32, ..asked.clone() },
@@ -281,7 +282,7 @@ fn held_range<'a>(held: Option<crate::locks::Held>, asked: &LockRange<'a>) -> Lo
     }
 }
 
-/// The form of READ's replies, which is its own.
+/// Encodes a READ reply, whose layout differs from that of all other replies.
 pub fn read_answer(outcome: rustix::io::Result<(ReadReply<'static>, Vec<u8>)>) -> Answer {
     let (reply, payload) = outcome.unwrap_or_else(|errno| {
         let failed = ReadReply {

@@ -1,4 +1,4 @@
-//! SETATTR: permissions, owners, times.
+//! SETATTR and FSETATTR: mode, owner and times.
 
 use gluster_format::Gfid;
 use gluster_format::brick;
@@ -14,7 +14,7 @@ use crate::interest::SET;
 use crate::object::Object;
 use crate::{Brick, Call};
 
-/// `GF_SET_ATTR_*`, `GF_ATTR_*_NOW`.
+/// Bits of the request's `valid` mask: `GF_SET_ATTR_*` and `GF_ATTR_*_NOW`.
 const MODE: i32 = 0x1;
 const UID: i32 = 0x2;
 const GID: i32 = 0x4;
@@ -24,12 +24,11 @@ const CTIME: i32 = 0x40;
 const ATIME_NOW: i32 = 0x80;
 const MTIME_NOW: i32 = 0x100;
 
-/// `UTIME_OMIT`, `UTIME_NOW` (utimensat(2)).
+/// The special `tv_nsec` values `UTIME_OMIT` and `UTIME_NOW` of utimensat(2).
 const OMIT: i64 = 0x3fff_fffe;
 const NOW: i64 = 0x3fff_ffff;
 
 impl Brick {
-    /// SETATTR.
     pub(crate) fn set_attributes(&self, call: &Call<'_>, request: &SetAttr<'_>) -> Outcome<PrePost> {
         let object = self.inode(&request.gfid)?;
         let body = self.set(call, &object, request.gfid, &request.attributes, request.valid)?;
@@ -37,7 +36,6 @@ impl Brick {
         Ok(Done::with(body, xdata))
     }
 
-    /// FSETATTR.
     pub(crate) fn set_attributes_of_fd(&self, call: &Call<'_>, request: &FSetAttr<'_>) -> Outcome<PrePost> {
         let object = self.inode_of(call, request.fd, &request.gfid)?;
         Ok(self.set(call, &object, request.gfid, &request.attributes, request.valid)?.into())
@@ -45,11 +43,12 @@ impl Brick {
 
     fn set(&self, call: &Call<'_>, object: &Object, gfid: Gfid, new: &Iatt, valid: i32) -> Result<PrePost> {
         let pre = self.attributes(object, gfid)?;
-        // A program's chmod would turn the link file that a migration has left into a second file. This error makes clients look again.
+        // An application's chmod would turn the link file left by a migration into a second data file. ESTALE
+        // makes the client repeat its lookup.
         if valid & MODE != 0 && call.caller.pid >= 0 && crate::copying::is_link_file(object)? {
             return Err(rustix::io::Errno::STALE);
         }
-        // A symbolic link has an owner and times, but no permissions that could be set.
+        // A symbolic link has an owner and times, but its mode cannot be set.
         let inode = object.pin()?;
         let is_directory = FileType::from_raw_mode(pre.mode).is_dir();
         let modes = self.policy().modes(is_directory);
@@ -82,7 +81,8 @@ impl Brick {
         Ok(PrePost { pre, post })
     }
 
-    /// The times that the clients keep take over what was asked for, also if it is earlier. Where there are none, none are begun.
+    /// Writes explicitly set times to `trusted.glusterfs.mdata`, even if they are older. Does nothing if the
+    /// inode lacks that xattr.
     fn set_kept_times(
         &self,
         call: &Call<'_>,

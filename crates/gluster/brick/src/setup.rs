@@ -1,4 +1,4 @@
-//! A folder becomes a brick.
+//! Opens a directory as a brick and creates the `.glusterfs` structure in it.
 
 use std::path::{Path, PathBuf};
 use std::sync::RwLock;
@@ -21,7 +21,7 @@ use crate::policy::Policy;
 use crate::statistics::Statistics;
 use crate::tree::Tree;
 
-/// What GlusterFS keeps in a brick's root, and its permissions.
+/// The directories that GlusterFS keeps in a brick's root, with their modes.
 const FOLDERS: [(&str, u32); 6] = [
     (brick::PRIVATE, 0o600),
     (".glusterfs/indices", 0o600),
@@ -31,27 +31,27 @@ const FOLDERS: [(&str, u32); 6] = [
     (".glusterfs/changelogs/htime", 0o600),
 ];
 
-/// What the volume's configuration says of a brick.
+/// The settings that identify a brick. They are fixed while it is open.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The brick's root: an absolute path.
+    /// The absolute path of the brick's root.
     pub directory: PathBuf,
-    /// `trusted.glusterfs.volume-id` of the root.
+    /// Must match the root's `trusted.glusterfs.volume-id` xattr.
     pub volume_id: Uuid,
-    /// The volume's name: attributes that tell what other bricks lack are called after it.
+    /// The volume's name, which is part of the names of the AFR changelog xattrs.
     pub volume: String,
-    /// What this server is called, in answers about where a file is.
+    /// This server's host name, as reported in `pathinfo`.
     pub host: String,
-    /// Which server of the pool this is, if it is told.
+    /// This server's UUID in the pool, as reported in `node-uuid`.
     pub server: Option<Uuid>,
 }
 
-/// Why a folder is no brick.
+/// Why a directory cannot be opened or configured as a brick.
 #[derive(Debug)]
 pub enum SetupError {
-    /// A system call failed.
+    /// A system call failed. Holds a description of the step, the brick's path and the error.
     System(&'static str, PathBuf, Errno),
-    /// It belongs to another volume.
+    /// The directory is marked with this other volume's id.
     OtherVolume(PathBuf, Uuid),
 }
 
@@ -63,7 +63,7 @@ impl std::fmt::Display for SetupError {
             Self::System(what, path, error) => write!(f, "{}: {what}: {error}", path.display()),
             Self::OtherVolume(path, id) => write!(
                 f,
-                "{} belongs to the volume with the id {id} (attribute {}); a brick is served for its own volume only",
+                "{} belongs to the volume with the id {id} (attribute {}); check that the right file system is mounted there",
                 path.display(),
                 brick::VOLUME_ID
             ),
@@ -72,20 +72,21 @@ impl std::fmt::Display for SetupError {
 }
 
 impl Brick {
-    /// Opens a brick: makes what GlusterFS keeps in its root, if it is not there yet.
+    /// Opens a brick on the local file system. Creates `.glusterfs` if needed and recovers from an earlier
+    /// crash.
     ///
     /// # Errors
-    /// If the folder is not there, has no room for extended attributes, or belongs to another volume.
+    /// If the directory is missing, does not support xattrs, or belongs to another volume.
     pub fn open(options: Options, policy: Policy) -> Result<Self, SetupError> {
         let root = Local::root(&options.directory)
-            .map_err(|error| SetupError::System("cannot be opened", options.directory.clone(), error))?;
+            .map_err(|error| SetupError::System("cannot open the brick directory", options.directory.clone(), error))?;
         Self::open_on(root, options, policy)
     }
 
-    /// Opens a brick whose root is open already, on whatever file system.
+    /// Opens a brick on an already open root directory, which may be on a simulated file system.
     ///
     /// # Errors
-    /// As `open`.
+    /// As for [`Brick::open`].
     pub fn open_on(root: Fd, options: Options, policy: Policy) -> Result<Self, SetupError> {
         let path = options.directory.clone();
         let system = |what| {
@@ -98,20 +99,20 @@ impl Brick {
         for (folder, mode) in FOLDERS {
             match tree.root.fd.mkdir(folder.as_bytes(), Mode::from_raw_mode(mode)) {
                 Ok(()) | Err(Errno::EXIST) => {}
-                Err(error) => return Err(system("its private folders cannot be made")(error)),
+                Err(error) => return Err(system("cannot create the .glusterfs directories")(error)),
             }
         }
-        tree.finish_moves().map_err(system("its interrupted renames cannot be finished"))?;
-        crate::parked::clear(&tree.root.fd).map_err(system("its unlinked files cannot be removed"))?;
+        tree.finish_moves().map_err(system("cannot complete interrupted directory renames"))?;
+        crate::parked::clear(&tree.root.fd).map_err(system("cannot empty .glusterfs/unlink"))?;
         let handle = brick::handle(&ROOT);
         for length in [brick::PRIVATE.len() + 3, brick::PRIVATE.len() + 6] {
             let _ = tree.root.fd.mkdir(&handle.as_bytes()[..length], Mode::RWXU);
         }
         match tree.root.fd.symlink(handle.as_bytes(), b"../../..") {
             Ok(()) | Err(Errno::EXIST) => {}
-            Err(error) => return Err(system("its root's handle cannot be made")(error)),
+            Err(error) => return Err(system("cannot create the gfid handle of the root")(error)),
         }
-        let index = Index::open(&tree, &options.volume).map_err(system("its index cannot be read"))?;
+        let index = Index::open(&tree, &options.volume).map_err(system("cannot open the heal index"))?;
         let brick = Self {
             options,
             policy: RwLock::default(),
@@ -130,9 +131,9 @@ impl Brick {
         Ok(brick)
     }
 
-    /// The root says whose it is; a root that says nothing is taken.
+    /// Checks the root's volume id. Marks an unmarked root with the volume id and the root gfid.
     fn mark(root: &Object, options: &Options, path: &Path) -> Result<(), SetupError> {
-        let system = |error| SetupError::System("extended attributes cannot be kept", path.to_owned(), error);
+        let system = |error| SetupError::System("cannot read or write extended attributes", path.to_owned(), error);
         let own = options.volume_id.as_bytes();
         match root.xattr(brick::VOLUME_ID).map_err(system)? {
             None => root.set_xattr(brick::VOLUME_ID, own, XattrFlags::CREATE).map_err(system)?,

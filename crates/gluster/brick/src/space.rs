@@ -1,4 +1,5 @@
-//! How full a brick is. Before its disk is, it takes nothing more, so that there is room to clean up, heal and rebalance.
+//! Free space and `storage.reserve`. A brick rejects new data before its disk is full, which leaves space for
+//! deletion, self-heal and rebalance.
 
 use std::sync::atomic::Ordering;
 
@@ -8,12 +9,11 @@ use rustix::fs::StatVfs;
 use crate::Brick;
 use crate::answer::Outcome;
 
-/// What is kept free.
+/// The amount of disk space that clients may not use.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Reserve {
-    /// A share of the disk.
+    /// A percentage of the file system's size.
     Percent(f64),
-    /// So many bytes.
     Bytes(u64),
 }
 
@@ -27,7 +27,7 @@ impl Reserve {
 }
 
 impl Brick {
-    /// Looks whether there is still more than is to be kept free.
+    /// Rereads the free space and records whether it has fallen to the reserve.
     pub fn look_at_space(&self) {
         let reserve = self.policy().reserve;
         if let Ok(disk) = self.tree.root.fd.statvfs() {
@@ -36,14 +36,15 @@ impl Brick {
         }
     }
 
-    /// The bytes that clients may still use, and the size of the disk; none if the disk fails.
+    /// Returns the bytes available to clients and the file system's size, or `None` if statvfs fails.
     pub fn space_bytes(&self) -> Option<(u64, u64)> {
         let disk = self.tree.root.fd.statvfs().ok()?;
         let free = disk.f_bfree.saturating_sub(self.policy().reserve.blocks(&disk)).min(disk.f_bavail);
         Some((free.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
     }
 
-    /// STATFS: what is kept free is not there for clients, and bricks on one disk share it.
+    /// Handles STATFS. Subtracts the reserve, and divides the totals among the bricks that share the file
+    /// system.
     pub(crate) fn statfs(&self) -> Outcome<StatFs> {
         let disk = self.tree.root.fd.statvfs()?;
         let policy = self.policy();

@@ -1,4 +1,5 @@
-//! How much a brick has to do: how often, how long, with which files (`debug/io-stats`).
+//! `debug/io-stats`: call counts, latencies and the busiest files, for `gluster volume profile` and `gluster
+//! volume top`.
 
 use std::array;
 use std::num::NonZeroUsize;
@@ -14,34 +15,34 @@ use lru::LruCache;
 use crate::Brick;
 use crate::serve::Answer;
 
-/// Files that each list remembers; those that nobody has used for long go first.
-const FILES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("not 0");
+/// The number of files in each top list. The least recently used file is evicted first.
+const FILES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant is nonzero");
 
-/// With what a file keeps the brick busy, by upstream's numbers (`gf1_cli_top_op`).
+/// A ranking of `gluster volume top`, with upstream's numbers (`gf1_cli_top_op`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Busy {
-    /// It is opened.
+    /// Files by number of opens.
     Open = 1,
-    /// It is read.
+    /// Files by number of reads.
     Read = 2,
-    /// It is written.
+    /// Files by number of writes.
     Write = 3,
-    /// It is a directory that is opened.
+    /// Directories by number of opens.
     OpenDir = 4,
-    /// It is a directory that is listed.
+    /// Directories by number of READDIRP calls.
     ReadDir = 5,
-    /// It was read fast.
+    /// Files by their fastest read.
     ReadSpeed = 6,
-    /// It was written fast.
+    /// Files by their fastest write.
     WriteSpeed = 7,
 }
 
-/// What is known of a busy file.
+/// A file's score in one top list.
 #[derive(Clone, Copy, Debug)]
 pub struct Busyness {
-    /// How often it was used, or megabytes a second.
+    /// A call count, or a throughput in MB/s.
     pub value: u64,
-    /// When that was.
+    /// When the value was last updated.
     pub at: SystemTime,
 }
 
@@ -56,7 +57,7 @@ impl Busy {
         Self::WriteSpeed,
     ];
 
-    /// The one with this number.
+    /// Converts a `gf1_cli_top_op` number.
     pub fn of(number: i64) -> Option<Self> {
         Self::ALL.into_iter().find(|busy| *busy as i64 == number)
     }
@@ -73,7 +74,7 @@ impl Busy {
     }
 }
 
-/// How long calls of one operation took.
+/// The latency statistics of one operation type.
 #[derive(Clone, Copy, Debug, Default)]
 struct Latency {
     count: u64,
@@ -82,7 +83,7 @@ struct Latency {
     most: Duration,
 }
 
-/// What was counted since some moment.
+/// The counters of one profiling period.
 #[derive(Clone, Debug)]
 struct Counted {
     since: Instant,
@@ -150,13 +151,13 @@ impl Counted {
 #[derive(Debug)]
 struct Counters {
     whole: Counted,
-    /// Since somebody asked last.
+    /// Counts since the last `profile info` that started a new interval.
     interval: Counted,
     intervals: u32,
     busy: [LruCache<Gfid, Busyness>; Busy::ALL.len()],
 }
 
-/// All that is counted of one brick.
+/// The profile counters and top lists of one brick.
 #[derive(Debug)]
 pub struct Statistics(Mutex<Counters>);
 
@@ -175,7 +176,7 @@ impl Statistics {
 }
 
 impl Brick {
-    /// Counts a call that was served.
+    /// Adds a served request to the profile and the top lists.
     pub fn count(&self, request: &Request<'_>, answer: &Answer, took: Duration) {
         let procedure = request.procedure();
         let bytes = match request {
@@ -194,7 +195,7 @@ impl Brick {
             Busy::Write => Busy::WriteSpeed,
             _ => return,
         };
-        // Bytes a microsecond.
+        // Bytes per microsecond equal MB/s.
         let value = u128::from(bytes) / took.as_micros().max(1);
         let fastest = counters.busy[speed as usize - 1].get_or_insert_mut(gfid, || now);
         if value >= u128::from(fastest.value) {
@@ -202,7 +203,8 @@ impl Brick {
         }
     }
 
-    /// What happened since the process began, and since somebody asked last; with `begins_anew` an interval ends here.
+    /// Returns the cumulative profile and that of the current interval. With `starts_interval`, also starts a
+    /// new interval.
     pub fn periods(&self, begins_anew: bool) -> [Period; 2] {
         let mut counters = self.statistics.counters();
         let both = [counters.whole.period(None), counters.interval.period(Some(counters.intervals))];
@@ -213,7 +215,7 @@ impl Brick {
         both
     }
 
-    /// Counts from 0 again.
+    /// Resets both profile periods and the high-water mark of open files.
     pub fn forget_periods(&self) {
         let mut counters = self.statistics.counters();
         counters.whole = Counted::new();
@@ -222,7 +224,8 @@ impl Brick {
         self.opened.forget_most();
     }
 
-    /// The files that have most to do with something, and where they are in the volume.
+    /// Returns up to `files_max` files of one top list with their paths, highest score first. Omits deleted
+    /// files.
     pub fn busiest(&self, with: Busy, files_max: usize) -> Vec<(Busyness, Vec<u8>)> {
         let counters = self.statistics.counters();
         let known = counters.busy[with as usize - 1].iter();
@@ -233,12 +236,12 @@ impl Brick {
         there.take(files_max).collect()
     }
 
-    /// Forgets which files are busy.
+    /// Empties all top lists.
     pub fn forget_busiest(&self) {
         self.statistics.counters().busy.iter_mut().for_each(LruCache::clear);
     }
 
-    /// How many files are open.
+    /// The current and highest number of open files.
     pub fn open_files(&self) -> crate::OpenFiles {
         self.opened.files()
     }

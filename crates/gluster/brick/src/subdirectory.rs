@@ -1,6 +1,7 @@
-//! Clients that have mounted a subdirectory (`subdir-mount`): for them the root's gfid stands for that directory.
+//! Subdirectory mounts (`subdir-mount`). For such a client, the root gfid stands for the mounted directory.
 //!
-//! As with upstream this confines names only. A client that knows the gfid of something outside can reach it.
+//! As in upstream, this confines only name resolution. A client that knows a gfid outside the directory can
+//! still reach that inode.
 
 use gluster_format::fop::Request;
 use gluster_format::iatt::Iatt;
@@ -11,10 +12,11 @@ use crate::answer::Outcome;
 use crate::{Brick, Client};
 
 impl Brick {
-    /// Makes the directory at this path a client's root. Such a client must not make compound calls: leases go by true gfids.
+    /// Makes the directory at `path` the client's root. The client must not send compound calls afterwards,
+    /// because leases use real gfids.
     ///
     /// # Errors
-    /// If there is no such directory, or the client has a root already.
+    /// If the directory does not exist, or the client already has a root.
     pub fn confine(&self, client: &Client, path: &[u8]) -> Result<()> {
         let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
         let gfid = names.try_fold(ROOT, |parent, name| self.resolve(&parent, name)?.ok_or(Errno::NOENT))?;
@@ -24,14 +26,16 @@ impl Brick {
 }
 
 impl Client {
-    /// A request with true gfids; none if the client has the whole volume.
+    /// Replaces the root gfid in a request with that of the mounted subdirectory. Returns `None` if the
+    /// client mounted the whole volume.
     pub(crate) fn translate<'a>(&self, request: &Request<'a>) -> Option<Request<'a>> {
         let (root, mut request) = (self.root.get()?, request.clone());
         gfids(&mut request).into_iter().filter(|gfid| **gfid == ROOT).for_each(|gfid| *gfid = *root);
         Some(request)
     }
 
-    /// Gives the attributes of the client's root in a result the gfid and number of a root.
+    /// If a reply describes the mounted subdirectory, rewrites its gfid and inode number to those of a
+    /// volume's root.
     pub(crate) fn show<B>(&self, mut outcome: Outcome<B>, of: fn(&mut B) -> &mut Iatt) -> Outcome<B> {
         if let Ok(attributes) = outcome.as_mut().map(|done| of(&mut done.body))
             && self.root.get() == Some(&attributes.gfid)
@@ -42,7 +46,7 @@ impl Client {
     }
 }
 
-/// All that a request names.
+/// Returns every gfid field of a request.
 fn gfids<'r>(request: &'r mut Request<'_>) -> Vec<&'r mut Gfid> {
     macro_rules! fields {
         ($($name:ident($($field:ident),*))*) => {

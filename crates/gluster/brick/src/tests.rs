@@ -1,4 +1,4 @@
-//! What comes between a name and the rest of an inode: power cuts, and other clients.
+//! Tests races and power failures between the creation of a name and the rest of its inode.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{ANONYMOUS_FD, Lookup, MkDir, MkNod, Rename, SymLink, Write};
@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::copying::GIVES_WAY;
 use crate::{Brick, Call, Client, ClientId, Options, Policy};
 
-/// Who makes names needs this; says so where it cannot be had.
+/// Creating entries needs root. Prints a skip message for any other user.
 fn is_root(test: &str) -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
@@ -37,10 +37,10 @@ fn wishes(gfid: &Gfid) -> Dict<'static> {
 
 #[test]
 fn a_directory_that_is_looked_up_while_it_is_made_is_the_makers() {
-    if !is_root("a_directory_that_is_looked_up_while_it_is_made_is_the_makers") {
+    if !is_root("a_lookup_racing_with_mkdir_does_not_assign_its_own_gfid") {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let served = Brick::open(options(&folder), Policy::default()).expect("a brick");
     let names: Vec<(String, Gfid)> =
         (0..300).map(|number| (number.to_string(), Uuid::new_v4().into_bytes())).collect();
@@ -80,7 +80,7 @@ fn a_name_without_its_handle_gets_one_when_it_is_looked_up() {
     if !is_root("a_name_without_its_handle_gets_one_when_it_is_looked_up") {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let options = options(&folder);
     let served = Brick::open(options.clone(), Policy::default()).expect("a brick");
     let (caller, client) = (Caller::default(), Client::new(ClientId(1)));
@@ -104,24 +104,24 @@ fn a_name_without_its_handle_gets_one_when_it_is_looked_up() {
     assert!(served.rename(&call, &request).is_ok());
     drop(served);
 
-    // The directory's handle tells where it was; the others have none.
+    // Leave the directory with a stale handle and the other inodes with none.
     gfids.iter().for_each(|gfid| std::fs::remove_file(handle(gfid)).expect("a handle"));
     std::os::unix::fs::symlink(told, handle(directory)).expect("the old handle");
     let served = Brick::open(options, Policy::default()).expect("a brick");
     for (name, gfid) in ["directory", "file", "link"].into_iter().zip(&gfids) {
         let request = Lookup { parent: ROOT, name: name.as_bytes().into(), ..Lookup::default() };
-        assert!(served.lookup(&call, &request).is_ok(), "{name} has its name");
+        assert!(served.lookup(&call, &request).is_ok(), "{name} is not found by name");
         let request = Lookup { gfid: *gfid, ..Lookup::default() };
-        assert!(served.lookup(&call, &request).is_ok(), "{name} is not reached by its gfid");
+        assert!(served.lookup(&call, &request).is_ok(), "{name} is not found by gfid");
     }
 }
 
 #[test]
 fn who_copies_a_file_covers_nothing_that_others_have_written() {
-    if !is_root("who_copies_a_file_covers_nothing_that_others_have_written") {
+    if !is_root("migration_does_not_overwrite_client_writes") {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let served = Brick::open(options(&folder), Policy::default()).expect("a brick");
     let (caller, client) = (Caller::default(), Client::new(ClientId(1)));
     let call = Call { caller: &caller, client: &client };
@@ -140,7 +140,7 @@ fn who_copies_a_file_covers_nothing_that_others_have_written() {
     assert_eq!(write(brick::CHANGED, b"new"), Ok(()));
     assert_eq!(write(GIVES_WAY, b"old"), Err(Errno::BUSY));
     assert_eq!(std::fs::read(folder.path().join("file")).expect("the file"), b"new");
-    // He begins anew.
+    // The rebalance process restarts the copy.
     let request = Lookup { gfid, xdata: asking("glusterfs.clean.writexattr"), ..Lookup::default() };
     assert!(served.lookup(&call, &request).is_ok());
     assert_eq!(write(GIVES_WAY, b"now"), Ok(()));

@@ -1,7 +1,8 @@
-//! The tree of gfids: from the identifier of an inode to the inode.
+//! Gfid handles, which map a gfid to its inode.
 //!
-//! `.glusterfs/XX/YY/<gfid>` is a hard link for files and a symbolic link `../../PP/QQ/<gfid of the parent>/<name>` for directories.
-//! The latter are read, never followed: clients make symbolic links too, and those have handles of the same form.
+//! `.glusterfs/XX/YY/<gfid>` is a hard link for a file, and a symbolic link to `../../PP/QQ/<parent
+//! gfid>/<name>` for a directory. These symbolic links are parsed and never followed, because the handle of a
+//! client's symbolic link looks the same and can point anywhere.
 
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,40 +18,37 @@ use crate::disk::{Fd, Flush};
 use crate::object::Object;
 use crate::parked;
 
-/// Directories that are kept open, of the million descriptors that a brick's process may have.
-const DIRECTORIES_OPEN: NonZeroUsize = NonZeroUsize::new(4096).expect("not 0");
+/// The size of the cache of open directories. The brick process has about a million descriptors in total.
+const DIRECTORIES_OPEN: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant is nonzero");
 
-/// How deep a directory may be: a path of `PATH_MAX` bytes has no more parts.
+/// The maximum directory depth. A path of `PATH_MAX` bytes cannot have more components.
 const DEPTH_MAX: usize = 2048;
 
-/// An open directory.
+/// An open directory whose gfid xattr has been verified.
 #[derive(Debug)]
 pub struct Directory {
-    /// Its identifier.
     pub gfid: Gfid,
-    /// Open for reading.
+    /// Opened read-only.
     pub fd: Fd,
 }
 
 impl Directory {
-    /// As an inode like any other.
     pub fn object(&self) -> Object {
         Object::Open(Arc::clone(&self.fd))
     }
 }
 
-/// All inodes of a brick.
+/// Resolves gfids to inodes, maintains the handles in `.glusterfs`, and caches open directories.
 #[derive(Debug)]
 pub struct Tree {
-    /// The brick's root.
     pub root: Arc<Directory>,
     open: Mutex<LruCache<Gfid, Arc<Directory>>>,
-    /// Names of inodes that are being made.
+    /// Locked per name while an inode has its name but not yet its gfid.
     making: Turns,
 }
 
 impl Tree {
-    /// The tree of a brick whose root has its gfid.
+    /// `root` must be the brick's root directory.
     pub fn new(root: Fd) -> Self {
         let root = Arc::new(Directory { gfid: ROOT, fd: root });
         Self { root, open: Mutex::new(LruCache::sparse(DIRECTORIES_OPEN)), making: Turns::default() }
@@ -60,12 +58,12 @@ impl Tree {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The handle of an inode.
+    /// Refers to the handle itself, without resolving it.
     fn handle(&self, gfid: &Gfid) -> Object {
         Object::At(Arc::clone(&self.root.fd), brick::handle(gfid).into_bytes())
     }
 
-    /// A directory by its gfid; `ENOTDIR` for anything else.
+    /// Opens a directory by gfid. Fails with ENOTDIR for any other file type.
     pub fn directory(&self, gfid: &Gfid) -> Result<Arc<Directory>> {
         if *gfid == ROOT {
             return Ok(Arc::clone(&self.root));
@@ -73,7 +71,7 @@ impl Tree {
         if let Some(directory) = self.open().get(gfid) {
             return Ok(Arc::clone(directory));
         }
-        // Upwards until one is open, then down again.
+        // Walk up to the nearest cached ancestor, then open each directory on the way down.
         let mut missing = vec![(*gfid, self.place(gfid)?)];
         let mut directory = loop {
             let parent = missing[missing.len() - 1].1.0;
@@ -94,7 +92,7 @@ impl Tree {
         Ok(directory)
     }
 
-    /// Where a directory is, by its handle: the parent's gfid and the name there.
+    /// Reads a directory's parent gfid and name from its handle.
     fn place(&self, gfid: &Gfid) -> Result<(Gfid, Vec<u8>)> {
         self.read_handle(&brick::handle(gfid))
     }
@@ -105,7 +103,7 @@ impl Tree {
             Err(Errno::INVAL) => return Err(Errno::NOTDIR),
             Err(error) => return Err(error),
         };
-        // "../../PP/QQ/" and 36 characters of the parent.
+        // The target is "../../PP/QQ/", the 36 characters of the parent's gfid, a slash and the name.
         let parent = target.get(12..48).and_then(|text| Uuid::try_parse_ascii(text).ok());
         let name = target.get(49..).filter(|name| is_name(name));
         let place = parent.map(Uuid::into_bytes).zip(name.map(<[u8]>::to_vec)).ok_or(Errno::NOTDIR)?;
@@ -113,7 +111,7 @@ impl Tree {
         if is_ours { Ok(place) } else { Err(Errno::NOTDIR) }
     }
 
-    /// Opens a directory where it should be, and looks whether it is the one.
+    /// Opens and caches a subdirectory. Fails with ESTALE if it does not have the expected gfid.
     fn child(&self, parent: &Directory, name: &[u8], gfid: &Gfid) -> Result<Arc<Directory>> {
         let fd = parent.fd.open_directory(name)?;
         let directory = Arc::new(Directory { gfid: *gfid, fd });
@@ -124,50 +122,51 @@ impl Tree {
         Ok(directory)
     }
 
-    /// Whether a directory has been found where it is.
+    /// Whether the directory is in the cache, which implies that its location has been verified.
     pub fn is_open(&self, gfid: &Gfid) -> bool {
         self.open().contains(gfid)
     }
 
-    /// An inode's attributes are on stable storage when this returns.
+    /// Makes an inode's metadata, including its xattrs, durable.
     pub fn keep(&self, object: &Object) -> Result<()> {
         match object.pin()?.open(OFlags::RDONLY) {
             Ok(fd) => fd.sync(Flush::Inode),
-            // Links and devices cannot be opened as themselves.
+            // Symbolic links and special files cannot be opened for fsync.
             Err(_) => self.root.fd.sync(Flush::FileSystem),
         }
     }
 
-    /// A directory is no more, or not where it was.
+    /// Evicts a removed or replaced directory from the cache.
     pub fn forget(&self, gfid: &Gfid) {
         self.open().pop(gfid);
     }
 
-    /// Any directory may be no more.
+    /// Empties the directory cache, after a whole subtree was removed.
     pub fn forget_all(&self) {
         self.open().clear();
     }
 
-    /// An inode by its gfid.
+    /// Resolves the gfid of any file type through its handle.
     pub fn object(&self, gfid: &Gfid) -> Result<Object> {
         if *gfid == ROOT || self.open().contains(gfid) {
             return self.directory(gfid).map(|directory| directory.object());
         }
         let object = self.handle(gfid);
         let is_link = FileType::from_raw_mode(object.stat()?.st_mode).is_symlink();
-        // A symbolic link that a client made has a gfid; the handle of a directory has none.
+        // A client's symbolic link has a gfid xattr. A directory's handle has none.
         if is_link && object.xattr(brick::GFID)?.is_none() {
             return self.directory(gfid).map(|directory| directory.object());
         }
         Ok(object)
     }
 
-    /// To be kept from before something gets a name until it has its gfid, where it cannot have that first.
+    /// Locks a name. Hold the guard from creating the entry until its gfid is set, so that [`Self::entry`]
+    /// does not see it without one.
     pub fn making(&self, directory: &Directory, name: &[u8]) -> MutexGuard<'_, ()> {
         self.making.take(&(directory.gfid, name))
     }
 
-    /// What has this name in a directory, and its gfid, if it has one. Waits for whoever is making it.
+    /// Resolves a name to its inode and gfid, if it has one. Waits for a creation in progress.
     pub fn entry(&self, directory: &Directory, name: &[u8]) -> Result<(Object, Option<Gfid>)> {
         let found = Self::entry_now(directory, name)?;
         if found.1.is_some() {
@@ -183,12 +182,12 @@ impl Tree {
         Ok((object, gfid))
     }
 
-    /// Whether the handle of a directory says that it is there.
+    /// Whether the directory's handle points to this parent and name.
     pub fn is_at(&self, gfid: &Gfid, parent: &Gfid, name: &[u8]) -> bool {
         self.place(gfid).is_ok_and(|place| place.0 == *parent && place.1 == name)
     }
 
-    /// The path of a directory in the volume, with slashes at both ends.
+    /// Builds a directory's path in the volume, with a leading and a trailing slash.
     pub fn path(&self, gfid: &Gfid) -> Result<Vec<u8>> {
         let mut names = Vec::new();
         let mut gfid = *gfid;
@@ -208,21 +207,22 @@ impl Tree {
         Ok(path)
     }
 
-    /// Makes the handle of a file: another name for it.
+    /// Creates a file's handle, which is a hard link.
     pub fn add_file(&self, gfid: &Gfid, file: &crate::object::Pinned) -> Result<()> {
         match self.make_handle(gfid, |handle| file.link(&self.root.fd, handle.as_bytes())) {
-            // Whoever looked the file up meanwhile has made it.
+            // A concurrent lookup has already created the handle.
             Err(Errno::EXIST) if self.handle(gfid).stat()?.st_ino == file.inode()? => Ok(()),
             made => made,
         }
     }
 
-    /// Makes the handle of a directory, or lets it tell another place.
+    /// Creates a directory's handle, or replaces one that points elsewhere.
     pub fn add_directory(&self, gfid: &Gfid, parent: &Gfid, name: &[u8]) -> Result<()> {
         let target = brick::directory_target(parent, name);
         loop {
             match self.make_handle(gfid, |handle| self.root.fd.symlink(handle.as_bytes(), &target)) {
-                // Whoever looked it up meanwhile has made it: without it for a moment, he would do so again.
+                // A concurrent lookup has created the handle. Removing it, even briefly, would make a lookup
+                // create it again.
                 Err(Errno::EXIST) if self.is_at(gfid, parent, name) => return Ok(()),
                 Err(Errno::EXIST) => self.remove(gfid)?,
                 made => return made,
@@ -230,8 +230,9 @@ impl Tree {
         }
     }
 
-    /// Has `rename` move a directory to a new place, and lets its handle follow. The new handle is prepared first, for [`Self::finish_moves`]
-    /// to find after a crash: a healer that does not reach the directory by its gfid would make it a second time.
+    /// Moves a directory by calling `rename`, then updates its handle. The new handle is prepared first, so
+    /// that [`Self::finish_moves`] can install it after a crash. Otherwise self-heal would not find the
+    /// directory by gfid and would create a second copy.
     pub fn move_directory(
         &self,
         gfid: &Gfid,
@@ -241,7 +242,7 @@ impl Tree {
         let (root, prepared) = (&self.root.fd, prepared_handle(gfid));
         root.symlink(prepared.as_bytes(), &brick::directory_target(parent, name))?;
         rename().and_then(|()| self.install_handle(gfid)).inspect_err(|_| {
-            // The first error is the one to tell.
+            // Cleanup errors are ignored in favour of the original error.
             let _ = root.unlink(prepared.as_bytes(), AtFlags::empty());
         })
     }
@@ -251,7 +252,7 @@ impl Tree {
         self.make_handle(gfid, |handle| root.rename(prepared.as_bytes(), &**root, handle.as_bytes()))
     }
 
-    /// Installs the handles that an earlier process has prepared for directories that it did move.
+    /// Installs the prepared handles of directories that an earlier process renamed before it crashed.
     pub fn finish_moves(&self) -> Result<()> {
         let names = self.root.fd.open_directory(parked::FOLDER.as_bytes())?.names(|_| true, usize::MAX)?;
         let mut waiting: Vec<Gfid> =
@@ -260,14 +261,14 @@ impl Tree {
             let (parent, name) = self.read_handle(&prepared_handle(gfid))?;
             self.child(&*self.directory(&parent)?, &name, gfid)
         };
-        // One may have been moved into another.
+        // Repeat, because one moved directory may lie inside another.
         while let Some(at) = waiting.iter().position(|gfid| open(gfid).is_ok()) {
             self.install_handle(&waiting.swap_remove(at))?;
         }
         Ok(())
     }
 
-    /// Makes a handle, with the two folders above it if they are not there.
+    /// Calls `make` with the handle's path, creating the two fan-out directories if they are missing.
     fn make_handle(&self, gfid: &Gfid, make: impl Fn(&str) -> Result<()>) -> Result<()> {
         let handle = brick::handle(gfid);
         match make(&handle) {
@@ -279,12 +280,12 @@ impl Tree {
         }
     }
 
-    /// Removes a handle.
+    /// Unlinks the handle of a gfid.
     pub fn remove(&self, gfid: &Gfid) -> Result<()> {
         self.root.fd.unlink(brick::handle(gfid).as_bytes(), AtFlags::empty())
     }
 
-    /// The two folders above a handle.
+    /// Creates `.glusterfs/XX` and `.glusterfs/XX/YY` for a handle.
     fn make_folders(&self, handle: &str) -> Result<()> {
         for length in [brick::PRIVATE.len() + 3, brick::PRIVATE.len() + 6] {
             match self.root.fd.mkdir(&handle.as_bytes()[..length], Mode::RWXU) {
@@ -296,12 +297,12 @@ impl Tree {
     }
 }
 
-/// In a folder that is emptied at each start, by upstream too.
+/// The path of a prepared handle. It lies in `.glusterfs/unlink`, which upstream also empties at each start.
 fn prepared_handle(gfid: &Gfid) -> String {
     format!("{}/{}", parked::FOLDER, Uuid::from_bytes(*gfid))
 }
 
-/// Whether these bytes may name an entry: whatever leads out of a directory may not.
+/// Whether `name` is a valid single path component, and so cannot lead out of its directory.
 pub fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name != b"." && name != b".." && !name.contains(&b'/') && !name.contains(&0)
 }
@@ -312,7 +313,7 @@ mod tests {
 
     use super::*;
 
-    /// Who makes a directory and who looks it up meanwhile both do this: neither takes it away from the other.
+    /// MKDIR and a concurrent LOOKUP both create the handle. Neither may remove the other's.
     #[test]
     fn a_handle_that_is_right_stays() {
         let folder = tempfile::tempdir().unwrap();
@@ -323,7 +324,7 @@ mod tests {
         let number = || std::fs::symlink_metadata(&handle).unwrap().ino();
         tree.add_directory(&gfid, &ROOT, b"here").unwrap();
         let first = number();
-        // No other gets its number.
+        // The extra link keeps the inode number from being reused.
         std::fs::hard_link(&handle, folder.path().join("first")).unwrap();
         tree.add_directory(&gfid, &ROOT, b"here").unwrap();
         assert_eq!(number(), first);

@@ -1,4 +1,4 @@
-//! Extended attributes: those that are there, and those that are made up for who asks.
+//! Operations on xattrs, both stored and virtual.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FGetXattr, FRemoveXattr, FSetXattr, GetXattr, RemoveXattr, SetXattr, Values};
@@ -16,33 +16,33 @@ use crate::interest::SET;
 use crate::object::Object;
 use crate::{Brick, Call};
 
-/// Asks for the attributes before and after beside the answer.
+/// The xdata key that requests the pre-op and post-op attributes.
 const IATT_KEY: &str = "dht-get-iatt-in-xattr";
 
-/// Where an object is: `trusted.glusterfs.pathinfo`, and `glusterfs.pathinfo` for everybody.
+/// Virtual xattrs that give an inode's host and path on the brick. The second name works for unprivileged
+/// users.
 const PATHINFO: [&[u8]; 2] = [b"trusted.glusterfs.pathinfo", b"glusterfs.pathinfo"];
 
-/// Asks for a name in a directory as it is really written; the name that is sought follows.
+/// The prefix of a virtual xattr for case-insensitive lookup. The name to find follows it.
 const REAL_NAME: &[u8] = b"glusterfs.get_real_filename:";
 
-/// Which server of the pool a file is on: whoever looks at what is to heal wants to know.
+/// A virtual xattr with the UUID of the server that holds the file. `heal info` reads it.
 const NODE_UUID: &[u8] = b"trusted.glusterfs.node-uuid";
 
-/// The path of an inode in the volume.
+/// Virtual xattrs that give an inode's path in the volume.
 const PATH: [&[u8]; 2] = [b"glusterfs.gfid2path", b"glusterfs.gfidtopath"];
 
-/// The label that a client's SELinux gives a file, and where it is kept: the server's own kernel has another use for the name.
+/// A client's SELinux label is stored under another name, because the server's kernel would interpret
+/// `security.selinux` itself.
 const LABEL: &str = "security.selinux";
 const KEPT_LABEL: &str = "trusted.glusterfs.selinux";
 
 impl Brick {
-    /// SETXATTR.
     pub(crate) fn set_xattrs(&self, call: &Call<'_>, request: &SetXattr<'_>) -> Outcome<()> {
         let object = self.inode(&request.gfid)?;
         self.set_all(call, &object, request.gfid, &request.values, request.flags, &request.xdata)
     }
 
-    /// FSETXATTR.
     pub(crate) fn set_xattrs_of_fd(&self, call: &Call<'_>, request: &FSetXattr<'_>) -> Outcome<()> {
         let object = self.inode_of(call, request.fd, &request.gfid)?;
         self.set_all(call, &object, request.gfid, &request.values, request.flags, &request.xdata)
@@ -68,7 +68,7 @@ impl Brick {
             self.set_one(call, object, gfid, key, value, XattrFlags::from_bits_retain(flags))?;
         }
         let post = self.touched(call, object, gfid, Whose::Inode)?;
-        // An access list may have changed the permissions.
+        // Setting an ACL can change the mode.
         self.changed_by(call.client.id, gfid, SET, &post, &[]);
         Ok(Done::with((), beside(wishes, pre, post)))
     }
@@ -83,13 +83,14 @@ impl Brick {
         flags: XattrFlags,
     ) -> Result<()> {
         match key {
-            // What an inode is, nobody changes: upstream leaves these out without a word, too.
+            // An inode's identity cannot be changed. Upstream also ignores these silently.
             brick::GFID | brick::VOLUME_ID => Ok(()),
             brick::MDATA => match brick::decode_mdata(value) {
                 Ok(times) => self.merge_times(object, gfid, &times),
                 Err(_) => Err(Errno::INVAL),
             },
-            // Clients repeat it on the destination of a migration, which would lose the mode that marks it as incomplete.
+            // Clients repeat this on the destination of a migration, which would lose the mode that marks it
+            // as incomplete.
             "system.posix_acl_access" if crate::copying::is_link_file(object)? => Ok(()),
             LABEL if self.policy().keeps_labels => object.set_xattr(KEPT_LABEL, value, flags),
             key if PATHINFO.contains(&key.as_bytes()) => Err(Errno::ACCESS),
@@ -103,7 +104,8 @@ impl Brick {
         }
     }
 
-    /// Times that a client or a heal brings: the later ones count.
+    /// Merges times from a client or from self-heal into `trusted.glusterfs.mdata`. The later value of each
+    /// wins.
     fn merge_times(&self, object: &Object, gfid: Gfid, new: &Times) -> Result<()> {
         let _turn = self.turns.take(&gfid);
         let mut times = self.times(object)?.unwrap_or_else(|| new.clone());
@@ -113,13 +115,11 @@ impl Brick {
         object.set_xattr(brick::MDATA, &brick::encode_mdata(&times), XattrFlags::empty())
     }
 
-    /// REMOVEXATTR.
     pub(crate) fn remove_xattr(&self, call: &Call<'_>, request: &RemoveXattr<'_>) -> Outcome<()> {
         let object = self.inode(&request.gfid)?;
         self.remove_one(call, &object, request.gfid, &request.name, &request.xdata)
     }
 
-    /// FREMOVEXATTR.
     pub(crate) fn remove_xattr_of_fd(&self, call: &Call<'_>, request: &FRemoveXattr<'_>) -> Outcome<()> {
         let object = self.inode_of(call, request.fd, &request.gfid)?;
         self.remove_one(call, &object, request.gfid, &request.name, &request.xdata)
@@ -133,7 +133,7 @@ impl Brick {
         name: &[u8],
         wishes: &Dict<'_>,
     ) -> Outcome<()> {
-        // Who heals an inode empties it first: no name, and a dictionary of those that go.
+        // Metadata self-heal removes in bulk: the name is empty and xdata lists the xattrs.
         let is_bulk = name.is_empty() && !wishes.is_absent;
         let names: Vec<&[u8]> =
             if is_bulk { wishes.pairs.iter().map(|(key, _)| &key[..]).collect() } else { vec![name] };
@@ -151,18 +151,17 @@ impl Brick {
                 let _acting = Acting::begin(call.caller);
                 inode.fd().remove_xattr(ITSELF, name)
             };
-            // One may have gone with another, as the two forms of an ACL do.
+            // Removing one xattr can remove another, as with the two forms of an ACL.
             if !(is_bulk && removed == Err(Errno::NODATA)) {
                 removed?;
             }
         }
         let post = self.touched(call, object, gfid, Whose::Inode)?;
-        // An access list may have changed the permissions.
+        // Removing an ACL can change the mode.
         self.changed_by(call.client.id, gfid, SET, &post, &[]);
         Ok(Done::with((), beside(wishes, pre, post)))
     }
 
-    /// GETXATTR.
     pub(crate) fn get_xattr(&self, call: &Call<'_>, request: &GetXattr<'_>) -> Outcome<Values<'static>> {
         if let Some((value, result)) = self.index.answer(&request.name) {
             let values = Dict::from_iter([(request.name.to_vec(), value)]);
@@ -172,7 +171,6 @@ impl Brick {
         self.get(call, &object, request.gfid, &request.name, &request.xdata)
     }
 
-    /// FGETXATTR.
     pub(crate) fn get_xattr_of_fd(
         &self,
         call: &Call<'_>,
@@ -234,7 +232,7 @@ impl Brick {
         value.map(|value| Value::Binary(value.into())).ok_or(Errno::NODATA)
     }
 
-    /// How a name in a directory is really written, for those who do not care about capitals.
+    /// Finds the actual spelling of a name in a directory, ignoring ASCII case.
     fn real_name(&self, call: &Call<'_>, gfid: Gfid, sought: &[u8]) -> Result<Value<'static>> {
         let directory = self.tree.directory(&gfid)?.object().pin()?;
         let directory = {
@@ -245,7 +243,7 @@ impl Brick {
         found.pop().map(Value::text).ok_or(Errno::NODATA)
     }
 
-    /// The path of an inode in the volume; one of them, if it has several.
+    /// Returns an inode's path in the volume. For a file with hard links, returns one of them.
     pub(crate) fn path(&self, gfid: &Gfid) -> Result<Vec<u8>> {
         let mut path = self.paths(&self.inode(gfid)?, *gfid)?;
         path.truncate(path.iter().position(|&byte| byte == b':').unwrap_or(path.len()));
@@ -255,7 +253,7 @@ impl Brick {
         Ok(path)
     }
 
-    /// The path of an inode in the volume; a file with several names has several, with colons between them.
+    /// Returns all of an inode's paths in the volume, separated by colons.
     fn paths(&self, object: &Object, gfid: Gfid) -> Result<Vec<u8>> {
         let mut paths = Vec::new();
         for name in object.xattr_names()?.iter().filter(|name| name.starts_with(brick::GFID2PATH)) {
@@ -268,17 +266,18 @@ impl Brick {
         if !paths.is_empty() {
             return Ok(paths.join(&b':'));
         }
-        // A file that does not tell its names lacks an attribute.
+        // A file without gfid2path xattrs gives ENODATA.
         self.tree.path(&gfid).map_err(|error| if error == Errno::NOTDIR { Errno::NODATA } else { error })
     }
 }
 
-/// Attributes of the brick's own, which nobody sees. (The times are also for GlusterFS's processes, which have negative numbers.)
+/// Whether an xattr is hidden from the caller. Identity xattrs always are, and `mdata` is visible only to
+/// internal clients (negative pid).
 fn is_private(call: &Call<'_>, name: &str) -> bool {
     brick::is_identity(name) || (call.caller.pid >= 0 && name == brick::MDATA)
 }
 
-/// What a request for attributes gets beside its answer.
+/// Builds the reply's xdata: the pre-op and post-op attributes, if the request asked for them.
 fn beside(wishes: &Dict<'_>, pre: Iatt, post: Iatt) -> Dict<'static> {
     if !wishes.contains(IATT_KEY) {
         return Dict::ABSENT;

@@ -1,5 +1,5 @@
-//! What `gluster` asks of `glusterd` over the control socket, as plain data. Names of hosts are as typed: `glusterd` finds out whose they
-//! are.
+//! The requests that the `gluster` CLI sends to `glusterd` over the control socket, and the responses. Host
+//! names travel as the user typed them, and `glusterd` resolves them to peers.
 
 mod status;
 
@@ -14,307 +14,266 @@ use crate::rebalance::{Mode, NodeReport, RemovalStep};
 
 pub use status::{ClientStatus, DiskStatus, PeerStatus, ProcessStatus, Role};
 
-/// Whose program serves a brick.
+/// Which implementation of `glusterfsd` serves a brick.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Maker {
-    /// This system's.
     Lockstep,
-    /// The original's.
     GlusterFs,
 }
 
-/// One request.
+/// A command from the CLI. Most variants carry the arguments of one `gluster` subcommand.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// `peer probe`.
+    /// `peer probe`: adds a server to the pool.
     Probe {
-        /// Name or address.
         host: String,
     },
-    /// `peer detach`.
+    /// `peer detach`: removes a server from the pool.
     Detach {
-        /// Name or address.
         host: String,
-        /// Also while others are away.
+        /// Proceed even if other peers are disconnected.
         force: bool,
     },
-    /// `adopt`: the volumes of upstream's `glusterd` become this pool's.
+    /// `adopt`: takes over the pool that GlusterFS's `glusterd` left in the working directory.
     Adopt {
-        /// Also while servers of the pool are away.
+        /// Proceed even if peers are disconnected.
         force: bool,
     },
-    /// `hand-back`.
+    /// `hand-back`: freezes the configuration so that GlusterFS's `glusterd` can take over the store.
     HandBack,
-    /// `adopt` and `hand-back` with a brick: another program serves it from here on.
+    /// `adopt` or `hand-back` for one brick: restarts it with the other implementation.
     Exchange {
-        /// Which.
         brick: Place,
-        /// Whose.
         maker: Maker,
-        /// Also if clients are without their files meanwhile.
+        /// Proceed even if clients lose access to files during the restart.
         force: bool,
     },
-    /// `peer status`, `pool list`.
+    /// Lists the peers, for `peer status` and `pool list`.
     Peers,
     /// `volume create`.
     Create {
-        /// Its name.
         volume: String,
-        /// Copies, the arbiter's among them; 1: none.
+        /// The replica count, including the arbiter. 1 means a plain distributed volume.
         replicas: u32,
-        /// The last of each set keeps no contents.
+        /// The last brick of each replica set is an arbiter.
         has_arbiter: bool,
-        /// Bricks.
         bricks: Vec<Place>,
-        /// Also where it is unwise.
+        /// Skip the safety checks on brick placement.
         force: bool,
     },
     /// `volume start`.
     Start {
-        /// Which.
         volume: String,
-        /// Also if it is started.
+        /// If the volume is already started, restart its missing brick processes.
         force: bool,
     },
     /// `volume stop`.
     Stop {
-        /// Which.
         volume: String,
-        /// Also if it is not started.
+        /// Succeed even if the volume is not started.
         force: bool,
     },
     /// `volume delete`.
     Delete {
-        /// Which.
         volume: String,
     },
     /// `volume set`.
     Set {
-        /// Which, or `all`.
+        /// A volume name, or `all` for the pool-wide options.
         volume: String,
-        /// Keys and values.
+        /// Key and value pairs as typed.
         options: Vec<(String, String)>,
     },
     /// `volume reset`.
     Reset {
-        /// Which, or `all`.
+        /// A volume name, or `all` for the pool-wide options.
         volume: String,
-        /// Which option; none: all.
+        /// The option to reset. `None` resets all of them.
         key: Option<String>,
     },
     /// `volume add-brick`.
     AddBricks {
-        /// Which.
         volume: String,
-        /// `replica`, if it is given.
+        /// The count after `replica`, if given.
         replicas: Option<u32>,
-        /// `arbiter 1`.
+        /// `arbiter 1` was given.
         has_arbiter: bool,
-        /// The new ones.
         bricks: Vec<Place>,
-        /// Also where it is unwise.
+        /// Skip the safety checks on brick placement.
         force: bool,
     },
     /// `volume remove-brick`.
     RemoveBricks {
-        /// Which.
         volume: String,
-        /// The ones that go.
         bricks: Vec<Place>,
-        /// `replica`, if it is given.
+        /// The count after `replica`, if given.
         replicas: Option<u32>,
-        /// The last word.
         step: RemovalStep,
     },
     /// `volume rebalance … start`.
     StartRebalance {
-        /// Which.
         volume: String,
-        /// What it does to files.
         mode: Mode,
     },
     /// `volume rebalance … status` and `stop`.
     RebalanceStatus {
-        /// Which.
         volume: String,
-        /// Stop it first.
+        /// Stop the rebalance before reporting.
         stops: bool,
     },
     /// `volume status … tasks`.
     Task {
-        /// Which.
         volume: String,
     },
     /// `volume replace-brick … commit force`.
     ReplaceBrick {
-        /// Which.
         volume: String,
-        /// The one that goes.
         old: Place,
-        /// The one that comes.
         new: Place,
     },
-    /// `volume reset-brick … start`: the brick's process ends, so that its disk can be changed.
+    /// `volume reset-brick … start`: stops the brick's process so that its disk can be replaced.
     ResetBrick {
-        /// Which.
         volume: String,
-        /// The brick.
         brick: Place,
     },
-    /// `volume reset-brick … commit`: the same folder is a brick again.
+    /// `volume reset-brick … commit`: puts the same directory back into service.
     CommitBrick {
-        /// Which.
         volume: String,
-        /// The brick.
         old: Place,
-        /// The same.
+        /// Must name the same brick as `old`.
         new: Place,
-        /// Also if it is marked as a brick already.
+        /// Proceed even if the directory still has a volume id.
         force: bool,
     },
     /// `volume sync`.
     Sync {
-        /// From which server.
+        /// The peer to synchronize from.
         host: String,
-        /// None: all.
+        /// `None` means all volumes.
         volume: Option<String>,
     },
-    /// `--accept-data-loss`: the request may take the only current copy of a file out of its volume.
+    /// `--accept-data-loss`: runs the inner request even if it removes the only up-to-date copy of a file.
     AcceptingLoss(Box<Self>),
     /// `volume heal … enable` and `disable`.
     SetHealing {
-        /// Which.
         volume: String,
-        /// What about it.
         what: Healing,
-        /// It is so from now on.
         is_on: bool,
     },
-    /// `volume heal`.
+    /// `volume heal`: triggers a crawl of the self-heal daemons.
     Heal {
-        /// Which.
         volume: String,
-        /// At every file, not only at what bricks have noted.
+        /// Crawl every file, not only those in the heal index.
         is_full: bool,
     },
     /// `volume heal … statistics`.
     Crawls {
-        /// Which.
         volume: String,
     },
     /// `volume profile … start` and `stop`.
     Profile {
-        /// Which.
         volume: String,
-        /// Begins.
         is_on: bool,
     },
     /// `volume profile … info`, `volume top`.
     Statistics {
-        /// Which.
         volume: String,
-        /// Of this brick only.
+        /// Limits the query to one brick.
         brick: Option<Place>,
-        /// What about it.
         wanted: Wanted,
     },
     /// `volume log … rotate`.
     RotateLogs {
-        /// Which.
         volume: String,
-        /// Of this brick only.
+        /// Limits the rotation to one brick.
         brick: Option<Place>,
     },
     /// `volume statedump`.
     Statedump {
-        /// Which.
         volume: String,
     },
-    /// `get-state`.
+    /// `get-state`: writes glusterd's state to a file.
     GetState {
-        /// The folder; none: where processes have their files.
+        /// The output directory. The default is the run directory.
         directory: Option<String>,
-        /// The name; none: one with the time.
+        /// The file name. The default contains a timestamp.
         file: Option<String>,
     },
-    /// `system:: getwd`: where `glusterd` keeps its files.
+    /// `system:: getwd`: returns glusterd's working directory.
     WorkingDirectory,
-    /// `system:: getspec`: what clients of this server run.
+    /// `system:: getspec`: returns a volume's client volfile.
     Volfile {
-        /// Of which volume.
         volume: String,
     },
-    /// `volume info`, `volume list`, `volume get`.
+    /// Returns all volumes, for `volume info`, `volume list` and `volume get`.
     Volumes,
-    /// Options of all volumes together.
+    /// Returns the pool-wide options.
     Options,
     /// `volume status`.
     Status {
-        /// Which.
         volume: String,
-        /// Also who uses its bricks, and how much they have noted.
+        /// Also report each brick's clients and the size of its heal index.
         in_depth: bool,
     },
 }
 
-/// What bricks are to tell of their work.
+/// Selects the statistics that bricks report.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Wanted {
-    /// How much there was to do.
+    /// Call counts and latencies, for `volume profile … info`.
     Periods {
-        /// Since when.
+        /// Selects the cumulative or the incremental period, or clears both.
         what: InfoOp,
-        /// The next question is about the same interval.
+        /// Do not start a new interval.
         is_peek: bool,
     },
-    /// With which files there was most to do.
+    /// The busiest files, for `volume top`.
     Busiest {
-        /// What with (`gf1_cli_top_op`); 0: nothing, all that is known of files is forgotten.
+        /// The ranking, as a `gf1_cli_top_op`. 0 clears all rankings.
         with: u32,
-        /// So many at most.
+        /// The maximum number of files to list.
         files_max: u32,
-        /// Measure the disk, too: bytes of a block, and how many.
+        /// The block size in bytes and the block count, to also measure disk throughput.
         blocks: Option<(u32, u32)>,
     },
 }
 
-/// What one brick tells of its work.
+/// One brick's reply to a [`StatisticsQuery`].
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct BrickStatistics {
-    /// Which.
     pub brick: Place,
-    /// It counts from 0 again.
+    /// The counters were reset.
     pub is_cleared: bool,
-    /// How much there was to do.
+    /// The profile periods that were requested.
     pub periods: Vec<Period>,
-    /// How many files are open, how many were at most, and when.
+    /// The current number of open files, the maximum, and the time of the maximum.
     pub open_files: Option<(u64, u64, String)>,
-    /// The files.
+    /// The ranked files, highest first.
     pub busiest: Vec<BusyFile>,
-    /// Megabytes a second, and microseconds, if the disk was measured.
+    /// The throughput in MB/s and the duration in microseconds, if the disk was measured.
     pub speed: Option<(f64, f64)>,
 }
 
-/// A file that keeps a brick busy.
+/// One row of `volume top`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct BusyFile {
-    /// How often, or megabytes a second.
+    /// A call count, or a throughput in MB/s.
     pub value: u64,
-    /// The path in the volume.
+    /// The file's path in the volume.
     pub path: String,
-    /// When that was: seconds and microseconds.
+    /// When the value was recorded, in seconds and microseconds since the epoch.
     pub at: (i64, i64),
 }
 
-/// HOST:PATH as typed.
+/// A brick as the user names it: `HOST:PATH`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Place {
-    /// Name or address.
+    /// A host name or IP address.
     pub host: String,
-    /// The folder.
+    /// The brick's directory on that host.
     pub path: String,
 }
 
@@ -330,34 +289,33 @@ impl std::fmt::Display for Place {
     }
 }
 
-/// One answer.
+/// The reply of `glusterd` to a [`Request`].
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer {
-    /// It is done; sometimes there is something to say to that.
+    /// The command succeeded.
     Done {
-        /// What.
+        /// Additional text for the CLI to print.
         remark: Option<String>,
     },
-    /// It is not.
+    /// The command was rejected or failed.
     Refused(Refusal),
-    /// The servers; the one that answers comes last.
+    /// All peers. The responding server comes last.
     Peers(Vec<PeerStatus>),
-    /// The volumes.
     Volumes(Vec<Volume>),
-    /// Keys and values.
+    /// The pool-wide options as key and value pairs.
     Options(Vec<(String, String)>),
-    /// The progress of a volume's task, by server.
+    /// The progress of a rebalance or `remove-brick` on each server.
     Task(Vec<NodeReport>),
-    /// A volume's processes.
+    /// The brick and self-heal processes of a volume.
     Status(Vec<ProcessStatus>),
-    /// What bricks that run tell of their work.
+    /// The statistics of each running brick.
     Statistics(Vec<BrickStatistics>),
-    /// The last crawls of each brick, in the order of the volume.
+    /// The recent self-heal crawls of each brick, in volume order.
     Crawls(Vec<(Place, Vec<Crawl>)>),
 }
 
-/// Where `glusterd` listens for `gluster`: beside the socket that it has for upstream's programs.
+/// The path of glusterd's control socket, derived from that of its GlusterFS-compatible Unix socket.
 pub fn control_socket(socket: &std::path::Path) -> std::path::PathBuf {
     socket.with_extension("control")
 }

@@ -1,6 +1,7 @@
-//! Whether a client can follow the options of its volfile, and of `xlator-option=`.
+//! Checks whether Lockstep's client supports the options in its volfile and in `xlator-option=`.
 //!
-//! The classes are those of [`options`]. A client also checks values, because a volfile may be written by hand.
+//! The support classes are those of [`options`]. The client also validates values, because a volfile can be
+//! written by hand.
 
 use gluster_format::volfile::Volume;
 use support::Risk::{self, Degraded, Unsafe};
@@ -14,7 +15,7 @@ const BRICK: &str = "protocol/client";
 const REPLICATE: &str = "cluster/replicate";
 const DISTRIBUTE: &str = "cluster/distribute";
 
-/// The translators that decide what is stored where. An unknown option of theirs could change that.
+/// The translators that decide where data is stored. An unknown option on one of them is unsafe.
 const STORING: [&str; 3] = [BRICK, REPLICATE, DISTRIBUTE];
 
 /// The other translators that `glusterd` puts into the volfile of a volume that Lockstep serves.
@@ -32,7 +33,8 @@ const OTHERS: [&str; 11] = [
     "performance/write-behind",
 ];
 
-/// Options that are implemented for these values only: translator, option, values, and why no other.
+/// Options that are implemented only for some values: translator, option, supported values, and the reason
+/// for the limit.
 const LIMITED: [(&str, &str, &[&str], &str); 3] = [
     (BRICK, "transport-type", &["tcp", "socket", "tcp/client"], "the only transport is tcp"),
     (REPLICATE, "afr-dirty-xattr", &["trusted.afr.dirty"], "the dirty mark has a fixed name"),
@@ -43,7 +45,8 @@ fn settable(kind: &str, name: &str) -> Option<&'static VolumeOption> {
     options::all().find(|option| option.translator == kind && option.name.trim_start_matches('!') == name)
 }
 
-/// The class of `option NAME VALUE` in a client's translator of this kind, if it has such an option.
+/// The support class of `option NAME VALUE` in a client translator of this type, or `None` if the option is
+/// unknown.
 pub fn support(kind: &str, name: &str, value: &str) -> Option<Support> {
     match LIMITED.iter().find(|row| (row.0, row.1) == (kind, name)) {
         Some((.., values, reason)) if !values.contains(&value) => Some(Support::Unsupported(Unsafe, reason)),
@@ -53,7 +56,7 @@ pub fn support(kind: &str, name: &str, value: &str) -> Option<Support> {
     }
 }
 
-/// Why the client would misread the value of an option that it implements.
+/// Returns the reason if the value is invalid for an option that the client implements.
 fn invalid(kind: &str, name: &str, value: &str) -> Option<String> {
     if (kind, name) == (BRICK, "remote-port") {
         return value.parse::<u16>().is_err().then(|| "a port".to_owned());
@@ -62,14 +65,14 @@ fn invalid(kind: &str, name: &str, value: &str) -> Option<String> {
     option.check(value).err().map(|refusal| refusal.0)
 }
 
-/// The volume option that adds an unsupported translator, which is what an administrator has to reset.
+/// The volume option that enables an unsupported translator, which the administrator must reset.
 fn switch_of(kind: &str) -> Option<&'static str> {
     let is_switch =
         |it: &&VolumeOption| it.translator == kind && matches!(it.support, Support::Unsupported(..));
     options::all().find(is_switch).map(|option| option.key)
 }
 
-/// What one translator of a client's volfile asks for that Lockstep does not do.
+/// Lists the settings of one translator in a client volfile that Lockstep does not support.
 pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
     if !STORING.contains(&base(&node.kind)) {
         let name = |found: Unsupported| match switch_of(&found.setting) {
@@ -83,13 +86,13 @@ pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
     let unknown = Support::Unsupported(Unsafe, "Lockstep does not know this option");
     let check = |(name, value): &(String, String)| {
         let kind: &str = base(&node.kind);
-        // The value of an option that no command sets may be a secret.
+        // Omit the value: an option that `volume set` does not know may hold a secret.
         let setting: String = match settable(kind, name) {
             Some(option) => format!("{}={value}", option.key),
             None => format!("option {name} of {}", node.kind),
         };
         if let Some(why) = invalid(kind, name, value) {
-            // The default applies instead, and that of a quorum may admit a split brain.
+            // The default applies instead, and a default quorum setting can allow a split brain.
             let risk: Risk = if name.starts_with("quorum-") { Unsafe } else { Degraded };
             return Some(Unsupported { setting, reason: format!("its value is invalid: {why}"), risk });
         }
@@ -98,23 +101,24 @@ pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
     translator.into_iter().chain(node.options.iter().filter_map(check)).collect()
 }
 
-/// Why an `xlator-option=` is refused.
+/// Why an `xlator-option=` is rejected.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Objection {
     /// No translator has the option.
     Unknown,
-    /// Lockstep does not implement it.
+    /// Lockstep does not implement the option. Holds the risk of ignoring it and the reason.
     Unsupported(Risk, &'static str),
-    /// The option does not take this value.
+    /// The value is invalid, for the given reason.
     Invalid(String),
 }
 
-/// Judges `xlator-option=PATTERN.NAME=VALUE` without a volfile.
+/// Validates `xlator-option=PATTERN.NAME=VALUE` without a volfile.
 ///
 /// # Errors
-/// If the client would not do what it says.
+/// If the option is unknown or unsupported, or its value is invalid.
 pub fn check_override(pattern: &str, name: &str, value: &str) -> Result<(), Objection> {
-    // Caches accept any option, so an unknown one counts only if the pattern names the cache.
+    // The performance translators accept any option, so an unknown option counts as theirs only if the
+    // pattern names one of them.
     let has_option = |kind: &&str| {
         let is_named: bool = kind.split_once('/').is_some_and(|(_, suffix)| pattern.contains(suffix));
         !kind.starts_with("performance/") || is_named || settable(kind, name).is_some()

@@ -1,7 +1,8 @@
-//! What a configuration uses that Lockstep does not serve, and which processes must not run because of it.
+//! Finds the settings of a configuration that Lockstep does not support, and decides which processes must not
+//! run because of them.
 //!
-//! [`Pool::apply`] never looks at this: a log that an earlier release wrote has to replay the same on every server. The
-//! server that takes a command checks it before the change is proposed.
+//! `Pool::apply` never consults these checks, because a log written by an earlier release must replay
+//! identically on every server. The server that receives a command checks it before proposing the change.
 
 use support::{Risk, Support, Unsupported};
 
@@ -10,7 +11,7 @@ use crate::options;
 use crate::pool::{Pool, Volume};
 use crate::store::File;
 
-/// The part of Lockstep that would ignore a setting.
+/// The Lockstep component that would ignore a setting. Later variants include the earlier ones' processes.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Part {
     /// `glusterd` itself.
@@ -19,21 +20,21 @@ pub enum Part {
     Mounts,
     /// Mounts, self-heal and rebalance.
     Clients,
-    /// Bricks, and with them everything above.
+    /// Bricks, and therefore all their clients.
     Bricks,
 }
 
 /// An unsupported setting that is in use.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Finding {
-    /// The setting, and what Lockstep lacks.
+    /// The setting, its risk and the reason why it is unsupported.
     pub setting: Unsupported,
-    /// What would ignore it.
+    /// The component that would ignore the setting.
     pub part: Part,
 }
 
 impl Finding {
-    /// The finding for a key of a file, if it is unsupported with this value.
+    /// Returns a finding if this key of a store file is unsupported with this value.
     pub fn of(file: File, key: &str, value: &str) -> Option<Self> {
         let setting: Unsupported = file.support(key, value)?.check(format_args!("{key}={value}"))?;
         let part: Part = match (file, key) {
@@ -46,7 +47,7 @@ impl Finding {
     }
 }
 
-/// One line for each finding.
+/// Formats the findings, one per line.
 pub fn lines(findings: &[Finding]) -> String {
     findings.iter().map(|finding| finding.setting.to_string()).collect::<Vec<String>>().join("\n")
 }
@@ -55,7 +56,8 @@ fn find<'a>(file: File, pairs: impl IntoIterator<Item = &'a (String, String)>) -
     pairs.into_iter().filter_map(|(key, value)| Finding::of(file, key, value)).collect()
 }
 
-/// The keys that neither GlusterFS 10.3 nor 11.1 knows. Both ignore such a key, so it prevents nothing, and is kept.
+/// Lists the keys that neither GlusterFS 10.3 nor 11.1 knows. Both ignore such keys, so Lockstep preserves
+/// them and blocks nothing.
 fn unknown(file: File, pairs: &[(String, String)]) -> Vec<Unsupported> {
     const UNKNOWN: Support =
         Support::Unsupported(Risk::Degraded, "Lockstep does not know this key, and only keeps it");
@@ -64,51 +66,51 @@ fn unknown(file: File, pairs: &[(String, String)]) -> Vec<Unsupported> {
 }
 
 impl Volume {
-    /// What it uses that Lockstep does not serve.
+    /// The volume's settings that Lockstep does not support.
     pub fn findings(&self) -> Vec<Finding> {
         find(File::Info, self.preserved.iter().chain(&self.options))
     }
 
-    /// The findings that keep this part of Lockstep from serving it.
+    /// The unsafe findings that prevent this component from serving the volume.
     pub fn holds(&self, part: Part) -> Vec<Finding> {
         let mut findings: Vec<Finding> = self.findings();
         findings.retain(|finding| finding.setting.risk == Risk::Unsafe && finding.part >= part);
         findings
     }
 
-    /// Whether this part of Lockstep must not serve it.
+    /// Whether an unsafe setting prevents this component from serving the volume.
     pub fn is_held(&self, part: Part) -> bool {
         !self.holds(part).is_empty()
     }
 
-    /// Whether its bricks are arranged in a way that Lockstep's volfiles cannot describe.
+    /// Whether the volume has a type that Lockstep's volfiles cannot describe, such as dispersed.
     pub fn has_foreign_layout(&self) -> bool {
         find(File::Info, &self.preserved).iter().any(|finding| finding.setting.risk == Risk::Unsafe)
     }
 
-    /// Its stored keys that have no class.
+    /// The volume's stored option keys that Lockstep does not know.
     pub fn unknown_keys(&self) -> Vec<Unsupported> {
         unknown(File::Info, &self.options)
     }
 }
 
 impl Pool {
-    /// The options of the whole pool that Lockstep does not serve.
+    /// The pool-wide options that Lockstep does not support.
     pub fn findings(&self) -> Vec<Finding> {
         find(File::Options, &self.options)
     }
 
-    /// The stored keys of the whole pool that have no class.
+    /// The stored pool-wide option keys that Lockstep does not know.
     pub fn unknown_keys(&self) -> Vec<Unsupported> {
         unknown(File::Options, &self.options)
     }
 }
 
-/// Checks the keys and values of a `volume set`, as typed. Mistyped ones are left to [`Pool::apply`], which has
-/// GlusterFS's words for them.
+/// Checks the keys and values of a `volume set` for unsupported settings. Unknown keys and invalid values are
+/// left to `Pool::apply`, which rejects them in GlusterFS's wording.
 ///
 /// # Errors
-/// If any of them is unsupported.
+/// If any setting is unsupported.
 pub fn check_set(typed: &[(String, String)]) -> Result<(), Refusal> {
     let check = |(typed, value): &(String, String)| {
         let key: &str = options::key(typed).ok()?;

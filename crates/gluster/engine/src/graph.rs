@@ -1,4 +1,5 @@
-//! Graphs of translators (`glusterd-volgen.c`): what clients, bricks and the self-heal daemon run, byte for byte as 10.3 writes them.
+//! Generates the volfiles of clients, bricks and the self-heal daemon, byte for byte as GlusterFS 10.3 does
+//! (`glusterd-volgen.c`).
 
 mod brick;
 mod client;
@@ -13,16 +14,17 @@ use crate::pool::Volume;
 pub use brick::{BrickPlace, brick};
 pub use client::{client, rebalance, self_heal};
 
-/// Who is to read the graph of a client.
+/// Selects which variant of a client volfile to generate.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Reader {
-    /// Anybody.
+    /// For any client. Contains no credentials.
     Anybody,
-    /// A process on one of the volume's servers: it gets the user and password that bricks let in from anywhere.
+    /// For processes on the pool's servers. Contains the user name and password that bricks accept from any
+    /// address.
     Trusted,
 }
 
-/// The kinds of translators that the volume's clients and bricks run.
+/// The translator types in the volume's client and brick graphs.
 pub fn translators(volume: &Volume) -> HashSet<String> {
     let place = BrickPlace { directory: "", shared_bricks: 1, listens_at: None, has_simple_quota: false };
     let served = volume.bricks.first().map(|first| brick::graph(volume, first, &place));
@@ -30,13 +32,14 @@ pub fn translators(volume: &Volume) -> HashSet<String> {
     graphs.flat_map(|graph| graph.nodes).map(|node| node.kind).collect()
 }
 
-/// A graph from the bottom up.
+/// A translator graph under construction, ordered from the leaves to the root.
 struct Graph<'a> {
     volume: &'a Volume,
     nodes: Vec<Node>,
 }
 
-/// Gives a node an option: the newest comes first, one that is there keeps its place (upstream's dictionaries are such lists).
+/// Sets a translator option. A new key goes first and an existing one keeps its position, which reproduces
+/// the order of upstream's dictionaries.
 fn set(node: &mut Node, key: &str, value: impl Into<String>) {
     match node.options.iter_mut().find(|(own, _)| own == key) {
         Some((_, own)) => *own = value.into(),
@@ -44,7 +47,7 @@ fn set(node: &mut Node, key: &str, value: impl Into<String>) {
     }
 }
 
-/// Gives one end of a connection the `ssl.*` options, which GlusterFS's own bricks and clients act on.
+/// Copies the volume's `ssl.*` options to a protocol translator, for GlusterFS's own bricks and clients.
 fn set_tls(node: &mut Node, volume: &Volume) {
     for option in TABLE.iter().filter(|option| option.key.starts_with("ssl.")) {
         if let Some(value) = options::value(&volume.options, option.key) {
@@ -58,7 +61,7 @@ impl<'a> Graph<'a> {
         Self { volume, nodes: Vec::new() }
     }
 
-    /// A translator above what is there, called VOLUME-TRANSLATOR.
+    /// Adds a translator named VOLUME-TRANSLATOR on top of the graph.
     fn add(&mut self, kind: &str, values: &[(&str, &str)]) -> &mut Node {
         let (_, suffix) = kind.split_once('/').unwrap_or(("", kind));
         let name = format!("{}-{suffix}", self.volume.name);
@@ -72,10 +75,10 @@ impl<'a> Graph<'a> {
             set(&mut node, key, *value);
         }
         self.nodes.push(node);
-        self.nodes.last_mut().expect("one was added")
+        self.nodes.last_mut().expect("a node was just pushed")
     }
 
-    /// Translators above each so many of those in `below`.
+    /// Adds one cluster translator for every `each` consecutive nodes in `below`.
     fn group(
         &mut self,
         kind: &str,
@@ -91,8 +94,9 @@ impl<'a> Graph<'a> {
         }
     }
 
-    /// Gives each translator the options of the table that are for it: those that are set, and those that every graph says.
-    /// `special` tells under which name one with a `!` is written, if it is.
+    /// Gives each translator its volume options: those that are set, and those whose default is always
+    /// written. `special` maps an option name that starts with `!` to its volfile name, or to `None` to omit
+    /// it.
     fn tell_options(
         &mut self,
         set_options: &[(String, String)],
@@ -116,7 +120,7 @@ impl<'a> Graph<'a> {
         }
     }
 
-    /// How loud and how broad the top translator is, for a `client` or a `brick`.
+    /// Sets the logging and thread options of `debug/io-stats`. `role` is `client` or `brick`.
     fn tell_io_stats(&mut self, set_options: &[(String, String)], role: &str) {
         let keys = [
             (format!("diagnostics.{role}-log-level"), "log-level"),
@@ -135,7 +139,7 @@ impl<'a> Graph<'a> {
         }
     }
 
-    /// The volfile: an empty line stands between nodes, and none at the end.
+    /// Formats the volfile, with a blank line between translators and none at the end.
     fn text(&self) -> String {
         let mut text: String = self.nodes.iter().map(Node::to_string).collect();
         text.pop();

@@ -1,5 +1,9 @@
-//! What the servers of a GlusterFS pool agree on: peers, volumes, their options, and the graphs and files made of them. Pure: a change
-//! comes in, and is applied or refused alike on every server; names are resolved and folders looked at by whoever asks for it.
+//! The replicated state machine of glusterd: the peers, volumes and options of a GlusterFS pool, and the
+//! volfiles and store files generated from them.
+//!
+//! The crate does no I/O. Every server applies the same sequence of [`pool::Change`]s to its [`pool::Pool`]
+//! and must get the same result, including the same refusals. The server that proposes a change therefore
+//! resolves host names, inspects directories and draws random values beforehand.
 
 pub mod admin;
 pub mod client_options;
@@ -10,13 +14,14 @@ pub mod pool;
 pub mod rebalance;
 pub mod store;
 
-/// Why something is not done, in upstream's words where it has them: scripts match them.
+/// The reason for rejecting a command, as the CLI prints it. Uses upstream's wording where there is one,
+/// because scripts match it.
 #[derive(Clone, Debug, Eq, PartialEq, serde::Deserialize, serde::Serialize, thiserror::Error)]
 #[error("{0}")]
 pub struct Refusal(pub String);
 
 impl Refusal {
-    /// Refuses with this reason.
+    /// Returns `Err` with this reason.
     pub fn new<T>(reason: impl Into<String>) -> Result<T, Self> {
         Err(Self(reason.into()))
     }

@@ -1,4 +1,4 @@
-//! Options of volumes: one table, from which `set`, `reset`, `get` and the graphs are made.
+//! Volume options. One table drives `volume set`, `volume reset`, `volume get` and volfile generation.
 
 mod check;
 pub(crate) mod class;
@@ -15,29 +15,29 @@ pub use translators::{translator_option, translator_support, unsupported_in};
 
 use crate::Refusal;
 
-/// Keys that mean something only to whoever sets them.
+/// The prefix of user-defined keys, which GlusterFS stores without interpreting.
 const USER: &str = "user.";
 
-/// One thing that a volume may be told.
+/// One row of the volume option table.
 #[derive(Clone, Copy, Debug)]
 pub struct VolumeOption {
-    /// `domain.name`, as typed. Some keys stand for several options.
+    /// The key for `volume set`, as `domain.name`. Several rows can share a key.
     pub key: &'static str,
-    /// The translator that it is for.
+    /// The type of the translator that receives the option.
     pub translator: &'static str,
-    /// What the translator calls it. With a `!` before it, it is no option of a translator, but means something to whoever makes graphs.
+    /// The option's name in the volfile. A leading `!` marks an option that controls volfile generation
+    /// instead.
     pub name: &'static str,
-    /// What is so if nothing is set.
     pub default: Default,
-    /// What may be set.
+    /// The values that `volume set` accepts.
     pub check: Check,
-    /// The version that brought it.
+    /// The op-version that introduced the option.
     pub since: Since,
-    /// What Lockstep does with it. [`Self::support_of`] takes the value into account.
+    /// The support class. [`Self::support_of`] also takes the value into account.
     pub support: Support,
 }
 
-/// The class of a value that leaves an unsupported feature unused.
+/// The support class of a value that leaves an unsupported feature switched off.
 pub(crate) const NEUTRAL: Support = Support::NoEffect("this value asks for nothing that Lockstep lacks");
 
 impl VolumeOption {
@@ -50,7 +50,7 @@ impl VolumeOption {
         }
     }
 
-    /// What Lockstep does with the option when it has this value.
+    /// The support class of the option with this value.
     pub fn support_of(&self, value: &str) -> Support {
         let is_same =
             |neutral: &str| neutral == value || boolean(neutral).is_some_and(|on| boolean(value) == Some(on));
@@ -66,7 +66,7 @@ pub fn all() -> impl Iterator<Item = &'static VolumeOption> {
     TABLE.iter().chain(SINCE_11)
 }
 
-/// The class of a volume option with this value, if the full key is known.
+/// The support class of a volume option with this value, or `None` if the full key is unknown.
 pub fn support(key: &str, value: &str) -> Option<Support> {
     match key.strip_prefix(USER) {
         Some("smb" | "cifs") if boolean(value) == Some(true) => Some(class::SAMBA),
@@ -75,50 +75,50 @@ pub fn support(key: &str, value: &str) -> Option<Support> {
     }
 }
 
-/// What is so if nothing is set.
+/// An option's default, and where it comes from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Default {
-    /// Every graph says it.
+    /// glusterd's default, which is written into every volfile.
     Graph(&'static str),
-    /// The translator's own.
+    /// The translator's built-in default, which is not written into volfiles.
     Own(&'static str),
-    /// The translator has none.
+    /// No default. `volume get` shows `(null)`.
     Absent,
-    /// The same, and `volume get` does not list it.
+    /// No default, and `volume get VOLUME all` omits the option.
     Unlisted,
 }
 
-/// What an option takes.
+/// The type and range of an option's values.
 #[derive(Clone, Copy, Debug)]
 pub enum Check {
-    /// Whatever is typed.
+    /// Any string.
     Any,
-    /// `on`, `off` and their like.
+    /// `on`, `off` or one of their synonyms.
     Boolean,
-    /// A number from and to.
+    /// An integer in this inclusive range.
     Int(i64, i64),
-    /// Bytes, also with a unit.
+    /// A size in this range of bytes, with an optional unit.
     Size(i64, i64),
-    /// Time, also with a unit.
+    /// A duration in this range of seconds, with an optional unit.
     Seconds(i64, i64),
-    /// A share.
+    /// A percentage from 0 to 100.
     Percent,
-    /// A share, or bytes.
+    /// A percentage or a size.
     PercentOrSize,
     /// An absolute path.
     Path,
-    /// Hosts and addresses with `*`, separated by commas.
+    /// A comma-separated list of host names and addresses, with wildcards.
     Addresses,
-    /// One of these words.
+    /// One of these words, in any case.
     OneOf(&'static [&'static str]),
 }
 
-/// `op-version` that the option asks for, and of whom.
+/// The op-version that an option requires.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Since {
-    /// The servers.
+    /// Required of servers only.
     Bricks(u32),
-    /// The clients too.
+    /// Required of servers and clients.
     Clients(u32),
 }
 
@@ -134,11 +134,11 @@ const fn row(
     VolumeOption { key, translator, name, default, check, since, support }
 }
 
-/// The full key of what was typed: the domain may be left out where the rest is the only one of its name. What begins with `user.` is
-/// whoever's sets it.
+/// Resolves a typed key to its full form. The domain can be omitted if the name is unambiguous. Any key that
+/// starts with `user.` is valid.
 ///
 /// # Errors
-/// If there is no such option; with the nearest one.
+/// If there is no such option. The message suggests the nearest key.
 pub fn key(typed: &str) -> Result<&str, Refusal> {
     let found = if typed.starts_with(USER) {
         Some(typed)
@@ -160,7 +160,7 @@ pub fn key(typed: &str) -> Result<&str, Refusal> {
     )
 }
 
-/// The value that a key has in this list of what is set, else the one that every graph says.
+/// The key's value among the options in `set`, or else the default that is written into every volfile.
 pub fn value<'a>(set: &'a [(String, String)], key: &str) -> Option<&'a str> {
     let own = set.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str());
     own.or_else(|| {
@@ -171,12 +171,12 @@ pub fn value<'a>(set: &'a [(String, String)], key: &str) -> Option<&'a str> {
     })
 }
 
-/// Whether a key is set to something that means yes.
+/// Whether the key's [`value`] is a true boolean.
 pub fn is_on(set: &[(String, String)], key: &str) -> bool {
     value(set, key).and_then(boolean) == Some(true)
 }
 
-/// `volume get VOLUME`: keys and values, of all that there are or of one.
+/// The rows of `volume get VOLUME KEY`, where KEY can be `all`.
 ///
 /// # Errors
 /// If there is no such option.
@@ -207,7 +207,7 @@ fn default(option: &VolumeOption) -> Option<String> {
     }
 }
 
-/// Options of all volumes together, in upstream's order (`valid_all_vol_opts`), and what is so if nothing is set.
+/// The pool-wide options and their defaults, in upstream's order (`valid_all_vol_opts`).
 pub const OF_ALL: [(&str, &str); 10] = [
     ("cluster.server-quorum-ratio", "51 (DEFAULT)"),
     ("cluster.enable-shared-storage", "disable (DEFAULT)"),
@@ -221,16 +221,16 @@ pub const OF_ALL: [(&str, &str); 10] = [
     ("cluster.brick-graceful-cleanup", "disable (DEFAULT)"),
 ];
 
-/// It can be asked for and not set.
+/// A pool-wide key that can be read but not set.
 pub const MAX_OP_VERSION: &str = "cluster.max-op-version";
 
-/// `GD_OP_VERSION_MAX` of 10.3.
+/// `GD_OP_VERSION_MAX` of GlusterFS 10.3.
 const OP_VERSION: &str = "100000";
 
-/// `volume get all`.
+/// The rows of `volume get all KEY`, where KEY can be `all`.
 ///
 /// # Errors
-/// If there is no such option.
+/// If there is no such pool-wide option.
 pub fn listed_of_all(set: &[(String, String)], typed: &str) -> Result<Vec<(String, String)>, Refusal> {
     let only = if typed == "all" { None } else { Some(key(typed)?) };
     let wanted: Vec<_> = OF_ALL.into_iter().filter(|(key, _)| only.is_none_or(|only| only == *key)).collect();
@@ -243,9 +243,9 @@ pub fn listed_of_all(set: &[(String, String)], typed: &str) -> Result<Vec<(Strin
     Ok(wanted.into_iter().map(|(key, default)| (key.to_owned(), value(key, default))).collect())
 }
 
-/// `op-version` and `client-op-version` of a volume with these options.
+/// Computes the `op-version` and `client-op-version` of a volume with these options.
 pub fn versions(set: &[(String, String)]) -> (u32, u32) {
-    // Open-behind, which every volume has, came with 2.
+    // Every volume has open-behind, which needs version 2.
     let mut versions = (2, 2);
     for (key, _) in set {
         let Some(option) = TABLE.iter().find(|option| option.key == key) else { continue };
@@ -265,7 +265,7 @@ mod tests {
     fn keys_with_and_without_their_domain() {
         assert_eq!(key("cluster.eager-lock").as_deref(), Ok("cluster.eager-lock"));
         assert_eq!(key("root-squash").as_deref(), Ok("server.root-squash"));
-        assert!(key("eager-lock").is_err(), "cluster's or disperse's");
+        assert!(key("eager-lock").is_err(), "the name exists in both cluster and disperse");
         let refusal = key("nosuch.option").expect_err("no such option").0;
         assert_eq!(refusal, "option : nosuch.option does not exist\nDid you mean auth.allow?");
     }
@@ -275,7 +275,7 @@ mod tests {
         for option in TABLE {
             if let super::Default::Graph(value) | super::Default::Own(value) = option.default
                 && !value.is_empty()
-                // Upstream's own defaults that it would not take: kept as they are.
+                // Upstream would reject its own defaults for these keys.
                 && !["cluster.server-quorum-type", "changelog.changelog-dir"].contains(&option.key)
             {
                 option.check(value).unwrap_or_else(|refusal| panic!("{}: {refusal}", option.key));

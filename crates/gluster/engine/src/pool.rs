@@ -1,4 +1,4 @@
-//! A pool's configuration: its servers and volumes, as plain data.
+//! The configuration of a trusted storage pool: its peers and volumes.
 
 mod bricks;
 mod change;
@@ -15,86 +15,84 @@ use crate::{Refusal, options};
 pub use change::{Change, Healing};
 pub use create::{NewBrick, NewVolume, standard_options};
 
-/// All that the servers agree on.
+/// The replicated configuration of a pool. It changes only through [`Pool::apply`], and is equal on all
+/// servers that have applied the same log.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Pool {
-    /// The servers, each in the order in which it came.
+    /// The servers, in the order in which they joined.
     pub peers: Vec<Peer>,
-    /// The volumes, likewise.
+    /// The volumes, in the order in which they were created.
     pub volumes: Vec<Volume>,
-    /// Options of all volumes together (`volume set all`), newest first.
+    /// The pool-wide options (`volume set all`), newest first.
     pub options: Vec<(String, String)>,
-    /// Counts their changes (`global-option-version`).
+    /// Incremented with each change of the pool-wide options (`global-option-version`).
     #[serde(default)]
     pub options_version: u32,
-    /// Upstream's `glusterd` is to go on with what is in the store: nothing changes here any more.
+    /// The store has been handed back to GlusterFS's `glusterd`. Every change except `Adopt` is refused.
     #[serde(default)]
     pub is_handed_back: bool,
-    /// `operating-version` of a pool that was adopted. Servers that join store the same, or GlusterFS would reject them.
+    /// The `operating-version` of an adopted pool. Servers that join store the same value, or GlusterFS would
+    /// reject them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub op_version: Option<u32>,
 }
 
-/// A server.
+/// A server in the pool.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Peer {
-    /// `MYUUID`.
+    /// The server's UUID (`MYUUID`).
     pub id: Uuid,
-    /// Names and addresses; the first one is what it is called.
+    /// Host names and addresses. The first is the primary name.
     pub names: Vec<String>,
 }
 
 impl Peer {
-    /// What it is called.
+    /// The primary name, or an empty string if the peer has none.
     pub fn name(&self) -> &str {
         self.names.first().map_or("", String::as_str)
     }
 }
 
-/// Whether a volume is served. The numbers are `glusterd_volume_status`.
+/// A volume's life cycle state, with the numbers of `glusterd_volume_status`.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum State {
-    /// Never yet.
+    /// The volume has never been started.
     #[default]
     Created = 0,
-    /// It is.
     Started = 1,
-    /// It was.
     Stopped = 2,
 }
 
-/// As `volume info` says it.
+/// Prints the state as `volume info` does.
 impl std::fmt::Display for State {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{self:?}")
     }
 }
 
-/// A volume.
+/// The configuration of one volume.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Volume {
-    /// Its name.
     pub name: String,
-    /// `volume-id`.
+    /// The `volume-id`, which is also stored on each brick's root.
     pub id: Uuid,
-    /// Copies of each file, the arbiter's among them; 1 for a distributed volume.
+    /// The replica count, including the arbiter. 1 for a plain distributed volume.
     pub replicas: u32,
-    /// The last brick of each set keeps names and attributes only.
+    /// The last brick of each replica set stores only names and metadata.
     pub has_arbiter: bool,
-    /// Its bricks; each `replicas` of them are a set.
+    /// The bricks in order. Each run of `replicas` bricks is one replica set.
     pub bricks: Vec<Brick>,
-    /// What is set, newest first, as `volume info` lists it.
+    /// The options that are set, newest first, as `volume info` lists them.
     pub options: Vec<(String, String)>,
-    /// Whom bricks let in from anywhere.
+    /// The user name with which trusted clients log in to bricks, from any address.
     pub user: String,
-    /// And by what.
+    /// The password for `user`.
     pub password: String,
-    /// Whether it is served.
     pub state: State,
-    /// Counts the changes.
+    /// Incremented with each change of the volume.
     pub version: u32,
-    /// Its latest rebalance, or its uncommitted `remove-brick`.
+    /// The latest rebalance, or an uncommitted `remove-brick`.
     #[serde(default)]
     pub task: Option<Task>,
     /// The fields of an adopted `info` that Lockstep does not derive from its own state, such as `quota-version`.
@@ -103,16 +101,17 @@ pub struct Volume {
     pub preserved: Vec<(String, String)>,
 }
 
-/// A folder of a server that holds a part of a volume.
+/// A directory on one server that stores part of a volume.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Brick {
-    /// Whose folder.
+    /// The UUID of the server that hosts the brick.
     pub server: Uuid,
-    /// The server's name as it was typed: clients connect to it.
+    /// The host name as the user typed it. Clients connect to this name.
     pub host: String,
-    /// The folder.
+    /// The brick's directory on its server.
     pub path: String,
-    /// `brick-id`: VOLUME-client-N. What other bricks note about it bears this name, so it never changes.
+    /// The `brick-id`, VOLUME-client-N. The other replicas' AFR changelog xattrs are named after it, so it
+    /// never changes.
     pub id: String,
 }
 
@@ -123,27 +122,27 @@ impl std::fmt::Display for Brick {
 }
 
 impl Volume {
-    /// Sets of bricks among which files are distributed.
+    /// The number of DHT subvolumes: replica sets, or single bricks in a plain distributed volume.
     pub fn sets(&self) -> usize {
         self.bricks.len() / self.replicas.max(1) as usize
     }
 
-    /// Whether it keeps copies.
+    /// Whether each file is stored on more than one brick.
     pub const fn is_replicated(&self) -> bool {
         self.replicas > 1
     }
 
-    /// Whether the brick of this index is an arbiter.
+    /// Whether the brick at this position in `bricks` is an arbiter.
     pub const fn is_arbiter(&self, index: usize) -> bool {
         self.has_arbiter && (index + 1).is_multiple_of(self.replicas as usize)
     }
 
-    /// The value of a preserved field.
+    /// Looks up a key in `preserved`.
     pub fn field(&self, key: &str) -> Option<&str> {
         self.preserved.iter().find(|(own, _)| own == key).map(|(_, value)| value.as_str())
     }
 
-    /// `Distributed-Replicate` and the like.
+    /// The volume type as `volume info` prints it, such as `Distributed-Replicate`.
     pub fn kind(&self) -> &'static str {
         if let Some(set) =
             self.field("disperse_count").and_then(|count| count.parse().ok()).filter(|set| *set > 0)
@@ -157,20 +156,21 @@ impl Volume {
         }
     }
 
-    /// Whether somebody wants to know what its bricks have to do.
+    /// Whether `volume profile … start` is in effect.
     pub fn is_profiled(&self) -> bool {
         let is_on =
             |key| self.options.iter().any(|(own, value)| own == key && options::boolean(value) == Some(true));
         set::PROFILE.into_iter().all(is_on)
     }
 
-    /// Whether its bricks run only on servers that have server quorum.
+    /// Whether the volume's bricks may run only on servers that have server quorum.
     pub fn wants_server_quorum(&self) -> bool {
         options::value(&self.options, "cluster.server-quorum-type")
             .is_some_and(|kind| kind.eq_ignore_ascii_case("server"))
     }
 
-    /// Whether a self-heal daemon is to run for it.
+    /// Whether the volume needs a self-heal daemon: it is replicated and started, and the daemon is not
+    /// disabled.
     pub fn wants_self_heal(&self) -> bool {
         let is_off = self
             .options
@@ -181,12 +181,11 @@ impl Volume {
 }
 
 impl Pool {
-    /// A server.
     pub fn peer(&self, id: Uuid) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.id == id)
     }
 
-    /// The server that bears this name.
+    /// Finds the peer that has this host name or address, ignoring case.
     pub fn peer_named(&self, name: &str) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.names.iter().any(|own| own.eq_ignore_ascii_case(name)))
     }
@@ -200,10 +199,10 @@ impl Pool {
         }
     }
 
-    /// A volume.
+    /// Finds a volume by name.
     ///
     /// # Errors
-    /// If there is none of this name.
+    /// If the volume does not exist.
     pub fn volume(&self, name: &str) -> Result<&Volume, Refusal> {
         let found = self.volumes.iter().find(|volume| volume.name == name);
         found.ok_or_else(|| Refusal(format!("Volume {name} does not exist")))

@@ -1,4 +1,5 @@
-//! Rebalance and `remove-brick` tasks. The pool agrees on the [`Task`]; each server keeps its own [`NodeState`].
+//! Rebalance and `remove-brick` tasks. The [`Task`] is replicated, and each server keeps its own progress in
+//! a [`NodeState`].
 
 use gluster_format::store::StoreFile;
 use serde::{Deserialize, Serialize};
@@ -6,58 +7,57 @@ use uuid::Uuid;
 
 use crate::pool::{Brick, Volume};
 
-/// `GD_OP_REMOVE_BRICK`, `GD_OP_REBALANCE`
+/// The `glusterd_op_t` values `GD_OP_REMOVE_BRICK` and `GD_OP_REBALANCE`.
 const OP_REMOVE_BRICK: u32 = 9;
 const OP_REBALANCE: u32 = 19;
 
-/// What a task does to files. The numbers are `gf_cli_defrag_type`.
+/// Whether a task migrates files, with the numbers of `gf_cli_defrag_type`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// Moves them, except to a fuller brick.
+    /// Migrates files, except to a brick that has less free space.
     Migrate = 1,
-    /// Leaves them; only layouts change.
+    /// Rewrites directory layouts and migrates nothing.
     FixLayout = 4,
-    /// Moves them.
+    /// Migrates files regardless of which brick has more free space.
     Force = 5,
 }
 
-/// The last word of `volume remove-brick`.
+/// The subcommand at the end of `volume remove-brick`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RemovalStep {
-    /// Decommissions the bricks and begins to empty them.
+    /// Decommissions the bricks and starts migrating their files.
     Start,
-    /// Keeps the bricks after all.
+    /// Cancels the removal and keeps the bricks.
     Stop,
-    /// Changes nothing.
+    /// Reports progress and changes nothing.
     Status,
-    /// Removes the emptied bricks.
+    /// Removes the decommissioned bricks from the volume.
     Commit,
-    /// Removes the bricks with whatever is on them.
+    /// Removes the bricks without migrating their files.
     Force,
 }
 
 /// A volume's latest rebalance, or its uncommitted `remove-brick`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Task {
-    /// `rebalance-id`.
+    /// The `rebalance-id`.
     pub id: Uuid,
-    /// What it does to files.
     pub mode: Mode,
     /// The `brick-id`s of the decommissioned bricks; empty for a rebalance.
     pub leaving: Vec<String>,
-    /// The servers that report on it.
+    /// The servers that appear in the task's status.
     pub servers: Vec<Uuid>,
-    /// By subvolume: the server that moves its files.
+    /// For each DHT subvolume, the server that migrates its files.
     pub movers: Vec<Uuid>,
-    /// It was begun by upstream's `glusterd`: no mover of ours runs for it.
+    /// The task was started by GlusterFS's `glusterd`, so Lockstep runs no rebalance process for it.
     pub is_stopped: bool,
 }
 
 impl Task {
-    /// Each subvolume is assigned to one of its own servers if possible. As upstream, only the servers of leaving bricks take part in a
-    /// removal.
+    /// Plans a task. Each subvolume is assigned to one of its own servers if possible. As in upstream, only
+    /// the servers of the leaving bricks take part in a removal.
     pub fn new(volume: &Volume, id: Uuid, mode: Mode, leaving: Vec<String>) -> Self {
         let mut servers = Vec::new();
         for brick in volume.bricks.iter().filter(|brick| leaving.is_empty() || leaving.contains(&brick.id)) {
@@ -75,24 +75,25 @@ impl Task {
         Self { id, mode, leaving, servers, movers, is_stopped: false }
     }
 
-    /// Whether it is a `remove-brick`.
+    /// Whether the task is a `remove-brick` rather than a rebalance.
     pub fn is_removal(&self) -> bool {
         !self.leaving.is_empty()
     }
 
-    /// The volume's commit hash from this task on. Small values have other meanings in a layout.
+    /// The volume's DHT commit hash from this task on. It is at least 8, because small values have special
+    /// meanings in a layout.
     pub const fn commit_hash(&self) -> u32 {
         self.id.as_u128() as u32 | 8
     }
 
-    /// The subvolumes whose files a server moves.
+    /// The indices of the subvolumes whose files this server migrates.
     pub fn subvolumes_of(&self, server: Uuid) -> Vec<usize> {
         (0..self.movers.len()).filter(|at| self.movers[*at] == server).collect()
     }
 }
 
 impl Volume {
-    /// Its uncommitted `remove-brick`.
+    /// The volume's uncommitted `remove-brick` task, if any.
     pub fn removal(&self) -> Option<&Task> {
         self.task.as_ref().filter(|task| task.is_removal())
     }
@@ -103,30 +104,30 @@ impl Volume {
     }
 }
 
-/// `gf_defrag_status_t`
+/// A server's status in a task, with the numbers of `gf_defrag_status_t`.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Status {
-    /// The server takes no part.
+    /// The server does not take part.
     #[default]
     NotStarted = 0,
-    /// Its mover runs, or is about to be restarted.
+    /// The rebalance process is running, or about to be restarted.
     InProgress = 1,
-    /// By the administrator.
+    /// The administrator stopped the task.
     Stopped = 2,
-    /// All directories were visited; single files may have failed.
+    /// All directories were visited. Individual files may have failed.
     Completed = 3,
-    /// The mover could not go on.
+    /// The rebalance process could not continue.
     Failed = 4,
 }
 
 impl Status {
-    /// The four statuses of `fix-layout` follow the others.
+    /// Upstream numbers the four `fix-layout` statuses after the ordinary ones.
     const FIX_LAYOUT_OFFSET: u32 = 4;
-    /// The first of these that any server has is the task's status.
+    /// The overall status of a task is the first of these that any server has.
     const BY_RANK: [Self; 4] = [Self::InProgress, Self::Failed, Self::Stopped, Self::Completed];
 
-    /// Upstream's number and words.
+    /// Returns upstream's number and text for this status.
     pub fn describe(self, is_fix_layout: bool) -> (u32, String) {
         let words = ["not started", "in progress", "stopped", "completed", "failed"][self as usize];
         if is_fix_layout && self != Self::NotStarted {
@@ -137,35 +138,36 @@ impl Status {
     }
 }
 
-/// One server's progress: `vols/VOLUME/node_state.info`. The mover writes it while it runs, and `glusterd` otherwise.
+/// One server's progress in a task, stored in `vols/VOLUME/node_state.info`. The rebalance process writes the
+/// file while it runs, and `glusterd` at other times.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct NodeState {
-    /// The task's; nil if there is none.
+    /// The task's id, or nil if there is no task.
     pub id: Uuid,
-    /// The task's.
+    /// The task's mode, or `None` if there is no task.
     pub mode: Option<Mode>,
     /// HOST:PATH of the decommissioned bricks.
     pub leaving: Vec<String>,
-    /// How far it is.
     pub status: Status,
-    /// Files moved.
+    /// The number of files migrated.
     pub files: u64,
-    /// Their size.
+    /// The total size of the migrated files.
     pub bytes: u64,
-    /// Files examined.
+    /// The number of files examined.
     pub scanned: u64,
-    /// Files and directories that could not be handled.
+    /// The number of files and directories that failed.
     pub failures: u64,
-    /// Files left in place on purpose.
+    /// The number of files deliberately left in place.
     pub skipped: u64,
-    /// Summed over restarts.
+    /// The run time, summed over restarts of the process.
     pub run_time_s: u64,
-    /// The estimate of a running mover.
+    /// The running process's estimate of the remaining time.
     pub time_left_s: Option<u64>,
 }
 
 impl NodeState {
-    /// A server's state in the volume's present task, given what it has `stored`.
+    /// Returns a server's state in the volume's current task: `stored` if it belongs to that task, otherwise
+    /// an initial state.
     pub fn of(volume: &Volume, server: Uuid, stored: Self) -> Self {
         let Some(task) = &volume.task else { return Self::default() };
         let mut state = stored;
@@ -196,12 +198,13 @@ impl NodeState {
         }
     }
 
-    /// The number and the words of its status.
+    /// Returns upstream's number and text for the status.
     pub fn describe(&self) -> (u32, String) {
         self.status.describe(self.mode == Some(Mode::FixLayout))
     }
 
-    /// In upstream's keys (`glusterd_store_node_state_write`); `time-left` is ours.
+    /// Serializes the state with upstream's keys (`glusterd_store_node_state_write`). `time-left` is
+    /// Lockstep's addition.
     pub fn store(&self) -> StoreFile {
         let mut file = StoreFile::default();
         file.push("rebalance_status", self.mode.map_or(0, |mode| mode as u32));
@@ -227,7 +230,7 @@ impl NodeState {
         file
     }
 
-    /// The other way round. What is missing or malformed reads as zero: the work is then done again.
+    /// Parses `node_state.info`. Missing or malformed values read as zero, which at worst repeats work.
     pub fn read(text: &str) -> Self {
         let file = StoreFile::parse(text).unwrap_or_default();
         let given = |key| file.get(key)?.split('.').next()?.parse::<u64>().ok();
@@ -255,18 +258,16 @@ impl NodeState {
     }
 }
 
-/// A row of `rebalance … status`.
+/// One row of `volume rebalance … status`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct NodeReport {
-    /// Which server.
     pub server: Uuid,
-    /// Its name; `localhost` for the one that answers.
+    /// The server's name, or `localhost` for the responding server.
     pub host: String,
-    /// Its progress.
     pub state: NodeState,
 }
 
-/// The sums of all rows, with the longest times.
+/// Combines all rows into the aggregate row: counters are summed, and times are the maximum.
 pub fn aggregate(nodes: &[NodeReport]) -> NodeState {
     let states = || nodes.iter().map(|node| &node.state);
     NodeState {

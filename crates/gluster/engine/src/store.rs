@@ -1,4 +1,5 @@
-//! The pool in the files of upstream's `glusterd` (`glusterd-store.c`): what is written here, the original reads.
+//! Converts the pool to and from the store files of GlusterFS's `glusterd` (`glusterd-store.c`). GlusterFS
+//! can read every file written here.
 
 mod companions;
 mod keys;
@@ -14,18 +15,18 @@ use crate::rebalance::{Mode, Task};
 pub use companions::{COMPANIONS, Companion};
 pub use keys::{File, Row};
 
-/// `GD_OP_VERSION_10_0`.
+/// The op-version that Lockstep reports: `GD_OP_VERSION_10_0`.
 pub const OP_VERSION: u32 = 100_000;
 
-/// Whether a peer belongs to the pool (`GD_FRIEND_STATE_BEFRIENDED`).
+/// The peer state "Peer in Cluster" (`GD_FRIEND_STATE_BEFRIENDED`).
 const BEFRIENDED: u32 = 3;
 
-/// A path as a part of a file's name.
+/// Encodes a brick path for use in a file name, replacing slashes with dashes.
 pub fn path_in_name(path: &str) -> String {
     path.replace('/', "-")
 }
 
-/// `glusterd.info`.
+/// Generates `glusterd.info`, which holds this server's UUID.
 pub fn identity(id: Uuid) -> StoreFile {
     let mut file = StoreFile::default();
     file.push("UUID", id);
@@ -33,7 +34,7 @@ pub fn identity(id: Uuid) -> StoreFile {
     file
 }
 
-/// `peers/UUID`.
+/// Generates `peers/UUID` for another server.
 pub fn peer(peer: &Peer) -> StoreFile {
     let mut file = StoreFile::default();
     file.push("uuid", peer.id);
@@ -44,26 +45,26 @@ pub fn peer(peer: &Peer) -> StoreFile {
     file
 }
 
-/// The other way round: another server of the pool.
+/// Parses `peers/UUID`.
 ///
 /// # Errors
-/// If it has no identifier, or no part in the pool yet.
+/// If the UUID is missing, or the peer is not in the state "Peer in Cluster".
 pub fn read_peer(file: &StoreFile) -> Result<Peer, Refusal> {
     let id = file.get("uuid").and_then(|id| Uuid::try_parse(id).ok());
-    let id = id.ok_or_else(|| Refusal("`uuid=` with an identifier is missing".into()))?;
+    let id = id.ok_or_else(|| Refusal("`uuid=` is missing or is not a UUID".into()))?;
     if file.get("state").and_then(|state| state.parse().ok()) != Some(BEFRIENDED) {
         return Refusal::new(format!(
-            "the server is not in the state 'Peer in Cluster' ({BEFRIENDED}): bring it there, or detach it"
+            "the server is not in the state 'Peer in Cluster' ({BEFRIENDED}): finish probing it, or detach it"
         ));
     }
     let names = file.0.iter().filter(|(key, _)| key.starts_with("hostname")).map(|(_, name)| name.clone());
     Ok(Peer { id, names: names.collect() })
 }
 
-/// Key of `options` that counts its changes.
+/// The key in `options` that counts changes to that file.
 const OPTIONS_VERSION: &str = "global-option-version";
 
-/// `options`: those of all volumes together.
+/// Generates `options`, which holds the pool-wide options.
 pub fn options(pool: &Pool) -> StoreFile {
     let mut file = StoreFile::default();
     file.push(OPTIONS_VERSION, pool.options_version);
@@ -73,13 +74,13 @@ pub fn options(pool: &Pool) -> StoreFile {
     file
 }
 
-/// The other way round: the options and how often they were changed.
+/// Parses `options` into the pool-wide options and their version.
 pub fn read_options(file: &StoreFile) -> (Vec<(String, String)>, u32) {
     let version = file.get(OPTIONS_VERSION).and_then(|version| version.parse().ok()).unwrap_or_default();
     (file.0.iter().filter(|(key, _)| key != OPTIONS_VERSION).cloned().collect(), version)
 }
 
-/// `vols/VOLUME/info`.
+/// Generates `vols/VOLUME/info`.
 pub fn volume(volume: &Volume) -> StoreFile {
     let mut file: StoreFile = standard_fields(volume);
     if !volume.preserved.is_empty() {
@@ -102,7 +103,7 @@ fn restore_fields(file: &mut StoreFile, volume: &Volume) {
             file.push(key, kept);
             continue;
         };
-        // An option that was set since may need a later version.
+        // An option set since the adoption may need a higher op-version.
         let has_risen: bool = key.ends_with("op-version") && value.parse::<u32>().ok() > kept.parse().ok();
         if !has_risen {
             kept.clone_into(value);
@@ -119,7 +120,7 @@ fn preserved_fields(file: &StoreFile) -> Vec<(String, String)> {
     file.0.iter().filter(is_preserved).cloned().collect()
 }
 
-/// What precedes the options in the `info` of a volume that Lockstep created.
+/// The fields that precede the options in the `info` of a volume that Lockstep created.
 fn standard_fields(volume: &Volume) -> StoreFile {
     let mut file = StoreFile::default();
     let sub_count = if volume.is_replicated() { volume.replicas } else { 0 };
@@ -149,10 +150,11 @@ fn standard_fields(volume: &Volume) -> StoreFile {
     file
 }
 
-/// A file that differs from server to server, with Lockstep's own keys taken from `new` and all others left as they are.
+/// Updates a server-specific store file: takes the keys that Lockstep writes from `new`, and keeps all others
+/// from `old`.
 pub fn merged(kind: File, old: &StoreFile, new: &StoreFile) -> StoreFile {
     let mut file: StoreFile = old.clone();
-    // These come and go with a task.
+    // The keys of a finished task must disappear.
     file.0.retain(|(key, _)| kind != File::NodeState || !kind.is_written(key) || new.get(key).is_some());
     for (key, value) in new.0.iter().filter(|(key, _)| old.0.is_empty() || kind.is_written(key)) {
         match file.0.iter_mut().find(|(own, _)| own == key) {
@@ -163,20 +165,20 @@ pub fn merged(kind: File, old: &StoreFile, new: &StoreFile) -> StoreFile {
     file
 }
 
-/// What a server knows of a brick beside the volume's configuration.
+/// The fields of a brick's store file that are not part of the replicated configuration.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct BrickFacts {
-    /// The port of its process; 0: none yet, or not here.
+    /// The port of the brick process, or 0 if it has none or runs on another server.
     pub port: u16,
-    /// The path without symbolic links.
+    /// The brick's path with symbolic links resolved.
     pub real_path: String,
-    /// Where the brick is below the root of its file system; `/` if it is that root.
+    /// The brick's path relative to its mount point, or `/` if it is the mount point.
     pub mount_directory: String,
-    /// `f_fsid` of statvfs(3); 0 for bricks of others.
+    /// The `f_fsid` from statvfs(3), or 0 for a brick on another server.
     pub file_system: u64,
 }
 
-/// `vols/VOLUME/bricks/HOST:-PATH`.
+/// Generates `vols/VOLUME/bricks/HOST:-PATH`.
 pub fn brick(volume: &Volume, brick: &Brick, facts: &BrickFacts) -> StoreFile {
     let mut file = StoreFile::default();
     file.push("uuid", brick.server);
@@ -193,12 +195,13 @@ pub fn brick(volume: &Volume, brick: &Brick, facts: &BrickFacts) -> StoreFile {
     file
 }
 
-/// The other way round: a volume from its `info` and the files of its bricks.
+/// Parses a volume from its `info` file and its bricks' files. Use [`Volume::findings`] to check whether
+/// Lockstep can serve it.
 ///
 /// # Errors
-/// If something is missing. [`Volume::findings`] tells whether it can be served.
+/// If a required key or a brick's file is missing or malformed.
 pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result<Volume, Refusal> {
-    let missing = |key: &str| Refusal(format!("vols/{name}/info: `{key}=` is missing or is not of its kind"));
+    let missing = |key: &str| Refusal(format!("vols/{name}/info: `{key}=` is missing or malformed"));
     let number =
         |key: &str| info.get(key).and_then(|value| value.parse::<u32>().ok()).ok_or_else(|| missing(key));
     let text = |key: &str| info.get(key).map(str::to_owned).ok_or_else(|| missing(key));
@@ -213,7 +216,7 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
     for index in 0..number("count")? {
         let line = text(&format!("brick-{index}"))?;
         let file =
-            find(&line).ok_or_else(|| Refusal(format!("vols/{name}/bricks: no file tells of {line}")))?;
+            find(&line).ok_or_else(|| Refusal(format!("vols/{name}/bricks: no file describes the brick {line}")))?;
         let value = |key: &str| {
             file.get(key)
                 .map(str::to_owned)
@@ -224,7 +227,7 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
             leaving.push(value("brick-id")?);
         }
         found.push(Brick {
-            server: server.map_err(|_| Refusal(format!("vols/{name}/bricks: {line}: `uuid=` is none")))?,
+            server: server.map_err(|_| Refusal(format!("vols/{name}/bricks: {line}: `uuid=` is not a UUID")))?,
             host: value("hostname")?,
             path: value("path")?,
             id: value("brick-id")?,
@@ -252,7 +255,8 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
         volume.preserved.clear();
     }
     if !leaving.is_empty() {
-        // Upstream's removal can be committed or stopped, but is not continued: its mover may still run.
+        // GlusterFS's removal can be committed or stopped, but not continued, because its rebalance process
+        // may still be running.
         volume.task = Some(Task { is_stopped: true, ..Task::new(&volume, volume.id, Mode::Force, leaving) });
     }
     Ok(volume)

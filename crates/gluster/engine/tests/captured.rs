@@ -1,4 +1,5 @@
-//! The volume of `captures/gluster`, made by the same commands: its files are 10.3's, byte for byte.
+//! Recreates the volume of `captures/gluster` and compares its files, byte for byte, with those that
+//! GlusterFS 10.3 wrote.
 
 mod capture;
 
@@ -20,7 +21,7 @@ fn pool() -> Pool {
     let mut pool = Pool::default();
     for (number, server) in SERVERS.iter().enumerate() {
         let peer = Peer { id: id(server), names: vec![host(number)] };
-        pool.apply(&Change::AddPeer(peer)).expect("a server more");
+        pool.apply(&Change::AddPeer(peer)).expect("the peer is added");
     }
     pool
 }
@@ -53,15 +54,15 @@ fn web_data() -> (Pool, Volume) {
     pool.apply(&new("webData", 2, bricks(0..4, PATH))).expect("created");
     pool.apply(&set("auth.allow", "192.168.50.*")).expect("set");
     pool.apply(&Change::Start { volume: "webData".into(), force: false }).expect("started");
-    let volume = pool.volume("webData").expect("it is there").clone();
+    let volume = pool.volume("webData").expect("the volume exists").clone();
     (pool, volume)
 }
 
 #[track_caller]
 fn refused(pool: &mut Pool, change: &Change, why: &str) {
     let before = pool.clone();
-    assert_eq!(pool.apply(change).expect_err("it is refused").0, why);
-    assert_eq!(*pool, before, "what is refused changes nothing");
+    assert_eq!(pool.apply(change).expect_err("the change should be refused").0, why);
+    assert_eq!(*pool, before, "a refused change must leave the pool unchanged");
 }
 
 #[test]
@@ -119,7 +120,7 @@ fn a_pool_in_files_of_upstream() {
     let mut unknown = store::peer(peer);
     unknown.0[1].1 = "4".into();
     assert!(store::read_peer(&unknown).is_err_and(|refusal| refusal.0.contains("Peer in Cluster")));
-    // As a server with `cluster.server-quorum-ratio` has it.
+    // The `options` file of a server with `cluster.server-quorum-ratio` set.
     let text = "global-option-version=1\ncluster.server-quorum-ratio=60\n";
     let set = |value: &str| Change::Set {
         volume: "all".into(),
@@ -130,8 +131,8 @@ fn a_pool_in_files_of_upstream() {
     let read = store::read_options(&StoreFile::parse(text).expect("pairs"));
     assert_eq!(read, (pool.options.clone(), 1));
     pool.apply(&Change::HandBack).expect("handed back");
-    assert!(pool.clone().apply(&set("70")).is_err(), "the files are no longer ours");
-    pool.apply(&Change::Adopt).and_then(|()| pool.apply(&set("70"))).expect("they are again");
+    assert!(pool.clone().apply(&set("70")).is_err(), "a pool that was handed back must refuse changes");
+    pool.apply(&Change::Adopt).and_then(|()| pool.apply(&set("70"))).expect("an adopted pool accepts changes");
 }
 
 #[test]
@@ -179,8 +180,8 @@ fn bricks_come_and_go() {
         force: false,
     };
     refused(&mut pool, &add(None, bricks(0..1, "/b")), "Incorrect number of bricks supplied 1 with count 2");
-    pool.apply(&add(None, bricks(0..2, "/b"))).expect("a set more");
-    pool.apply(&add(Some(3), bricks(1..4, "/c"))).expect("a copy more in each set");
+    pool.apply(&add(None, bricks(0..2, "/b"))).expect("a replica set is added");
+    pool.apply(&add(Some(3), bricks(1..4, "/c"))).expect("each replica set gains a brick");
     let ids = |pool: &Pool| -> Vec<String> {
         pool.volumes[0].bricks.iter().map(|brick| brick.id["webData-client-".len()..].to_owned()).collect()
     };
@@ -192,14 +193,14 @@ fn bricks_come_and_go() {
     };
     pool.apply(&replace).expect("replaced");
     assert_eq!(pool.volumes[0].bricks[1].to_string(), "gluster-03-servers:/new");
-    assert_eq!(ids(&pool), ["0", "1", "6", "2", "3", "7", "4", "5", "8"], "what others note about it stays");
+    assert_eq!(ids(&pool), ["0", "1", "6", "2", "3", "7", "4", "5", "8"], "the replacement keeps the brick id");
 }
 
 #[test]
 fn only_translators_that_are_there_refuse_values() {
     let (mut pool, _) = web_data();
     pool.apply(&set("cluster.heal-timeout", "5")).expect("the disperse translator would want 60 at least");
-    pool.apply(&set("performance.nl-cache-timeout", "x")).expect("nobody cares");
+    pool.apply(&set("performance.nl-cache-timeout", "x")).expect("the translator is not in the graph");
     refused(
         &mut pool,
         &set("performance.nl-cache", "on"),
@@ -212,15 +213,15 @@ fn only_translators_that_are_there_refuse_values() {
     );
     pool.apply(&set("features.read-only", "on")).expect("set");
     refused(&mut pool, &set("features.worm", "on"), "Error, Validation Failed");
-    pool.apply(&new("v2", 1, bricks(0..1, "/a"))).expect("a volume without copies");
+    pool.apply(&new("v2", 1, bricks(0..1, "/a"))).expect("a plain distributed volume is created");
     let options = vec![("cluster.quorum-type".to_owned(), "x".to_owned())];
-    pool.apply(&Change::Set { volume: "v2".into(), options }).expect("nobody cares");
+    pool.apply(&Change::Set { volume: "v2".into(), options }).expect("the translator is not in the graph");
 }
 
 #[test]
 fn options_come_and_go() {
     let (mut pool, volume) = web_data();
-    pool.apply(&set("eager-lock", "off")).expect_err("of two translators");
+    pool.apply(&set("eager-lock", "off")).expect_err("the short key is ambiguous");
     pool.apply(&set("network.ping-timeout", "10")).expect("set");
     let text = graph::client(&pool.volumes[0], Reader::Anybody);
     assert!(text.contains("option ping-timeout 10\n") && !text.contains("option ping-timeout 42\n"));

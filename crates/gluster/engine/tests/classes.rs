@@ -1,4 +1,5 @@
-//! Every key of GlusterFS has a class, and the classes decide what is refused, held and preserved.
+//! Tests that every GlusterFS key has a support class, and that the classes decide what is refused, held and
+//! preserved.
 
 use gluster_engine::findings::{self, Finding, Part};
 use gluster_engine::graph::{self, BrickPlace, Reader};
@@ -11,7 +12,7 @@ use support::{Risk, Support};
 
 const INFO: &str = include_str!("../../format/tests/volfiles/info");
 
-/// The captured volume, with one piece of its `info` replaced.
+/// Parses the captured volume after replacing `old` with `new` in its `info`.
 fn volume(old: &str, new: &str) -> Volume {
     assert!(INFO.contains(old), "{old}");
     let brick = |number: usize| {

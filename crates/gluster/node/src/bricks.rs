@@ -1,4 +1,5 @@
-//! Bricks on the network: who may use them, and what for.
+//! The RPC service of `glusterfsd` (`protocol/server`): authenticates clients and passes their requests to a
+//! [`Brick`].
 
 mod access;
 mod care;
@@ -36,25 +37,26 @@ use gluster_rpc::{Connection, Offer, Outcome, Server, Service};
 pub use access::{Access, Squash};
 pub use volfile::Served;
 
-/// What is served, as upstream calls it.
+/// The RPC programs that DUMP lists, under upstream's names.
 const OFFER: Offer = Offer(&[
     ("GlusterFS 4.x v1", program::FOP),
     ("GF-DUMP", program::DUMP),
     ("GlusterFS Handshake", program::HANDSHAKE),
 ]);
 
-/// Several bricks behind one port.
+/// Serves one or more bricks on one port. A connection selects its brick with SETVOLUME, and may send file
+/// operations only afterwards.
 pub struct Bricks {
     bricks: Vec<Entry>,
-    /// Names this process: clients notice when another one answers.
+    /// The `process-uuid`, by which clients notice that the brick has restarted.
     process: String,
     server: OnceLock<Weak<Server<Self>>>,
 }
 
-/// One of them.
+/// One served brick with its export settings.
 struct Entry {
     served: Served,
-    /// None once nobody is to use it any more.
+    /// `None` once the brick has been detached.
     brick: Mutex<Option<Arc<Brick>>>,
 }
 
@@ -64,24 +66,24 @@ impl Entry {
     }
 }
 
-/// What a client has chosen.
+/// The state of one client connection.
 pub struct Session {
     client: Client,
-    /// Which brick, after SETVOLUME.
+    /// Set by a successful SETVOLUME.
     choice: OnceLock<Choice>,
-    /// What it can do at most.
+    /// The highest op-version that the client supports.
     op_version: OnceLock<i64>,
 }
 
-/// A brick that a client may use.
+/// The brick that a client selected, and the terms on which it was admitted.
 struct Choice {
     number: usize,
     brick: Arc<Brick>,
-    /// It knows the volume's password: a server of the pool.
+    /// The client logged in with the volume's password, so it runs on a server of the pool.
     is_trusted: bool,
-    /// Leases and compound calls are agreed.
+    /// The client negotiated leases and compound calls.
     has_leases: bool,
-    /// What it has mounted; `/` as a rule.
+    /// The mounted directory, usually `/`.
     directory: Vec<u8>,
 }
 
@@ -92,13 +94,13 @@ impl Session {
 }
 
 impl Bricks {
-    /// Serves these.
+    /// `process` is the `process-uuid` to report to clients.
     pub fn new(bricks: Vec<(Served, Brick)>, process: String) -> Self {
         let entry = |(served, brick)| Entry { served, brick: Mutex::new(Some(Arc::new(brick))) };
         Self { bricks: bricks.into_iter().map(entry).collect(), process, server: OnceLock::new() }
     }
 
-    /// The connections of those who use a brick.
+    /// The connections that have selected brick `number`.
     fn users(&self, number: usize) -> Vec<Arc<Connection<Session>>> {
         let server = self.server.get().and_then(Weak::upgrade);
         let mut all = server.map(|server| server.connections()).unwrap_or_default();
@@ -106,16 +108,16 @@ impl Bricks {
         all
     }
 
-    /// A brick's volfile says this now. Who may not use it any more is disconnected.
+    /// Applies a changed volfile to a brick, and disconnects the clients that it no longer admits.
     ///
     /// # Errors
-    /// If it is of another brick, or of none.
+    /// If the volfile is invalid or describes a different brick.
     pub fn reload(&self, number: usize, text: &str, host: &str) -> anyhow::Result<()> {
         let (new, options, policy) = Served::of(text, host)?;
         let Entry { served, .. } = &self.bricks[number];
         anyhow::ensure!(
             (&new.name, new.volume_id) == (&served.name, served.volume_id),
-            "it describes the brick {} now, and {} is served",
+            "the volfile now describes brick {}, but this process serves {}",
             options.directory.display(),
             served.name
         );
@@ -128,21 +130,21 @@ impl Bricks {
             let Some(choice) = connection.session().choice.get() else { continue };
             if choice.has_leases && terms.maps_callers() {
                 tracing::info!(
-                    "client {} at {:?} has to go on without leases",
+                    "disconnecting client {} at {:?}: leases are unavailable while credentials are mapped",
                     connection.id,
                     connection.peer
                 );
                 connection.close();
             }
             if !choice.is_trusted && !terms.access.admits_from(connection.peer, &choice.directory) {
-                tracing::info!("client {} at {:?} may not use it any more", connection.id, connection.peer);
+                tracing::info!("disconnecting client {} at {:?}: the access rules no longer admit it", connection.id, connection.peer);
                 connection.close();
             }
         }
         Ok(())
     }
 
-    /// A brick is served no more, and its folder is left; with the last one the process ends.
+    /// Stops serving a brick and disconnects its clients. The server ends with the last brick.
     fn give_up(&self, number: usize) {
         self.bricks[number].brick.lock().unwrap_or_else(PoisonError::into_inner).take();
         self.users(number).iter().for_each(|connection| connection.close());
@@ -153,15 +155,15 @@ impl Bricks {
         }
     }
 
-    /// Calls that waited are answered through this server.
+    /// Registers the server through which replies to blocked calls and upcalls are sent.
     pub fn answers_through(&self, server: &Arc<Server<Self>>) {
         let _ = self.server.set(Arc::downgrade(server));
     }
 
-    /// Writes what the process is doing to a file for each brick, where upstream's have theirs: `PATH.PID.dump.TIME`.
+    /// Writes a statedump for each brick to `directory`, named as upstream does: `PATH.PID.dump.TIME`.
     ///
     /// # Errors
-    /// If one cannot be written.
+    /// If a file cannot be written.
     pub fn write_statedumps(&self, directory: &Path) -> io::Result<()> {
         let now = Timestamp::now();
         let time = now.strftime("%F %T.%6f +0000");
@@ -175,7 +177,7 @@ impl Bricks {
             text += &format!("\n{}DUMP-END-TIME: {time}\n", brick.dump());
             let name = served.name.trim_start_matches('/').replace('/', "-");
             let name = format!("{name}.{}.dump.{}", std::process::id(), now.as_second());
-            // The umask is 0 here.
+            // The process's umask is 0, so the mode must be explicit.
             let mut options = std::fs::File::options();
             options.write(true).create(true).truncate(true).mode(0o600);
             options.open(directory.join(name))?.write_all(text.as_bytes())?;
@@ -191,7 +193,7 @@ impl Bricks {
         }
     }
 
-    /// Calls clients, which do not answer.
+    /// Sends upcalls, which have no reply. Drops those for disconnected clients.
     fn tell(&self, notices: Vec<Notice>) {
         let Some(server) = self.server.get().and_then(Weak::upgrade) else { return };
         for Notice { client, procedure, arguments } in notices {
@@ -201,7 +203,7 @@ impl Bricks {
         }
     }
 
-    /// SETVOLUME: the client names a brick and shows that it may use it.
+    /// Handles SETVOLUME, in which a client selects a brick and authenticates.
     fn set_volume(
         &self,
         connection: &Connection<Session>,
@@ -230,7 +232,7 @@ impl Bricks {
                 (0, 0, pairs.into_iter().chain(agreed).map(|(key, value)| (key.as_bytes(), value)).collect())
             }
             Err((errno, why)) => {
-                tracing::warn!("client at {:?} is refused: {why}", connection.peer);
+                tracing::warn!("client at {:?} was denied access: {why}", connection.peer);
                 (-1, errno, Dict::from_iter([(&b"ERROR"[..], Value::text(why))]))
             }
         };
@@ -270,7 +272,8 @@ impl Bricks {
                 format!("subdirectory for mount \"{}\" is not found", directory.escape_ascii()),
             ));
         }
-        // What a mapped user may see and open only the brick can tell.
+        // With mapped credentials only the brick can check permissions, so the client must not cache under
+        // leases.
         let has_leases = asked.contains(lease::AGREEMENT) && !served.terms().maps_callers() && is_whole;
         Ok(Choice { number, brick, is_trusted: asked.text("username").is_some(), has_leases, directory })
     }
@@ -279,7 +282,7 @@ impl Bricks {
         let session = connection.session();
         let choice = session.choice.get().filter(|_| connection.is_known.load(Ordering::Acquire));
         let Some(Choice { number, brick, is_trusted, .. }) = choice else {
-            return Outcome::Hostile("wants something of a brick before it has named one".into());
+            return Outcome::Hostile("sent a file operation before SETVOLUME".into());
         };
         let Some(procedure) = Fop::of(call.procedure.2) else {
             return Outcome::Unserved(Unserved::Procedure);
@@ -306,7 +309,7 @@ impl Bricks {
     fn compound(&self, connection: &Connection<Session>, call: &Call<'_>, arguments: &[u8]) -> Outcome {
         let session = connection.session();
         let Some(Choice { brick, has_leases: true, .. }) = session.choice.get() else {
-            return Outcome::Hostile("makes a compound call, which was not agreed".into());
+            return Outcome::Hostile("sent a compound call without negotiating leases".into());
         };
         let nobody = Caller::default();
         let asked =
@@ -326,7 +329,7 @@ impl Bricks {
 impl Service for Bricks {
     type Session = Session;
 
-    /// SETVOLUME's dictionary has some twenty pairs.
+    /// Enough for SETVOLUME, whose dictionary has about twenty pairs.
     const STRANGERS_BYTES_MAX: usize = 16 << 10;
 
     fn connected(&self, connection: &Connection<Session>) -> Session {

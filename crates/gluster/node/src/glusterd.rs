@@ -1,4 +1,9 @@
-//! `glusterd`: manages the volumes of a pool of servers.
+//! `glusterd`, the management daemon of a pool's server.
+//!
+//! The configuration is a log replicated with Raft (`consensus`). CLI requests (`commands`) are checked, on
+//! other servers too if necessary (`peers`), and then proposed as changes. Each server's `reconciler` makes
+//! its files and processes follow the committed configuration. Bricks and other child processes outlive the
+//! daemon.
 
 mod adoption;
 mod answers;
@@ -61,10 +66,10 @@ use server::{Ear, Glusterd};
 use service::Programs;
 use settings::Settings;
 
-/// Threads that answer clients and other servers: few ask, and some answers wait for disks.
+/// The threads that serve clients and peers. Requests are rare, but some wait for disks.
 const THREADS: usize = 8;
 
-/// How long the one that goes into the background may take until it answers.
+/// How long the background process may take to open its control socket.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Run the GlusterFS management daemon
@@ -80,26 +85,26 @@ struct Arguments {
     /// Write the process id to this file
     #[arg(short = 'p', long, value_name = "FILE")]
     pid_file: Option<PathBuf>,
-    /// Write what happens there; `-` for standard error
+    /// Write the log to this file; `-` for standard error
     #[arg(short = 'l', long, value_name = "FILE")]
     log_file: Option<PathBuf>,
-    /// TRACE, DEBUG, INFO, WARNING, ERROR, CRITICAL or NONE
+    /// The log level: TRACE, DEBUG, INFO, WARNING, ERROR, CRITICAL or NONE
     #[arg(short = 'L', long, value_name = "LEVEL", default_value = "INFO", value_parser = logging::parse_level)]
     log_level: LevelFilter,
-    /// A setting: management.KEY=VALUE
+    /// Override an option of the configuration file: management.KEY=VALUE
     #[arg(long = "xlator-option", value_name = "KEY=VALUE")]
     options: Vec<String>,
-    /// Go on alone with all volumes, after a majority of the pool's servers was lost for ever
+    /// Form a new pool from this server and all volumes, after a majority of the servers was lost permanently
     #[arg(long)]
     force_new_pool: bool,
 }
 
-/// What parses its command line.
+/// The command-line definition, for manual pages and shell completion.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The personality `glusterd`.
+/// The entry point of `glusterd`. `args` excludes the program name.
 pub fn glusterd(args: Vec<OsString>) -> ExitCode {
     crate::be_known_as(c"glusterd");
     capabilities::restrict(capabilities::Daemon::Glusterd);
@@ -122,11 +127,12 @@ pub fn glusterd(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Starts the same again in a session of its own, and waits until it answers.
+/// Restarts this program in the foreground in a new session, and waits until its control socket accepts
+/// connections.
 fn background(args: &[OsString], settings: &Settings) -> anyhow::Result<()> {
     let socket = settings.control_socket();
     if control::Client::connect(&socket, START_TIMEOUT).is_ok() {
-        bail!("another one serves {} already", socket.display());
+        bail!("another glusterd is already running on {}", socket.display());
     }
     let mut command = Command::new(std::env::current_exe()?);
     command.arg0("glusterd").arg("-N").args(args).current_dir("/").stdin(Stdio::null()).stdout(Stdio::null());
@@ -142,22 +148,22 @@ fn background(args: &[OsString], settings: &Settings) -> anyhow::Result<()> {
     while control::Client::connect(&socket, START_TIMEOUT).is_err() {
         if let Some(status) = child.try_wait()? {
             let words = std::fs::read_to_string(&errors).unwrap_or_default();
-            bail!("it ended with {status}\n{}", words.trim_end());
+            bail!("the daemon exited during startup with {status}\n{}", words.trim_end());
         }
         if Instant::now() > until {
-            bail!("it does not answer at {}", socket.display());
+            bail!("the daemon did not open {} in time; see its log", socket.display());
         }
         std::thread::sleep(Duration::from_millis(20));
     }
     Ok(())
 }
 
-/// Where the pool's log is kept.
+/// The file that holds the Raft log.
 fn state_path(settings: &Settings) -> PathBuf {
     settings.directory.join("lockstep/pool")
 }
 
-/// Where the pool's secret is kept.
+/// The file that holds the pool's shared secret.
 fn secret_path(settings: &Settings) -> PathBuf {
     settings.directory.join("lockstep/secret")
 }
@@ -169,7 +175,7 @@ fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
     for directory in [settings.directory.join("lockstep"), settings.run.clone()] {
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
     }
-    // Before anything is read that another one may be writing.
+    // Binding the socket excludes a second glusterd, so it comes before any state is read.
     let control = control::Server::bind(&settings.control_socket())?;
     let address = settings.listen_at(settings.port);
     let port = TcpListener::bind(address).with_context(|| format!("cannot listen at {address}"))?;
@@ -180,19 +186,19 @@ fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
     let id = takeover::identity(&settings)?;
     let state = state_path(&settings);
     let kept = Kept::read(&state, id).with_context(|| state.display().to_string())?;
-    let secret = Secret::read(&secret_path(&settings)).with_context(|| "the pool's secret")?;
+    let secret = Secret::read(&secret_path(&settings)).with_context(|| "cannot read the pool's secret")?;
     let (kept, secret) = match (kept, secret) {
         (Some(kept), Some(secret)) if kept.is_member() && !kept.is_handed_back() => {
             (if arguments.force_new_pool { kept.alone_with_everything() } else { kept }, secret)
         }
-        (Some(_), None) => bail!("{} is there and the secret beside it is not", state.display()),
+        (Some(_), None) => bail!("{} exists, but the file `secret` beside it is missing; copy it from another server", state.display()),
         _ => {
             let secret = Secret::new();
             secret.write(&secret_path(&settings))?;
             let kept = match takeover::pool(&settings, id)? {
                 Some(pool) => {
                     tracing::info!(
-                        "serves the volumes of GlusterFS's glusterd; 'gluster adopt' takes them over"
+                        "serving the volumes of GlusterFS's glusterd; 'gluster adopt' takes them over"
                     );
                     Kept::waiting(&state, id, pool)
                 }
@@ -208,9 +214,9 @@ fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
     let glusterd = Arc::new(Glusterd::new(settings, id, secret, processes, news));
     glusterd.set_consensus(Consensus::start(kept, Ear(Arc::clone(&glusterd)))?);
     let follower = Arc::clone(&glusterd);
-    std::thread::Builder::new().name("keeper".into()).spawn(move || keeper::follow(&follower, &follows))?;
+    std::thread::Builder::new().name("reconciler".into()).spawn(move || keeper::follow(&follower, &follows))?;
     let supervisor = Arc::clone(&glusterd);
-    std::thread::Builder::new().name("movers".into()).spawn(move || movers::supervise(&supervisor))?;
+    std::thread::Builder::new().name("rebalance".into()).spawn(move || movers::supervise(&supervisor))?;
     let (observed, surveyor) = (Arc::clone(&glusterd), Arc::clone(&glusterd));
     let _registration = observe::serve(observe::Program::Glusterd, "", move || observed.report());
     std::thread::Builder::new().name("survey".into()).spawn(move || survey::run(&surveyor))?;
@@ -239,6 +245,6 @@ fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
         control.serve_with_roles(roles::required, |_peer, request| glusterd.order(request))
     })?;
     glusterd.consensus().end();
-    tracing::info!("ends; bricks go on");
+    tracing::info!("exiting; bricks keep running");
     Ok(())
 }

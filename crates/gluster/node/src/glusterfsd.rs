@@ -1,4 +1,4 @@
-//! `glusterfsd`: the process that serves bricks.
+//! `glusterfsd`, the process that serves bricks.
 
 use std::ffi::OsString;
 use std::net::{SocketAddr, TcpListener};
@@ -17,44 +17,46 @@ use uuid::Uuid;
 use crate::bricks::{Bricks, Served};
 use gluster_rpc::{Listener, Server};
 
-/// Threads that serve clients: calls that wait for the disk keep one busy each, as upstream's `io-thread-count`.
+/// The number of threads that serve clients, equal to upstream's default `io-thread-count`. A call that waits
+/// for the disk occupies one.
 const THREADS: usize = 16;
 
-/// Where statedumps go unless it is told where it takes orders (`DEFAULT_VAR_RUN_DIRECTORY`).
+/// The statedump directory if there is no management socket (`DEFAULT_VAR_RUN_DIRECTORY`).
 const RUN: &str = "/var/run/gluster";
 
 /// Serve bricks of GlusterFS volumes.
 ///
-/// SIGHUP begins the log anew, and reads the volfiles again: options may have changed; SIGUSR1 writes down what each brick is doing, in the folder of the socket or in /var/run/gluster.
+/// SIGHUP reopens the log and reloads the volfiles. SIGUSR1 writes a statedump of each brick to the directory
+/// of the socket, or to /var/run/gluster.
 #[derive(Parser)]
 #[command(name = "glusterfsd", version)]
 struct Arguments {
-    /// Volfile of a brick; several bricks share the process and the port
+    /// The volfile of a brick; several bricks can share the process and the port
     #[arg(short = 'f', long = "volfile", value_name = "FILE", required = true)]
     volfiles: Vec<PathBuf>,
-    /// Where to listen
+    /// The address and port to listen on
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "[::]:49152")]
     listen: SocketAddr,
-    /// Write what happens there, not to standard error; SIGHUP begins the file anew after it was renamed
+    /// Write the log to this file instead of standard error; SIGHUP reopens it after rotation
     #[arg(short = 'l', long, value_name = "FILE")]
     log_file: Option<PathBuf>,
-    /// Where this server's glusterd gives orders
+    /// The Unix socket for management requests from this server's glusterd
     #[arg(short = 'S', long, value_name = "PATH")]
     socket_file: Option<PathBuf>,
-    /// This server's name, in answers about where a file is
+    /// This server's name, as reported in pathinfo
     #[arg(long, value_name = "NAME")]
     hostname: Option<String>,
-    /// Which server of the pool this is
+    /// This server's UUID in the pool
     #[arg(long, value_name = "UUID")]
     server_id: Option<Uuid>,
 }
 
-/// What parses its command line.
+/// The command-line definition, for manual pages and shell completion.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The personality `glusterfsd`.
+/// The entry point of `glusterfsd`. `args` excludes the program name.
 pub fn glusterfsd(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::Brick);
     crate::be_known_as(c"glusterfsd");
@@ -74,15 +76,15 @@ pub fn glusterfsd(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Descriptors for the files that all clients have open, as upstream's bricks ask for.
+/// The descriptor limit to request, the same as upstream's bricks.
 const FILES_MAX: u64 = 1 << 20;
 
-/// Whoever starts this may have a limit that is meant for people.
+/// Raises `RLIMIT_NOFILE`, because the inherited limit is usually too low for all clients' open files.
 fn raise_files_max() {
     let own = getrlimit(Resource::Nofile);
     let wishes = [Some(FILES_MAX), own.maximum].map(|most| Rlimit { current: most, maximum: most });
     if !wishes.into_iter().any(|wish| setrlimit(Resource::Nofile, wish).is_ok()) {
-        tracing::warn!("no more than {:?} files can be open at a time", own.current);
+        tracing::warn!("cannot raise the limit on open files above {:?}; raise LimitNOFILE", own.current);
     }
 }
 
@@ -93,7 +95,7 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let hostname = arguments.hostname.clone().unwrap_or(hostname);
     let orders = arguments.socket_file.as_deref().map(own_socket).transpose()?;
-    // Which permissions new files get is the clients' business.
+    // Clients send the mode and umask of each new file.
     rustix::process::umask(rustix::fs::Mode::empty());
     let mut bricks = Vec::new();
     for path in &arguments.volfiles {
@@ -104,10 +106,10 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
         tracing::info!("brick {} of volume {}", served.name, options.volume);
         bricks.push((served, Brick::open(options, policy)?));
     }
-    // Before anybody finds it listening and tells it that a volfile has changed.
+    // Install the handlers first: glusterd may send SIGHUP as soon as the port is open.
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGUSR1])?;
     let listener = TcpListener::bind(arguments.listen).with_context(|| arguments.listen.to_string())?;
-    tracing::info!("listens at {}", listener.local_addr()?);
+    tracing::info!("listening at {}", listener.local_addr()?);
     let process = format!(
         "CTX_ID:{}-GRAPH_ID:0-PID:{}-HOST:{hostname}-PC_NAME:glusterfsd-RECON_NO:-0",
         Uuid::new_v4(),
@@ -120,7 +122,7 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
     let _registration = Bricks::observed(&server, hostname.clone());
     let stopped = Arc::clone(&server);
     let volfiles = arguments.volfiles.clone();
-    // Where glusterd has everything that belongs to processes.
+    // The socket lies in glusterd's run directory.
     let run = arguments.socket_file.as_deref().and_then(Path::parent).unwrap_or(Path::new(RUN)).to_owned();
     std::thread::spawn(move || {
         for signal in signals.forever() {
@@ -135,7 +137,7 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
         }
     });
     server.run(THREADS);
-    tracing::info!("ends");
+    tracing::info!("exiting");
     Ok(())
 }
 
@@ -143,7 +145,7 @@ fn read_volfile(path: &Path) -> anyhow::Result<String> {
     std::fs::read(path).map(|bytes| conf::decode(&bytes)).with_context(|| path.display().to_string())
 }
 
-/// Goes on as the volfiles say now.
+/// Rereads all volfiles and applies them to the running bricks.
 fn reload(bricks: &Bricks, volfiles: &[PathBuf], hostname: &str) -> anyhow::Result<()> {
     volfiles.iter().enumerate().try_for_each(|(number, path)| {
         let text: String = read_volfile(path)?;
@@ -151,7 +153,7 @@ fn reload(bricks: &Bricks, volfiles: &[PathBuf], hostname: &str) -> anyhow::Resu
     })
 }
 
-/// A socket that nobody else may write to.
+/// Binds the management socket, accessible only to this user. Replaces a stale one.
 fn own_socket(path: &Path) -> anyhow::Result<Listener> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

@@ -1,4 +1,8 @@
-//! The daemons of a GlusterFS server.
+//! The daemons of a GlusterFS server: `glusterd`, which manages the pool, and `glusterfsd`, which serves
+//! bricks.
+//!
+//! This crate adds sockets, threads, files and child processes to gluster-engine and gluster-brick. A panic
+//! on any thread aborts the daemon. See docs/design/gluster-servers.md.
 
 mod bricks;
 mod glusterd;
@@ -7,8 +11,8 @@ mod glusterfsd;
 pub use glusterd::{command_line as glusterd_command_line, glusterd};
 pub use glusterfsd::{command_line as glusterfsd_command_line, glusterfsd};
 
-/// A daemon with a thread less would serve half of what it should, and clients would wait for the other half: it ends instead. Others have
-/// the same files, and whoever manages services starts it again.
+/// Makes a panic on any thread abort the process. With one thread dead, clients would hang on its work. After
+/// an abort they fail over to other replicas, and the service manager can restart the daemon.
 fn end_if_a_thread_does() {
     std::panic::set_hook(Box::new(|panic| {
         tracing::error!("{panic}");
@@ -17,8 +21,9 @@ fn end_if_a_thread_does() {
     }));
 }
 
-/// `ps`, `pgrep` and `killall` show and find this process by that name, whatever file the program was started from.
+/// Sets the name under which `ps`, `pgrep` and `killall` see this process, regardless of the executable's
+/// name.
 fn be_known_as(name: &std::ffi::CStr) {
-    // Nothing but what others see of it depends on this.
+    // The name is only cosmetic.
     let _ = rustix::thread::set_name(name);
 }

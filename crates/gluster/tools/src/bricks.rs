@@ -1,10 +1,10 @@
-//! Bricks and copies as they are typed: `replica 3 arbiter 1 HOST:PATH …`.
+//! Parses the brick list and the replica options of a command: `replica 3 arbiter 1 HOST:PATH …`.
 
 use gluster_engine::admin::Place;
 
 use crate::conversation::{Failure, Gluster, misused};
 
-/// HOST:PATH, the path without what does not count in it.
+/// Parses HOST:PATH and normalizes the path. Returns `None` unless the path is absolute and free of `..`.
 pub fn place(word: &str) -> Option<Place> {
     let (host, path) = word.rsplit_once(':')?;
     if host.is_empty() || !path.starts_with('/') {
@@ -14,20 +14,20 @@ pub fn place(word: &str) -> Option<Place> {
     (!parts.contains(&"..")).then(|| Place { host: host.to_owned(), path: format!("/{}", parts.join("/")) })
 }
 
-/// One brick.
+/// Parses one brick argument.
 ///
 /// # Errors
-/// If it is none.
+/// If it is not a valid HOST:PATH.
 pub fn one(word: &str) -> Result<Place, Failure> {
     let refused =
         || Failure::Misused(format!("wrong brick type: {word}, use <HOSTNAME>:<export-dir-abs-path>"));
     place(word).ok_or_else(refused)
 }
 
-/// Bricks, none of them twice.
+/// Parses the bricks of `volume create` or `add-brick`.
 ///
 /// # Errors
-/// If one is none, or there are none.
+/// If the list is empty, or a brick is invalid, repeated or on a loopback host.
 pub fn all(words: &[&str]) -> Result<Vec<Place>, Failure> {
     let mut places: Vec<Place> = Vec::new();
     for word in words {
@@ -53,19 +53,19 @@ pub fn all(words: &[&str]) -> Result<Vec<Place>, Failure> {
     Ok(places)
 }
 
-/// What stands before the bricks.
+/// The options that precede the brick list.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Copies {
-    /// `replica`, the arbiter among them.
+    /// The count after `replica`, including the arbiter.
     pub replicas: Option<u32>,
-    /// `arbiter 1`.
+    /// `arbiter 1` was given.
     pub has_arbiter: bool,
 }
 
-/// Reads `replica N [arbiter 1]` and `transport tcp`, in any order, and leaves the bricks.
+/// Parses `replica N [arbiter 1]` and `transport tcp` in any order, and returns the remaining words.
 ///
 /// # Errors
-/// If they are not as they may be.
+/// If an option is invalid, repeated or unsupported.
 pub fn copies<'a>(mut words: &'a [&'a str]) -> Result<(Copies, &'a [&'a str]), Failure> {
     let refused = |text: &str| Err(Failure::Misused(text.to_owned()));
     let (mut copies, mut has_transport) = (Copies::default(), false);
@@ -114,10 +114,10 @@ pub fn copies<'a>(mut words: &'a [&'a str]) -> Result<(Copies, &'a [&'a str]), F
     }
 }
 
-/// Asks whether two copies are meant: neither can tell who is right.
+/// Asks for confirmation of `replica 2`, which is prone to split brain, unless the command ends in `force`.
 ///
 /// # Errors
-/// If not.
+/// If the user declines.
 pub fn confirm_two(gluster: &Gluster, replicas: Option<u32>, words: &[&str]) -> Result<(), Failure> {
     if replicas != Some(2) || words.last() == Some(&"force") {
         return Ok(());

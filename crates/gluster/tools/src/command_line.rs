@@ -1,4 +1,4 @@
-//! Options before the command.
+//! The global options of `gluster`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use cli::Keyword;
 use crate::conversation::Failure;
 use crate::patterns::{self, unrecognized};
 
-/// `gluster --version`.
+/// The output of `gluster --version`.
 const VERSION: &str =
     concat!("glusterfs 10.3\nLockstep ", env!("CARGO_PKG_VERSION"), ", with the commands of GlusterFS 10.3");
 
@@ -27,7 +27,7 @@ enum Action {
     RemoteHost,
 }
 
-/// Long options. As in the original they may stand anywhere, and take a value only after `=`.
+/// The long options. As in upstream, they can appear anywhere and take a value only after `=`.
 const OPTIONS: &[Keyword<Action>] = &[
     Keyword::new("mode=script|interactive", "With `script`, do not ask for confirmation", Action::Mode),
     Keyword::new("xml", "Print XML", Action::Xml),
@@ -51,7 +51,7 @@ const OPTIONS: &[Keyword<Action>] = &[
     Keyword::new("remote-host=HOST", "Refused: glusterd accepts local commands only", Action::RemoteHost),
 ];
 
-/// The parser's tables of options and commands, in the form that help, manual page and completions need.
+/// The options and commands as a clap definition, for help, the manual page and shell completion.
 pub fn command_line() -> Command {
     let options = OPTIONS.iter().map(|row| {
         let arg = Arg::new(row.name()).long(row.name()).help(row.help);
@@ -69,34 +69,35 @@ pub fn command_line() -> Command {
         .subcommands(patterns::commands())
 }
 
-/// Exit status after an unknown option.
+/// The exit status after an unknown option.
 const OPTION_UNKNOWN: u8 = 255;
 
-/// How long an answer may take.
+/// The default of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What was given.
+/// The parsed global options.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// `--mode=script`: nothing is asked.
+    /// `--mode=script`: do not ask for confirmation.
     pub is_script: bool,
-    /// `--xml`.
+    /// `--xml`: print XML instead of text.
     pub is_xml: bool,
-    /// `--wignore`: new bricks are taken also where it is unwise.
+    /// `--wignore`: accept new bricks as if `force` were given.
     pub is_forced: bool,
-    /// `--accept-data-loss`.
+    /// `--accept-data-loss`: change bricks even if the only up-to-date copy of a file is lost.
     pub accepts_loss: bool,
-    /// `--glusterd-sock`.
+    /// `--glusterd-sock`: the socket of `glusterd`, from which the control socket's path is derived.
     pub socket: PathBuf,
-    /// `--timeout`.
+    /// `--timeout`: how long to wait for a response.
     pub timeout: Duration,
 }
 
 impl Options {
-    /// Reads them, and leaves the command's words. None, if one of them was all there was to do.
+    /// Parses the options and returns the remaining words. Returns `None` if an option such as `--version`
+    /// has already done all the work.
     ///
     /// # Errors
-    /// If one is unknown.
+    /// If an option is unknown or has an invalid value.
     pub fn read(words: &[String]) -> Result<Option<(Self, Vec<String>)>, Failure> {
         let mut options = Self {
             is_script: false,

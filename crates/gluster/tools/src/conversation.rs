@@ -1,4 +1,4 @@
-//! Questions to `glusterd`, and to whoever types.
+//! Sends requests to `glusterd`, and asks the user for confirmation.
 
 use std::io::Write;
 use std::time::Duration;
@@ -10,49 +10,47 @@ use gluster_engine::pool::Volume;
 
 use crate::command_line::Options;
 
-/// Why a command did nothing.
+/// Why a command failed, and where its message goes.
 #[derive(Debug)]
 pub enum Failure {
-    /// The one who typed it did not want it after all.
+    /// The user declined the confirmation. The exit status is 0.
     Cancelled,
-    /// To standard output, as upstream does where it is not about the command itself.
+    /// A message for standard output, where upstream prints connection errors.
     Said(String),
-    /// To standard error.
+    /// A message for standard error.
     Refused(String),
-    /// It is written otherwise: what about it is wrong, if that can be told, and then how it is written.
+    /// A syntax error, with an optional explanation. The command's usage follows it.
     Misused(String),
-    /// A text to standard output, and this exit status.
+    /// A message for standard output, with a specific exit status.
     Ended(String, u8),
 }
 
-/// It is written otherwise, whatever was meant.
+/// A syntax error without an explanation.
 pub const fn misused() -> Failure {
     Failure::Misused(String::new())
 }
 
-/// One run of the program.
+/// The settings of one run of the CLI, and its access to `glusterd`.
 pub struct Gluster {
-    /// What was given before the command.
     pub options: Options,
-    /// The texts of the tutorial's year, which had no prompts and no `force`.
+    /// Imitate the GlusterFS of 2013, which had other messages, no prompts and no `force`.
     pub is_era_2013: bool,
 }
 
 impl Gluster {
-    /// With these options.
     pub fn new(options: Options) -> Self {
         Self { options, is_era_2013: crate::is_era_2013() }
     }
 
-    /// Whether new bricks may be anywhere, though nobody typed `force`: with `--wignore`, and in 2013.
+    /// Whether the checks on brick placement are skipped without `force`: with `--wignore`, and in 2013 mode.
     pub fn forces_bricks(&self) -> bool {
         self.options.is_forced || self.is_era_2013
     }
 
-    /// Asks `glusterd`.
+    /// Sends a request on a new connection and returns the response.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If `glusterd` is unreachable or does not respond in time.
     pub fn ask(&self, request: &Request) -> Result<Answer, Failure> {
         let path = control_socket(&self.options.socket);
         let failed = |error: control::ControlError| match error {
@@ -70,10 +68,10 @@ impl Gluster {
         client.call(request).map_err(failed)
     }
 
-    /// Has `glusterd` do something: what it says to that, or why it does not.
+    /// Sends a request that succeeds with an optional remark, or is refused.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If `glusterd` does not respond, or responds with something else.
     pub fn order(&self, request: &Request) -> Result<Result<Option<String>, Refusal>, Failure> {
         match self.ask(request)? {
             Answer::Done { remark } => Ok(Ok(remark)),
@@ -82,10 +80,10 @@ impl Gluster {
         }
     }
 
-    /// All volumes.
+    /// Fetches the configuration of all volumes.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If `glusterd` does not respond.
     pub fn volumes(&self) -> Result<Vec<Volume>, Failure> {
         match self.ask(&Request::Volumes)? {
             Answer::Volumes(volumes) => Ok(volumes),
@@ -93,10 +91,10 @@ impl Gluster {
         }
     }
 
-    /// Asks whether to go on.
+    /// Asks a yes-or-no question, except in script mode.
     ///
     /// # Errors
-    /// If not.
+    /// If the answer is not yes.
     pub fn confirm(&self, question: &str) -> Result<(), Failure> {
         if self.options.is_script || self.is_era_2013 {
             return Ok(());
@@ -119,7 +117,7 @@ impl Gluster {
     }
 }
 
-/// The answer is one to something else.
+/// The error for a response that does not match the request.
 pub fn out_of_turn() -> Failure {
-    Failure::Refused("glusterd answers out of turn: is it of another release?".into())
+    Failure::Refused("unexpected response from glusterd: check that it runs the same release".into())
 }

@@ -1,4 +1,5 @@
-//! `gluster adopt` and `gluster hand-back`: commands of our own, by which a pool or a brick changes hands.
+//! `gluster adopt` and `gluster hand-back`: Lockstep's own commands for moving a pool or a brick between the
+//! two implementations.
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::{Maker, Request};
@@ -6,10 +7,10 @@ use gluster_engine::admin::{Maker, Request};
 use crate::conversation::{Failure, Gluster, misused};
 use crate::{bricks, xml};
 
-/// Both, with what stands behind them.
+/// Runs `adopt` or `hand-back`. `words` starts with the command's name.
 ///
 /// # Errors
-/// If nothing changes hands.
+/// If the arguments are invalid, or the lint or `glusterd` refuses.
 pub fn command(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
     let (verb, maker) = match words[0] {
         "adopt" => ("adopt", Maker::Lockstep),
@@ -44,8 +45,8 @@ pub fn command(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
     }
 }
 
-/// The verdict of `lockstep lint --takeover`. An administrator other than root cannot read the store files, which
-/// glusterd checks in any case.
+/// Runs the checks of `lockstep lint --takeover` before an adoption. Ignores unreadable files: only root can
+/// read the store, and `glusterd` checks it anyway.
 fn obstacle(request: &Request) -> Option<Refusal> {
     let Request::Adopt { .. } = request else { return None };
     let refusal = lint::takeover::require(lint::Product::Gluster).err()?.without_unreadable()?;

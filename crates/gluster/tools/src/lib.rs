@@ -1,4 +1,8 @@
-//! What a person types about GlusterFS: `gluster`, with the words, answers and exit codes of 10.3.
+//! The `gluster` CLI, with the syntax, output and exit statuses of GlusterFS 10.3.
+//!
+//! A command is matched against the usage table in `syntax`, sent to the local `glusterd` over its control
+//! socket, and printed by [`text`] or [`xml`]. Output that imitates upstream must not change, because scripts
+//! parse it.
 
 mod bricks;
 mod command_line;
@@ -24,7 +28,7 @@ use gluster_engine::admin::Request;
 pub use option_help::option_help;
 use patterns::{GLOBAL, PEER, VOLUME};
 
-/// The personality `gluster`.
+/// The entry point of `gluster`. `args` excludes the program name.
 pub fn gluster(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let (options, words) = match Options::read(&words) {
@@ -36,7 +40,7 @@ pub fn gluster(args: Vec<OsString>) -> ExitCode {
     if words.is_empty() { converse(gluster) } else { carry_out(&gluster, &words) }.into()
 }
 
-/// The exit status.
+/// Runs one command, prints its result and returns the exit status.
 fn carry_out(gluster: &Gluster, words: &[String]) -> u8 {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     tell(patterns::find(&words).and_then(|(pattern, count)| {
@@ -52,7 +56,7 @@ fn carry_out(gluster: &Gluster, words: &[String]) -> u8 {
     }))
 }
 
-/// Says how it went.
+/// Prints a command's result and returns the exit status.
 fn tell(outcome: Result<String, Failure>) -> u8 {
     let (said, status) = match outcome {
         Ok(said) => (said, 0),
@@ -64,7 +68,7 @@ fn tell(outcome: Result<String, Failure>) -> u8 {
             return 1;
         }
     };
-    // A reader that has gone away is no fault of ours.
+    // A closed pipe is not an error of the command.
     let _ = std::io::stdout().write_all(said.as_bytes());
     status
 }
@@ -88,16 +92,16 @@ fn command(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
     }
 }
 
-/// A text that `glusterd` has.
+/// Sends a request whose response is plain text.
 fn told(gluster: &Gluster, request: &Request) -> Result<String, Failure> {
     match gluster.order(request)? {
         Ok(text) => Ok(text.unwrap_or_default()),
-        // Upstream says nothing to that, either.
+        // Upstream prints nothing in this case either.
         Err(_) => Err(Failure::Ended(String::new(), 1)),
     }
 }
 
-/// `get-state`.
+/// `get-state`: has `glusterd` write its state to a file.
 fn get_state(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
     let words = words.strip_prefix(&["glusterd"]).unwrap_or(words);
     let (mut directory, mut file) = (None, None);
@@ -109,7 +113,7 @@ fn get_state(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
             [more @ ("detail" | "volumeoptions")] => {
                 return Err(Failure::Refused(format!(
                     "get-state … {more} is not a part of Lockstep: `gluster volume get VOLNAME all` has all options, and \
-                     `gluster volume status VOLNAME clients` who uses bricks"
+                     `gluster volume status VOLNAME clients` lists the bricks' clients"
                 )));
             }
             _ => return Err(Failure::Misused("glusterd is the only supported daemon.".into())),
@@ -121,7 +125,8 @@ fn get_state(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
     }
 }
 
-/// Without words one command after the other is read; who is no terminal is not asked anything, and ends with the first that fails.
+/// Reads commands from standard input. If that is not a terminal, skips confirmations and stops at the first
+/// failure.
 fn converse(mut gluster: Gluster) -> u8 {
     let input = std::io::stdin();
     let is_asked = input.is_terminal();
@@ -149,7 +154,7 @@ fn converse(mut gluster: Gluster) -> u8 {
     }
 }
 
-/// Whether texts are those of the tutorial's year: `LOCKSTEP_ERA=2013`.
+/// Whether `LOCKSTEP_ERA=2013` selects the output of GlusterFS from 2013, which the tutorial shows.
 fn is_era_2013() -> bool {
     std::env::var_os("LOCKSTEP_ERA").is_some_and(|era| era == "2013")
 }

@@ -1,8 +1,8 @@
-//! What volumes may be called.
+//! Validates volume names.
 
 use crate::conversation::Failure;
 
-/// Words that mean something in a command or in a volfile.
+/// Words that have a meaning in commands or volfiles.
 const RESERVED: [&str; 14] = [
     "volume",
     "type",
@@ -20,13 +20,13 @@ const RESERVED: [&str; 14] = [
     "activate-on-create",
 ];
 
-/// `GD_VOLUME_NAME_MAX`.
+/// Upstream's `GD_VOLUME_NAME_MAX`.
 const LENGTH_MAX: usize = 256;
 
-/// Whether a new volume may be called this.
+/// Validates the name of a new volume.
 ///
 /// # Errors
-/// If not; with what upstream says before it shows the usage.
+/// A usage error with upstream's explanation.
 pub fn check(name: &str) -> Result<(), Failure> {
     let refused = |why: String| Err(Failure::Misused(why));
     if RESERVED.contains(&name) {

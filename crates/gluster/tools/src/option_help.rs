@@ -71,7 +71,7 @@ const HELP: &[(&str, &str)] = &[
     ("transport.address-family", "The address family that clients try first"),
 ];
 
-/// What the volume option `key` does, if Lockstep implements it.
+/// The description of the volume option `key`, or `None` if Lockstep does not implement it.
 pub fn option_help(key: &str) -> Option<&'static str> {
     HELP.iter().find(|(known, _)| *known == key).map(|(_, help)| *help)
 }

@@ -1,10 +1,10 @@
-//! How commands are written, for `help`, for those that are written otherwise, and for words that are cut short.
+//! The usage pattern of each command, for help, usage errors and abbreviations.
 
 use clap::{Arg, Command};
 
 use crate::conversation::Failure;
 
-/// `gluster help`.
+/// The first lines of `gluster help`.
 pub const OVERVIEW: &str = " peer help                - display help for peer commands
  volume help              - display help for volume commands
  global help              - list global commands
@@ -12,7 +12,7 @@ pub const OVERVIEW: &str = " peer help                - display help for peer co
 
 ";
 
-/// Commands about volumes: how they are written, and what they do.
+/// The usage and description of each volume command.
 pub const VOLUME: &[(&str, &str)] = &[
     (
         "volume add-brick <VOLNAME> [<replica> <COUNT> [arbiter <COUNT>]] <NEW-BRICK> ... [force]",
@@ -54,7 +54,7 @@ pub const VOLUME: &[(&str, &str)] = &[
     ("volume reset <VOLNAME> [option] [force]", "reset options to their defaults"),
     (
         "volume reset-brick <VOLNAME> <SOURCE-BRICK> {{start} | {<NEW-BRICK> commit}}",
-        "take a brick down to change its disk, and use the same folder again",
+        "take a brick down to change its disk, and use the same directory again",
     ),
     ("volume set <VOLNAME> <KEY> <VALUE>", "set an option (`volume set help` lists them)"),
     ("volume set <VOLNAME> group <GROUP>", "set all options of a file in /var/lib/glusterd/groups"),
@@ -81,7 +81,7 @@ pub const VOLUME: &[(&str, &str)] = &[
     ),
 ];
 
-/// Commands about this server.
+/// The usage and description of each top-level command.
 pub const GLOBAL: &[(&str, &str)] = &[
     ("adopt [<BRICK>] [force]", "take over the pool, or one brick, from GlusterFS"),
     (
@@ -92,7 +92,7 @@ pub const GLOBAL: &[(&str, &str)] = &[
     ("hand-back [<BRICK> [force]]", "return the pool, or one brick, to GlusterFS"),
 ];
 
-/// Commands about servers.
+/// The usage and description of each peer command.
 pub const PEER: &[(&str, &str)] = &[
     ("peer detach { <HOSTNAME> | <IP-address> } [force]", "remove a server from the pool"),
     ("peer help", "list these commands"),
@@ -101,7 +101,7 @@ pub const PEER: &[(&str, &str)] = &[
     ("pool list", "list all servers, including this one"),
 ];
 
-/// Commands that are on no list.
+/// Commands that help does not list.
 const UNLISTED: &[(&str, &str)] = &[
     ("help", ""),
     ("quit", ""),
@@ -111,32 +111,32 @@ const UNLISTED: &[(&str, &str)] = &[
     ("system:: uuid get", ""),
 ];
 
-/// Commands of 10.3 that are missing here, and what that means.
+/// Commands of GlusterFS 10.3 that Lockstep lacks, each with the consequence.
 const MISSING: &[(&str, &str)] = &[
     ("volume quota", "directories have no limits"),
     ("volume inode-quota", "directories have no limits"),
-    ("volume bitrot", "bricks do not check what they keep"),
-    ("volume geo-replication", "a volume is not copied to another one"),
+    ("volume bitrot", "bricks do not detect bit rot"),
+    ("volume geo-replication", "volumes cannot be replicated to another pool"),
     ("volume barrier", "bricks do not hold back calls for snapshots"),
-    ("volume clear-locks", "a lock goes with the client that holds it"),
+    ("volume clear-locks", "locks are released when their client disconnects"),
     ("snapshot", "volumes have no snapshots"),
     ("nfs-ganesha", "volumes are not exported by NFS"),
 ];
 
-/// `volume help`, `peer help`.
+/// Formats a section of the help, such as `volume help`.
 pub fn help(about: &str, patterns: &[(&str, &str)]) -> String {
     let lines: String = patterns.iter().map(|(pattern, what)| format!("{pattern} - {what}\n")).collect();
     let title = format!("gluster {about} commands");
     format!("\n{title}\n{}\n\n{lines}\n\n", "=".repeat(title.len() + 1))
 }
 
-/// The listed commands as a tree.
+/// The listed commands as a tree of clap subcommands.
 pub fn commands() -> Vec<Command> {
     let rows = [VOLUME, PEER, GLOBAL].concat();
     subcommands(&rows, 0)
 }
 
-/// One command for each word at `depth`; rows that share it are adjacent.
+/// Builds one subcommand for each distinct word at `depth`. Rows that share the word must be adjacent.
 fn subcommands(rows: &[(&'static str, &'static str)], depth: usize) -> Vec<Command> {
     let groups = rows.chunk_by(|a, b| verbs(a.0).nth(depth) == verbs(b.0).nth(depth));
     let command = |rows: &[(&'static str, &'static str)]| {
@@ -153,7 +153,8 @@ fn subcommands(rows: &[(&'static str, &'static str)], depth: usize) -> Vec<Comma
     groups.filter_map(command).collect()
 }
 
-/// What shells can complete after a pattern's first `skip` words. Hidden, because the pattern documents it.
+/// The operands that shells can complete after a pattern's first `skip` words. They are hidden because the
+/// pattern documents them.
 fn operands(pattern: &'static str, skip: usize) -> impl Iterator<Item = Arg> {
     let words = pattern.split([' ', '[', ']', '{', '}', '|']).skip(skip);
     let keywords = words.filter(|word| word.starts_with(char::is_lowercase) && !word.ends_with('>'));
@@ -171,12 +172,12 @@ fn all() -> impl Iterator<Item = &'static str> {
     [VOLUME, PEER, GLOBAL, UNLISTED, MISSING].into_iter().flatten().map(|(pattern, _)| *pattern)
 }
 
-/// The words that a pattern begins with, before there is anything to choose.
+/// The fixed words at the start of a pattern, which name the command.
 pub fn verbs(pattern: &str) -> impl Iterator<Item = &str> {
     pattern.split(' ').take_while(|word| !word.starts_with(['<', '[', '{', '(']))
 }
 
-/// Which of these words is meant: it may be cut short where no other begins so.
+/// Expands `word` to the one name that it abbreviates or equals.
 pub fn meant<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let mut names: Vec<&str> = names.into_iter().filter(|name| name.starts_with(word)).collect();
     names.sort_unstable();
@@ -188,10 +189,10 @@ pub fn meant<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option
     }
 }
 
-/// The command that the words begin with, and how many of them are its name.
+/// Finds the command that `words` starts with. Returns its pattern and the number of words in its name.
 ///
 /// # Errors
-/// If there is no such command, or none yet.
+/// If the command is unknown, incomplete or not implemented.
 pub fn find(words: &[&str]) -> Result<(&'static str, usize), Failure> {
     let mut choices: Vec<&'static str> = all().collect();
     for (place, word) in words.iter().enumerate() {
@@ -199,7 +200,7 @@ pub fn find(words: &[&str]) -> Result<(&'static str, usize), Failure> {
         let name =
             name.ok_or_else(|| unrecognized(&format!("unrecognized word: {word} (position {place})"), 1))?;
         choices.retain(|pattern| verbs(pattern).nth(place) == Some(name));
-        // Of two that begin alike the later one counts, as upstream's.
+        // Of two patterns with the same name the later one wins, as in upstream.
         let Some(found) = choices.iter().rev().find(|pattern| verbs(pattern).count() == place + 1) else {
             continue;
         };
@@ -213,7 +214,7 @@ pub fn find(words: &[&str]) -> Result<(&'static str, usize), Failure> {
     Err(unrecognized("unrecognized command", 1))
 }
 
-/// There is no such command, or no such option: says which there are.
+/// The error for an unknown command or option, followed by the general usage.
 pub fn unrecognized(what: &str, status: u8) -> Failure {
     let text = format!(
         "{what}\n\n Usage: gluster [options] <help> <peer> <pool> <volume>\n Options:\n \
@@ -235,13 +236,13 @@ mod tests {
 
     #[test]
     fn words_may_be_cut_short() {
-        assert_eq!(found("v i").as_deref(), None, "inode-quota begins so, too");
+        assert_eq!(found("v i").as_deref(), None, "inode-quota has the same prefix");
         assert_eq!(found("vol inf web").as_deref(), Some("volume info"));
         assert_eq!(found("volume set a b c").as_deref(), Some("volume set"));
         assert_eq!(
             found("volume reset web").as_deref(),
             Some("volume reset"),
-            "although reset-brick begins so"
+            "an exact match wins over reset-brick"
         );
         assert_eq!((found("p status"), found("volume"), found("volume nonsense")), (None, None, None));
     }

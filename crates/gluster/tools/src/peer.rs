@@ -1,14 +1,14 @@
-//! `gluster peer`, `gluster pool`.
+//! The `gluster peer` and `gluster pool` commands.
 
 use gluster_engine::admin::{Answer, PeerStatus, Request};
 
 use crate::conversation::{Failure, Gluster, misused, out_of_turn};
 use crate::{patterns, text, xml};
 
-/// `peer …`.
+/// Runs a `peer` subcommand and returns its output.
 ///
 /// # Errors
-/// If it is not done.
+/// If the arguments are invalid or the command fails.
 pub fn command(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
     match words {
         ["peer", "help"] => Ok(patterns::help("peer", patterns::PEER)),
@@ -43,15 +43,15 @@ pub fn command(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
     }
 }
 
-/// Whether a server could have this name or address.
+/// Whether `host` has only characters that are valid in a host name or an address.
 fn is_address(host: &str) -> bool {
     !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:%".contains(c))
 }
 
-/// `system:: uuid get`.
+/// `system:: uuid get`: prints this server's UUID.
 ///
 /// # Errors
-/// If there is no answer.
+/// If `glusterd` does not respond.
 pub fn own_id(gluster: &Gluster) -> Result<String, Failure> {
     let own = peers(gluster)?.pop().ok_or_else(out_of_turn)?.id;
     Ok(if gluster.options.is_xml {
@@ -61,16 +61,16 @@ pub fn own_id(gluster: &Gluster) -> Result<String, Failure> {
     })
 }
 
-/// `pool list`.
+/// `pool list`: prints all servers, including this one.
 ///
 /// # Errors
-/// If there is no answer.
+/// If `glusterd` does not respond.
 pub fn pool_list(gluster: &Gluster) -> Result<String, Failure> {
     let peers = peers(gluster)?;
     Ok(if gluster.options.is_xml { xml::peers(&peers, true) } else { text::pool(&peers) })
 }
 
-/// All servers, the one that answers last.
+/// Fetches the status of all servers. This server comes last.
 fn peers(gluster: &Gluster) -> Result<Vec<PeerStatus>, Failure> {
     match gluster.ask(&Request::Peers)? {
         Answer::Peers(peers) => Ok(peers),

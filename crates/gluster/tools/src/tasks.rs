@@ -1,4 +1,4 @@
-//! The progress of a rebalance or a `remove-brick`, as 10.3 lays it out.
+//! Formats the progress of a rebalance or a `remove-brick` as GlusterFS 10.3 does.
 
 use gluster_engine::rebalance::{Mode, NodeReport, NodeState, Status, aggregate};
 
@@ -9,7 +9,7 @@ fn clock(seconds: u64) -> String {
     format!("{:8}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
-/// `gf_cli_print_rebalance_status`
+/// The status table with one row per server, like `gf_cli_print_rebalance_status`.
 pub fn table(nodes: &[NodeReport]) -> String {
     const TIME: &str = "run time in h:m:s";
     const RULE: &str = "-----------";
@@ -55,7 +55,7 @@ pub fn table(nodes: &[NodeReport]) -> String {
     }
 }
 
-/// `cli_xml_output_vol_rebalance_status`
+/// The status table as XML elements, like `cli_xml_output_vol_rebalance_status`.
 pub fn xml_table(nodes: &[NodeReport], op: Option<u32>) -> Vec<Node> {
     let counters = |state: &NodeState| {
         let (number, words) = state.describe();
@@ -88,7 +88,7 @@ fn kind(task: &NodeState) -> &'static str {
     if task.leaving.is_empty() { "Rebalance" } else { "Remove brick" }
 }
 
-/// A task in `volume status`.
+/// The task section of `volume status`.
 pub fn summary(task: &NodeState) -> String {
     let field = |key: &str, value: &str| format!("{key:<20} : {value:<20}\n");
     let mut summary = field("Task", kind(task)) + &field("ID", &task.id.to_string());
@@ -99,7 +99,7 @@ pub fn summary(task: &NodeState) -> String {
     summary + &field("Status", &task.status.describe(false).1)
 }
 
-/// The same in XML.
+/// The `task` element of `volume status --xml`.
 pub fn xml_summary(task: &NodeState) -> Node {
     let (number, words) = task.status.describe(false);
     let mut inside =

@@ -1,4 +1,4 @@
-//! Answers as text, as 10.3 lays them out.
+//! Formats responses as text, byte for byte as GlusterFS 10.3 does.
 
 use std::fmt::Write as _;
 
@@ -7,13 +7,13 @@ use gluster_engine::pool::{Volume, standard_options};
 use gluster_engine::rebalance::NodeState;
 use gluster_format::statistics::{Calls, OPERATIONS, Period};
 
-/// Columns of a brick in `volume status` (`CLI_VOL_STATUS_BRICK_LEN`).
+/// The width of the first column of `volume status` (`CLI_VOL_STATUS_BRICK_LEN`).
 const BRICK_COLUMNS: usize = 43;
 
-/// Sizes of reads and writes that a line has room for.
+/// The number of block sizes per row of the profile histogram.
 const SIZES_A_LINE: usize = 3;
 
-/// `CLI_BRICK_STATUS_LINE_LEN`.
+/// A separator of length `CLI_BRICK_STATUS_LINE_LEN`.
 const RULE: &str = "------------------------------------------------------------------------------";
 
 fn count(volume: &Volume) -> String {
@@ -25,7 +25,7 @@ fn count(volume: &Volume) -> String {
     }
 }
 
-/// `volume info`. In 2013 volumes had neither identifiers to show nor options that nobody had set.
+/// Formats `volume info` for one volume. The 2013 form omits the volume id and the default options.
 pub fn info(volume: &Volume, is_era_2013: bool) -> String {
     let mut text = format!(" \nVolume Name: {}\nType: {}\n", volume.name, volume.kind());
     if !is_era_2013 {
@@ -51,7 +51,7 @@ pub fn info(volume: &Volume, is_era_2013: bool) -> String {
     text
 }
 
-/// `volume get`.
+/// Formats the table of `volume get`.
 pub fn options(rows: impl Iterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> String {
     let head =
         [("Option", "Value"), ("------", "-----")].map(|(key, value)| format!("{key:<40} {value:<39}\n"));
@@ -59,7 +59,7 @@ pub fn options(rows: impl Iterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -
     head.into_iter().chain(rows).collect()
 }
 
-/// `peer status`: the others.
+/// Formats `peer status`. `peers` must exclude the local server.
 pub fn peers(peers: &[PeerStatus]) -> String {
     let mut text = format!("Number of Peers: {}\n", peers.len());
     for peer in peers {
@@ -73,7 +73,7 @@ pub fn peers(peers: &[PeerStatus]) -> String {
     text
 }
 
-/// `pool list`: all; the last one is the one that was asked.
+/// Formats `pool list`. The last peer is shown as `localhost`.
 pub fn pool(peers: &[PeerStatus]) -> String {
     let named = |index: usize, peer: &PeerStatus| match peer.names.first() {
         Some(name) if index + 1 < peers.len() => name.clone(),
@@ -90,7 +90,7 @@ pub fn pool(peers: &[PeerStatus]) -> String {
     text
 }
 
-/// What a process is called.
+/// The label of a process in `volume status`.
 pub fn process(status: &ProcessStatus) -> String {
     match &status.role {
         Role::Brick(place) => format!("Brick {place}"),
@@ -98,7 +98,7 @@ pub fn process(status: &ProcessStatus) -> String {
     }
 }
 
-/// `volume status`.
+/// Formats the process table of `volume status`.
 pub fn status(name: &str, processes: &[ProcessStatus]) -> String {
     let mut text = format!(
         "Status of volume: {name}\n{:<BRICK_COLUMNS$} TCP Port  RDMA Port  Online  Pid\n{RULE}\n",
@@ -124,13 +124,13 @@ pub fn status(name: &str, processes: &[ProcessStatus]) -> String {
     text
 }
 
-/// `volume status tasks`: what goes on in the background.
+/// Formats `volume status … tasks`: the rebalance or `remove-brick`, if any.
 pub fn tasks(name: &str, task: Option<&NodeState>) -> String {
     let task = task.map_or_else(|| "There are no active volume tasks\n".to_owned(), crate::tasks::summary);
     format!("Task Status of Volume {name}\n{RULE}\n{task} \n")
 }
 
-/// `volume status clients`: who uses the bricks.
+/// Formats `volume status … clients`: each brick's connections.
 pub fn clients(name: &str, processes: &[ProcessStatus]) -> String {
     const RULE: &str = "----------------------------------------------";
     let mut text = format!("Client connections for volume {name}\n");
@@ -158,7 +158,7 @@ pub fn clients(name: &str, processes: &[ProcessStatus]) -> String {
     text + RULE + "\n"
 }
 
-/// `volume status detail`: bricks, and what they are on.
+/// Formats `volume status … detail`: each brick and its file system.
 pub fn detail(name: &str, processes: &[ProcessStatus]) -> String {
     let mut text = format!("Status of volume: {name}\n");
     for status in processes.iter().filter(|status| matches!(status.role, Role::Brick(_))) {
@@ -188,7 +188,7 @@ pub fn detail(name: &str, processes: &[ProcessStatus]) -> String {
     text + " \n"
 }
 
-/// `gf_uint64_2human_readable`.
+/// Formats a size with a binary unit, like `gf_uint64_2human_readable`.
 pub(crate) fn human(bytes: u64) -> String {
     let units = [("PB", 50), ("TB", 40), ("GB", 30), ("MB", 20), ("KB", 10)];
     match units.iter().find(|(_, power)| bytes >> power > 0) {
@@ -197,7 +197,7 @@ pub(crate) fn human(bytes: u64) -> String {
     }
 }
 
-/// `volume profile … info`: one brick.
+/// Formats `volume profile … info` for one brick.
 pub fn profile(told: &BrickStatistics) -> String {
     let title = format!("Brick: {}", told.brick);
     let mut text = format!("{title}\n{}\n", "-".repeat(title.len()));
@@ -258,7 +258,7 @@ fn write_period(period: &Period, text: &mut String) {
     );
 }
 
-/// `volume top`: one brick. How fast files were read or written stands in columns.
+/// Formats `volume top` for one brick. `is_speed` selects the columns of `read-perf` and `write-perf`.
 pub fn top(told: &BrickStatistics, is_speed: bool) -> String {
     if told.is_cleared {
         return format!("Cleared stats for brick {}\n", told.brick);
@@ -291,7 +291,7 @@ pub fn top(told: &BrickStatistics, is_speed: bool) -> String {
     text
 }
 
-/// A moment, as upstream writes it.
+/// Formats seconds and microseconds since the epoch as upstream's UTC timestamp.
 pub fn time((seconds, microseconds): (i64, i64)) -> String {
     let at = jiff::Timestamp::from_second(seconds).unwrap_or_default();
     format!("{}.{microseconds:06}", at.strftime("%F %T +0000"))

@@ -1,4 +1,4 @@
-//! `gluster volume`.
+//! The `gluster volume` commands.
 
 mod healing;
 mod looking;
@@ -13,10 +13,10 @@ use crate::bricks::{self, Copies};
 use crate::conversation::{Failure, Gluster, misused};
 use crate::{names, patterns, xml};
 
-/// `volume …`.
+/// Runs a `volume` subcommand and returns its output.
 ///
 /// # Errors
-/// If it is not done.
+/// If the arguments are invalid or the command fails.
 pub fn command(gluster: &Gluster, verb: &str, rest: &[&str]) -> Result<String, Failure> {
     match (verb, rest) {
         ("help", _) => Ok(patterns::help("volume", patterns::VOLUME)),
@@ -52,21 +52,22 @@ pub fn command(gluster: &Gluster, verb: &str, rest: &[&str]) -> Result<String, F
     }
 }
 
-/// What is said of something that is done, or refused.
+/// The texts with which a command reports success or failure.
 struct Words<'a> {
-    /// Stands before a refusal: `volume set`.
+    /// The command's name in a failure message, such as `volume set`.
     command: &'a str,
-    /// The whole text if it is done.
+    /// The complete text output on success.
     done: &'a str,
-    /// In XML: `cliOp`; without it everything is in `opErrstr`.
+    /// The `cliOp` in XML. Without one, the whole result goes into `opErrstr`.
     element: Option<&'static str>,
-    /// In XML, if it is done.
+    /// The `output` in XML on success.
     output: &'a str,
-    /// In XML, beside a refusal; none: the refusal again.
+    /// The `output` in XML on failure. `None` repeats the refusal.
     refused: Option<&'a str>,
 }
 
-/// Has it done and says so. Whoever reads XML finds there how it went: the exit status says only whether there was an answer.
+/// Sends a request and formats its result. With `--xml`, a refusal is reported in the document and the exit
+/// status is 0.
 fn tell(gluster: &Gluster, request: &Request, words: &Words<'_>) -> Result<String, Failure> {
     let outcome = gluster.order(request)?;
     if gluster.options.is_xml {
@@ -89,7 +90,7 @@ fn tell(gluster: &Gluster, request: &Request, words: &Words<'_>) -> Result<Strin
     }
 }
 
-/// The same for what happens to a volume as a whole.
+/// Sends a request that creates, starts, stops or deletes a volume, and formats its result.
 fn tell_of(
     gluster: &Gluster,
     request: &Request,
@@ -126,7 +127,7 @@ fn rotate_log(gluster: &Gluster, name: &str, brick: Option<&str>) -> Result<Stri
     tell(gluster, &request, &words)
 }
 
-/// Bricks of ours write everything, whatever of it is asked for.
+/// `volume statedump`. Lockstep's bricks always dump everything, whichever sections are requested.
 fn statedump(gluster: &Gluster, name: &str, about: &[&str]) -> Result<String, Failure> {
     const PARTS: [&str; 12] = [
         "all", "nfs", "mem", "iobuf", "callpool", "priv", "fd", "inode", "history", "inodectx", "fdctx",
@@ -134,7 +135,7 @@ fn statedump(gluster: &Gluster, name: &str, about: &[&str]) -> Result<String, Fa
     ];
     if about.first() == Some(&"client") {
         return Err(Failure::Refused(
-            "clients are not told to write down their state: send them SIGUSR1".into(),
+            "glusterd cannot request a statedump from a client: send the client SIGUSR1".into(),
         ));
     }
     if !about.iter().all(|part| patterns::meant(part, PARTS).is_some()) {
@@ -151,7 +152,7 @@ fn statedump(gluster: &Gluster, name: &str, about: &[&str]) -> Result<String, Fa
     tell(gluster, &Request::Statedump { volume: name.to_owned() }, &words)
 }
 
-/// The last word may be `force`.
+/// Splits off a trailing `force`.
 fn forced<'a>(words: &'a [&'a str]) -> (&'a [&'a str], bool) {
     match words {
         [words @ .., "force"] => (words, true),
@@ -247,7 +248,7 @@ fn sync(gluster: &Gluster, host: &str, name: Option<&str>) -> Result<String, Fai
     tell(gluster, &Request::Sync { host: host.to_owned(), volume: name.map(str::to_owned) }, &words)
 }
 
-/// `replace-brick` and `reset-brick` answer alike.
+/// Sends a `replace-brick` or `reset-brick` request and formats its result.
 fn tell_of_brick(gluster: &Gluster, request: &Request, command: &str, what: &str) -> Result<String, Failure> {
     let output = format!("{command} {what} operation successful");
     let words = Words {

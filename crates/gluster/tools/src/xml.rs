@@ -1,36 +1,34 @@
-//! Answers as XML, as 10.3 lays them out.
+//! Formats responses as XML, byte for byte as GlusterFS 10.3 does.
 
 use gluster_engine::admin::{BrickStatistics, PeerStatus, ProcessStatus, Role};
 use gluster_engine::pool::Volume;
 use gluster_engine::rebalance::NodeState;
 use gluster_format::statistics::{OPERATIONS, Period};
 
-/// `EG_INTRNL`: what went wrong is told in words.
+/// `EG_INTRNL`, the `opErrno` of any failure that only `opErrstr` describes.
 const INTERNAL: u32 = 30_800;
 
-/// `EG_NOVOL`.
+/// `EG_NOVOL`, the `opErrno` for a missing volume.
 const NO_VOLUME: u32 = 30_806;
 
-/// `GF_CLI_TOP_READ_PERF`: from here on it is about speed.
+/// `GF_CLI_TOP_READ_PERF`. This and higher rankings measure throughput.
 const READ_PERF: u32 = 6;
 
-/// A part of a document.
+/// A node of an XML document.
 #[derive(Clone, Debug)]
 pub enum Node {
-    /// An element with text in it.
+    /// An element that contains text.
     Text(&'static str, String),
-    /// An element with others in it.
+    /// An element that contains other nodes.
     Group(&'static str, Vec<Node>),
-    /// A line as it is.
+    /// A preformatted line, written without escaping.
     Line(String),
 }
 
-/// An element with text in it.
 pub fn text(name: &'static str, value: impl ToString) -> Node {
     Node::Text(name, value.to_string())
 }
 
-/// An element with others in it.
 pub fn group(name: &'static str, inside: impl IntoIterator<Item = Node>) -> Node {
     Node::Group(name, inside.into_iter().collect())
 }
@@ -64,22 +62,22 @@ fn document(result: i32, errno: u32, error: &str, inside: Vec<Node>) -> String {
     to
 }
 
-/// It went well, and this is what there is to say.
+/// A document that reports success and contains these elements.
 pub fn done(inside: Vec<Node>) -> String {
     document(0, 0, "", inside)
 }
 
-/// How something went that has no more to say than this.
+/// A document that has only a result and a message.
 pub fn said(is_done: bool, text: &str) -> String {
     outcome(is_done, text, Vec::new())
 }
 
-/// The same with elements of the command's own.
+/// A document with a result, a message and command-specific elements.
 pub fn outcome(is_done: bool, text: &str, inside: Vec<Node>) -> String {
     if is_done { document(0, 0, text, inside) } else { document(-1, INTERNAL, text, inside) }
 }
 
-/// The same where upstream also names the command.
+/// A document with `cliOp` and `output` elements, which reports failure if there is a refusal.
 pub fn answered(command: &str, output: &str, refusal: Option<&str>) -> String {
     let inside = vec![text("cliOp", command), text("output", output)];
     match refusal {
@@ -88,12 +86,12 @@ pub fn answered(command: &str, output: &str, refusal: Option<&str>) -> String {
     }
 }
 
-/// One volume, as `volume start` and others name it.
+/// The success document of `volume create`, `start`, `stop` or `delete`, which names the volume.
 pub fn named(command: &'static str, volume: &Volume) -> String {
     done(vec![group(command, [group("volume", [text("name", &volume.name), text("id", volume.id)])])])
 }
 
-/// `volume info`, of all volumes or of one, which may not be there.
+/// The document of `volume info`. With `is_of_one`, an empty list reports a missing volume.
 pub fn info(volumes: &[&Volume], is_of_one: bool) -> String {
     let mut nodes: Vec<Node> = volumes.iter().map(|volume| volume_info(volume)).collect();
     nodes.push(text("count", volumes.len()));
@@ -105,13 +103,13 @@ pub fn info(volumes: &[&Volume], is_of_one: bool) -> String {
 }
 
 fn volume_info(volume: &Volume) -> Node {
-    /// What `get_vol_type` adds where copies are distributed.
+    /// The offset that upstream's `get_vol_type` adds for a distributed-replicated volume.
     const DISTRIBUTED: u32 = 5;
     let number = match (volume.is_replicated(), volume.sets() > 1) {
         (false, _) => 0,
         (true, is_distributed) => 2 + if is_distributed { DISTRIBUTED } else { 0 },
     };
-    // Text and elements side by side: libxml2 leaves these on one line.
+    // libxml2 writes mixed content on one line.
     let brick = |(index, brick): (usize, &gluster_engine::pool::Brick)| {
         let (id, name) = (brick.server, escaped(&brick.to_string()));
         let is_arbiter = u8::from(volume.is_arbiter(index));
@@ -145,25 +143,25 @@ fn volume_info(volume: &Volume) -> Node {
     )
 }
 
-/// What `volume status` is asked for.
+/// The view that `volume status` shows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum About {
-    /// Processes.
+    /// The process table, which is the default.
     Processes,
-    /// What bricks are on.
+    /// `detail`: the bricks' file systems.
     Disks,
-    /// Who uses bricks.
+    /// `clients`: the bricks' connections.
     Clients,
-    /// What goes on in the background.
+    /// `tasks`: the rebalance or `remove-brick`.
     Tasks,
 }
 
-/// `volume status`.
+/// The document of `volume status`, from each volume's name, processes and task.
 pub fn status(volumes: &[(String, Vec<ProcessStatus>, Option<NodeState>)], about: About) -> String {
     let volumes = volumes.iter().map(|(name, processes, task)| {
         let mut nodes = vec![text("volName", name)];
         if about != About::Tasks {
-            // What heals has neither clients nor a disk.
+            // A self-heal daemon has no clients and no disk.
             let shown =
                 |status: &&ProcessStatus| about == About::Processes || matches!(status.role, Role::Brick(_));
             let shown: Vec<&ProcessStatus> = processes.iter().filter(shown).collect();
@@ -227,7 +225,7 @@ fn process(status: &ProcessStatus, about: About) -> Node {
     group("node", nodes)
 }
 
-/// `peer status` and `pool list`; of the latter the last one is the one that was asked.
+/// The document of `peer status`, or with `is_pool` of `pool list`, whose last peer is `localhost`.
 pub fn peers(peers: &[PeerStatus], is_pool: bool) -> String {
     let others = peers.len() - usize::from(is_pool && !peers.is_empty());
     let peers = peers.iter().enumerate().map(|(index, peer)| {
@@ -253,14 +251,14 @@ pub fn peers(peers: &[PeerStatus], is_pool: bool) -> String {
     done(vec![group("peerStatus", peers)])
 }
 
-/// `volume get`.
+/// The document of `volume get`.
 pub fn options(rows: &[(String, String)]) -> String {
     let mut nodes = vec![text("count", rows.len())];
     nodes.extend(rows.iter().map(|(key, value)| group("Opt", [text("Option", key), text("Value", value)])));
     done(vec![group("volGetopts", nodes)])
 }
 
-/// `volume profile`; `operation` is `gf1_cli_stats_op`.
+/// The document of `volume profile`. `operation` is a `gf1_cli_stats_op`.
 pub fn profile(
     name: &str,
     operation: u32,
@@ -316,7 +314,7 @@ fn period_of(period: &Period) -> Node {
     )
 }
 
-/// `volume top`.
+/// The document of `volume top`. `ranking` is a `gf1_cli_top_op`.
 pub fn top(with: u32, told: &[BrickStatistics]) -> String {
     let bricks = told.iter().map(|told| {
         let mut nodes = vec![text("name", &told.brick), text("members", told.busiest.len())];

@@ -1,4 +1,4 @@
-//! The volume and the servers of `captures/gluster`: what is said of them is what 10.3 said.
+//! Compares the CLI's output for the pool in `captures/gluster` with what GlusterFS 10.3 printed.
 
 #[path = "../../engine/tests/capture/mod.rs"]
 mod capture;
@@ -51,7 +51,7 @@ fn peers() -> Vec<PeerStatus> {
     [1, 2, 3, 0].map(peer).to_vec()
 }
 
-/// What the fourth brick had done since it began.
+/// The cumulative profile of the fourth brick.
 fn statistics() -> BrickStatistics {
     let calls = [
         ("FORGET", 10868, 0.0, 0.0, 0.0),
@@ -91,7 +91,7 @@ fn statistics() -> BrickStatistics {
     }
 }
 
-/// Bricks in their order, then what heals in the order in which upstream happened to list it.
+/// The bricks in volume order, then the self-heal daemons in the order of the capture.
 fn processes(healers: [(usize, u32); 4]) -> Vec<ProcessStatus> {
     let bricks = [(57723, 138), (58460, 82), (49672, 82), (57070, 82)];
     let free = [186_362, 186_362, 186_272, 186_272];
@@ -166,7 +166,7 @@ fn volume_status() {
 
 #[test]
 fn clients_of_a_volume() {
-    // Who was connected is taken from the capture; how it is laid out is held against it.
+    // The client list comes from the capture, so only the layout is tested.
     let captured = captured!("volume-status-clients");
     let mut bricks = captured.split("Brick : ").skip(1);
     let mut listed = processes([(0, 155), (2, 99), (3, 99), (1, 99)]);

@@ -1,4 +1,4 @@
-//! The kernel's file systems behind the disk port.
+//! Implements [`Descriptor`] with real system calls.
 
 use std::any::Any;
 use std::ops::ControlFlow;
@@ -15,32 +15,33 @@ use rustix::io::{Errno, Result};
 
 use crate::disk::{Descriptor, DirEntry, Fd, Flush, ITSELF, xattr_at};
 
-/// Room for the entries of one getdents64(2).
+/// The buffer size for one getdents64(2).
 const LISTING_BYTES: usize = 32 << 10;
 
-/// A file descriptor of this process.
+/// A kernel file descriptor on a local file system.
 #[derive(Debug)]
 pub struct Local {
     fd: OwnedFd,
     flags: OFlags,
-    /// The absolute path of a brick's root, which is quicker to walk than /proc.
+    /// The absolute path, if this is a brick's root. It resolves faster than a path through /proc.
     root: Option<Vec<u8>>,
 }
 
 impl Local {
-    /// Opens the root of a brick.
+    /// Opens a brick's root directory, the starting point for all other descriptors.
     pub fn root(path: &Path) -> Result<Fd> {
         let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = fs::open(path, flags, Mode::empty())?;
         Ok(Arc::new(Self { fd, flags, root: Some(path.as_os_str().as_bytes().to_vec()) }))
     }
 
-    /// A link that leads to this inode and nowhere else, also for a user who could not walk to it.
+    /// The /proc link to exactly this inode. It works even for a user without search permission on the
+    /// ancestors.
     fn proc_link(&self) -> String {
         format!("/proc/self/fd/{}", self.fd.as_raw_fd())
     }
 
-    /// For system calls that take no directory.
+    /// Builds an absolute path, for system calls that take no directory descriptor.
     fn absolute(&self, path: &[u8]) -> Vec<u8> {
         match &self.root {
             Some(root) => [root, &b"/"[..], path].concat(),
@@ -48,12 +49,12 @@ impl Local {
         }
     }
 
-    /// The `f*xattr` calls refuse such a descriptor.
+    /// Whether the descriptor was opened with `O_PATH`, which the `f*xattr` calls reject.
     const fn is_path_only(&self) -> bool {
         self.flags.contains(OFlags::PATH)
     }
 
-    /// Reads and writes need aligned memory.
+    /// Whether the descriptor was opened with `O_DIRECT`, which needs aligned buffers.
     const fn is_direct(&self) -> bool {
         self.flags.contains(OFlags::DIRECT)
     }
@@ -153,7 +154,7 @@ impl Descriptor for Local {
 
     fn link(&self, path: &[u8], to: &dyn Descriptor, to_path: &[u8]) -> Result<()> {
         match path {
-            // `AT_EMPTY_PATH` takes a capability that a thread loses while it acts for a user.
+            // `AT_EMPTY_PATH` needs a capability that the thread loses while it has a user's credentials.
             ITSELF => match fs::linkat(&self.fd, ITSELF, local(to)?, to_path, AtFlags::EMPTY_PATH) {
                 Err(Errno::NOENT) => {
                     fs::linkat(CWD, self.proc_link(), local(to)?, to_path, AtFlags::SYMLINK_FOLLOW)
@@ -187,7 +188,7 @@ impl Descriptor for Local {
     }
 
     fn read(&self, offset: u64, size: usize) -> Result<Vec<u8>> {
-        // `spare_capacity` panics on a buffer without room.
+        // `spare_capacity` panics on a buffer with no capacity.
         let mut bytes = Vec::with_capacity(size.max(1));
         match rustix::io::pread(&self.fd, rustix::buffer::spare_capacity(&mut bytes), offset) {
             Err(Errno::INVAL) if self.is_direct() => {

@@ -1,4 +1,5 @@
-//! getxattrat(2) and listxattrat(2) of Linux 6.13, which spare the walk through /proc. Each gives none where the kernel has no such call.
+//! getxattrat(2) and listxattrat(2) from Linux 6.13, which avoid a path walk through /proc. Each function
+//! returns `None` if the kernel lacks the call.
 
 use std::ffi::c_long;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -7,11 +8,11 @@ use std::sync::LazyLock;
 use rustix::io::{Errno, Result};
 use rustix::path::Arg;
 
-/// The same on all architectures but Alpha and MIPS.
+/// The system call numbers are the same on all architectures except Alpha and MIPS.
 const GETXATTRAT: c_long = 464;
 const LISTXATTRAT: c_long = 465;
 
-/// `struct xattr_args`
+/// The kernel's `struct xattr_args`.
 #[repr(C)]
 struct Arguments {
     value: u64,
@@ -19,9 +20,10 @@ struct Arguments {
     flags: u32,
 }
 
-/// An old kernel says ENOSYS, and a seccomp filter whatever it likes.
+/// Whether the calls are available. Any error means no: an old kernel returns ENOSYS, and a seccomp filter
+/// can return anything.
 static EXISTS: LazyLock<bool> = LazyLock::new(|| {
-    // SAFETY: the path is a C string, and the list has no room.
+    // SAFETY: the path is a C string, and the list buffer has length 0.
     unsafe { libc::syscall(LISTXATTRAT, libc::AT_FDCWD, c"/".as_ptr(), 0, 0usize, 0usize) >= 0 }
 });
 
@@ -36,7 +38,8 @@ pub fn get(directory: &OwnedFd, path: &[u8], name: &str, value: &mut [u8]) -> Op
     EXISTS.then(|| {
         path.into_with_c_str(|path| {
             name.into_with_c_str(|name| {
-                // SAFETY: both strings and the arguments outlive the call, which writes no more than `value` has room for.
+                // SAFETY: both strings and the arguments outlive the call, which writes at most `value.len()`
+                // bytes.
                 length(unsafe {
                     libc::syscall(
                         GETXATTRAT,
@@ -57,7 +60,7 @@ pub fn list(directory: &OwnedFd, path: &[u8], list: &mut [u8]) -> Option<Result<
     let (directory, flags) = (directory.as_raw_fd(), libc::AT_SYMLINK_NOFOLLOW);
     EXISTS.then(|| {
         path.into_with_c_str(|path| {
-            // SAFETY: the string outlives the call, which writes no more than `list` has room for.
+            // SAFETY: the string outlives the call, which writes at most `list.len()` bytes.
             length(unsafe {
                 libc::syscall(LISTXATTRAT, directory, path.as_ptr(), flags, list.as_mut_ptr(), list.len())
             })

@@ -1,4 +1,5 @@
-//! Compound calls: what the client has deferred, the leases that it returns, and one request.
+//! Compound calls. Each carries a prelude (deferred requests and returned leases) and at most one ordinary
+//! request.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -14,19 +15,19 @@ use super::Asked;
 use super::table::Parked;
 use crate::{Answer, Brick, Call, Client};
 
-/// How long a call waits for an earlier one's prelude, which another thread has taken off the connection and is about to begin.
+/// How long a call waits for another thread to start an earlier call's prelude.
 const BEGIN_MAX: Duration = Duration::from_secs(5);
 
-/// Why a client has to be disconnected.
+/// A failure of a compound call, after which the client must be disconnected.
 #[derive(Debug, thiserror::Error)]
 pub enum Broken {
-    /// The bytes are no compound call.
+    /// The arguments cannot be decoded as a compound call.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// A prelude that the call has to follow never came, or has failed.
+    /// An earlier prelude on the connection never arrived, or failed.
     #[error("a compound call is out of order")]
     Order,
-    /// The client goes on as if this had succeeded.
+    /// A deferred request failed, and the client has already assumed its success.
     #[error("a deferred request has failed: {0}")]
     Deferred(Errno),
 }
@@ -39,7 +40,7 @@ struct Progress {
     waiters: u32,
 }
 
-/// Keeps the preludes of one connection in order, although several threads serve it.
+/// Runs the preludes of one connection in order, although several threads serve the connection.
 #[derive(Debug, Default)]
 pub struct Preludes {
     progress: Mutex<Progress>,
@@ -47,7 +48,7 @@ pub struct Preludes {
 }
 
 impl Preludes {
-    /// Waits for the preludes before a call, and runs its own, if it has one.
+    /// Waits until all earlier preludes have run, then calls `run` if this call has a prelude.
     fn in_turn(
         &self,
         compound: &Compound<'_>,
@@ -85,8 +86,8 @@ impl Preludes {
 }
 
 impl Brick {
-    /// Carries out a compound call, and counts its parts. The answer's turns and notices are due in any case; with the second value the
-    /// client is to be disconnected.
+    /// Executes a compound call and counts its parts in the statistics. The response's unblocked replies and
+    /// upcalls must always be sent. If an error is also returned, the client must be disconnected.
     pub fn serve_compound(&self, call: &Call<'_>, xid: u32, arguments: &[u8]) -> (Answer, Option<Broken>) {
         let (mut answer, mut parked) = (Answer::default(), Vec::new());
         let outcome = self.compound(call, xid, Reader::new(arguments), &mut answer, &mut parked);
@@ -131,7 +132,8 @@ impl Brick {
         Ok(())
     }
 
-    /// Carries out what a client has deferred. It cannot be parked: the returns that others wait for come behind it.
+    /// Executes a deferred request. It must not be parked, because the lease returns that other clients wait
+    /// for follow it.
     fn catch_up(&self, client: &Client, deferred: &Deferred<'_>, answer: &mut Answer) -> Result<(), Broken> {
         let (caller, request, _) = deferred.unpack()?;
         let marked = match (&request, request.reach().map(|reach| reach.effect)) {
@@ -161,9 +163,9 @@ impl Brick {
                 client.files.alias(chosen, outcome.map(|()| fd)).map_err(Broken::Deferred)
             }
             (Request::Release(_), _, _) | (_, _, Ok(())) => Ok(()),
-            // The file is gone.
+            // The file has been deleted.
             (Request::Fsync(_), _, Err(Errno::STALE | Errno::NOENT)) => Ok(()),
-            // Every write that the mark is for fails in the same way.
+            // Every write that the mark covers will fail with the same error.
             (Request::FXattrOp(mark), _, Err(errno))
                 if errno == Errno::ROFS
                     || self.inode_of(&Call { caller: &caller, client }, mark.fd, &mark.gfid).is_err() =>

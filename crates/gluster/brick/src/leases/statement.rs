@@ -1,4 +1,5 @@
-//! What a brick tells a lease holder. It is read from the disk after the request: the client infers nothing.
+//! Builds the statement that accompanies a reply to a lease holder. Its contents are read from disk after the
+//! request, so the client never has to infer state.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Effect, Listing, OpenDir, Reach, ReadDir, Request};
@@ -12,11 +13,12 @@ use crate::listing::{AT_END, ENTRY_BYTES};
 use crate::object::Object;
 use crate::{Brick, Call};
 
-/// Names on one page at most.
+/// The maximum number of names in one page of a directory listing.
 const NAMES_MAX: u32 = 2048;
 
 impl Brick {
-    /// Completes the grants for a request that has been carried out.
+    /// Builds the statement for an executed request: the grants with their attributes, and the current
+    /// bindings of its names.
     pub(super) fn state(
         &self,
         asked: &Asked<'_>,
@@ -51,7 +53,8 @@ impl Brick {
         }
     }
 
-    /// None for an inode that has no name or no handle, or that waits to be healed: administrators mend those on the brick by hand.
+    /// Reads the attributes and xattrs that a lease holder may cache. Returns `None` for an inode without a
+    /// name or handle, or with a pending heal, because administrators repair those directly on the brick.
     fn facts(&self, object: &Object, gfid: Gfid) -> Result<Option<Facts<'static>>> {
         let attributes = self.attributes(object, gfid)?;
         if attributes.nlink == 0 {
@@ -75,7 +78,8 @@ impl Brick {
         Ok(Some(facts))
     }
 
-    /// Adds a page of a directory, unless that cannot be leased or read: the client then lists it as on any other brick.
+    /// Adds one page of a directory listing to the statement. If the directory cannot be leased or read, adds
+    /// none, and the client falls back to READDIR.
     pub(super) fn survey(&self, call: &Call<'_>, survey: &Survey, statement: &mut Statement<'static>) {
         let mut grant = self.grant(call.client.id, survey.directory);
         self.add_facts(&mut grant);
@@ -99,7 +103,7 @@ impl Brick {
             .map_err(|why| why.errno)?
             .body
             .fd;
-        // With room for `.` and `..`, and for the longest name.
+        // Leaves space for `.`, `..` and one name of maximum length.
         let size = (names_max.min(NAMES_MAX) + 4) * ENTRY_BYTES as u32;
         let read = self.read_dir(call, &ReadDir { gfid, fd, offset, size, ..ReadDir::default() });
         call.client.files.remove(fd, &self.opened)?;
@@ -110,7 +114,7 @@ impl Brick {
             let (object, found) = self.tree.entry(&directory, &entry.name)?;
             let found = found.ok_or(Errno::NODATA)?;
             let mut grant = self.grant(call.client.id, found);
-            // A directory whose handle a power cut has taken is left to LOOKUP, which mends that.
+            // A directory that lost its handle in a power failure is left to LOOKUP, which repairs it.
             let is_directory = FileType::from_raw_mode(entry.kind << 12).is_dir();
             if grant.is_leased && (!is_directory || self.tree.directory(&found).is_ok()) {
                 grant.facts = self.facts(&object, found).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Which client holds which lease, and which calls wait for one to be returned. Data only.
+//! The lease table: holders, outstanding recalls and parked calls. Does no I/O and reads no clock.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -11,13 +11,14 @@ use gluster_format::program::Callback;
 use super::TICK;
 use crate::{Client, ClientId, Notice};
 
-/// Leases of one client at most.
+/// The maximum number of leases per client.
 const LEASES_MAX: usize = 512 << 10;
 
-/// Requests and payloads of one client that wait for recalls, at most.
+/// The maximum total size of one client's parked requests, including payloads.
 const PARKED_BYTES_MAX: usize = 256 << 20;
 
-/// A recalled inode is not leased again until it has been left unchanged, or to one client, for this long.
+/// After a recall, an inode is not leased again until it has been unchanged, or used by only one client, for
+/// this long.
 const CALM: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -27,7 +28,7 @@ struct Holder {
     is_recalled: bool,
 }
 
-/// Use of an inode since its last recall.
+/// Tracks the use of an inode since its last recall.
 #[derive(Debug)]
 struct Contention {
     last_client: ClientId,
@@ -35,7 +36,7 @@ struct Contention {
     changed_at: Duration,
 }
 
-/// A call that waits until leases on an inode are returned.
+/// A call that waits for leases on an inode to be returned.
 #[derive(Debug)]
 pub struct Parked {
     pub client: Client,
@@ -50,26 +51,27 @@ struct Usage {
     parked_bytes: usize,
 }
 
-/// All leases of a brick.
+/// All leases of a brick. Its clock moves only in [`LeaseTable::advance`].
 #[derive(Debug, Default)]
 pub struct Table {
     now: Duration,
     holders: HashMap<Gfid, Vec<Holder>>,
     usage: HashMap<ClientId, Usage>,
-    /// Changes and lock requests that are being carried out: a few for each serving thread.
+    /// Modifying and locking requests in progress. There are only a few per serving thread.
     busy: Vec<(Gfid, ClientId)>,
     contended: HashMap<Gfid, Contention>,
-    /// Who has lately changed an inode under a lease, and when. Its kernel shows the old state until the system call returns.
+    /// Holders that recently changed a leased inode, with the time. The holder's kernel shows the old state
+    /// until its system call returns.
     lagging: HashMap<Gfid, (ClientId, Duration)>,
-    /// When each unanswered recall was made.
+    /// The time at which each outstanding recall was issued.
     recalls: BTreeMap<(ClientId, Gfid), Duration>,
     parked: BTreeMap<Gfid, Vec<Parked>>,
-    /// To be sent.
+    /// Recalls that the caller has yet to send.
     pub notices: Vec<Notice>,
 }
 
 impl Table {
-    /// Recalls the leases of other clients that are in the way of a request; whether there are any.
+    /// Recalls other clients' leases that conflict with a request. Returns whether any such lease is held.
     pub fn recall(&mut self, client: ClientId, gfid: Gfid, effect: Effect) -> bool {
         let lagging = self.lagging.get(&gfid).map(|(changer, _)| *changer);
         let is_in_the_way = |holder: &Holder| match effect {
@@ -96,7 +98,7 @@ impl Table {
         self.contended.insert(gfid, Contention { last_client, shared_at: self.now, changed_at: self.now });
     }
 
-    /// Notes a use of an inode; whether it is contended.
+    /// Records an access to an inode and returns whether the inode is contended.
     fn touch(&mut self, client: ClientId, gfid: &Gfid, changes: bool) -> bool {
         let Some(contention) = self.contended.get_mut(gfid) else { return false };
         if std::mem::replace(&mut contention.last_client, client) != client {
@@ -108,7 +110,8 @@ impl Table {
         true
     }
 
-    /// A client begins to change or lock inodes: until `leave` no other one gets a lease on them.
+    /// Marks the inodes as being changed or locked. No other client gets a lease on them until
+    /// `end_operation`.
     pub fn enter(&mut self, client: ClientId, inodes: &[Gfid]) {
         for gfid in inodes {
             self.touch(client, gfid, true);
@@ -116,7 +119,7 @@ impl Table {
         }
     }
 
-    /// A client is about to change inodes.
+    /// Marks the client as lagging on each of these inodes on which it holds a lease.
     pub fn change(&mut self, client: ClientId, inodes: &[Gfid]) {
         for gfid in inodes {
             if self.holders.get(gfid).is_some_and(|all| all.iter().any(|holder| holder.client == client)) {
@@ -125,19 +128,20 @@ impl Table {
         }
     }
 
-    /// Whether any holder's kernel may be behind the brick.
+    /// Whether any holder's kernel may still show an older state than the brick.
     pub fn has_lagging(&self) -> bool {
         !self.lagging.is_empty()
     }
 
     pub fn leave(&mut self, client: ClientId, inodes: &[Gfid]) {
         for gfid in inodes {
-            let at = self.busy.iter().position(|busy| *busy == (*gfid, client)).expect("it has entered");
+            let at = self.busy.iter().position(|busy| *busy == (*gfid, client)).expect("the operation was begun");
             self.busy.swap_remove(at);
         }
     }
 
-    /// Gives a client what it can have of an inode. `may_delegate`: no other client has a lock on it.
+    /// Grants a lease, and a delegation if possible, unless the inode is contended. `may_delegate` must be
+    /// false if another client has a lock on the inode.
     pub fn grant(&mut self, client: ClientId, gfid: Gfid, may_delegate: bool) -> Grant<'static> {
         let is_wanted = self.touch(client, &gfid, false)
             || self.busy.iter().any(|(busy, by)| *busy == gfid && *by != client)
@@ -160,7 +164,7 @@ impl Table {
         Grant { gfid, is_leased: true, is_delegated: holders[own].is_delegate, facts: None }
     }
 
-    /// Keeps a call until a lease on the inode ends; false if its client has too much waiting.
+    /// Parks a call until a lease on the inode ends. Returns false if the client has too many bytes parked.
     pub fn park(&mut self, gfid: Gfid, parked: Parked) -> bool {
         let bytes = &mut self.usage.entry(parked.client.id).or_default().parked_bytes;
         if *bytes > PARKED_BYTES_MAX {
@@ -171,7 +175,7 @@ impl Table {
         true
     }
 
-    /// A lease ends; gives the calls that are to be tried again.
+    /// Ends a client's lease and returns the parked calls to retry.
     pub fn take_back(&mut self, client: ClientId, gfid: Gfid) -> Vec<Parked> {
         let Some(holders) = self.holders.get_mut(&gfid) else { return Vec::new() };
         let Some(at) = holders.iter().position(|holder| holder.client == client) else { return Vec::new() };
@@ -182,7 +186,7 @@ impl Table {
         }
         self.usage.entry(client).and_modify(|usage| usage.leases -= 1);
         if self.recalls.remove(&(client, gfid)).is_some() {
-            // However long the recall took, the calls that waited come before the next lease.
+            // However long the recall took, the parked calls must run before the next lease is granted.
             self.contend(client, gfid);
         }
         let parked = self.parked.remove(&gfid).unwrap_or_default();
@@ -192,7 +196,7 @@ impl Table {
         parked
     }
 
-    /// A client is gone with its leases and its parked calls; gives the calls of others that are to be tried again.
+    /// Drops a disconnected client's leases and parked calls. Returns other clients' parked calls to retry.
     pub fn forget(&mut self, client: ClientId) -> Vec<Parked> {
         if self.usage.remove(&client).is_none() {
             return Vec::new();
@@ -203,12 +207,12 @@ impl Table {
         });
         let held = self.holders.iter().filter(|(_, all)| all.iter().any(|holder| holder.client == client));
         let mut held: Vec<Gfid> = held.map(|(gfid, _)| *gfid).collect();
-        // The order of a hash table would make a simulation differ from run to run.
+        // Hash table order would make simulations nondeterministic.
         held.sort_unstable();
         held.into_iter().flat_map(|gfid| self.take_back(client, gfid)).collect()
     }
 
-    /// Time has passed; gives the clients that have left a recall unanswered for too long.
+    /// Advances the clock and returns the clients whose recalls are overdue.
     pub fn advance(&mut self, by: Duration) -> Vec<ClientId> {
         self.now += by;
         let now = self.now;

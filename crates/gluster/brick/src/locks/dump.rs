@@ -1,4 +1,4 @@
-//! Locks as a statedump tells them (`pl_dump_inode_priv`).
+//! Formats locks for a statedump, like upstream's `pl_dump_inode_priv`.
 
 use std::fmt::Write as _;
 
@@ -56,7 +56,7 @@ impl OfInode {
 }
 
 impl Locks {
-    /// How many are held or waited for.
+    /// The number of granted and blocked locks on all inodes.
     pub fn total(&self) -> usize {
         let of_inode = |inode: &OfInode| {
             let entries = inode.entries.values().map(|queue| queue.len());
@@ -66,7 +66,7 @@ impl Locks {
         self.all().inodes.values().map(of_inode).sum()
     }
 
-    /// All inodes with locks that are held or waited for, and these.
+    /// Returns the statedump text for each inode that has granted or blocked locks.
     pub fn dump(&self) -> Vec<(Gfid, String)> {
         self.all().inodes.iter().map(|(gfid, inode)| (*gfid, inode.dump())).collect()
     }

@@ -1,14 +1,13 @@
-//! Locks on names in a directory.
+//! Entry locks (ENTRYLK) on names in a directory.
 
 use super::Owner;
 use super::queue::Lock;
 
-/// A lock that GlusterFS takes before it changes a name.
+/// A lock that a client takes on a name before it creates, removes or renames the entry.
 #[derive(Debug)]
 pub struct EntryLock {
-    /// Whose it is.
     pub owner: Owner,
-    /// The name; none for all of them.
+    /// The locked name. `None` locks all names in the directory.
     pub name: Option<Vec<u8>>,
 }
 

@@ -1,25 +1,23 @@
-//! Whose a lock is.
+//! Identifies lock owners and the calls that wait for locks.
 
-/// A connection of a client, by a number that no other has had.
+/// Identifies one client connection. Numbers are never reused.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClientId(pub u64);
 
-/// An owner of locks: for a client, whatever it says tells its owners apart (`lk_owner`).
+/// A lock owner: a connection together with the `lk_owner` that its client chose.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Owner {
-    /// The client.
     pub client: ClientId,
-    /// Its own word for the owner.
+    /// The opaque `lk_owner` bytes.
     pub name: Vec<u8>,
 }
 
-/// A call that waits for its answer.
+/// The reply to a blocked call, to be sent when the call is unblocked.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Ticket {
-    /// Who called.
     pub client: ClientId,
-    /// The call's number there.
+    /// The RPC transaction id of the call.
     pub xid: u32,
-    /// What to answer when its turn has come.
+    /// The encoded reply.
     pub answer: Vec<u8>,
 }

@@ -1,4 +1,5 @@
-//! Locks of programs (fcntl(2)): an owner has one kind of lock on each byte, and what it asks for replaces what it had.
+//! Applications' POSIX locks (fcntl(2)). An owner has at most one lock type per byte, and a new lock replaces
+//! the owner's earlier ones in its range.
 
 use std::collections::VecDeque;
 
@@ -8,20 +9,18 @@ use rustix::io::Errno;
 use super::range::Range;
 use super::{ClientId, Owner, Ticket, Verdict};
 
-/// A lock that is held.
+/// A granted or requested POSIX lock.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Held {
-    /// Whose it is.
     pub owner: Owner,
-    /// What it covers.
     pub range: Range,
-    /// For reading or for writing; of a request also `Unlock`.
+    /// Read or write. In a request it can also be `Unlock`.
     pub kind: LockKind,
-    /// The process, for those who ask.
+    /// The pid that F_GETLK reports.
     pub pid: u32,
-    /// The client's number of the open file through which it was taken.
+    /// The client's descriptor through which the lock was requested.
     pub fd: i64,
-    /// The mount that the owner's client belongs to, if it has said so.
+    /// The mount that the owner's connection belongs to, if the client has identified it.
     pub mount: Option<u64>,
 }
 
@@ -38,7 +37,7 @@ impl Held {
     }
 }
 
-/// All of one inode.
+/// The granted and blocked POSIX locks of one inode.
 #[derive(Debug, Default)]
 pub struct ProgramLocks {
     held: Vec<Held>,
@@ -46,18 +45,19 @@ pub struct ProgramLocks {
 }
 
 impl ProgramLocks {
-    /// All, and whether they are held; those that are waited for come last.
+    /// Iterates over granted locks (with `true`), then blocked ones (with `false`).
     pub fn all(&self) -> impl Iterator<Item = (&Held, bool)> {
         let waiting = self.waiting.iter().map(|(lock, _)| (lock, false));
         self.held.iter().map(|lock| (lock, true)).chain(waiting)
     }
 
-    /// The lock that a wanted one would have to wait for.
+    /// The first granted lock that conflicts with `requested`.
     pub fn in_the_way(&self, wanted: &Held) -> Option<&Held> {
         self.held.iter().find(|held| wanted.kind != LockKind::Unlock && wanted.conflicts(held))
     }
 
-    /// Takes, changes or gives back a lock.
+    /// Acquires, converts or releases a lock. On a conflict, queues the request if `waits` is set and fails
+    /// with EAGAIN otherwise.
     pub fn set(&mut self, wanted: Held, waits: bool, ticket: Ticket) -> Result<Verdict, Errno> {
         if self.in_the_way(&wanted).is_some() {
             if !waits {
@@ -70,7 +70,7 @@ impl ProgramLocks {
         Ok(Verdict::Done(self.serve()))
     }
 
-    /// The owner's locks make room for the new one, or become one with it; what of others lies outside stays.
+    /// Applies `new` to its owner's overlapping locks: merges those of the same type and trims the others.
     fn replace(&mut self, mut new: Held) {
         let mut kept = Vec::with_capacity(self.held.len() + 2);
         for old in std::mem::take(&mut self.held) {
@@ -97,19 +97,20 @@ impl ProgramLocks {
         self.held = kept;
     }
 
-    /// Drops all that are meant, held or waiting.
+    /// Drops the selected locks, granted or blocked, and returns the replies that this unblocks.
     pub fn forget(&mut self, is_meant: impl Fn(&Held) -> bool) -> Vec<Ticket> {
         self.waiting.retain(|(lock, _)| !is_meant(lock));
         self.release(is_meant)
     }
 
-    /// Drops the held locks that are meant; requests go on waiting.
+    /// Drops the selected granted locks, leaving blocked requests queued. Returns the replies that this
+    /// unblocks.
     pub fn release(&mut self, is_meant: impl Fn(&Held) -> bool) -> Vec<Ticket> {
         self.held.retain(|lock| !is_meant(lock));
         self.serve()
     }
 
-    /// Moves a client's held locks to another client; returns how many.
+    /// Transfers a client's granted locks to another client and returns their number.
     pub fn hand_over(&mut self, from: ClientId, to: ClientId) -> usize {
         let mut count = 0;
         for lock in self.held.iter_mut().filter(|lock| lock.owner.client == from) {
@@ -119,7 +120,7 @@ impl ProgramLocks {
         count
     }
 
-    /// Those that are meant wait no longer.
+    /// Removes the selected blocked requests and returns their pending replies.
     pub fn interrupt(&mut self, is_meant: impl Fn(&Held) -> bool) -> Vec<Ticket> {
         let (meant, waiting) =
             std::mem::take(&mut self.waiting).into_iter().partition(|(lock, _)| is_meant(lock));
@@ -133,7 +134,7 @@ impl ProgramLocks {
         let mut at = 0;
         while let Some((wanted, _)) = self.waiting.get(at) {
             if self.in_the_way(wanted).is_none() {
-                let (wanted, ticket) = self.waiting.remove(at).expect("it is there");
+                let (wanted, ticket) = self.waiting.remove(at).expect("the index was just checked");
                 self.replace(wanted);
                 turns.push(ticket);
             } else {

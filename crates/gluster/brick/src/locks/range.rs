@@ -1,4 +1,4 @@
-//! Locks on ranges of bytes.
+//! Byte ranges, and the inode locks (INODELK) on them.
 
 use gluster_format::Gfid;
 use gluster_format::fop::{LockKind, LockRange};
@@ -9,17 +9,17 @@ use super::Owner;
 use super::queue::Lock;
 use crate::notice::Notice;
 
-/// Bytes from the first to the last one, which belongs to it.
+/// An inclusive range of bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Range {
-    /// First byte.
     pub first: u64,
-    /// Last byte; `u64::MAX` without an end.
+    /// `u64::MAX` means that the range extends to the end of the file.
     pub last: u64,
 }
 
 impl Range {
-    /// What a request means; a length of 0 is without an end.
+    /// Converts a request's range, in which length 0 means to the end of the file. Returns `None` on overflow
+    /// or if `whence` is not `SEEK_SET`.
     pub fn of(range: &LockRange<'_>) -> Option<Self> {
         let last = match range.length {
             0 => u64::MAX,
@@ -28,32 +28,30 @@ impl Range {
         (range.whence == 0).then_some(Self { first: range.start, last })
     }
 
-    /// How requests say how long it is.
+    /// The length in wire form: 0 if the range extends to the end of the file.
     pub const fn length(self) -> u64 {
         if self.last == u64::MAX { 0 } else { self.last - self.first + 1 }
     }
 
-    /// From the first byte of both to the last one.
+    /// The smallest range that covers both.
     pub fn joined(self, other: Self) -> Self {
         Self { first: self.first.min(other.first), last: self.last.max(other.last) }
     }
 
-    /// Whether they have a byte in common.
     pub const fn overlaps(self, other: Self) -> bool {
         self.first <= other.last && other.first <= self.last
     }
 }
 
-/// A lock that GlusterFS takes for itself.
+/// An INODELK: a byte-range lock that client translators such as AFR take internally.
 #[derive(Debug)]
 pub struct RangeLock {
-    /// Whose it is.
     pub owner: Owner,
-    /// What it covers.
     pub range: Range,
-    /// Nobody else may have one.
+    /// Exclusive rather than shared.
     pub is_write: bool,
-    /// The process that it is for, and the one that called: GlusterFS's own may call for others.
+    /// The pid in the lock request and the pid in the RPC header. They differ when GlusterFS locks on behalf
+    /// of an application.
     pub pids: (u32, u32),
 }
 

@@ -1,84 +1,79 @@
-//! What `peer status` and `volume status` report.
+//! The data behind `peer status` and `volume status`.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::Place;
 
-/// A server as another one sees it.
+/// A peer as the responding server sees it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct PeerStatus {
-    /// `MYUUID`.
+    /// The peer's UUID (`MYUUID`).
     pub id: Uuid,
-    /// Names and addresses; the first one is what it is called.
+    /// Host names and addresses. The first is the primary name.
     pub names: Vec<String>,
-    /// Whether it answers.
+    /// Whether the responding server can reach the peer.
     pub is_connected: bool,
 }
 
-/// What a process of a volume is for.
+/// The kind of process in a row of `volume status`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// It serves this brick.
+    /// The `glusterfsd` of this brick.
     Brick(Place),
-    /// It heals.
+    /// The self-heal daemon.
     SelfHeal,
 }
 
-/// A process of a volume.
+/// One row of `volume status`: a brick process or a self-heal daemon.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ProcessStatus {
-    /// What it is for.
     pub role: Role,
-    /// Whose it is.
+    /// The UUID of the server that runs the process.
     pub server: Uuid,
-    /// The server's name; `localhost` for the one that answers.
+    /// The server's name, or `localhost` for the responding server.
     pub host: String,
-    /// The number of its process, if it runs.
+    /// `None` if the process is not running.
     pub pid: Option<u32>,
-    /// Where it listens; 0: nowhere.
+    /// The TCP port on which the process listens, or 0 if it has none.
     pub port: u16,
-    /// What a brick's folder is on, if its server could tell.
+    /// The brick's file system, if its server could inspect it.
     pub disk: Option<DiskStatus>,
-    /// Who uses a brick, if that was asked for.
+    /// The brick's connected clients. Filled only for an in-depth request.
     pub clients: Vec<ClientStatus>,
-    /// How many files a brick has noted that others lack something of, if that was asked for.
+    /// The number of entries in the brick's heal index. Set only for an in-depth request.
     pub noted: Option<usize>,
 }
 
-/// Somebody who uses a brick.
+/// A client connection to a brick.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ClientStatus {
-    /// Address and port.
+    /// The client's IP address and port.
     pub address: String,
-    /// Bytes that the brick has read of what it sent.
+    /// Bytes that the brick has received from the client.
     pub bytes_read: u64,
-    /// Bytes that it was sent.
+    /// Bytes that the brick has sent to the client.
     pub bytes_written: u64,
-    /// What it can do at most (`GD_OP_VERSION_MAX`).
+    /// The highest op-version that the client supports (`GD_OP_VERSION_MAX`).
     pub op_version: u32,
 }
 
-/// The file system below a brick.
+/// The file system that holds a brick, for `volume status … detail`.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct DiskStatus {
-    /// `ext4`, `xfs`.
+    /// The file system type, such as `ext4` or `xfs`.
     pub file_system: String,
-    /// What is mounted.
+    /// The mount source, usually a block device.
     pub device: String,
-    /// How.
     pub mount_options: String,
-    /// Bytes of a block.
+    /// The file system's block size.
     pub block_bytes: u64,
-    /// Bytes of an inode on the disk, where the file system tells.
+    /// The on-disk inode size, if it can be determined.
     pub inode_bytes: Option<u64>,
-    /// Bytes that are free, those for root included.
+    /// Free space, including the blocks reserved for root.
     pub free_bytes: u64,
-    /// Bytes in all.
     pub total_bytes: u64,
-    /// Inodes in all.
     pub inodes: u64,
-    /// Inodes that are free.
     pub free_inodes: u64,
 }

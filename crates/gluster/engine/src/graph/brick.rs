@@ -1,23 +1,24 @@
-//! What serves a brick.
+//! Generates a brick's volfile.
 
 use super::{Graph, set, set_tls};
 use crate::options;
 use crate::pool::{Brick, Volume};
 
-/// What a brick's graph says beside the volume: where `glusterd` keeps its files, and where the brick is to listen.
+/// The server-specific inputs of a brick's volfile.
 #[derive(Clone, Copy, Debug)]
 pub struct BrickPlace<'a> {
-    /// `working-directory` of `glusterd`.
+    /// The `working-directory` of `glusterd`.
     pub directory: &'a str,
-    /// Bricks of the same file system: each tells its share of it.
+    /// The number of bricks on the same file system (`shared-brick-count`).
     pub shared_bricks: usize,
-    /// The address that `glusterd` was told to listen at, if it was.
+    /// The bind address configured for `glusterd`, if any.
     pub listens_at: Option<&'a str>,
-    /// The brick was GlusterFS 11's, whose running process must not lose that translator from its graph.
+    /// The brick was adopted from GlusterFS 11, whose running process must keep `features/simple-quota` in
+    /// its graph.
     pub has_simple_quota: bool,
 }
 
-/// The volfile of a brick.
+/// Generates the volfile for one brick of a volume.
 pub fn brick(volume: &Volume, brick: &Brick, place: &BrickPlace<'_>) -> String {
     graph(volume, brick, place).text()
 }
@@ -102,7 +103,7 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, place: &BrickPlace<'_
 }
 
 impl Graph<'_> {
-    /// `protocol/server`: who may use the brick.
+    /// Adds `protocol/server` with the brick's access rules.
     fn server(&mut self, brick: &Brick, place: &BrickPlace<'_>) {
         let volume = self.volume;
         let path = &brick.path;

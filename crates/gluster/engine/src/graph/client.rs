@@ -1,10 +1,10 @@
-//! What a client runs, and the self-heal daemon, which is one.
+//! Generates the volfiles of clients, including the self-heal daemon and the rebalance process.
 
 use super::{Graph, Reader, set, set_tls};
 use crate::options;
 use crate::pool::Volume;
 
-/// The volfile of a client.
+/// Generates the volfile for mounts of a volume.
 pub fn client(volume: &Volume, reader: Reader) -> String {
     graph(volume, reader).text()
 }
@@ -33,7 +33,7 @@ pub(super) fn graph(volume: &Volume, reader: Reader) -> Graph<'_> {
     told.retain(|(key, _)| key != "client.send-gids");
     told.push(("client.send-gids".into(), sends_groups.into()));
     if is_on("server.root-squash") {
-        // Reads before the open would be those of a user who may not.
+        // A read before the open would run with the credentials of a squashed user.
         told.retain(|(key, _)| key != "performance.read-after-open");
         told.push(("performance.read-after-open".into(), "yes".into()));
     }
@@ -42,7 +42,7 @@ pub(super) fn graph(volume: &Volume, reader: Reader) -> Graph<'_> {
     graph
 }
 
-/// The volfile of a mover, which sees shards as the files that they are on the bricks.
+/// Generates the rebalance process's volfile. It has no shard translator, so shards appear as ordinary files.
 pub fn rebalance(volume: &Volume) -> String {
     let mut volume = volume.clone();
     volume.options.retain(|(key, _)| {
@@ -56,7 +56,7 @@ pub fn rebalance(volume: &Volume) -> String {
     graph.text()
 }
 
-/// The volfile of the self-heal daemon of a replicated volume.
+/// Generates the self-heal daemon's volfile for a replicated volume.
 pub fn self_heal(volume: &Volume) -> String {
     let mut graph = Graph::new(volume);
     graph.bricks(Reader::Trusted);
@@ -91,7 +91,7 @@ pub fn self_heal(volume: &Volume) -> String {
 }
 
 impl Graph<'_> {
-    /// `protocol/client` for each brick.
+    /// Adds a `protocol/client` for each brick.
     fn bricks(&mut self, reader: Reader) {
         let volume = self.volume;
         let family = options::value(&volume.options, "transport.address-family");
@@ -112,7 +112,7 @@ impl Graph<'_> {
         }
     }
 
-    /// `cluster/replicate` for each set of copies.
+    /// Adds a `cluster/replicate` for each replica set.
     fn copies(&mut self) {
         let volume = self.volume;
         if !volume.is_replicated() {
@@ -132,7 +132,7 @@ impl Graph<'_> {
         }
     }
 
-    /// `cluster/distribute` above all sets.
+    /// Adds `cluster/distribute` above all replica sets.
     fn distribution(&mut self) {
         let volume = self.volume;
         let is_on = |key: &str| options::is_on(&volume.options, key);
@@ -164,7 +164,7 @@ impl Graph<'_> {
         }
     }
 
-    /// Caches and the like, as far as they are on.
+    /// Adds the enabled performance translators.
     fn performance(&mut self) {
         let volume = self.volume;
         for option in options::TABLE.iter().filter(|option| option.name == "!perf") {

@@ -1,11 +1,11 @@
-//! Whether a value is one that a translator takes (`options.c`), refused in its words.
+//! Validates option values, with the error messages of upstream's `options.c`.
 
 pub use gluster_format::volfile::boolean;
 
 use super::{Check, VolumeOption};
 use crate::Refusal;
 
-/// A number with a unit behind it: of these, or none.
+/// Parses a non-negative number, optionally followed by one of `units`.
 fn with_unit(text: &str, units: &[(&str, i64)]) -> Option<i64> {
     let end = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
@@ -18,7 +18,7 @@ fn with_unit(text: &str, units: &[(&str, i64)]) -> Option<i64> {
     (number >= 0.0 && whole < i64::MAX as f64).then_some(whole as i64)
 }
 
-/// `gf_string2bytesize`.
+/// Parses a size such as `64MB`, like upstream's `gf_string2bytesize`.
 pub fn size_bytes(text: &str) -> Option<i64> {
     const UNITS: [(&str, i64); 11] = [
         ("B", 1),
@@ -36,7 +36,7 @@ pub fn size_bytes(text: &str) -> Option<i64> {
     with_unit(text, &UNITS)
 }
 
-/// `gf_string2time`.
+/// Parses a duration such as `5min`, like upstream's `gf_string2time`.
 pub fn seconds(text: &str) -> Option<i64> {
     const UNITS: [(&str, i64); 11] = [
         ("s", 1),
@@ -58,7 +58,8 @@ fn percent(text: &str) -> Option<f64> {
     text.strip_suffix('%').unwrap_or(text).parse().ok().filter(|share: &f64| share.is_finite())
 }
 
-/// An address, a network or a name, with `*` and `?` for parts of it; also `/FOLDER(ADDRESS|ADDRESS)`.
+/// Whether `word` is an address, network or host name, optionally with the wildcards `*` and `?`, or has the
+/// form `/DIRECTORY(ADDRESS|ADDRESS)`.
 fn is_address(word: &str) -> bool {
     if word.contains(|c| ":*?/[]!()|".contains(c)) {
         return word.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:*?/[]!()|".contains(c));
@@ -72,12 +73,12 @@ fn is_address(word: &str) -> bool {
 }
 
 impl VolumeOption {
-    /// Whether it takes the value.
+    /// Validates a value for this option.
     ///
     /// # Errors
-    /// If it does not.
+    /// If the value has the wrong type or is out of range.
     pub fn check(&self, value: &str) -> Result<(), Refusal> {
-        // Programs of both sides have one, under the same name.
+        // The client and brick log levels have the same name in upstream's messages.
         let name =
             if self.key.ends_with("-log-level") { "log-level" } else { self.name.trim_start_matches('!') };
         let in_range = |number: i64, (least, most): (i64, i64)| {

@@ -1,4 +1,4 @@
-//! The classes that the tables of options, translators and store keys share, each with its reason.
+//! The support classes, each with its reason, that the tables of options, translators and store keys share.
 
 use support::Risk::{Degraded, Unsafe};
 use support::Support::{self, NoEffect, Unsupported};
@@ -29,7 +29,7 @@ pub const LOCK_MIGRATION: Support = NoEffect("a rebalance leaves locked files wh
 pub const SAME_TIMES: Support = NoEffect("features.ctime already gives all replicas the same times");
 pub const SEND_GIDS: Support = NoEffect("it follows from server.manage-gids");
 
-// Parameters of a feature whose switch is unsupported. They stay behind in a store when the feature is switched off.
+// Parameters of an unsupported feature. They remain in the store after the feature is switched off.
 pub const FOR_BITROT: Support = NoEffect("it applies only with features.bitrot");
 pub const FOR_CHANGELOG: Support = NoEffect("it applies only with changelog.changelog or geo-replication");
 pub const FOR_CLOUDSYNC: Support = NoEffect("it applies only with features.cloudsync");
@@ -67,7 +67,7 @@ pub const SHARDING: Support = Unsupported(Unsafe, "Lockstep's mount cannot read 
 pub const THIN_ARBITER: Support = Unsupported(Unsafe, "Lockstep has no thin arbiter");
 pub const TLS: Support = Unsupported(Unsafe, "Lockstep has no TLS");
 
-// A feature is missing, and data is safe.
+// A feature is missing, but data is safe.
 pub const BARRIER: Support = Unsupported(Degraded, "bricks cannot hold back replies for a snapshot");
 pub const CHANGELOG: Support = Unsupported(Degraded, "bricks keep no journal of changes");
 pub const DEBUGGING: Support =

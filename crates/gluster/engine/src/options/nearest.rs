@@ -1,8 +1,8 @@
-//! What somebody may have meant.
+//! Suggests an option key for a mistyped one.
 
 use super::TABLE;
 
-/// The key whose domain is nearest, and of that domain's the one whose name is.
+/// The key with the smallest edit distance to `typed`, comparing the domain first and then the name.
 pub fn nearest(typed: &str) -> &'static str {
     let (domain, name) = typed.split_once('.').unwrap_or(("", typed));
     let distances = |key: &str| {
@@ -13,7 +13,7 @@ pub fn nearest(typed: &str) -> &'static str {
     TABLE.iter().map(|option| option.key).min_by_key(|key| distances(key)).unwrap_or_default()
 }
 
-/// Levenshtein's: letters to insert, leave out or change.
+/// The Levenshtein distance.
 fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();

@@ -1,4 +1,5 @@
-//! What `volume set` knows: 10.3's `glusterd_volopt_map` in its order, with each translator's own default and limits.
+//! The volume option table: `glusterd_volopt_map` of GlusterFS 10.3 in its order, with each translator's
+//! default and limits.
 
 use support::Support::Implemented;
 
@@ -12,7 +13,8 @@ const ANY_SIZE: super::Check = Size(0, i64::MAX);
 const ANY_TIME: super::Check = Seconds(0, i64::MAX);
 const LEVELS: &[&str] = &["DEBUG", "WARNING", "ERROR", "INFO", "CRITICAL", "NONE", "TRACE"];
 
-/// Every option: key, translator, its name there, default, what it takes, the version that brought it, its class.
+/// The options of GlusterFS 10.3. Columns: key, translator, name in the volfile, default, value type,
+/// op-version, support class.
 #[rustfmt::skip]
 pub const TABLE: &[VolumeOption] = &[
     row("cluster.lookup-unhashed", "cluster/distribute", "lookup-unhashed", Own("on"), OneOf(&["auto", "yes", "no", "enable", "disable", "1", "0", "on", "off"]), Clients(1), class::LOOKUPS),
@@ -412,7 +414,7 @@ pub const TABLE: &[VolumeOption] = &[
     row("rebalance.ensure-durability", "cluster/distribute", "ensure-durability", Own("on"), Boolean, Clients(100000), class::ALWAYS_DURABLE),
 ];
 
-/// The options that GlusterFS 11 added. `volume get VOLUME all` stays that of 10.3, and leaves them out.
+/// The options that GlusterFS 11 added. `volume get VOLUME all` omits them, to match the output of 10.3.
 #[rustfmt::skip]
 pub const SINCE_11: &[VolumeOption] = &[
     row("cluster.rmdir-optimize", "cluster/distribute", "rmdir-optimize", Own("on"), Boolean, Clients(110000), class::LOOKUPS),

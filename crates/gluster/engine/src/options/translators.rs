@@ -1,4 +1,4 @@
-//! The classes of what volfiles contain: translators, and their options by the names that they have there.
+//! The support classes of translators, and of their options under the names used in volfiles.
 
 use gluster_format::volfile::{Volume, boolean};
 use support::Risk::{Degraded, Unsafe};
@@ -71,8 +71,8 @@ const ASSERTION: Support = Support::Unsupported(Degraded, "a mount goes on while
 const OF_DAEMONS: Support = NoEffect("Lockstep's daemons get this as an argument");
 const FIXED_PLACE: Support = NoEffect("glusterd always writes the value that Lockstep uses");
 
-/// Options that no volume option sets under that name: translator, name, class. `*` stands for any text, and the first
-/// match counts. An unsupported one is accepted while it is off.
+/// Translator options that no volume option sets under that name: translator, name and support class. `*`
+/// matches any text, and the first match wins. An unsupported option is accepted while it is off.
 const GENERATED: &[(&str, &str, Support)] = &[
     ("cluster/distribute", "assert-no-child-down", ASSERTION),
     ("cluster/distribute", "commit-hash", OF_DAEMONS),
@@ -168,7 +168,7 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("storage/posix", "volume-id", Implemented),
 ];
 
-/// Whether `text` fits `pattern`, in which one `*` stands for any text.
+/// Whether `text` matches `pattern`, in which one `*` stands for any text.
 pub(crate) fn fits(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         Some((start, end)) => text.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
@@ -176,7 +176,7 @@ pub(crate) fn fits(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// The class of a translator such as `features/shard`, if it is known.
+/// The support class of a translator such as `features/shard`, or `None` if it is unknown.
 pub fn translator_support(kind: &str) -> Option<Support> {
     TRANSLATORS.iter().find(|(known, _)| *known == kind).map(|(_, support)| *support)
 }
@@ -186,7 +186,8 @@ pub(crate) fn base(kind: &str) -> &str {
     if ["cluster/nufa", "cluster/switch"].contains(&kind) { "cluster/distribute" } else { kind }
 }
 
-/// The volume option that sets `option NAME VALUE` in a translator of this kind: its key, and its class with that value.
+/// Finds the volume option behind `option NAME VALUE` in a translator of this type. Returns its key and its
+/// support class with that value.
 pub fn translator_option(kind: &str, name: &str, value: &str) -> Option<(&'static str, Support)> {
     let option = all().find(|option| {
         [kind, base(kind)].contains(&option.translator) && option.name.trim_start_matches('!') == name
@@ -194,7 +195,7 @@ pub fn translator_option(kind: &str, name: &str, value: &str) -> Option<(&'stati
     Some((option.key, option.support_of(value)))
 }
 
-/// The class of an option that only `glusterd` writes, if it is known.
+/// The support class of an option that only `glusterd` writes, or `None` if it is unknown.
 pub(crate) fn generated_option(kind: &str, name: &str, value: &str) -> Option<Support> {
     let (.., support) =
         GENERATED.iter().find(|(kinds, names, _)| fits(kinds, base(kind)) && fits(names, name))?;
@@ -202,7 +203,8 @@ pub(crate) fn generated_option(kind: &str, name: &str, value: &str) -> Option<Su
     Some(if matches!(support, Support::Unsupported(..)) && is_off { NEUTRAL } else { *support })
 }
 
-/// What one translator of a volfile asks for that Lockstep does not serve, unknown translators and options included.
+/// Lists what Lockstep does not support in one translator of a volfile, including an unknown type and unknown
+/// options.
 pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
     let kind: &str = &node.kind;
     if let Some(found) = translator_support(kind).unwrap_or(UNKNOWN_TRANSLATOR).check(kind) {
@@ -210,7 +212,7 @@ pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
     }
     let check = |(name, value): &(String, String)| match translator_option(kind, name, value) {
         Some((key, support)) => support.check(format_args!("{key}={value}")),
-        // The value is left out, because that of an unknown option may be a secret.
+        // Omit the value: an unknown option may hold a secret.
         None => generated_option(kind, name, value)
             .unwrap_or(UNKNOWN_OPTION)
             .check(format_args!("option {name} of {kind}")),

@@ -1,4 +1,4 @@
-//! Bricks that come and go.
+//! Applies `add-brick`, `replace-brick` and `reset-brick`.
 
 use super::create::check_order;
 use super::{Brick, NewBrick, Pool, State, Volume};
@@ -54,7 +54,7 @@ impl Pool {
         let Some(index) = volume.bricks.iter().position(|brick| brick.to_string() == old) else {
             return Refusal::new(format!("brick: {old} does not exist in volume: {name}"));
         };
-        // A brick that is reset is replaced by itself.
+        // `reset-brick` replaces a brick with itself.
         if new.to_string() != old {
             self.check_bricks(std::slice::from_ref(new))?;
         }
@@ -66,13 +66,14 @@ impl Pool {
     }
 }
 
-/// The number of the next brick: numbers are never given twice.
+/// The number for the next `brick-id`: one more than the highest in use.
 fn next_number(volume: &Volume) -> usize {
     let numbers = volume.bricks.iter().filter_map(|brick| brick.id.rsplit_once('-')?.1.parse::<usize>().ok());
     numbers.max().map_or(0, |last| last + 1)
 }
 
-/// Whether new bricks make new sets (none), or how many of them each set gets.
+/// Validates the brick count of an `add-brick`. Returns how many bricks each replica set gains, or `None` if
+/// the bricks form new sets.
 fn added_to_each_set(
     volume: &Volume,
     wanted: u32,

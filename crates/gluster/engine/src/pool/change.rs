@@ -1,4 +1,4 @@
-//! What may change, and how.
+//! The entries of the replicated log, and how each is applied to a pool.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -7,149 +7,130 @@ use super::{NewBrick, NewVolume, Peer, Pool, State, Volume};
 use crate::Refusal;
 use crate::rebalance::{Mode, RemovalStep};
 
-/// A change that somebody asks for. What is random or must be looked up was so before it was asked.
+/// A change to the pool's configuration. It already contains all random values and resolved names, so
+/// applying it is deterministic.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Change {
-    /// A server joins.
+    /// Adds a server, or further names of a known one.
     AddPeer(Peer),
-    /// A server has one more name.
+    /// Adds a host name or address to a peer.
     NamePeer {
-        /// Which.
         peer: Uuid,
-        /// What else it is called.
         name: String,
     },
-    /// A server leaves.
+    /// Removes a peer. Refused while it hosts bricks.
     RemovePeer {
-        /// Which.
         peer: Uuid,
     },
     /// `volume create`.
     Create(Box<NewVolume>),
     /// `volume start`.
     Start {
-        /// Which.
         volume: String,
-        /// Also if it is started: bricks that do not run are.
+        /// Accept the change even if the volume is started, which restarts missing brick processes.
         force: bool,
     },
     /// `volume stop`.
     Stop {
-        /// Which.
         volume: String,
-        /// Also if it is not started.
+        /// Accept the change even if the volume is not started.
         force: bool,
     },
     /// `volume delete`.
     Delete {
-        /// Which.
         volume: String,
     },
     /// `volume set`.
     Set {
-        /// Which; `all` for options of all together.
+        /// A volume name, or `all` for the pool-wide options.
         volume: String,
-        /// Keys and values as typed.
+        /// Key and value pairs as typed.
         options: Vec<(String, String)>,
     },
     /// `volume reset`.
     Reset {
-        /// Which; `all` for options of all together.
+        /// A volume name, or `all` for the pool-wide options.
         volume: String,
-        /// One of them; none: all of them.
+        /// The option to reset. `None` resets all of them.
         key: Option<String>,
     },
     /// `volume heal … enable` and `disable`.
     SetHealing {
-        /// Which.
         volume: String,
-        /// What about it.
         what: Healing,
-        /// It is so from now on.
         is_on: bool,
     },
     /// `volume profile … start` and `stop`.
     Profile {
-        /// Which.
         volume: String,
-        /// Begins.
         is_on: bool,
     },
     /// `volume add-brick`.
     AddBricks {
-        /// Which.
         volume: String,
-        /// `replica`, if it is given.
+        /// The count after `replica`, if given.
         replicas: Option<u32>,
-        /// `arbiter 1` is given.
+        /// `arbiter 1` was given.
         has_arbiter: bool,
-        /// The new ones.
         bricks: Vec<NewBrick>,
-        /// Also where it is unwise.
+        /// Allow bricks of one replica set on the same server.
         force: bool,
     },
     /// `volume replace-brick … commit force`.
     ReplaceBrick {
-        /// Which.
         volume: String,
-        /// HOST:PATH of the one that goes.
+        /// The brick to replace, as HOST:PATH.
         old: String,
-        /// What comes.
         new: NewBrick,
     },
     /// `volume rebalance … start`.
     StartRebalance {
-        /// Which.
         volume: String,
-        /// Of the new task.
+        /// The id of the new task.
         id: Uuid,
-        /// What it does to files.
         mode: Mode,
     },
     /// `volume rebalance … stop`.
     StopRebalance {
-        /// Which.
         volume: String,
     },
     /// `volume remove-brick`.
     RemoveBricks {
-        /// Which.
         volume: String,
-        /// HOST:PATH of each.
+        /// The bricks to remove, each as HOST:PATH.
         bricks: Vec<String>,
-        /// `replica`, if it is given.
+        /// The count after `replica`, if given.
         replicas: Option<u32>,
-        /// The last word.
         step: RemovalStep,
-        /// Of the task that `start` creates.
+        /// The id of the task that `start` creates.
         id: Uuid,
     },
-    /// `gluster hand-back`.
+    /// `gluster hand-back`: freezes the configuration.
     HandBack,
-    /// `gluster adopt` after that.
+    /// `gluster adopt` on a pool that was handed back: allows changes again.
     Adopt,
 }
 
-/// What about healing can be switched.
+/// A self-heal feature that `volume heal` can enable or disable.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Healing {
-    /// Self-heal daemons run.
+    /// `cluster.self-heal-daemon`: self-heal daemons run for the volume.
     ByItself,
-    /// Bricks note names, not only directories, that others lack.
+    /// `cluster.granular-entry-heal`: bricks record which names need healing, not only which directories.
     Granular,
 }
 
 impl Pool {
-    /// Applies a change, or leaves everything as it is.
+    /// Applies a change atomically.
     ///
     /// # Errors
-    /// If the change is refused.
+    /// If the change is refused. The pool is then unchanged.
     pub fn apply(&mut self, change: &Change) -> Result<(), Refusal> {
         if self.is_handed_back && *change != Change::Adopt {
             return Refusal::new(
-                "The pool is handed back to GlusterFS's glusterd: start that one on each server in the place of this one, or take \
+                "The pool has been handed back to GlusterFS's glusterd: start it on each server instead of this one, or take \
                  the pool over again with 'gluster adopt'",
             );
         }
@@ -187,7 +168,7 @@ impl Pool {
         }
     }
 
-    /// Changes one volume and counts it.
+    /// Runs `change` on a copy of the volume. On success, stores the copy with its version incremented.
     pub(super) fn change_volume(
         &mut self,
         name: &str,
@@ -203,7 +184,7 @@ impl Pool {
 
     fn add_peer(&mut self, peer: &Peer) -> Result<(), Refusal> {
         if let Some(known) = self.peers.iter_mut().find(|known| known.id == peer.id) {
-            // It was away and asks again.
+            // The peer is already a member and was probed again.
             for name in &peer.names {
                 if !known.names.contains(name) {
                     known.names.push(name.clone());

@@ -1,4 +1,4 @@
-//! New volumes.
+//! Applies `volume create`, and validates new bricks.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -6,35 +6,34 @@ use uuid::Uuid;
 use super::{Brick, Pool, State, Volume};
 use crate::Refusal;
 
-/// What `volume create` asks for.
+/// The parameters of `volume create`, with host names resolved and random values drawn.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct NewVolume {
-    /// Its name.
     pub name: String,
-    /// Its identifier for ever.
+    /// The permanent `volume-id`.
     pub id: Uuid,
-    /// Copies of each file, the arbiter's among them; 1: none.
+    /// The replica count, including the arbiter. 1 means a plain distributed volume.
     pub replicas: u32,
-    /// The last of each set keeps no contents.
+    /// The last brick of each replica set is an arbiter.
     pub has_arbiter: bool,
-    /// Its bricks, set by set.
+    /// The bricks, ordered by replica set.
     pub bricks: Vec<NewBrick>,
-    /// Whom bricks let in from anywhere.
+    /// The user name with which trusted clients log in to bricks.
     pub user: String,
-    /// And by what.
+    /// The password for `user`.
     pub password: String,
-    /// Also where it is unwise.
+    /// Allow bricks of one replica set on the same server.
     pub force: bool,
 }
 
-/// A folder that is to become a brick.
+/// A directory that is to become a brick.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct NewBrick {
-    /// Whose folder: the server that the name leads to.
+    /// The UUID of the peer that `host` resolves to.
     pub server: Uuid,
-    /// The name.
+    /// The host name as the user typed it.
     pub host: String,
-    /// The folder.
+    /// The directory on that server.
     pub path: String,
 }
 
@@ -44,17 +43,18 @@ impl std::fmt::Display for NewBrick {
     }
 }
 
-/// Whether one path is the other, or a folder above it.
+/// Whether `above` is `path` or one of its ancestors.
 fn is_above(above: &str, path: &str) -> bool {
     let rest = path.strip_prefix(above.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 impl Pool {
-    /// Whether these folders may become bricks: of servers of the pool, and apart from one another and from those that are.
+    /// Checks that each new brick is on a peer, and neither contains nor lies inside another new or existing
+    /// brick.
     ///
     /// # Errors
-    /// If not.
+    /// For the first brick that fails a check.
     pub(super) fn check_bricks(&self, new: &[NewBrick]) -> Result<(), Refusal> {
         for (index, brick) in new.iter().enumerate() {
             if self.peer(brick.server).is_none() {
@@ -117,7 +117,7 @@ impl NewBrick {
     }
 }
 
-/// Copies on one server are lost together.
+/// Refuses a replica set with two bricks on one server, which would fail together.
 pub(super) fn check_order(bricks: &[NewBrick], replicas: usize) -> Result<(), Refusal> {
     let is_doubled = |set: &[NewBrick]| {
         set.iter().enumerate().any(|(index, brick)| set[..index].iter().any(|o| o.server == brick.server))
@@ -132,7 +132,7 @@ pub(super) fn check_order(bricks: &[NewBrick], replicas: usize) -> Result<(), Re
     Ok(())
 }
 
-/// What 10.3 sets in each new volume (`glusterd_enable_default_options`), newest first.
+/// The options that GlusterFS 10.3 sets on each new volume (`glusterd_enable_default_options`), newest first.
 pub fn standard_options(is_replicated: bool) -> Vec<(String, String)> {
     let all = [
         (is_replicated, "cluster.granular-entry-heal", "on"),

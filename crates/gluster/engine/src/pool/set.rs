@@ -1,4 +1,4 @@
-//! What volumes are told.
+//! Applies `volume set`, `volume reset` and the other commands that change options.
 
 use super::create::standard_options;
 use super::{Healing, Pool, State, Volume};
@@ -7,10 +7,10 @@ use crate::graph;
 use crate::options::{self, MAX_OP_VERSION, OF_ALL, SINCE_11, TABLE, VolumeOption};
 use crate::store::OP_VERSION;
 
-/// Both are on while a volume is profiled (`glusterd_is_profile_on`).
+/// Both options are on while a volume is profiled (`glusterd_is_profile_on`).
 pub(super) const PROFILE: [&str; 2] = ["diagnostics.count-fop-hits", "diagnostics.latency-measurement"];
 
-/// Keys that have a command of their own, and the command.
+/// Keys that must be changed with a dedicated command, and that command's syntax.
 const ELSEWHERE: [(&str, &str); 4] = [
     ("features.bitrot", "bitrot <VOLNAME> {enable|disable}"),
     ("features.scrub-freq", "bitrot <VOLNAME> scrub-frequency {hourly|daily|weekly|biweekly|monthly}"),
@@ -44,7 +44,8 @@ impl Pool {
         })
     }
 
-    /// Upstream's bricks measure how long calls take only while a volume is profiled; ours always do.
+    /// Applies `volume profile … start` or `stop`. Upstream's bricks measure latency only while profiling is
+    /// on. Lockstep's always do.
     pub(super) fn profile(&mut self, name: &str, is_on: bool) -> Result<(), Refusal> {
         self.change_volume(name, |volume| {
             if volume.is_profiled() == is_on {
@@ -59,7 +60,7 @@ impl Pool {
         })
     }
 
-    /// `volume heal … enable` and `disable`, which look no further.
+    /// Applies `volume heal … enable` or `disable`, without the validation of `volume set`.
     pub(super) fn set_healing(&mut self, name: &str, what: Healing, is_on: bool) -> Result<(), Refusal> {
         if !self.volume(name)?.is_replicated() {
             return Refusal::new(format!("Volume {name} is not of type replicate or disperse"));
@@ -95,8 +96,9 @@ impl Pool {
         }
         self.change_volume(name, |volume| {
             volume.options.retain(|(own, _)| key.is_some_and(|key| own != key));
-            // Upstream gives back what every volume begins with, but not what it set for replicas alone at the beginning.
-            // Once it has run, names may be missing that granular healing has no record of.
+            // Upstream restores the default options, except `performance.client-io-threads`. Granular entry
+            // heal is restored only before the first start, because later there can be missing names that it
+            // has no record of.
             let is_granular = volume.is_replicated() && volume.state == State::Created;
             for (own, value) in standard_options(is_granular).into_iter().rev() {
                 let is_reset = key.is_none_or(|key| own == key) && own != "performance.client-io-threads";
@@ -109,7 +111,7 @@ impl Pool {
     }
 }
 
-/// Gives a key another value where it stands, or puts it first.
+/// Updates a key in place, or inserts it at the front.
 pub(super) fn replace(options: &mut Vec<(String, String)>, key: &str, value: &str) {
     match options.iter_mut().find(|(own, _)| own == key) {
         Some((_, own)) => value.clone_into(own),
@@ -117,7 +119,7 @@ pub(super) fn replace(options: &mut Vec<(String, String)>, key: &str, value: &st
     }
 }
 
-/// Whether an option of all volumes takes the value.
+/// Validates the value of a pool-wide option.
 fn check(key: &str, value: &str) -> Result<(), Refusal> {
     TABLE.iter().filter(|option| option.key == key).try_for_each(|option| option.check(value))
 }
@@ -132,7 +134,7 @@ fn check_for_all(key: &str, value: &str) -> Result<(), Refusal> {
     }
     match key {
         MAX_OP_VERSION => Refusal::new("Not a valid option to set"),
-        // Servers of one release have one version, and it is the highest.
+        // All servers of one release run at its highest op-version.
         "cluster.op-version" => match value.parse::<u32>() {
             Ok(version) if version > OP_VERSION => Refusal::new(format!(
                 "Required op_version ({version}) is not supported. Max supported op version is {OP_VERSION}"
@@ -208,21 +210,21 @@ fn check_for(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether the translators of the volume's graphs take all that is set. Upstream asks them themselves: what is for a translator that is not
-/// there may be anything, until it is.
+/// Validates the options of every translator in the volume's graphs. As in upstream, an option of an absent
+/// translator can have any value until that translator is enabled.
 fn check_values(volume: &Volume) -> Result<(), Refusal> {
     let is_on = |key: &str| options::is_on(&volume.options, key);
     if is_on("features.read-only") && (is_on("features.worm") || is_on("features.worm-file-level")) {
-        // What nobody may write needs no protection from changes; upstream's log says so.
+        // Upstream rejects WORM on a read-only volume, and gives the reason only in its log.
         return Refusal::new("Error, Validation Failed");
     }
     let there = graph::translators(volume);
     let is_asked = |option: &VolumeOption| match option.name {
-        // Graphs that are not made.
+        // The NFS graph is never generated.
         "!nfsperf" => false,
         "!heal-timeout" | "!self-heal-daemon" => there.contains(option.translator),
         name => {
-            // What is for nobody in the graph decides what is in it.
+            // A `!` option controls graph generation, so it is always validated.
             there.contains(option.translator) || name.starts_with('!') && option.translator != "nfs/server"
         }
     };

@@ -1,4 +1,5 @@
-//! The changes that start and end a rebalance or a `remove-brick`. Whether movers still run is checked by the server that proposes them.
+//! Applies the changes that start and end a rebalance or a `remove-brick`. The proposing server checks
+//! beforehand whether rebalance processes still run.
 
 use uuid::Uuid;
 
@@ -7,7 +8,7 @@ use crate::Refusal;
 use crate::rebalance::{Mode, RemovalStep, Task};
 
 impl Volume {
-    /// `glusterd_rebalance_cmd_validate`
+    /// Checks that the volume can be rebalanced, like `glusterd_rebalance_cmd_validate`.
     fn check_rebalance(&self) -> Result<(), Refusal> {
         let name = &self.name;
         if self.sets() < 2 {
@@ -33,10 +34,10 @@ impl Volume {
         Ok(())
     }
 
-    /// Its latest rebalance.
+    /// The volume's latest rebalance.
     ///
     /// # Errors
-    /// If there is none to report on.
+    /// If the volume cannot be rebalanced, or no rebalance has been started.
     pub fn rebalance(&self) -> Result<&Task, Refusal> {
         self.check_rebalance()?;
         let task = self.task.as_ref().filter(|task| !task.is_removal());
@@ -49,7 +50,8 @@ impl Volume {
         Ok(())
     }
 
-    /// `typed` are HOST:PATH; `id` is for the task that `start` creates.
+    /// Applies one step of `remove-brick`. `typed` lists the bricks as HOST:PATH, and `id` is for the task
+    /// that `start` creates.
     pub(super) fn remove_bricks(
         &mut self,
         typed: &[String],
@@ -120,7 +122,8 @@ impl Volume {
         Ok(())
     }
 
-    /// The new replica count, if it is reduced (`gd_rmbr_validate_replica_count`).
+    /// Validates the brick count (`gd_rmbr_validate_replica_count`). Returns the new replica count if it is
+    /// reduced.
     fn check_counts(&self, count: usize, wanted: Option<u32>) -> Result<Option<u32>, Refusal> {
         let (name, have) = (&self.name, self.replicas);
         let is_whole_sets = count.is_multiple_of(have as usize);
@@ -149,7 +152,7 @@ impl Volume {
         })
     }
 
-    /// The bricks have to be whole replica sets, or equally many of each set.
+    /// Checks that the bricks are whole replica sets, or the same number from each set.
     fn check_sets(&self, typed: &[String], fewer: Option<u32>) -> Result<(), Refusal> {
         let all: Vec<String> = self.bricks.iter().map(Brick::to_string).collect();
         if let Some(unknown) = typed.iter().find(|brick| !all.contains(brick)) {

@@ -1,4 +1,5 @@
-//! The classes of the other files in `glusterd`'s working directory. Lockstep changes none of them.
+//! The support classes of the other files in glusterd's working directory. Lockstep never modifies these
+//! files.
 
 use support::Risk::Degraded;
 use support::Support::{self, Implemented, NoEffect, Unsupported};
@@ -6,14 +7,14 @@ use support::Support::{self, Implemented, NoEffect, Unsupported};
 use crate::findings::{Finding, Part};
 use crate::options::class;
 
-/// A kind of file, by its path below the working directory.
+/// A kind of auxiliary file in the working directory, such as a hook script.
 #[derive(Clone, Copy, Debug)]
 pub struct Companion {
-    /// A shell pattern.
+    /// A glob pattern, relative to the working directory.
     pub pattern: &'static str,
-    /// What Lockstep does about such a file.
+    /// The support class of the feature that such a file configures.
     pub support: Support,
-    /// Whether a file with this name and text asks for anything.
+    /// Whether a file with this name and content actually enables the feature.
     is_in_use: fn(name: &str, text: &str) -> bool,
 }
 
@@ -21,11 +22,11 @@ const fn present(pattern: &'static str, support: Support) -> Companion {
     Companion { pattern, support, is_in_use: |_, _| true }
 }
 
-/// All of them.
+/// All known kinds of auxiliary files.
 pub const COMPANIONS: &[Companion] = &[
     present("secure-access", class::TLS),
     present("snaps/*/info", class::SNAPSHOTS),
-    // The keys of the session in the volume's `info` hold the volume.
+    // Only degraded here: the session's keys in the volume's `info` are what blocks the volume.
     present("geo-replication/*/gsyncd.conf", Unsupported(Degraded, "Lockstep has no geo-replication")),
     present("glusterfind/*/*/status", class::CHANGELOG),
     Companion {
@@ -46,7 +47,7 @@ pub const COMPANIONS: &[Companion] = &[
     present("vols/*/cksum", NoEffect("GlusterFS computes it again when it starts")),
 ];
 
-/// The hooks of GlusterFS's packages. Most act only on options that have a class of their own.
+/// The hooks that GlusterFS's packages install. Most act only on options that have their own support class.
 const PACKAGED_HOOKS: [&str; 11] = [
     "S10selinux-del-fcontext",
     "S10selinux-label-brick",
@@ -67,19 +68,20 @@ fn is_site_hook(name: &str, text: &str) -> bool {
     match stem {
         // GlusterFS skips these too.
         _ if ["rpmsave", "rpmnew"].contains(&extension) => false,
-        // They are idle until the name of CTDB's lock volume is edited into them.
+        // These hooks do nothing until the name of CTDB's lock volume is edited into them.
         "S29CTDBsetup" | "S29CTDB-teardown" => !text.contains("META=\"all\""),
         _ => !PACKAGED_HOOKS.contains(&stem),
     }
 }
 
 impl Companion {
-    /// The kinds that are worth looking for.
+    /// The kinds of files whose presence can produce a finding.
     pub fn unsupported() -> impl Iterator<Item = &'static Self> {
         COMPANIONS.iter().filter(|kind| matches!(kind.support, Unsupported(..)))
     }
 
-    /// The finding for a file of this kind, whose `path` is relative to the working directory.
+    /// Returns a finding if this file enables an unsupported feature. `path` is relative to the working
+    /// directory.
     pub fn check(&self, path: &str, text: &str) -> Option<Finding> {
         let name: &str = path.rsplit('/').next().unwrap_or(path);
         let setting = self.support.check(path).filter(|_| (self.is_in_use)(name, text))?;

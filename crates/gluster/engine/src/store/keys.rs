@@ -1,6 +1,6 @@
-//! The classes of the keys in `glusterd`'s store files and in glusterd.vol.
+//! The support classes of the keys in glusterd's store files and in glusterd.vol.
 //!
-//! Lockstep writes an implemented key from its own state. Every other key keeps the value that it was found with.
+//! Lockstep writes an implemented key from its own state. Every other key keeps its existing value.
 
 use gluster_format::volfile::boolean;
 use support::Risk::{Degraded, Unsafe};
@@ -8,26 +8,27 @@ use support::Support::{self, Implemented, NoEffect, Unsupported};
 
 use crate::options::{self, NEUTRAL, class, fits};
 
-/// A kind of file with keys and values.
+/// A kind of key-value file that glusterd reads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum File {
-    /// `vols/VOLUME/info`, which also has the volume's options.
+    /// `vols/VOLUME/info`: a volume's structure and options.
     Info,
-    /// `vols/VOLUME/bricks/HOST:-PATH`.
+    /// `vols/VOLUME/bricks/HOST:-PATH`: one brick.
     Brick,
-    /// `vols/VOLUME/node_state.info`.
+    /// `vols/VOLUME/node_state.info`: this server's rebalance progress.
     NodeState,
-    /// `glusterd.info`.
+    /// `glusterd.info`: this server's UUID and op-version.
     Identity,
-    /// `options`, which also has the options of the whole pool.
+    /// `options`: the pool-wide options.
     Options,
-    /// `peers/UUID`.
+    /// `peers/UUID`: another server.
     Peer,
     /// The options in /etc/glusterfs/glusterd.vol.
     Daemon,
 }
 
-/// A key, in which `*` stands for any text; its class; and the values with which an unsupported key is accepted.
+/// A key pattern (`*` matches any text), its support class, and the values with which an unsupported key is
+/// accepted.
 pub type Row = (&'static str, Support, &'static [&'static str]);
 
 const FOR_GLUSTERFS: Support = NoEffect("it is kept for GlusterFS, and Lockstep does not need it");
@@ -51,7 +52,8 @@ const INFO: &[Row] = &[
     ("disperse_count", class::DISPERSE, &["0"]),
     ("redundancy_count", class::FOR_DISPERSE, &[]),
     ("thin_arbiter_count", class::THIN_ARBITER, &["0"]),
-    // Without the count, which an earlier release dropped at `adopt`, the volume already runs as a plain replica.
+    // An earlier release dropped `thin_arbiter_count` at `adopt`. Such a volume already runs as a plain
+    // replica.
     ("ta-brick-*", Unsupported(Degraded, "Lockstep has no thin arbiter"), &[]),
     ("transport-type", class::TRANSPORT, &["0"]),
     ("op-version", FOR_GLUSTERFS, &[]),
@@ -158,11 +160,10 @@ const DAEMON: &[Row] = &[
 ];
 
 impl File {
-    /// All kinds.
     pub const ALL: [Self; 7] =
         [Self::Info, Self::Brick, Self::NodeState, Self::Identity, Self::Options, Self::Peer, Self::Daemon];
 
-    /// Where such a file is, relative to the working directory.
+    /// The file's path pattern, for documentation. Relative paths start at the working directory.
     pub const fn path(self) -> &'static str {
         match self {
             Self::Info => "vols/VOLUME/info",
@@ -175,7 +176,7 @@ impl File {
         }
     }
 
-    /// Its table.
+    /// The table of the keys that this kind of file can contain.
     pub const fn keys(self) -> &'static [Row] {
         match self {
             Self::Info => INFO,
@@ -188,7 +189,7 @@ impl File {
         }
     }
 
-    /// The first row that fits a key.
+    /// The first row whose pattern matches the key.
     fn row(self, key: &str) -> Option<&'static Row> {
         self.keys().iter().find(|(pattern, ..)| fits(pattern, key))
     }
@@ -203,12 +204,12 @@ impl File {
         self.row(key).is_some_and(|(_, support, _)| *support == Implemented)
     }
 
-    /// The class of a key with this value, if the key is known.
+    /// The support class of a key with this value, or `None` if the key is unknown.
     pub fn support(self, key: &str, value: &str) -> Option<Support> {
         let Some((_, support, accepted)) = self.row(key) else {
             return options::support(key, value).filter(|_| matches!(self, Self::Info | Self::Options));
         };
-        // Words only: the numbers in these files are counts, not switches.
+        // Only `on` and `off` match their synonyms: the numbers in these files are counts, not booleans.
         let is_same =
             |word: &&str| *word == value || ["on", "off"].contains(word) && boolean(word) == boolean(value);
         Some(if accepted.iter().any(is_same) { NEUTRAL } else { *support })

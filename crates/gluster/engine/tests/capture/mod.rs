@@ -1,11 +1,11 @@
-//! The servers of `captures/gluster`: gluster-tools' tests have them, too.
+//! The servers of the pool in `captures/gluster`. The tests of gluster-tools share this module.
 
 use uuid::Uuid;
 
-/// Where each has its brick.
+/// The brick path, which is the same on every server.
 pub const PATH: &str = "/exports/glusterlv00";
 
-/// Their identifiers.
+/// The servers' UUIDs.
 pub const SERVERS: [&str; 4] = [
     "930b91c0-d00f-4fa4-92ed-6db93b019045",
     "5fe3d3ac-a62d-4f38-8260-f59ee1066ac5",
@@ -13,12 +13,11 @@ pub const SERVERS: [&str; 4] = [
     "3d9286cf-5839-4ace-ba64-444fcdc31ada",
 ];
 
-/// An identifier from its text.
 pub fn id(text: &str) -> Uuid {
     Uuid::try_parse(text).expect("an identifier")
 }
 
-/// What a server is called.
+/// The host name of server `number`.
 pub fn host(number: usize) -> String {
     format!("gluster-0{number}-servers")
 }

@@ -1,4 +1,5 @@
-//! Who may use a brick: by address, or by the volume's user and password, which only trusted volfiles have.
+//! Client authentication, by address (`auth/addr`) or by the volume's user name and password (`auth/login`),
+//! and uid squashing.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
@@ -7,23 +8,24 @@ use gluster_format::handshake::SUBDIRECTORY_KEY;
 use gluster_format::rpc::Caller;
 use ipnet::IpNet;
 
-/// What `protocol/server` was told.
+/// The access rules from the `protocol/server` options of a brick's volfile.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Access {
-    /// `auth.addr.BRICK.allow`: host names, addresses, networks and shell patterns, or `/DIRECTORY(PATTERN|PATTERN)`; all if there are none.
+    /// `auth.addr.BRICK.allow`: host names, addresses, networks, glob patterns, or
+    /// `/DIRECTORY(PATTERN|PATTERN)`. An empty list allows all clients.
     pub allow: Vec<String>,
-    /// `auth.addr.BRICK.reject`: they count more.
+    /// `auth.addr.BRICK.reject`, which takes precedence over `allow`.
     pub reject: Vec<String>,
-    /// `auth.login.BRICK.allow` and their passwords.
+    /// The user names in `auth.login.BRICK.allow`, with their passwords.
     pub logins: Vec<(String, String)>,
-    /// `rpc-auth-allow-insecure off`: an address counts only with a source port that takes root to bind.
+    /// `rpc-auth-allow-insecure off`: authentication by address requires a privileged source port.
     pub needs_privileged_port: bool,
-    /// `strict-auth-accept`: no address is enough.
+    /// `strict-auth-accept`: only a login is accepted, never an address.
     pub needs_login: bool,
 }
 
 impl Access {
-    /// Whether a client may use the brick.
+    /// Whether the client may use the brick. A client that sends credentials is judged by those alone.
     pub fn admits(&self, peer: Option<SocketAddr>, asked: &Dict<'_>) -> bool {
         if let (Some(user), Some(password)) = (asked.text("username"), asked.text("password")) {
             let knows = |(name, secret): &(String, String)| {
@@ -34,7 +36,7 @@ impl Access {
         self.admits_from(peer, subdirectory(asked))
     }
 
-    /// Whether somebody who knows no password may mount this directory of the brick.
+    /// Whether a client without credentials may mount `directory` from this address.
     pub fn admits_from(&self, peer: Option<SocketAddr>, directory: &[u8]) -> bool {
         if self.needs_login
             || self.needs_privileged_port
@@ -50,12 +52,13 @@ impl Access {
     }
 }
 
-/// The directory that a client wants to mount.
+/// The directory that a SETVOLUME asks to mount, `/` by default.
 pub fn subdirectory<'a>(asked: &'a Dict<'_>) -> &'a [u8] {
     asked.text(SUBDIRECTORY_KEY).unwrap_or(b"/")
 }
 
-/// The patterns of an entry that apply to a directory. One that names a directory says nothing of those below it.
+/// The patterns of one rule that apply to `directory`. A rule for a directory does not cover its
+/// subdirectories.
 fn patterns<'a>(entry: &'a str, directory: &[u8]) -> Vec<&'a str> {
     fn names(path: &[u8]) -> impl Iterator<Item = &[u8]> {
         path.split(|byte| *byte == b'/').filter(|name| !name.is_empty())
@@ -69,14 +72,14 @@ fn patterns<'a>(entry: &'a str, directory: &[u8]) -> Vec<&'a str> {
     }
 }
 
-/// Callers who count as somebody else.
+/// Maps callers to the anonymous user.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Squash {
-    /// `root-squash`: root.
+    /// `root-squash`: map uid 0 and gid 0.
     pub root: bool,
-    /// `all-squash`: everybody.
+    /// `all-squash`: map every uid and gid.
     pub all: bool,
-    /// `anonuid`, `anongid`: who they are.
+    /// `anonuid` and `anongid`: the ids to map to.
     pub user: (u32, u32),
 }
 
@@ -86,9 +89,10 @@ impl Squash {
         self.root || self.all
     }
 
-    /// The caller to go on with, if it is another one. Servers of the pool do their own work as root (`GF_CLIENT_PID_*`).
+    /// Returns the squashed credentials, or `None` if squashing is off. Trusted internal clients
+    /// (`GF_CLIENT_PID_*`) are exempt.
     pub fn apply<'a>(&self, caller: &Caller<'a>, is_trusted: bool) -> Option<Caller<'a>> {
-        /// Rebalance, georeplication, quota, self-heal, and who asks for it.
+        /// The pids of geo-replication, rebalance, quota and self-heal processes.
         const EXEMPT: [i32; 5] = [-1, -3, -4, -5, -6];
         if !self.is_on() || is_trusted && EXEMPT.contains(&caller.pid) {
             return None;
@@ -100,13 +104,13 @@ impl Squash {
     }
 }
 
-/// Takes as long whatever is wrong.
+/// Compares in a time that does not depend on where the contents differ.
 fn is_same(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
 }
 
-/// Whether a list names an address, by the rules of GlusterFS's `auth/addr`, so that a takeover admits the same
-/// clients. There a `!` negates its pattern and all later ones, but never a host name or a plain address.
+/// Whether a list matches an address, by the rules of GlusterFS's `auth/addr`, so that a takeover admits the
+/// same clients. A `!` negates its pattern and all later ones, but never a host name or a plain address.
 fn is_listed<'a>(mut patterns: impl Iterator<Item = &'a str>, address: Option<IpAddr>) -> bool {
     let text: Vec<char> = address.map(|address| address.to_string()).unwrap_or_default().chars().collect();
     let mut is_negated = false;
@@ -208,7 +212,7 @@ mod tests {
         assert_eq!(who(0, 100, true), Some((65_534, vec![65_534, 7])));
         assert_eq!(who(1000, 100, false), Some((1000, vec![65_534, 7])));
         assert_eq!(who(0, -6, true), None);
-        assert_eq!(who(0, -6, false), Some((65_534, vec![65_534, 7])), "anybody may say so");
+        assert_eq!(who(0, -6, false), Some((65_534, vec![65_534, 7])), "an untrusted client can claim any pid");
         assert_eq!(Squash::default().apply(&Caller::default(), false), None);
     }
 }

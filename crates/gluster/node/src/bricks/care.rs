@@ -1,5 +1,5 @@
-//! What is looked after while bricks are served: how full they are, and whether their disks still work. A brick whose disk fails is given
-//! up, so that clients go on with the other replicas instead of waiting for it.
+//! Background threads of each brick: lease expiry, the disk reserve, landfill cleanup and the health check. A
+//! brick whose disk fails is detached, so that clients continue with the other replicas instead of hanging.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Weak};
@@ -11,11 +11,12 @@ use jiff::Timestamp;
 use super::Bricks;
 use gluster_rpc::Server;
 
-/// Between two looks at how full bricks are, and whether something was removed as a whole and is to be cleared away.
+/// The interval between checks of the free space and the landfill.
 const PAUSE: Duration = Duration::from_secs(5);
 
 impl Bricks {
-    /// Looks after the bricks of a server as long as it is there.
+    /// Starts the monitor threads of every brick. They exit when their brick is detached or the server is
+    /// dropped.
     pub fn look_after(server: &Arc<Server<Self>>) {
         for number in 0..server.service.bricks.len() {
             let (space, health) = (Arc::downgrade(server), Arc::downgrade(server));
@@ -39,7 +40,7 @@ fn look_at_leases(server: &Weak<Server<Bricks>>, number: usize) {
         server.service.tell(notices);
         for connection in overdue.into_iter().filter_map(|client| server.connection(client.0)) {
             tracing::warn!(
-                "client {} at {:?} does not return a lease: it is disconnected",
+                "disconnecting client {} at {:?}: it did not return a recalled lease in time",
                 connection.id,
                 connection.peer
             );
@@ -52,7 +53,7 @@ fn look_at_space(server: &Weak<Server<Bricks>>, number: usize) {
     while let Some(brick) = brick(server, number) {
         brick.look_at_space();
         if let Err(error) = brick.clear_landfill() {
-            tracing::warn!("what was removed from brick {number} is not cleared away: {error}");
+            tracing::warn!("brick {number}: cannot empty .glusterfs/landfill: {error}");
         }
         drop(brick);
         std::thread::sleep(PAUSE);
@@ -65,7 +66,7 @@ fn look_at_health(server: &Weak<Server<Bricks>>, number: usize) {
         let Some(tried) = brick(server, number).filter(|_| policy.health_interval.is_some()) else {
             continue;
         };
-        // A disk that does not answer keeps whoever asks, so somebody else asks.
+        // A hung disk blocks the thread that accesses it, so the check runs on its own thread.
         let (tell, told) = mpsc::channel();
         std::thread::spawn(move || {
             let now = Timestamp::now().strftime("%F %T").to_string();
@@ -74,15 +75,15 @@ fn look_at_health(server: &Weak<Server<Bricks>>, number: usize) {
         let why = match told.recv_timeout(policy.health_timeout) {
             Ok(Ok(())) => continue,
             Ok(Err(error)) => error.to_string(),
-            Err(RecvTimeoutError::Timeout) => format!("no answer for {:?}", policy.health_timeout),
+            Err(RecvTimeoutError::Timeout) => format!("timed out after {:?}", policy.health_timeout),
             Err(RecvTimeoutError::Disconnected) => continue,
         };
         let Some(server) = server.upgrade() else { return };
         let name = &server.service.bricks[number].served.name;
-        tracing::error!("the disk of brick {name} fails: {why}: it is served no more");
+        tracing::error!("brick {name} failed its disk health check and is now offline: {why}");
         server.service.give_up(number);
         if server.is_ending() {
-            // Threads that wait for the disk would never let the process go.
+            // Threads that are blocked on the disk would prevent a normal exit.
             std::process::exit(1);
         }
     }

@@ -9,15 +9,16 @@ use gluster_brick::{Brick, Client};
 
 use super::Bricks;
 
-/// Covers a restarted daemon that first waits 10 s for a dead server.
+/// Long enough for a restarted mount daemon that first waits 10 s for a dead server.
 const GRACE: Duration = Duration::from_secs(15);
 
-/// Each grace period has a thread; further clients get none.
+/// The maximum number of concurrent grace periods, each of which needs a thread. Further clients get none.
 const PERIODS_MAX: usize = 256;
 static PERIODS: AtomicUsize = AtomicUsize::new(0);
 
 impl Bricks {
-    /// To be called before the brick forgets a disconnected client.
+    /// Preserves a disconnected client's reclaimable state for the grace period. Call this before
+    /// `Brick::release_client`.
     pub(super) fn begin_grace(&self, brick: &Arc<Brick>, client: &Client) {
         if PERIODS.load(Relaxed) >= PERIODS_MAX {
             return;

@@ -5,19 +5,19 @@ use std::mem::MaybeUninit;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Users that are remembered. Clients choose the ids, so the cache is emptied when it is full.
+/// The cache size. Clients choose the ids, so a full cache is simply emptied.
 const USERS_MAX: usize = 4096;
 
-/// Room for the strings of one entry of the user database.
+/// The buffer size for the strings of one passwd entry.
 const ENTRY_BYTES_MAX: usize = 64 << 10;
 
 /// `NGROUPS_MAX` of Linux.
 const GROUPS_MAX: usize = 65_536;
 
-/// When a user's groups were looked up, and what they were.
+/// The time of a lookup and the groups that it found.
 type Entry = (Instant, Vec<u32>);
 
-/// The groups of users, each remembered for `server.gid-timeout`.
+/// Caches each user's supplementary groups for `server.gid-timeout`.
 #[derive(Debug)]
 pub struct Groups {
     timeout: Duration,
@@ -29,13 +29,13 @@ impl Groups {
         Self { timeout, cache: Mutex::default() }
     }
 
-    /// The groups of a user with this primary group. A user that this server does not know has none.
+    /// The groups of a user with this primary group. A user unknown to this server has none.
     pub fn of(&self, uid: u32, gid: u32) -> Vec<u32> {
         let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, groups)) = cache().get(&(uid, gid)).filter(|(at, _)| at.elapsed() < self.timeout) {
             return groups.clone();
         }
-        // Not under the lock: a directory server may take seconds.
+        // Look up without holding the lock: a directory service can take seconds.
         let groups: Vec<u32> = look_up(uid, gid).unwrap_or_default();
         let mut cache = cache();
         if cache.len() >= USERS_MAX {
@@ -56,7 +56,7 @@ fn look_up(uid: u32, gid: u32) -> Option<Vec<u32>> {
     let name: *const libc::c_char = unsafe { found.as_ref() }?.pw_name;
     let mut groups: Vec<u32> = vec![0; GROUPS_MAX];
     let mut count = GROUPS_MAX as libc::c_int;
-    // SAFETY: `name` is a C string inside `strings`, and `groups` has room for `count` ids.
+    // SAFETY: `name` is a C string inside `strings`, and `groups` can hold `count` ids.
     unsafe { libc::getgrouplist(name, gid, groups.as_mut_ptr(), &raw mut count) };
     groups.get(..usize::try_from(count).ok()?).map(<[u32]>::to_vec)
 }

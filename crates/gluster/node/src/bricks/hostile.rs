@@ -1,4 +1,4 @@
-//! Clients that lie, flood or stall: each costs its own connection, and the others are served.
+//! Tests with malformed, oversized and stalled requests. Each such client loses only its own connection.
 
 mod escapes;
 
@@ -24,10 +24,10 @@ use gluster_rpc::{Listener, Server, caller};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What thousands of idle connections may cost at most.
+/// The memory budget for thousands of idle connections.
 const MEMORY_KIB: u64 = 150 << 10;
 
-/// A brick that is served until it is dropped.
+/// A temporary brick, served on a loopback port until dropped.
 struct Ground {
     server: Arc<Server<Bricks>>,
     address: SocketAddr,
@@ -42,19 +42,19 @@ impl Drop for Ground {
 }
 
 impl Ground {
-    /// None where bricks cannot be: their attributes are root's.
+    /// Returns `None` unless run as root, which `trusted.*` xattrs require.
     fn new(test: &str) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             eprintln!("skip {test}: not root");
             return None;
         }
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let root = folder.path().join("brick");
         let name = root.display().to_string();
         let id = Uuid::new_v4();
-        std::fs::create_dir_all(root.join(".glusterfs/indices")).expect("a brick's folder");
+        std::fs::create_dir_all(root.join(".glusterfs/indices")).expect("the brick directory");
         let mark = gluster_format::brick::VOLUME_ID;
-        rustix::fs::setxattr(&root, mark, id.as_bytes(), rustix::fs::XattrFlags::empty()).expect("a mark");
+        rustix::fs::setxattr(&root, mark, id.as_bytes(), rustix::fs::XattrFlags::empty()).expect("the volume id is set");
         let text = format!(
             "volume v-posix\n type storage/posix\n option directory {name}\n option volume-id {id}\nend-volume\n\
              volume v-server\n type protocol/server\n subvolumes {name}\nend-volume\n"
@@ -63,7 +63,7 @@ impl Ground {
         let bricks =
             Bricks::new(vec![(served, Brick::open(options, policy).expect("a brick"))], "test".into());
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("the listener is bound");
         let server = Arc::new(Server::new(bricks, vec![Listener::Tcp(listener)]).expect("a server"));
         server.service.answers_through(&server);
         let works = Arc::clone(&server);
@@ -72,15 +72,15 @@ impl Ground {
     }
 
     fn connect(&self) -> TcpStream {
-        let stream = TcpStream::connect(self.address).expect("it listens");
+        let stream = TcpStream::connect(self.address).expect("the brick accepts connections");
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         stream
     }
 
-    /// A client that may use the brick.
+    /// Connects and completes SETVOLUME.
     fn client(&self) -> TcpStream {
         let mut stream = self.connect();
-        let wishes = [("remote-subvolume", self.name.as_str()), ("process-uuid", "somebody")];
+        let wishes = [("remote-subvolume", self.name.as_str()), ("process-uuid", "test-client")];
         let wishes = Dict::from_iter(wishes.map(|(key, value)| (key.as_bytes(), Value::text(value))));
         let (number, version) = program::HANDSHAKE;
         let request = bytes(&SetVolume { dict: wishes.serialize().into() });
@@ -89,7 +89,7 @@ impl Ground {
         stream
     }
 
-    /// Whoever behaves is served.
+    /// Asserts that a well-behaved client is still served.
     fn serves(&self, stream: &mut TcpStream) {
         let request = Lookup { gfid: ROOT, ..Lookup::default() };
         assert_eq!(ask(stream, Fop::Lookup, &request), Ok(()));
@@ -102,38 +102,38 @@ fn bytes<'a>(value: &impl Xdr<'a>) -> Vec<u8> {
     bytes
 }
 
-/// Calls, and gives the error that the brick answers with.
+/// Sends a request and returns the errno of its reply.
 fn ask<'a>(stream: &mut TcpStream, fop: Fop, request: &impl Xdr<'a>) -> Result<(), Errno> {
     let (number, version) = program::FOP;
     let answer = caller::call(stream, 2, (number, version, fop as u32), &bytes(request)).expect("an answer");
     let mut from = Reader::new(&answer);
-    // All replies begin with these.
+    // Every reply starts with `op_ret` and `op_errno`.
     let (result, errno) = (i32::read(&mut from).expect("a result"), i32::read(&mut from).expect("an error"));
     if result < 0 { Err(Errno::from_raw_os_error(errno)) } else { Ok(()) }
 }
 
-/// Whether the server has ended a connection.
+/// Whether the server has closed the connection.
 fn is_ended(mut stream: TcpStream) -> bool {
     matches!(stream.read(&mut [0; 1]), Ok(0) | Err(_))
 }
 
 #[test]
 fn what_is_no_call_ends_its_own_connection() {
-    let Some(ground) = Ground::new("what_is_no_call_ends_its_own_connection") else { return };
+    let Some(ground) = Ground::new("a_malformed_record_closes_only_its_connection") else { return };
     let mut good = ground.client();
     let long = [0xff; 64];
     let call_of_nothing = [[0x80, 0, 0, 4].as_slice(), &[0; 4]].concat();
     for said in [&long[..], &call_of_nothing, b"GET / HTTP/1.0\r\n\r\n"] {
         let mut stream = ground.connect();
-        stream.write_all(said).expect("it reads");
+        stream.write_all(said).expect("the brick accepts the bytes");
         assert!(is_ended(stream), "{said:?}");
         ground.serves(&mut good);
     }
-    // Something of a brick, before one is named.
+    // A file operation before SETVOLUME.
     let mut early = ground.connect();
     let (number, version) = program::FOP;
     assert!(caller::call(&mut early, 1, (number, version, Fop::Lookup as u32), &[0; 64]).is_err());
-    // A dictionary with more pairs than there are bytes.
+    // A dictionary that claims more pairs than it has bytes.
     let mut liar = ground.client();
     let mut request = bytes(&Lookup { gfid: ROOT, ..Lookup::default() });
     let end = request.len();
@@ -144,7 +144,7 @@ fn what_is_no_call_ends_its_own_connection() {
 
 #[test]
 fn open_files_are_their_clients() {
-    let Some(ground) = Ground::new("open_files_are_their_clients") else { return };
+    let Some(ground) = Ground::new("descriptors_are_private_to_a_connection") else { return };
     let (mut one, mut other) = (ground.client(), ground.client());
     assert_eq!(ask(&mut one, Fop::OpenDir, &OpenDir { gfid: ROOT, ..OpenDir::default() }), Ok(()));
     let stat = |fd| FStat { gfid: ROOT, fd, ..FStat::default() };
@@ -155,26 +155,26 @@ fn open_files_are_their_clients() {
     assert_eq!(ask(&mut one, Fop::FStat, &stat(i64::MIN)), Err(Errno::BADF));
 }
 
-/// Nobody needs much room to say who it is.
+/// SETVOLUME is small, so a large record from an unauthenticated client is rejected.
 #[test]
 fn a_stranger_who_says_much_is_not_heard() {
-    let Some(ground) = Ground::new("a_stranger_who_says_much_is_not_heard") else { return };
+    let Some(ground) = Ground::new("large_records_need_authentication") else { return };
     let mut stranger = ground.connect();
-    stranger.write_all(&[0x80, 0, 0x40, 1]).expect("it reads");
+    stranger.write_all(&[0x80, 0, 0x40, 1]).expect("the brick accepts the bytes");
     assert!(is_ended(stranger));
-    // Those who have said it may.
+    // An authenticated client may send large records.
     let mut good = ground.client();
     let xdata = Dict::from_iter([(&b"much"[..], Value::Binary(vec![0; 1 << 20].into()))]);
     assert_eq!(ask(&mut good, Fop::Lookup, &Lookup { gfid: ROOT, xdata, ..Lookup::default() }), Ok(()));
 }
 
-/// Each announces as long a record as it may and sends nearly all of it.
+/// Each connection announces the largest allowed record and sends almost all of it.
 #[test]
 fn thousands_that_stall_cost_little() {
     let Some(ground) = Ground::new("thousands_that_stall_cost_little") else { return };
     let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).expect("up to its own maximum");
-    // Both ends are this process's.
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).expect("the soft limit can be raised to the hard limit");
+    // This process holds both ends of each connection.
     let count = limit.maximum.map_or(5000, |files| (files / 3).min(5000));
     let mut good = ground.client();
     let before = resident_kib();
@@ -184,7 +184,7 @@ fn thousands_that_stall_cost_little() {
             stream
                 .write_all(&[0x80, 0, 0x40, 0])
                 .and_then(|()| stream.write_all(&[7; 16_000]))
-                .expect("it reads");
+                .expect("the brick accepts the bytes");
             stream
         })
         .collect();
@@ -197,6 +197,6 @@ fn thousands_that_stall_cost_little() {
 
 fn resident_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("proc is mounted");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("its memory");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("a VmRSS line");
     line.trim().trim_end_matches(" kB").parse().expect("a number")
 }

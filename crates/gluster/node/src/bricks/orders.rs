@@ -1,4 +1,4 @@
-//! What `glusterd` wants of this process, on a socket that only it can reach.
+//! Management requests from `glusterd` (`GD_BRICK_PROGRAM`), accepted only on the brick's Unix socket.
 
 use std::time::SystemTime;
 
@@ -15,7 +15,7 @@ use super::{Bricks, speed, written};
 use gluster_rpc::Outcome;
 
 impl Bricks {
-    /// Ends the process of a brick, or says who uses it and what for.
+    /// Handles a brick op: detaches a brick, or reports its clients or its statistics.
     pub(super) fn obey(&self, procedure: u32, mut from: Reader<'_>) -> Outcome {
         let Some(operation @ (Brick::Terminate | Brick::XlatorInfo | Brick::Status)) = Brick::of(procedure)
         else {
@@ -27,7 +27,7 @@ impl Bricks {
         };
         let number = self.bricks.iter().position(|entry| entry.served.name.as_bytes() == &*request.name);
         let outcome = match (number, operation) {
-            (None, _) => Err((Errno::NOENT, "there is no such brick here")),
+            (None, _) => Err((Errno::NOENT, "this process does not serve that brick")),
             (Some(number), Brick::Terminate) => {
                 self.give_up(number);
                 Ok(Dict::default())
@@ -35,10 +35,10 @@ impl Bricks {
             (Some(number), _) => {
                 let wishes = Dict::deserialize(&request.input).unwrap_or_default();
                 match (wishes.number("cmd"), self.bricks[number].brick()) {
-                    (_, None) => Err((Errno::NOENT, "it is served no more")),
+                    (_, None) => Err((Errno::NOENT, "the brick is offline")),
                     (_, Some(brick)) if operation == Brick::XlatorInfo => statistics(&brick, &wishes),
                     (Some(what), _) if what & STATUS_CLIENTS != 0 => Ok(self.clients(number)),
-                    _ => Err((Errno::OPNOTSUPP, "it tells of its clients only")),
+                    _ => Err((Errno::OPNOTSUPP, "only the status of clients is supported")),
                 }
             }
         };
@@ -54,7 +54,7 @@ impl Bricks {
         Outcome::Reply(written(&reply), Vec::new())
     }
 
-    /// As upstream's `server_priv_to_dict` has them.
+    /// Lists a brick's clients with the keys of upstream's `server_priv_to_dict`.
     fn clients(&self, number: usize) -> Dict<'static> {
         let mut clients = Dict::default();
         let mut count = 0_i64;
@@ -79,7 +79,7 @@ impl Bricks {
     }
 }
 
-/// What a brick has to do, as `io_stats` tells it.
+/// Answers `volume profile` and `volume top` with the keys of upstream's io-stats.
 fn statistics(
     brick: &gluster_brick::Brick,
     wishes: &Dict<'_>,
@@ -92,12 +92,12 @@ fn statistics(
     }
     let mut told = Dict::default();
     if let Some(number) = wishes.number("top-op") {
-        let with = Busy::of(number).ok_or((Errno::INVAL, "it does not know what to count"))?;
+        let with = Busy::of(number).ok_or((Errno::INVAL, "unknown top operation"))?;
         if let (Busy::ReadSpeed | Busy::WriteSpeed, Some(size), Some(count)) =
             (with, wishes.number("blk-size"), wishes.number("blk-cnt"))
         {
             let speed = speed::measure(brick.folder(), size, count, with == Busy::ReadSpeed);
-            let speed = speed.map_err(|_| (Errno::IO, "its disk does not take a file to measure with"))?;
+            let speed = speed.map_err(|_| (Errno::IO, "cannot write the file for the throughput test"))?;
             told.push(&b"throughput"[..], Value::Double(speed.megabytes_a_second));
             told.push(&b"time"[..], Value::Double(speed.microseconds));
         }

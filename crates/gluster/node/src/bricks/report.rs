@@ -1,4 +1,4 @@
-//! What bricks add to their volumes in `lockstep status`.
+//! The conditions and metrics that bricks contribute to their volumes in `lockstep status`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use observe::{Kind, Program, Registration, Subject, condition, metric};
 
 use super::{Bricks, Entry};
 
-/// How soon pending heals or a lack of space become an event.
+/// How often bricks are sampled, which bounds the delay of events for pending heals and low space.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Bounds the time and memory that counting takes.
+/// Bounds the time and memory spent on counting the heal index.
 const PENDING_HEALS_MAX: usize = 100_000;
 
 impl Bricks {
-    /// Makes the daemon visible, under the name of its first brick.
+    /// Registers the daemon with `lockstep status`, under the name of its first brick.
     pub fn observed(server: &Arc<Server<Self>>, host: String) -> Registration {
         let first = server.service.bricks.iter().find_map(Entry::brick);
         let instance =

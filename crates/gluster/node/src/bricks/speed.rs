@@ -1,36 +1,35 @@
-//! How fast a brick's disk is: `volume top … read-perf bs … count …`.
+//! Measures a brick's disk throughput for `volume top … read-perf bs … count …` and `write-perf`.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The file that is written, and gone afterwards.
+/// The temporary file, which is unlinked as soon as it is open.
 const NAME: &str = ".gf-tmp-stats-perf";
 
-/// The longest that it may take: what was done until then counts.
+/// The time limit for each pass. The result covers the blocks completed by then.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Bytes of one read or write at most.
+/// The largest block size.
 const SIZE_MAX: usize = 64 << 20;
 
-/// What was measured.
+/// The result of one throughput measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Speed {
-    /// How fast.
     pub megabytes_a_second: f64,
-    /// How long it took.
     pub microseconds: f64,
 }
 
-/// Writes so many blocks of a size to a file in a folder, and reads them again if that is what is to be measured.
+/// Writes `count` blocks of `size` bytes to a temporary file in `directory`. With `is_read`, times reading
+/// them back instead.
 ///
 /// # Errors
-/// If the folder does not take them.
+/// If the file cannot be created, written or read.
 pub fn measure(folder: &Path, size: i64, count: i64, is_read: bool) -> io::Result<Speed> {
     let path = folder.join(NAME);
     let mut file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
-    // It goes with its last user.
+    // The space is freed when the file is closed, even after a crash.
     std::fs::remove_file(&path)?;
     let mut block = vec![0; usize::try_from(size).unwrap_or(0).clamp(1, SIZE_MAX)];
     let (mut speed, written) = timed(count, block.len(), || file.write_all(&block))?;
@@ -59,12 +58,12 @@ mod tests {
     #[test]
     fn leaves_nothing_behind() {
         let folder = std::env::temp_dir().join(format!("lockstep-speed-{}", std::process::id()));
-        std::fs::create_dir(&folder).expect("a folder");
+        std::fs::create_dir(&folder).expect("a temporary directory");
         for is_read in [false, true] {
             let speed = measure(&folder, 4096, 16, is_read).expect("a speed");
             assert!(speed.megabytes_a_second > 0.0 && speed.microseconds >= 1.0);
         }
-        std::fs::remove_dir(&folder).expect("it is empty");
+        std::fs::remove_dir(&folder).expect("the directory is empty");
         assert!(measure(&folder, 4096, 1, true).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! What a brick's volfile says: the graph that `glusterd` writes for `glusterfsd`.
+//! Parses the volfile that `glusterd` writes for a brick.
 
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -21,34 +21,31 @@ const POSIX: &str = "storage/posix";
 const LOCKS: &str = "features/locks";
 const UPCALL: &str = "features/upcall";
 
-/// A brick as clients know it.
+/// The name under which a brick is exported, and its current access settings.
 #[derive(Debug)]
 pub struct Served {
-    /// `remote-subvolume` of its clients: its path.
+    /// The `remote-subvolume` that clients ask for, which is the brick's path.
     pub name: String,
-    /// The volume that it belongs to.
     pub volume_id: Uuid,
     terms: RwLock<Arc<Terms>>,
 }
 
-/// Who may use it, and as whom.
+/// Which clients may use a brick, and how their credentials are mapped.
 #[derive(Debug, Default)]
 pub struct Terms {
-    /// Who may.
     pub access: Access,
-    /// Who counts as somebody else.
     pub squash: Squash,
-    /// With `manage-gids`: where the supplementary groups of callers come from.
+    /// With `manage-gids`, the source of callers' supplementary groups.
     groups: Option<Groups>,
 }
 
 impl Terms {
-    /// Whether a caller may be served with other credentials than it sends.
+    /// Whether requests can run with other credentials than the client sends.
     pub const fn maps_callers(&self) -> bool {
         self.squash.is_on() || self.groups.is_some()
     }
 
-    /// The credentials to serve a caller with, if they are not its own.
+    /// Applies squashing and `manage-gids`. Returns `None` if the caller's own credentials apply.
     pub fn map<'a>(&self, caller: &Caller<'a>, is_trusted: bool) -> Option<Caller<'a>> {
         let squashed: Option<Caller<'a>> = self.squash.apply(caller, is_trusted);
         let Some(groups) = &self.groups else { return squashed };
@@ -57,16 +54,16 @@ impl Terms {
     }
 }
 
-/// Why a volfile describes no brick.
+/// Why a volfile cannot be used to serve a brick.
 #[derive(Debug)]
 pub enum VolfileError {
-    /// It is no volfile.
+    /// The text does not parse.
     Malformed(Malformed),
-    /// Something is not in it.
+    /// A required translator or option, described here, is absent.
     Missing(&'static str),
-    /// It asks for something that Lockstep lacks, and ignoring that would be unsafe.
+    /// The volfile enables a feature that Lockstep lacks and cannot safely ignore.
     Unsupported(Unsupported),
-    /// A switch is neither on nor off.
+    /// A boolean option has an invalid value.
     Invalid(Refusal),
 }
 
@@ -78,26 +75,26 @@ impl std::fmt::Display for VolfileError {
             Self::Malformed(error) => error.fmt(f),
             Self::Unsupported(setting) => setting.fmt(f),
             Self::Invalid(refusal) => refusal.fmt(f),
-            Self::Missing(what) => write!(f, "the volfile of a brick has {what}, this one has not"),
+            Self::Missing(what) => write!(f, "the brick's volfile lacks {what}"),
         }
     }
 }
 
 impl Served {
-    /// What is so now.
+    /// A snapshot of the current access settings.
     pub fn terms(&self) -> Arc<Terms> {
         Arc::clone(&self.terms.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// From here on this is so.
+    /// Replaces the access settings after a volfile reload.
     pub fn set_terms(&self, terms: Arc<Terms>) {
         *self.terms.write().unwrap_or_else(PoisonError::into_inner) = terms;
     }
 
-    /// The brick of a volfile, and how its folder is to be used. `host` is this server's name.
+    /// Parses a brick's volfile into its export, identity and options. `host` is this server's name.
     ///
     /// # Errors
-    /// If the volfile describes no brick.
+    /// If the volfile is malformed, incomplete, or unsafe to serve.
     pub fn of(text: &str, host: &str) -> Result<(Self, Options, Policy), VolfileError> {
         let volumes = volfile::parse(text).map_err(VolfileError::Malformed)?;
         let find = |kind: &str| volumes.iter().find(|volume| volume.kind == kind);
@@ -105,8 +102,8 @@ impl Served {
         let server = find(SERVER).ok_or(VolfileError::Missing("a volume of type protocol/server"))?;
         let directory = posix.get("directory").ok_or(VolfileError::Missing("`option directory`"))?;
         let id = posix.get("volume-id").and_then(|id| Uuid::try_parse(id).ok());
-        let volume_id = id.ok_or(VolfileError::Missing("`option volume-id` with an identifier"))?;
-        let name = server.subvolumes.first().ok_or(VolfileError::Missing("subvolumes below the server"))?;
+        let volume_id = id.ok_or(VolfileError::Missing("`option volume-id` with a UUID"))?;
+        let name = server.subvolumes.first().ok_or(VolfileError::Missing("a subvolume of protocol/server"))?;
         check_support(&volumes, name)?;
         let terms = Terms { access: access(server, name), squash: squash(server), groups: groups(server) };
         let served = Self { name: name.clone(), volume_id, terms: RwLock::new(Arc::new(terms)) };
@@ -121,7 +118,7 @@ impl Served {
     }
 }
 
-/// Refuses a volfile that is unsafe to serve, and logs what else in it has no effect.
+/// Rejects a volfile that is unsafe to serve, and logs the other unsupported settings.
 fn check_support(volumes: &[Volume], brick: &str) -> Result<(), VolfileError> {
     const OF_CLIENTS: Support =
         Support::Unsupported(Risk::Unsafe, "a brick cannot run a client's translator");
@@ -152,7 +149,7 @@ fn check_support(volumes: &[Volume], brick: &str) -> Result<(), VolfileError> {
     Ok(())
 }
 
-/// What the options of the translators come to.
+/// Collects the translators' options into a [`Policy`], with defaults for missing or invalid values.
 fn policy(volumes: &[Volume]) -> Policy {
     let own = Policy::default();
     let get = |kind: &str, key: &str| volumes.iter().find(|volume| volume.kind == kind)?.get(key);
@@ -191,7 +188,7 @@ fn policy(volumes: &[Volume]) -> Policy {
     }
 }
 
-/// A share of the disk, or bytes: a number below 100 is a share.
+/// Parses `storage.reserve`: a percentage or a size. A plain number below 100 is a percentage.
 fn reserve(value: &str) -> Option<Reserve> {
     if let Some(share) = value.strip_suffix('%') {
         return share.parse().ok().map(Reserve::Percent);
@@ -208,7 +205,7 @@ fn groups(server: &Volume) -> Option<Groups> {
 }
 
 fn squash(server: &Volume) -> Squash {
-    /// `nfsnobody`.
+    /// The uid and gid of `nfsnobody`.
     const NOBODY: u32 = 65_534;
     let is_on = |key: &str| server.get(key).and_then(boolean) == Some(true);
     let id = |key: &str| server.get(key).and_then(|id| id.parse().ok()).unwrap_or(NOBODY);

@@ -1,7 +1,9 @@
-//! A pool changes hands: from upstream's `glusterd` to this one, and back. Its bricks go on all the while, whoever's they are.
+//! Takes a pool over from GlusterFS's `glusterd`, and hands it back. Bricks of either implementation keep
+//! running throughout.
 //!
-//! A server that finds upstream's store serves its volumes and changes nothing. Once all servers of the pool are that far, one of them founds
-//! a log with what is in the store and takes the others in. The way back is a last change in that log: from then on the store is all there is.
+//! A server that finds GlusterFS's store serves its volumes and accepts no changes. Once all servers do so,
+//! one of them founds a Raft log from the store and adds the others. Handing back is a last change in that
+//! log, after which the store is authoritative again.
 
 use std::time::{Duration, Instant};
 
@@ -16,21 +18,22 @@ use super::peers::{self, Invitation, Question, Reply, Secret, Welcome};
 use super::server::Glusterd;
 use super::{names, state_path};
 
-/// For all servers to have written their stores.
+/// How long `hand-back` waits for all servers to write their stores.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Between two questions whether they have.
+/// The interval at which `hand-back` polls them.
 const POLL: Duration = Duration::from_millis(100);
 
-/// What two servers that know the same volumes have in common, and nobody else knows: volumes' passwords are in it.
+/// A digest of all volumes' configuration. It proves that two servers have the same store, and outsiders
+/// cannot compute it because it covers the volumes' passwords.
 pub fn likeness(pool: &Pool) -> [u8; 32] {
     let mut volumes: Vec<_> = pool.volumes.iter().collect();
     volumes.sort_by_key(|volume| &volume.name);
     let mut digest = Sha256::new();
     for volume in volumes {
-        // An earlier release has no preserved fields, and must arrive at the same.
+        // An earlier release has no preserved fields, and must compute the same digest.
         let text = store::volume(&Volume { preserved: Vec::new(), ..volume.clone() }).to_string();
-        // Servers keep options in orders of their own.
+        // The order of options differs between servers.
         let mut lines: Vec<&str> = text.lines().collect();
         lines.sort_unstable();
         digest.update(format!("{}\n{}\n", volume.name, lines.join("\n")));
@@ -39,11 +42,11 @@ pub fn likeness(pool: &Pool) -> [u8; 32] {
 }
 
 impl Glusterd {
-    /// `gluster adopt`: what is in upstream's store becomes this pool's configuration. Servers that are away come later, by the same
-    /// command; with `force` it goes on without them.
+    /// `gluster adopt`: makes GlusterFS's store this pool's configuration. With `force`, unreachable servers
+    /// are skipped, and a later `adopt` adds them. Returns a remark that lists the servers still missing.
     ///
     /// # Errors
-    /// If nothing is taken over, or not by all.
+    /// If the pool uses unsupported settings, or a server is not ready. Nothing is changed then.
     pub fn adopt(&self, force: bool) -> Result<Option<String>, Refusal> {
         let pool = self.pool();
         let others: Vec<&Peer> = pool.peers.iter().filter(|peer| peer.id != self.id).collect();
@@ -60,7 +63,7 @@ impl Glusterd {
                         trouble.extend(refusal.0.lines().map(|line| format!("{}: {line}", peer.name())));
                     }
                     Ok(_) => trouble.push(format!(
-                        "{}: it knows other volumes than this server, or is of another pool",
+                        "{}: its volumes differ from this server's, or it belongs to another pool",
                         peer.name()
                     )),
                     Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
@@ -82,7 +85,7 @@ impl Glusterd {
             {
                 own.names.extend(own_name);
             }
-            tracing::info!("takes the pool of {} over", self.settings.directory.display());
+            tracing::info!("adopting the pool stored in {}", self.settings.directory.display());
             self.change_pool(secret, Kept::founded(&state_path(&self.settings), self.id, pool));
         }
         let mut missing = Vec::new();
@@ -91,7 +94,7 @@ impl Glusterd {
                 Ok(Welcome::Member { .. }) => Ok(()),
                 Ok(Welcome::Joined { .. }) => self.consensus().propose(Change::AddPeer(peer.clone())),
                 Ok(Welcome::Refused(refusal)) => Err(refusal),
-                Ok(_) => Refusal::new("it is of another pool"),
+                Ok(_) => Refusal::new("it belongs to another pool"),
                 Err(error) => Refusal::new(error.to_string()),
             };
             if let Err(refusal) = outcome {
@@ -102,12 +105,12 @@ impl Glusterd {
             return Ok(None);
         }
         Ok(Some(format!(
-            "the pool is taken over, but for these servers; 'gluster adopt' once more brings them in:\n{}",
+            "the pool is taken over, except for these servers; run 'gluster adopt' again to add them:\n{}",
             missing.join("\n")
         )))
     }
 
-    /// Invites a server that the store names. `is_question`: only asks whether it would come.
+    /// Invites a server named in the store. With `is_dry_run`, only asks whether it would join.
     fn invite(&self, peer: &Peer, is_question: bool) -> std::io::Result<Welcome> {
         let invitation = Invitation {
             from: self.id,
@@ -116,7 +119,7 @@ impl Glusterd {
             is_question,
             roster: None,
         };
-        let mut last = std::io::Error::new(std::io::ErrorKind::NotFound, "its name leads nowhere");
+        let mut last = std::io::Error::new(std::io::ErrorKind::NotFound, "its name does not resolve");
         for address in peer.names.iter().flat_map(|name| names::addresses(name)) {
             match peers::join(self.route(address), &invitation) {
                 Ok(welcome) => {
@@ -129,10 +132,10 @@ impl Glusterd {
         Err(last)
     }
 
-    /// `gluster hand-back`: when this returns, upstream's `glusterd` may take this one's place on each server.
+    /// `gluster hand-back`: after this succeeds, GlusterFS's `glusterd` can replace this one on every server.
     ///
     /// # Errors
-    /// If a server has not written its store; it is said which.
+    /// If some servers have not written their stores. The message names them.
     pub fn hand_back(&self) -> Result<(), Refusal> {
         if !self.pool().is_handed_back {
             self.consensus().propose(Change::HandBack)?;
@@ -148,8 +151,8 @@ impl Glusterd {
             }
             if Instant::now() > until {
                 return Refusal::new(format!(
-                    "these servers have not heard of it: {}. Nothing changes any more; start their glusterd and hand back again, or \
-                     'gluster adopt' to go on",
+                    "these servers have not confirmed the hand-back: {}. The configuration is frozen; start their glusterd and \
+                     hand back again, or run 'gluster adopt' to cancel",
                     late.join(", ")
                 ));
             }
@@ -157,17 +160,17 @@ impl Glusterd {
         }
     }
 
-    /// `gluster adopt` and `gluster hand-back` with a brick: another program serves it, at the same port. Clients of a replicated volume
-    /// notice nothing; the brick is brought what it misses meanwhile.
+    /// `gluster adopt` or `hand-back` for one brick: restarts it with the given implementation on the same
+    /// port. Clients of a replicated volume notice nothing, and self-heal repairs what the brick misses.
     ///
     /// # Errors
-    /// If the brick stays as it is.
+    /// If the restart would interrupt service without `force`, or fails.
     pub fn exchange(&self, pool: &Pool, brick: &Place, maker: Maker, force: bool) -> Result<(), Refusal> {
         let named = brick.to_string();
         let place = |volume: &Volume| volume.bricks.iter().position(|brick| brick.to_string() == named);
         let found = pool.volumes.iter().find_map(|volume| Some((volume, place(volume)?)));
         let Some((volume, index)) = found else {
-            return Refusal::new(format!("{brick} is no brick of a volume"));
+            return Refusal::new(format!("{brick} is not a brick of any volume"));
         };
         let name = &volume.name;
         if volume.state != State::Started {
@@ -176,7 +179,7 @@ impl Glusterd {
         if !force {
             if !volume.is_replicated() {
                 return Refusal::new(format!(
-                    "{brick} has the only copy of its files: clients get errors until another program serves it. 'force' does it all the same"
+                    "{brick} has the only copy of its files: clients get errors while it restarts. Use 'force' to accept that"
                 ));
             }
             let first = index - index % volume.replicas as usize;
@@ -188,7 +191,7 @@ impl Glusterd {
             let set = &volume.bricks[first..first + volume.replicas as usize];
             if let Some(down) = set.iter().find(|brick| !runs(brick)) {
                 return Refusal::new(format!(
-                    "{down} has the same files and is not there: start it first, or use 'force'"
+                    "{down} is in the same replica set and is not running: start it first, or use 'force'"
                 ));
             }
         }
@@ -196,7 +199,7 @@ impl Glusterd {
         self.demand(volume.bricks[index].server, &brick.host, question, Step::PreValidation)
     }
 
-    /// The same for a brick of this server.
+    /// Restarts a brick of this server with the given implementation.
     pub(super) fn exchange_own(
         &self,
         name: &str,
@@ -207,7 +210,7 @@ impl Glusterd {
         let pool = self.pool();
         let volume = pool.volume(name)?;
         let brick = volume.bricks.iter().find(|brick| brick.server == self.id && brick.path == path);
-        let brick = brick.ok_or_else(|| Refusal(format!("{path} is no brick of {name}")))?;
+        let brick = brick.ok_or_else(|| Refusal(format!("{path} is not a brick of volume {name}")))?;
         let missed = missed_by_others(path);
         if missed > 0 && !force {
             return Refusal::new(format!(
@@ -219,15 +222,15 @@ impl Glusterd {
         self.processes.stop_brick(name, brick);
         let started = self.start_brick(volume, brick, maker, port);
         started.or_else(|error| {
-            tracing::error!("brick {brick}: {error}");
-            // Whose program it is matters less than that there is one.
+            tracing::error!("brick {brick} cannot be started: {error}");
+            // Any running brick is better than none.
             let _ = self.start_brick(volume, brick, Maker::Lockstep, port);
             Refusal::new(format!("{brick}: {error}"))
         })
     }
 }
 
-/// Files of which a brick has noted that others have missed something (`indices/xattrop`).
+/// Counts the entries in a brick's heal index (`indices/xattrop`), without the base files.
 fn missed_by_others(brick: &str) -> usize {
     let entries =
         std::fs::read_dir(format!("{brick}/.glusterfs/indices/xattrop")).into_iter().flatten().flatten();

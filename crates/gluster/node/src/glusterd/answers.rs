@@ -1,4 +1,4 @@
-//! What this server does when a server of the pool asks.
+//! Handles the requests that servers of the pool, including this one, send to this server.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,12 +10,12 @@ use super::peers::{Question, Reply};
 use super::server::Glusterd;
 use super::{brick_ops, disks, folders};
 
-/// How long this server may take to apply a change that the asking server has already applied.
+/// How long to wait for this server to apply a change that the requesting server has already applied.
 const LAG_MAX: Duration = Duration::from_secs(3);
 
 const LAG_POLL: Duration = Duration::from_millis(20);
 
-/// Files that a brick has noted because others lack something of them: names in its index but for the one that all are links to.
+/// Counts the entries in a brick's heal index, without the base files. `None` if the index cannot be read.
 fn noted(brick: &str) -> Option<usize> {
     let index = std::fs::read_dir(Path::new(brick).join(".glusterfs/indices/xattrop")).ok()?;
     let names = index.filter_map(|entry| Some(entry.ok()?.file_name()));
@@ -31,7 +31,7 @@ impl Glusterd {
         }
     }
 
-    /// What this server has of a volume.
+    /// The status of this server's processes for a volume.
     fn own_status(&self, name: &str, in_depth: bool) -> Result<Vec<ProcessStatus>, Refusal> {
         let pool = self.pool();
         let volume = pool.volume(name)?;
@@ -77,7 +77,7 @@ impl Glusterd {
         Ok(processes)
     }
 
-    /// What another server of the pool, or this one, wants done here.
+    /// Executes a request from a peer, or from this server itself.
     pub fn answer(&self, question: Question) -> Reply {
         let done = |outcome: Result<(), Refusal>| outcome.map_or_else(Reply::Refused, |()| Reply::Done);
         match question {
@@ -126,7 +126,7 @@ impl Glusterd {
             Question::Log => self
                 .consensus()
                 .copy()
-                .map_or_else(|| Reply::Refused(Refusal("it has no log".into())), Reply::Log),
+                .map_or_else(|| Reply::Refused(Refusal("this server has no Raft log".into())), Reply::Log),
             Question::StopBrick { volume, path } => {
                 let pool = self.pool();
                 let known = pool.volume(&volume).ok().and_then(|volume| {
@@ -144,7 +144,7 @@ impl Glusterd {
                 let pool = self.pool();
                 match self.write_store(&pool, &pool) {
                     Ok(()) if pool.is_handed_back => Reply::Done,
-                    Ok(()) => Reply::Refused(Refusal("it has not heard of it".into())),
+                    Ok(()) => Reply::Refused(Refusal("this server has not applied the hand-back yet".into())),
                     Err(error) => Reply::Refused(Refusal(error.to_string())),
                 }
             }

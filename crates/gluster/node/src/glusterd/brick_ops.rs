@@ -1,4 +1,5 @@
-//! Orders to the processes of volumes, ours and upstream's, which take them on sockets of their own (`GD_BRICK_PROGRAM`).
+//! Sends management requests (`GD_BRICK_PROGRAM`) to bricks and self-heal daemons, Lockstep's or GlusterFS's,
+//! on their Unix sockets.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -16,13 +17,14 @@ use gluster_format::xdr::{Reader, Xdr};
 
 use gluster_rpc::caller::{self, broken};
 
-/// They answer when they have begun.
+/// The processes reply once an operation has started, not when it completes.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Gives the self-heal daemon at `socket` an order for these sets of replicas, counted from 0. Returns a serialized dictionary.
+/// Sends a heal operation for the given replica sets (numbered from 0) to the self-heal daemon at `socket`.
+/// Returns a serialized dictionary.
 ///
 /// # Errors
-/// If it does not answer, or does not do it.
+/// If the daemon does not reply, or rejects the operation.
 pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Result<Vec<u8>> {
     let mut input = Dict::default();
     for (place, set) in sets.iter().enumerate() {
@@ -35,10 +37,10 @@ pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Res
     call(socket, Brick::XlatorOp, "", &input)
 }
 
-/// Who uses the brick whose process listens at `socket`.
+/// Lists the clients of the brick whose process listens at `socket`.
 ///
 /// # Errors
-/// If it does not answer.
+/// If the brick does not reply, or rejects the request.
 pub fn clients(socket: &Path, brick: &str) -> io::Result<Vec<ClientStatus>> {
     let input = Dict::from_iter([(&b"cmd"[..], Value::Int(STATUS_CLIENTS))]);
     let output = call(socket, Brick::Status, brick, &input)?;
@@ -57,10 +59,10 @@ pub fn clients(socket: &Path, brick: &str) -> io::Result<Vec<ClientStatus>> {
     Ok((0..count.min(output.pairs.len() as i64)).map(client).collect())
 }
 
-/// What the brick whose process listens at `socket` tells of its work.
+/// Queries the statistics of the brick whose process listens at `socket`.
 ///
 /// # Errors
-/// If it does not answer.
+/// If the brick does not reply, or rejects the request.
 pub fn statistics(socket: &Path, place: Place, wanted: &Wanted) -> io::Result<BrickStatistics> {
     let input = match wanted {
         Wanted::Periods { what, is_peek } => {
@@ -100,7 +102,7 @@ pub fn statistics(socket: &Path, place: Place, wanted: &Wanted) -> io::Result<Br
     })
 }
 
-/// What is answered: a serialized dictionary.
+/// Sends one brick op and returns its output, a serialized dictionary.
 fn call(socket: &Path, operation: Brick, name: &str, input: &Dict<'_>) -> io::Result<Vec<u8>> {
     let request = BrickOp {
         name: name.as_bytes().into(),
@@ -117,7 +119,7 @@ fn call(socket: &Path, operation: Brick, name: &str, input: &Dict<'_>) -> io::Re
     let answer = caller::call(&mut stream, 1, (number, version, operation as u32), &arguments)?;
     let reply = BrickOpReply::read(&mut Reader::new(&answer)).map_err(broken)?;
     if reply.result != 0 {
-        return Err(io::Error::other(format!("it refuses: {}", String::from_utf8_lossy(&reply.error))));
+        return Err(io::Error::other(format!("the process rejected the request: {}", String::from_utf8_lossy(&reply.error))));
     }
     Ok(reply.output.into_owned())
 }

@@ -1,7 +1,8 @@
-//! The pool's configuration as one log, replicated by Raft: whoever was away catches up, and no two servers ever disagree.
+//! Replicates the pool's configuration as a Raft log, so that servers never diverge and an absent server
+//! catches up.
 //!
-//! The library `raft` decides; here is one thread that gives it messages and time, keeps what it says on the disk, and applies what the
-//! majority has taken. Every server applies the same changes in the same order and refuses the same ones.
+//! One thread drives the `raft` crate: it feeds it messages and ticks, persists its state, and applies
+//! committed entries. Every server applies the same changes in the same order and refuses the same ones.
 
 #[cfg(test)]
 mod agreement;
@@ -28,84 +29,85 @@ use uuid::Uuid;
 pub use kept::{Kept, write_whole};
 pub use recovery::LogCopy;
 
-/// One tick of Raft's clock.
+/// The interval of Raft's logical clock.
 const TICK: Duration = Duration::from_millis(200);
 
-/// Ticks without a leader before another one is chosen; up to twice as many, by chance.
+/// The election timeout in ticks. Raft randomizes it up to twice this value.
 const ELECTION_TICKS: usize = 10;
 
-/// Ticks between two signs of life of the leader.
+/// The interval of the leader's heartbeats, in ticks.
 const HEARTBEAT_TICKS: usize = 2;
 
-/// How long a change may take until its majority has it.
+/// How long a proposal may take to commit before its command fails.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A change that got lost on its way to the leader is asked for again after this long. If it did not get lost after all, the second one
-/// is refused or changes nothing.
+/// A proposal that has not committed is sent again after this long, in case it was lost on its way to the
+/// leader. If both copies commit, the second is refused or changes nothing.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 
-/// The number by which Raft knows a server: the first half of its identifier.
+/// A server's Raft node id: the first half of its UUID, and never 0.
 pub fn number(id: Uuid) -> u64 {
     id.as_u64_pair().0.max(1)
 }
 
-/// What is written into the log.
+/// The payload of a log entry.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 struct Proposal {
-    /// By which its author knows it again.
+    /// Lets the proposing server match the committed entry to its waiting command.
     id: Uuid,
     change: Change,
 }
 
 impl Proposal {
-    /// What an entry says; none, if a new leader has begun with it.
+    /// Decodes an entry. Returns `None` for the empty entry that a new leader appends.
     fn of(entry: &Entry) -> Option<Self> {
         let is_about_members = entry.get_entry_type() == EntryType::EntryConfChangeV2;
         let bytes = if is_about_members { &entry.context } else { &entry.data };
         if bytes.is_empty() {
             return None;
         }
-        // A server that skipped a change would disagree for ever: it has to be updated first.
+        // Skipping the entry would make this server diverge permanently. It must be upgraded first.
         Some(serde_json::from_slice(bytes).unwrap_or_else(|error| {
-            panic!("entry {} of the pool's log is of a later release: {error}", entry.index)
+            panic!("entry {} of the pool's log was written by a later release; upgrade this server: {error}", entry.index)
         }))
     }
 }
 
-/// What the thread is told.
+/// An input to the Raft thread.
 enum Event {
     Propose(Change, SyncSender<Result<(), Refusal>>),
     Message(Box<Message>),
-    /// Whether a message has reached its server, and whether it was a snapshot.
+    /// The delivery result of a message: its recipient, whether it arrived, and whether it was a snapshot.
     Sent(u64, bool, bool),
-    /// Another log replaces this one.
+    /// Replaces this server's log, when it joins or leaves a pool.
     Become(Box<Kept>, SyncSender<()>),
-    /// A copy of the log is wanted.
+    /// Requests a copy of the log.
     Copy(SyncSender<LogCopy>),
     End,
 }
 
-/// A configuration, and how it came about.
+/// A new state of the configuration, with the changes that led to it.
 #[derive(Debug)]
 pub struct News {
-    /// All of it.
+    /// The complete configuration.
     pub pool: Arc<Pool>,
-    /// What has changed; nothing is told after a time of absence.
+    /// The changes since the previous state. Empty at startup and after a snapshot.
     pub because: Vec<Change>,
-    /// The servers have agreed on it; otherwise it is what this one found, and nothing may follow from it but that volumes are served.
+    /// The state comes from the replicated log. Otherwise this server only found it in its store, and may
+    /// serve the volumes but not write the store.
     pub is_agreed: bool,
 }
 
-/// What the thread tells.
+/// The outputs of the Raft thread. The methods run on that thread and must not block.
 pub trait Audience: Send + 'static {
-    /// A message for a server. It may get lost.
+    /// Sends an encoded Raft message to a server. The message may be lost.
     fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>);
 
-    /// The configuration is another one now.
+    /// Reports a new state of the configuration.
     fn changed(&self, news: News);
 }
 
-/// The way to the thread.
+/// A handle to the Raft thread.
 #[derive(Debug)]
 pub struct Consensus {
     events: Sender<Event>,
@@ -114,10 +116,11 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// Starts the thread.
+    /// Applies the committed part of the stored log, reports the result to `host`, and starts the Raft
+    /// thread.
     ///
     /// # Errors
-    /// If what is kept does not make a log.
+    /// If Raft rejects the stored state.
     pub fn start(kept: Kept, audience: impl Audience) -> Result<Self, raft::Error> {
         let (sender, inbox) = channel();
         let has_leader = Arc::new(AtomicBool::new(false));
@@ -129,72 +132,73 @@ impl Consensus {
             has_leader: Arc::clone(&has_leader),
             is_member: Arc::clone(&is_member),
         };
-        // What was agreed upon before is known before anybody asks: nobody acts on what was true once.
+        // Apply all committed entries before serving anything, so that no component acts on an outdated
+        // configuration.
         member.settle();
         member.tell(Vec::new());
         std::thread::Builder::new()
             .name("consensus".into())
             .spawn(move || member.run(&inbox))
-            .expect("a thread more");
+            .expect("cannot start the Raft thread");
         Ok(Self { events: sender, has_leader, is_member })
     }
 
-    /// Asks for a change and waits for its fate.
+    /// Proposes a change and blocks until this server has applied it.
     ///
     /// # Errors
-    /// If it is refused, or no majority takes it.
+    /// If the change is refused, or does not commit in time. A change that timed out can still commit later.
     pub fn propose(&self, change: Change) -> Result<(), Refusal> {
         let (reply, outcome) = sync_channel(1);
         let _ = self.events.send(Event::Propose(change, reply));
-        outcome.recv().unwrap_or_else(|_| Refusal::new("glusterd is ending"))
+        outcome.recv().unwrap_or_else(|_| Refusal::new("glusterd is shutting down"))
     }
 
-    /// Takes a message of another server.
+    /// Passes a Raft message from another server to the thread.
     ///
     /// # Errors
-    /// If it is none.
+    /// If the message cannot be decoded.
     pub fn receive(&self, message: &[u8]) -> Result<(), protobuf::ProtobufError> {
         let message = Message::parse_from_bytes(message)?;
         let _ = self.events.send(Event::Message(Box::new(message)));
         Ok(())
     }
 
-    /// Tells what became of a message.
+    /// Reports to Raft whether a message reached its recipient.
     pub fn sent(&self, to: u64, has_arrived: bool, was_snapshot: bool) {
         let _ = self.events.send(Event::Sent(to, has_arrived, was_snapshot));
     }
 
-    /// Goes on with another log.
+    /// Replaces this server's log, and waits until the new one is in use.
     pub fn become_member(&self, kept: Kept) {
         let (reply, done) = sync_channel(1);
         let _ = self.events.send(Event::Become(Box::new(kept), reply));
         let _ = done.recv();
     }
 
-    /// This server's log; none while it is no member.
+    /// A copy of this server's log, or `None` if it is not a voter.
     pub fn copy(&self) -> Option<LogCopy> {
         let (reply, copy) = sync_channel(1);
         let _ = self.events.send(Event::Copy(reply));
         copy.recv().ok()
     }
 
-    /// Whether somebody leads, as far as this server knows.
+    /// Whether this server currently knows a leader.
     pub fn has_leader(&self) -> bool {
         self.has_leader.load(Ordering::Acquire)
     }
 
-    /// Whether this server has a say in what it serves: otherwise it waits for a pool's leader.
+    /// Whether this server is a voter. Otherwise it is waiting to be adopted or added to a pool.
     pub fn is_member(&self) -> bool {
         self.is_member.load(Ordering::Acquire)
     }
 
-    /// Ends the thread.
+    /// Tells the Raft thread to exit.
     pub fn end(&self) {
         let _ = self.events.send(Event::End);
     }
 }
 
-/// Somebody waits for a change.
+/// A proposal whose command is waiting for the result.
 struct Waiting {
     change: Change,
     since: Instant,
@@ -202,7 +206,7 @@ struct Waiting {
     reply: SyncSender<Result<(), Refusal>>,
 }
 
-/// This server as one of the log's.
+/// The state of the Raft thread.
 struct Member {
     node: RawNode<Kept>,
     waiting: HashMap<Uuid, Waiting>,
@@ -236,7 +240,7 @@ impl Member {
         self.has_leader.store(self.node.raft.leader_id != 0, Ordering::Release);
         let mut tick = Instant::now() + TICK;
         loop {
-            // Who leads a pool of one has nobody to give signs of life to.
+            // The leader of a single-server pool sends no heartbeats, so it needs no ticks.
             let is_idle = self.node.store().is_alone() && self.node.raft.state == StateRole::Leader;
             let event = if is_idle && self.waiting.is_empty() {
                 inbox.recv().map_err(|_| RecvTimeoutError::Disconnected)
@@ -263,7 +267,7 @@ impl Member {
         match event {
             Event::Propose(_, reply) if !self.node.store().is_member() => {
                 let _ = reply.send(Refusal::new(
-                    "These volumes are those of GlusterFS's own glusterd, and are only served here. When the pool's servers all run \
+                    "These volumes belong to GlusterFS's glusterd, and are only served here. When all servers of the pool run \
                      this glusterd, 'gluster adopt' on one of them takes the pool over",
                 ));
             }
@@ -272,14 +276,14 @@ impl Member {
                 self.waiting.insert(id, Waiting { change, since: now, asked: now, reply });
                 self.ask(id, now);
             }
-            // The leader remembers a log that this server has lost. The library would panic.
+            // The leader assumes entries that this server has lost with its log. The library would panic.
             Event::Message(message)
                 if message.get_msg_type() == MessageType::MsgHeartbeat
                     && message.commit > self.node.raft.raft_log.last_index() => {}
             Event::Message(message) => {
                 let from = message.from;
                 if let Err(error) = self.node.step(*message) {
-                    tracing::debug!("message of {from:x}: {error}");
+                    tracing::debug!("Raft rejected a message from {from:x}: {error}");
                 }
             }
             Event::Sent(to, has_arrived, was_snapshot) => {
@@ -297,7 +301,7 @@ impl Member {
                         self.node = node;
                         self.keep();
                     }
-                    Err(error) => tracing::error!("the new log cannot be used: {error}"),
+                    Err(error) => tracing::error!("cannot switch to the new Raft log: {error}"),
                 }
                 self.tell(Vec::new());
                 let _ = reply.send(());
@@ -316,12 +320,13 @@ impl Member {
         self.audience.changed(News { pool, because, is_agreed });
     }
 
-    /// Gives a change to Raft, which brings it to the leader. Without one it cannot be taken now.
+    /// Submits a pending proposal to Raft, which forwards it to the leader. Without a leader it is dropped,
+    /// and retried later.
     fn ask(&mut self, id: Uuid, now: Instant) {
         let Some(waiting) = self.waiting.get_mut(&id) else { return };
         waiting.asked = now;
         let proposal = Proposal { id, change: waiting.change.clone() };
-        let bytes = serde_json::to_vec(&proposal).expect("plain data");
+        let bytes = serde_json::to_vec(&proposal).expect("a proposal always serializes");
         let members = |kind, peer| {
             let mut single = ConfChangeSingle { node_id: number(peer), ..ConfChangeSingle::default() };
             single.set_change_type(kind);
@@ -337,11 +342,11 @@ impl Member {
             _ => self.node.propose(Vec::new(), bytes),
         };
         if outcome.is_err() {
-            tracing::debug!("no leader takes changes now");
+            tracing::debug!("the proposal was dropped: no leader accepts it");
         }
     }
 
-    /// Asks again for changes that got lost, and gives up those that wait too long.
+    /// Resubmits proposals that may have been lost, and fails those that have timed out.
     fn look_after_waiting(&mut self, now: Instant) {
         let has_leader = self.node.raft.leader_id != 0;
         let late: Vec<Uuid> = self
@@ -370,12 +375,12 @@ impl Member {
         let servers = self.node.store().voters().len();
         let state = match self.node.raft.state {
             StateRole::Leader => "too few of them have answered",
-            _ if self.node.raft.leader_id != 0 => "the leading one has not answered",
+            _ if self.node.raft.leader_id != 0 => "the leader has not answered",
             _ => "no majority of them can be reached from here",
         };
         Refusal(format!(
-            "The configuration cannot be changed now: the pool has {servers} servers, and {state}. Volumes go on being served. \
-             'gluster pool list' shows who is missing."
+            "The configuration cannot be changed now: the pool has {servers} servers, and {state}. Volumes are still served. \
+             'gluster pool list' shows which servers are down."
         ))
     }
 }

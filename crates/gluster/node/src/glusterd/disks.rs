@@ -1,4 +1,4 @@
-//! The file system below a brick.
+//! Inspects the file system that holds a brick.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -14,7 +14,7 @@ struct Mount {
     options: String,
 }
 
-/// What a path is on: the mount point above it that is nearest, and of several there the last.
+/// Finds the mount that contains a path: the deepest mount point above it, and the last one mounted there.
 fn mount(path: &Path) -> Option<Mount> {
     let mounts = std::fs::read_to_string("/proc/self/mounts").ok()?;
     let all = mounts.lines().filter_map(|line| {
@@ -30,7 +30,7 @@ fn mount(path: &Path) -> Option<Mount> {
     all.filter(|mount| path.starts_with(&mount.point)).max_by_key(|mount| mount.point.len())
 }
 
-/// Bytes of an inode, from the superblock of ext2 to 4 and XFS.
+/// Reads the on-disk inode size from an ext2, ext3, ext4 or XFS superblock.
 fn inode_bytes(device: &str, kind: &str) -> Option<u64> {
     let mut field = [0; 2];
     let disk = File::open(device).ok()?;
@@ -49,7 +49,7 @@ fn inode_bytes(device: &str, kind: &str) -> Option<u64> {
     }
 }
 
-/// What `volume status detail` tells of a brick's folder.
+/// Collects the fields of `volume status … detail` for a brick's directory.
 pub fn status(path: &Path) -> Option<DiskStatus> {
     let sizes = rustix::fs::statvfs(path).ok()?;
     let mount = mount(&std::fs::canonicalize(path).ok()?)?;
@@ -66,7 +66,7 @@ pub fn status(path: &Path) -> Option<DiskStatus> {
     })
 }
 
-/// The brick's path without links, where it is below its file system's root, and that file system's number.
+/// Returns a brick's canonical path, its path below the mount point, and the file system id.
 pub fn place(path: &Path) -> (String, String, u64) {
     let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let below = mount(&real).and_then(|mount| {

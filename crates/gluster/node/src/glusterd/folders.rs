@@ -1,4 +1,5 @@
-//! A folder of this server becomes a brick, or does not: upstream's `glusterd_validate_and_create_brickpath`.
+//! Validates a local directory as a brick and marks it with the volume id, like upstream's
+//! `glusterd_validate_and_create_brickpath`.
 
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
@@ -10,10 +11,10 @@ use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 use uuid::Uuid;
 
-/// Makes the folder if it is not there, and marks it as a brick of the volume.
+/// Creates the directory if needed, validates it, and sets its volume id.
 ///
 /// # Errors
-/// If it cannot be one; nothing is left of the attempt then.
+/// If the directory is unsuitable. A directory that this call created is removed again.
 pub fn prepare(path: &str, host: &str, volume_id: Uuid, force: bool) -> Result<(), Refusal> {
     let is_new = match std::fs::DirBuilder::new().mode(0o755).create(path) {
         Ok(()) => true,
@@ -32,7 +33,7 @@ pub fn prepare(path: &str, host: &str, volume_id: Uuid, force: bool) -> Result<(
     outcome
 }
 
-/// The system's words, without the number that Rust adds.
+/// The strerror(3) text of an error, without the number that Rust appends.
 fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split_once(" (os error").map_or(text.clone(), |(words, _)| words.to_owned())
@@ -99,7 +100,7 @@ fn mark(path: &str, host: &str, volume_id: Uuid, force: bool) -> Result<(), Refu
     })
 }
 
-/// Takes the mark back, and the folder if it is empty.
+/// Undoes [`prepare`] by removing the volume id, if it is this volume's.
 pub fn forget(path: &str, volume_id: Uuid) {
     if volume_id_of(path) == Ok(volume_id) {
         let _ = rustix::fs::lremovexattr(path, VOLUME_ID);
@@ -111,15 +112,16 @@ pub fn is_marked(path: &str, volume_id: Uuid) -> bool {
     volume_id_of(path) == Ok(volume_id)
 }
 
-/// Refuses a brick's directory that has no volume id, unless `force` gives it one: it may be the mount point of a missing disk.
+/// Requires a brick's directory to have a volume id, because without one it may be the mount point of a
+/// missing disk. With `force`, sets the id instead.
 ///
 /// # Errors
-/// If it has none afterwards.
+/// If the id is missing and is not set.
 pub fn require_mark(path: &str, volume_id: Uuid, force: bool) -> anyhow::Result<()> {
     if volume_id_of(path) == Err(Errno::NODATA) {
         anyhow::ensure!(
             force,
-            "it has no {VOLUME_ID}. Mount its disk, or use 'gluster volume start VOLUME force' if the disk is new"
+            "its directory has no {VOLUME_ID}. Mount its disk, or use 'gluster volume start VOLUME force' if the disk is new"
         );
         rustix::fs::lsetxattr(path, VOLUME_ID, volume_id.as_bytes(), XattrFlags::empty())?;
     }
@@ -134,10 +136,10 @@ fn volume_id_of(path: &str) -> Result<Uuid, Errno> {
     }
 }
 
-/// Whether the bricks that this server has of a volume are there and are that volume's.
+/// Checks that each of `server`'s bricks of the volume exists and has the volume's id.
 ///
 /// # Errors
-/// If one is not.
+/// For the first brick that fails the check.
 pub fn check_marks(volume: &Volume, server: Uuid) -> Result<(), Refusal> {
     for brick in volume.bricks.iter().filter(|brick| brick.server == server) {
         let path = &brick.path;

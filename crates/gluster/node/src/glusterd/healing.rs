@@ -1,4 +1,4 @@
-//! `volume heal`: orders to the self-heal daemons of the pool.
+//! `volume heal`: sends requests to the pool's self-heal daemons.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use super::server::Glusterd;
 
 const NO_DAEMON: &str = "Self-heal daemon is not running. Check self-heal daemon log file.";
 
-/// The volume of this name, if it has self-heal daemons.
+/// Finds a volume and checks that self-heal daemons should be running for it.
 fn with_daemons<'a>(pool: &'a Pool, name: &str) -> Result<&'a Volume, Refusal> {
     let volume = pool.volume(name)?;
     if !volume.is_replicated() {
@@ -32,7 +32,7 @@ fn with_daemons<'a>(pool: &'a Pool, name: &str) -> Result<&'a Volume, Refusal> {
 }
 
 impl Glusterd {
-    /// Self-heal daemons look for what bricks have missed: each among its own bricks, or one of each set at every file.
+    /// Triggers an index crawl or a full crawl on the self-heal daemons of every replica set.
     pub(super) fn heal(&self, pool: &Pool, name: &str, is_full: bool) -> Result<(), Refusal> {
         let volume = with_daemons(pool, name)?;
         let begins = |server: Uuid, sets: Vec<u32>| {
@@ -41,12 +41,13 @@ impl Glusterd {
         };
         let sets = (0..).zip(volume.bricks.chunks(volume.replicas as usize));
         let has_begun = if is_full {
-            // Each looks at its own brick, and finds what others lack: all have to.
+            // A full crawl finds only what the daemon's own brick has, so every daemon of the set must run
+            // one.
             let all = sets.map(|(number, set)| {
                 let servers: BTreeSet<Uuid> = set.iter().map(|brick| brick.server).collect();
                 servers.into_iter().filter(|server| begins(*server, vec![number])).count() > 0
             });
-            // One set that nobody can heal keeps no other from it.
+            // No short-circuit: a set that cannot be healed must not prevent the others.
             all.fold(true, |all, begun| all & begun)
         } else {
             let mut of_servers: BTreeMap<Uuid, Vec<u32>> = BTreeMap::new();
@@ -65,12 +66,12 @@ impl Glusterd {
         if let Some(ProcessStatus { role: Role::Brick(brick), .. }) =
             self.processes_of(volume, false).iter().find(is_down)
         {
-            return Refusal::new(format!("Brick {brick} does not run: its copies are healed when it does."));
+            return Refusal::new(format!("Brick {brick} is not running: it is healed once it has been started."));
         }
         Refusal::new(NO_DAEMON)
     }
 
-    /// The last crawls of every brick; none of a brick whose daemon does not answer.
+    /// The recent crawls of every brick. The list is empty for a brick whose daemon does not reply.
     pub(super) fn crawls(&self, pool: &Pool, name: &str) -> Result<Vec<(Place, Vec<Crawl>)>, Refusal> {
         let volume = with_daemons(pool, name)?;
         let servers: BTreeSet<Uuid> = volume.bricks.iter().map(|brick| brick.server).collect();

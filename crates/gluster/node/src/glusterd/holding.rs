@@ -1,4 +1,5 @@
-//! What a stored unsupported setting prevents: adoption, changes to a held volume, and handing out volfiles.
+//! Enforces what a stored unsupported setting prevents: adoption, changes to a held volume, and serving
+//! volfiles.
 
 use std::path::{Path, PathBuf};
 
@@ -14,8 +15,8 @@ use super::server::Glusterd;
 use super::store_files;
 
 impl Glusterd {
-    /// What glusterd.vol and the files beside the store use that Lockstep does not serve. Removing such a file takes
-    /// effect at once.
+    /// The unsupported settings in glusterd.vol and in the files beside the store. The files are read on each
+    /// call, so removing one takes effect at once.
     pub(super) fn server_findings(&self) -> Vec<Finding> {
         let directory: &Path = &self.settings.directory;
         let mut found: Vec<Finding> = self.settings.findings.clone();
@@ -31,7 +32,8 @@ impl Glusterd {
         found
     }
 
-    /// Whether GlusterFS would restrict who gets a volfile in a way that Lockstep cannot.
+    /// Whether volfiles must be withheld from other hosts, because GlusterFS would restrict access to them in
+    /// a way that Lockstep cannot.
     pub(super) fn withholds_volfiles(&self) -> bool {
         self.server_findings().iter().any(|finding| finding.setting.risk == Risk::Unsafe)
     }
@@ -54,8 +56,8 @@ impl Glusterd {
     }
 }
 
-/// Refuses a request that would change a held volume, or have Lockstep serve it. Stopping and deleting it stay
-/// possible, and so does giving a brick to GlusterFS's program. `option_changes` decides about its options.
+/// Refuses a request that would change a held volume or make Lockstep serve it. Stopping and deleting stay
+/// possible, as does handing a brick to GlusterFS. `option_changes` checks option changes.
 pub fn check_not_held(pool: &Pool, request: &Request) -> Result<(), Refusal> {
     let (name, part): (&str, Part) = match request {
         Request::Start { volume, .. } => (volume, Part::Bricks),
@@ -74,7 +76,8 @@ pub fn check_not_held(pool: &Pool, request: &Request) -> Result<(), Refusal> {
         Request::Exchange { brick, maker: Maker::Lockstep, .. } => {
             let has_it =
                 |volume: &&Volume| volume.bricks.iter().any(|own| own.to_string() == brick.to_string());
-            // GlusterFS's brick serves even a setting that is safe to ignore, and would be lost.
+            // GlusterFS's brick implements even the settings that are safe to ignore, and switching would
+            // lose them.
             let mut found: Vec<Finding> =
                 pool.volumes.iter().filter(has_it).flat_map(Volume::findings).collect();
             found.retain(|finding| finding.part == Part::Bricks);
@@ -85,12 +88,12 @@ pub fn check_not_held(pool: &Pool, request: &Request) -> Result<(), Refusal> {
     pool.volume(name).map_or(Ok(()), |volume| check_volume(volume, part))
 }
 
-/// Refuses if this part of Lockstep must not serve the volume.
+/// Refuses if an unsafe setting prevents this component from serving the volume.
 pub fn check_volume(volume: &Volume, part: Part) -> Result<(), Refusal> {
     match &volume.holds(part)[..] {
         [] => Ok(()),
         holds => Refusal::new(format!(
-            "Volume {} is held as it is. Remove these settings with 'gluster volume reset', or hand the pool back:\n{}",
+            "Volume {} is held because of unsupported settings. Remove these settings with 'gluster volume reset', or hand the pool back:\n{}",
             volume.name,
             findings::lines(holds)
         )),

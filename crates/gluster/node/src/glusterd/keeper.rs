@@ -1,4 +1,5 @@
-//! What follows from the pool's configuration on this server: files, processes, and clients that are told.
+//! The reconciler: makes this server's store files, volfiles and processes follow the committed
+//! configuration, and notifies clients of changed volfiles.
 
 use std::collections::HashSet;
 use std::io;
@@ -19,7 +20,7 @@ use super::processes::Processes;
 use super::server::Glusterd;
 use super::{disks, settings, store_files};
 
-/// Follows the configuration until the other end is gone.
+/// Reconciles each new configuration, until the channel is closed.
 pub fn follow(glusterd: &Glusterd, news: &Receiver<News>) {
     let mut before = Arc::new(Pool::default());
     let mut blanks = Blanks::default();
@@ -28,7 +29,7 @@ pub fn follow(glusterd: &Glusterd, news: &Receiver<News>) {
             .links
             .retain(|number| pool.peers.iter().any(|peer| super::consensus::number(peer.id) == number));
         if is_agreed && let Err(error) = glusterd.write_store(&before, &pool) {
-            tracing::error!("{}: {error}", glusterd.settings.directory.display());
+            tracing::error!("cannot write the store in {}: {error}", glusterd.settings.directory.display());
         }
         for old in &before.volumes {
             let new = pool.volumes.iter().find(|volume| volume.id == old.id);
@@ -42,7 +43,7 @@ pub fn follow(glusterd: &Glusterd, news: &Receiver<News>) {
             match old.map_or(Ok(()), |old| glusterd.introduce(old, volume, &because)) {
                 Ok(()) if is_asked => blanks.start_bricks(glusterd, old, volume, &because),
                 Ok(()) => {}
-                Err(error) => tracing::error!("volume {}: not served: {error:#}", volume.name),
+                Err(error) => tracing::error!("volume {}: cannot bring a new replica into service: {error:#}", volume.name),
             }
             if volume.is_held(Part::Clients) {
                 continue;
@@ -61,7 +62,8 @@ pub fn follow(glusterd: &Glusterd, news: &Receiver<News>) {
     }
 }
 
-/// Whether a change asks for bricks to run. Others do not start again what somebody has killed.
+/// Whether a change asks for the volume's bricks to run. Other changes do not restart a brick that an
+/// administrator has killed.
 fn starts(change: &Change, name: &str) -> bool {
     match change {
         Change::Start { volume, .. }
@@ -71,7 +73,7 @@ fn starts(change: &Change, name: &str) -> bool {
     }
 }
 
-/// Writes a file if it says something else; whether it did.
+/// Writes a file if its content differs. Returns whether it did.
 pub(super) fn write(path: &Path, text: &str) -> io::Result<bool> {
     if std::fs::read(path).is_ok_and(|there| there == text.as_bytes()) {
         return Ok(false);
@@ -127,7 +129,8 @@ impl Glusterd {
         self.write_brick(volume, brick, running.port)
     }
 
-    /// Keeps what upstream's `glusterd` would find again.
+    /// Writes the whole configuration in the format of GlusterFS's store, so that the pool can be handed
+    /// back.
     pub(super) fn write_store(&self, before: &Pool, pool: &Pool) -> io::Result<()> {
         let peers = self.settings.directory.join("peers");
         std::fs::create_dir_all(&peers)?;
@@ -148,7 +151,7 @@ impl Glusterd {
     }
 
     fn write_volume(&self, volume: &Volume) -> io::Result<()> {
-        // The files of a held volume stay as they are until the pool agrees on a change, such as a repair.
+        // The files of a held volume stay untouched until the pool commits a change to it, such as a repair.
         let is_stored = || {
             let info =
                 store_files::read(&self.settings.volume(&volume.name).join("info")).unwrap_or_default();
@@ -161,7 +164,8 @@ impl Glusterd {
         self.tend_mover(&volume.name)
     }
 
-    /// Writes a volume's volfiles and store files. `info` comes last, so that its version vouches for the others.
+    /// Writes a volume's volfiles and store files, and makes running bricks reload changed volfiles. `info`
+    /// comes last, so that its version implies that the other files are current.
     pub(super) fn write_files(&self, volume: &Volume) -> io::Result<()> {
         let directory = self.settings.volume(&volume.name);
         std::fs::create_dir_all(directory.join("bricks"))?;
@@ -194,13 +198,13 @@ impl Glusterd {
         let path: PathBuf = self.settings.brick_store(&volume.name, brick);
         let mut file: StoreFile = store::brick(volume, brick, &facts);
         if brick.server != self.id && path.exists() {
-            // Only the brick's own server knows these.
+            // Only the brick's own server knows these values.
             file.0.retain(|(key, _)| !["real_path", "listen-port", "brick-fsid"].contains(&key.as_str()));
         }
         store_files::merge(&path, File::Brick, &file)
     }
 
-    /// The volfile of a brick.
+    /// Generates a brick's volfile with this server's local details.
     pub(super) fn brick_volfile(&self, volume: &Volume, brick: &Brick) -> String {
         let own = disks::place(Path::new(&brick.path)).2;
         let shares = |other: &&Brick| disks::place(Path::new(&other.path)).2 == own;
@@ -222,7 +226,7 @@ impl Glusterd {
         )
     }
 
-    /// The brick of a volfile's name.
+    /// Finds the brick that has this volfile id.
     pub(super) fn brick_of_volfile<'a>(&self, pool: &'a Pool, id: &str) -> Option<(&'a Volume, &'a Brick)> {
         let all =
             pool.volumes.iter().flat_map(|volume| volume.bricks.iter().map(move |brick| (volume, brick)));

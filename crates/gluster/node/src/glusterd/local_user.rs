@@ -1,17 +1,19 @@
-//! Which local user is at the other end of a TCP connection. TCP has no `SO_PEERCRED`, but proc_net(5) lists every socket.
+//! Finds the local user at the other end of a TCP connection. TCP has no `SO_PEERCRED`, but proc_net(5) lists
+//! every socket.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
 
-/// In the states after close(2) the kernel lists anybody's socket as root's.
+/// Only this state is trusted: after close(2), the kernel lists any user's socket as root's.
 const ESTABLISHED: &str = "01";
 
-/// A listing is no snapshot: it can skip a socket while others come and go.
+/// The listing is not atomic, and can skip a socket while others open and close.
 const ATTEMPTS: usize = 3;
 
-/// The owner of the socket at `peer` that is connected to `socket`; none if it is not in this network namespace.
+/// The uid that owns the socket at `peer` that is connected to `socket`. `None` if it is not in this network
+/// namespace.
 pub fn of(socket: impl AsFd, peer: SocketAddr) -> Option<u32> {
     let own = SocketAddr::try_from(rustix::net::getsockname(socket).ok()?).ok()?;
     let ends = [peer, own].map(|end| (end.ip().to_canonical(), end.port()));
@@ -29,7 +31,7 @@ pub fn of(socket: impl AsFd, peer: SocketAddr) -> Option<u32> {
     })
 }
 
-/// `ADDRESS:PORT` in hexadecimal, the address as 32-bit words in this machine's byte order.
+/// Parses `ADDRESS:PORT` in hexadecimal, with the address as 32-bit words in native byte order.
 fn endpoint(text: &str) -> Option<(IpAddr, u16)> {
     let (address, port) = text.split_once(':')?;
     let mut bytes = Vec::new();

@@ -1,4 +1,4 @@
-//! Servers that join the pool and leave it.
+//! `peer probe`, `peer detach` and `peer status`: how servers join and leave the pool.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -16,10 +16,10 @@ use super::server::Glusterd;
 use super::{names, state_path};
 
 impl Glusterd {
-    /// `peer probe`: what there is to say to it, if anything.
+    /// `peer probe`: adds a server to the pool. Returns a remark for the CLI if there is one.
     ///
     /// # Errors
-    /// If the server does not join.
+    /// If the server is unreachable or does not join.
     pub fn probe(&self, host: &str) -> Result<Option<String>, Refusal> {
         let pool = self.pool();
         let known = || Some(format!("Host {host} port {} already in peer list", self.settings.port));
@@ -59,7 +59,7 @@ impl Glusterd {
                 let names = pool.peer(id).map(|peer| peer.names.clone()).unwrap_or_default();
                 let is_new = !names.iter().any(|name| names::addresses(name).contains(address));
                 self.consensus().propose(Change::NamePeer { peer: id, name: host.to_owned() })?;
-                // Upstream says so of names, and of addresses that no name has led to.
+                // Upstream prints this remark only for an address that none of the peer's names resolves to.
                 Ok(if is_new { known() } else { None })
             }
             Welcome::Joined { id, caller } => {
@@ -74,14 +74,15 @@ impl Glusterd {
     }
 
     fn take_in(&self, id: Uuid, host: &str, caller: String) -> Result<(), Refusal> {
-        // The first server of a pool learns its name from the first that joins it.
+        // The first server of a pool learns its own name from the first server that joins.
         if self.pool().peer(self.id).is_some_and(|peer| peer.names.is_empty()) {
             self.consensus().propose(Change::NamePeer { peer: self.id, name: caller })?;
         }
         self.consensus().propose(Change::AddPeer(Peer { id, names: vec![host.to_owned()] }))
     }
 
-    /// Somebody wants this server in a pool. It comes if it has none, or if that pool has gone on without it.
+    /// Handles an invitation. This server accepts if it has no pool, is being adopted with the inviter, or
+    /// has lost its place in the inviter's pool.
     pub fn join(&self, invitation: &Invitation, from: Option<IpAddr>) -> Welcome {
         if invitation.from == self.id {
             return Welcome::Yourself;
@@ -95,7 +96,7 @@ impl Glusterd {
             return Welcome::Member { id: self.id };
         }
         let is_free = pool.peers.len() == 1 && pool.volumes.is_empty();
-        // Both have the same store of upstream's, which names the other one.
+        // Adoption: both servers have the same GlusterFS store, and this one's names the inviter.
         let inviter = pool.peer(invitation.from).filter(|_| !self.consensus().is_member());
         let is_adopted = inviter.is_some() && invitation.likeness == Some(likeness(&pool));
         let is_returning: bool = roster.is_some_and(|roster| match &roster.token {
@@ -116,7 +117,7 @@ impl Glusterd {
             return recovered.map_or_else(Welcome::Refused, |()| Welcome::Member { id: self.id });
         }
         if !invitation.is_question {
-            tracing::info!("joins the pool of {}", invitation.from);
+            tracing::info!("joining the pool of {}", invitation.from);
             let kept = Kept::waiting(&state_path(&self.settings), self.id, (*pool).clone());
             self.change_pool(invitation.secret.clone(), kept);
         }
@@ -126,22 +127,22 @@ impl Glusterd {
 
     pub(super) fn change_pool(&self, secret: Secret, kept: Kept) {
         if let Err(error) = secret.write(&super::secret_path(&self.settings)) {
-            tracing::error!("the pool's secret cannot be kept: {error}");
+            tracing::error!("cannot save the pool's secret: {error}");
         }
         *self.secret.write().unwrap_or_else(PoisonError::into_inner) = secret;
         self.consensus().become_member(kept);
     }
 
-    /// The pool does not want this server any more: it is one by itself again.
+    /// Resets this server to an empty pool of its own after it was detached.
     pub(super) fn leave(&self) {
-        tracing::info!("was removed from the pool");
+        tracing::info!("this server was removed from the pool");
         self.change_pool(Secret::new(), Kept::alone(&state_path(&self.settings), self.id));
     }
 
-    /// `peer detach`.
+    /// `peer detach`: removes a server from the pool and tells it so.
     ///
     /// # Errors
-    /// If the server stays.
+    /// If the server is unknown or hosts bricks, or another peer is down without `force`.
     pub fn detach(&self, host: &str, force: bool) -> Result<(), Refusal> {
         let pool = self.pool();
         let Ok(id) = names::server(&pool, self.id, host) else {
@@ -163,13 +164,13 @@ impl Glusterd {
         for address in peer.iter().flat_map(|peer| &peer.names).flat_map(|name| names::addresses(name)) {
             match peers::ask(self.route(address), self.id, &self.secret(), &Question::Leave) {
                 Ok(_) => return Ok(()),
-                Err(error) => tracing::warn!("{host} is not told that it was removed: {error}"),
+                Err(error) => tracing::warn!("cannot notify {host} that it was detached: {error}"),
             }
         }
         Ok(())
     }
 
-    /// The pool's servers, this one last, and whether they answer.
+    /// Pings all peers and returns their status, with this server last.
     pub fn peers(&self) -> Vec<PeerStatus> {
         let pool = self.pool();
         let others = pool.peers.iter().filter(|peer| peer.id != self.id).map(|peer| peer.id);
@@ -191,7 +192,7 @@ impl Glusterd {
         peers
     }
 
-    /// Asks several servers at once.
+    /// Sends a request to several servers in parallel and collects the results.
     pub(super) fn ask_all(
         &self,
         servers: impl Iterator<Item = Uuid>,
@@ -207,7 +208,7 @@ impl Glusterd {
             asked
                 .into_iter()
                 .map(|(id, thread)| {
-                    let reply = thread.join().unwrap_or_else(|_| Err(std::io::Error::other("no answer")));
+                    let reply = thread.join().unwrap_or_else(|_| Err(std::io::Error::other("the request thread panicked")));
                     (id, reply)
                 })
                 .collect()

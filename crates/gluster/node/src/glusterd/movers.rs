@@ -1,4 +1,5 @@
-//! This server's rebalance processes. Like bricks they outlive `glusterd`; unlike bricks they are restarted until their work is done.
+//! This server's rebalance processes. Like bricks, they outlive `glusterd`. Unlike bricks, they are restarted
+//! until their work is done.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,10 +20,10 @@ use super::processes::{end, process, spawn_apart, watch};
 use super::server::Glusterd;
 use super::store_files;
 
-/// How soon a dead mover is restarted.
+/// The interval at which dead rebalance processes are restarted.
 const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
 
-/// Restarts dead movers, for ever.
+/// Restarts dead rebalance processes. Never returns.
 pub fn supervise(glusterd: &Glusterd) {
     loop {
         std::thread::sleep(SUPERVISION_PERIOD);
@@ -31,13 +32,13 @@ pub fn supervise(glusterd: &Glusterd) {
             pool.volumes.iter().filter(|volume| volume.task.as_ref().is_some_and(|task| !task.is_stopped))
         {
             if let Err(error) = glusterd.tend_mover(&volume.name) {
-                tracing::error!("volume {}: rebalance: {error}", volume.name);
+                tracing::error!("volume {}: cannot start the rebalance process: {error}", volume.name);
             }
         }
     }
 }
 
-/// Files that are moved at the same time (`cluster.rebal-throttle`).
+/// The number of files to migrate concurrently (`cluster.rebal-throttle`).
 fn parallelism(volume: &Volume) -> usize {
     match options::value(&volume.options, "cluster.rebal-throttle").unwrap_or_default() {
         "lazy" => 1,
@@ -51,7 +52,7 @@ impl Glusterd {
         self.settings.volume(&volume.name).join("node_state.info")
     }
 
-    /// Where upstream has it.
+    /// The pid file of the rebalance process, at upstream's path.
     fn mover_pid_path(&self, volume: &Volume) -> PathBuf {
         self.settings.volume(&volume.name).join(format!("rebalance/{}.pid", self.id))
     }
@@ -60,12 +61,13 @@ impl Glusterd {
         NodeState::read(&store_files::text(&self.node_state_path(volume)).unwrap_or_default())
     }
 
-    /// This server's progress in the volume's task.
+    /// This server's progress in the volume's current task.
     pub(super) fn node_state(&self, volume: &Volume) -> NodeState {
         NodeState::of(volume, self.id, self.stored_node_state(volume))
     }
 
-    /// Makes the mover and `node_state.info` follow the volume's present task.
+    /// Starts or stops the rebalance process, and updates `node_state.info`, to match the volume's current
+    /// task.
     pub(super) fn tend_mover(&self, name: &str) -> io::Result<()> {
         let _alone = self.tending.lock().unwrap_or_else(PoisonError::into_inner);
         let pool = self.pool();
@@ -80,7 +82,7 @@ impl Glusterd {
             }
             end(pid);
         }
-        // A pid file that outlives its process may come to name another one.
+        // A stale pid file could later match an unrelated process.
         let _ = fs::remove_file(self.mover_pid_path(volume));
         let state = self.node_state(volume);
         store_files::merge(&self.node_state_path(volume), store::File::NodeState, &state.store())?;

@@ -1,4 +1,4 @@
-//! Whose a name or an address is.
+//! Resolves host names and addresses to peers.
 
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 
@@ -6,18 +6,18 @@ use gluster_engine::Refusal;
 use gluster_engine::pool::Pool;
 use uuid::Uuid;
 
-/// The addresses of a name.
+/// Resolves a host name. Returns no addresses on failure.
 pub fn addresses(host: &str) -> Vec<IpAddr> {
     (host, 0).to_socket_addrs().map(|found| found.map(|address| address.ip()).collect()).unwrap_or_default()
 }
 
-/// Whether an address is this machine's: only then can something be bound to it.
+/// Whether an address belongs to this machine, tested by binding a socket to it.
 pub fn is_own(address: IpAddr) -> bool {
     let address = address.to_canonical();
     address.is_loopback() || (!address.is_unspecified() && UdpSocket::bind((address, 0)).is_ok())
 }
 
-/// What an address is called in /etc/hosts; else itself.
+/// The address's name in /etc/hosts, or else the address as text.
 pub fn of(address: IpAddr) -> String {
     let address = address.to_canonical();
     let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
@@ -28,10 +28,10 @@ pub fn of(address: IpAddr) -> String {
     named.unwrap_or_else(|| address.to_string())
 }
 
-/// The server of the pool that a name leads to. `own` is this one.
+/// Finds the peer that a host name refers to. `own` is this server's UUID.
 ///
 /// # Errors
-/// If it is none of them.
+/// If the name refers to no peer.
 pub fn server(pool: &Pool, own: Uuid, host: &str) -> Result<Uuid, Refusal> {
     if let Some(peer) = pool.peer_named(host) {
         return Ok(peer.id);
@@ -40,7 +40,7 @@ pub fn server(pool: &Pool, own: Uuid, host: &str) -> Result<Uuid, Refusal> {
     let leads_there = |name: &String| addresses(name).iter().any(|address| wanted.contains(address));
     let peer = pool.peers.iter().find(|peer| peer.id != own && peer.names.iter().any(leads_there));
     let is_here = || wanted.iter().any(|address| is_own(*address)).then_some(own);
-    // Others may be on this machine, too.
+    // Other peers are matched first, because they can run on this machine too.
     peer.map(|peer| peer.id)
         .or_else(is_here)
         .ok_or_else(|| Refusal(format!("Host {host} is not in 'Peer in Cluster' state")))

@@ -1,5 +1,6 @@
-//! Empty bricks that become copies of others. Before anybody can read from one, the others note that it lacks everything
-//! (`glusterd_handle_replicate_brick_ops`): else an empty folder would count as much as theirs.
+//! Brings an empty brick into a replica set. Before clients can read from it, the other replicas must blame
+//! it for everything (`glusterd_handle_replicate_brick_ops`). Otherwise its empty root would look as valid as
+//! theirs.
 
 mod blanks;
 
@@ -16,13 +17,13 @@ use super::replicas::{self, Replica, blames, changelog_key, is_blank};
 use super::server::Glusterd;
 pub use blanks::Blanks;
 
-/// `trusted.afr.dirty`: entries may be missing.
+/// A `trusted.afr.dirty` value with the entry counter set.
 const DIRTY: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 
-/// A changelog: metadata and entries are missing.
+/// A changelog value with the metadata and entry counters set.
 const UNFILLED: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1];
 
-/// The bricks that are new in their set of copies.
+/// The bricks that have joined an existing replica set, or were reset.
 fn newcomers<'a>(before: &Volume, volume: &'a Volume, because: &[Change]) -> impl Iterator<Item = &'a Brick> {
     let mut found = Vec::new();
     let is_reset = |brick: &Brick| {
@@ -46,10 +47,10 @@ fn newcomers<'a>(before: &Volume, volume: &'a Volume, because: &[Change]) -> imp
 }
 
 impl Glusterd {
-    /// The bricks of this server that have become copies, which do not run yet.
+    /// Marks this server's new replicas for healing, before they are started.
     ///
     /// # Errors
-    /// If the others have not noted it. The brick must not be served then.
+    /// If the other replicas have not recorded the pending heal. The brick must not be served then.
     pub(super) fn introduce(
         &self,
         before: &Volume,
@@ -66,16 +67,16 @@ impl Glusterd {
         Ok(())
     }
 
-    /// The other bricks of a brick's replica set.
+    /// Inspects the other bricks of a brick's replica set.
     fn siblings<'a>(&self, volume: &'a Volume, brick: &Brick) -> Vec<Replica<'a>> {
         let sets = replicas::sets(volume).filter(|set| set.contains(brick));
         sets.flat_map(|set| self.inspect(volume, set)).filter(|other| other.brick != brick).collect()
     }
 
-    /// Introduces a brick that has become empty without a command, as on a reinstalled server.
+    /// Marks a brick for healing if it has become empty without a command, as on a reinstalled server.
     ///
     /// # Errors
-    /// If it is empty and the others have not noted that. It must not be served then.
+    /// If the brick is empty and the other replicas have not recorded that. It must not be served then.
     pub(super) fn check_blank(&self, volume: &Volume, brick: &Brick) -> anyhow::Result<()> {
         let root = Path::new(&brick.path);
         if !volume.is_replicated() || !root.is_dir() || !is_blank(root) || blames(root, &brick.id) == Ok(true)
@@ -87,7 +88,7 @@ impl Glusterd {
             return Ok(());
         }
         let running = || siblings.iter().filter_map(Replica::inspection).filter(|found| found.is_running);
-        // Before `gluster adopt` no other server answers, and the bricks themselves are asked.
+        // Before `gluster adopt` no peer replies, so `glfsheal` has to ask the bricks directly.
         let is_unknown: bool =
             running().count() == 0 && siblings.iter().any(|other| other.inspection().is_none());
         ensure!(
@@ -97,25 +98,27 @@ impl Glusterd {
         self.introduce_one(volume, brick, true)
     }
 
-    /// A brick that `is_unfilled` also blames itself, so that it is no source even while those that blame it are down.
+    /// Has `glfsheal` record a pending heal for the brick on its replicas. With `is_unfilled` the brick also
+    /// blames itself, so that it is no heal source even while those replicas are down.
     fn introduce_one(&self, volume: &Volume, brick: &Brick, is_unfilled: bool) -> anyhow::Result<()> {
         rustix::fs::setxattr(&brick.path, "trusted.afr.dirty", &DIRTY, XattrFlags::empty())?;
         let mut command = self.processes.personality("glfsheal");
         command.args([&volume.name, "empty-brick", &brick.to_string(), "volfile-path", "/dev/stdin"]);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-        let sent = child.stdin.take().expect("it is piped").write_all(graph::self_heal(volume).as_bytes());
+        let sent = child.stdin.take().expect("stdin is piped").write_all(graph::self_heal(volume).as_bytes());
         let output = child.wait_with_output()?;
         let said = String::from_utf8_lossy(&output.stdout);
         ensure!(
             output.status.success(),
-            "the other copies do not note that it is empty: {}",
+            "the other replicas did not record that the brick is empty: {}",
             said.trim_end()
         );
         sent?;
         if is_unfilled {
             rustix::fs::setxattr(&brick.path, changelog_key(&brick.id), &UNFILLED, XattrFlags::empty())?;
         }
-        // The brick's process makes it a brick, and that must not outlast these marks in a power cut.
+        // The brick process will initialize the directory, and that must not survive a power failure without
+        // these marks.
         Ok(std::fs::File::open(&brick.path)?.sync_all()?)
     }
 }

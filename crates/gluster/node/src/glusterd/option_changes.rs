@@ -1,4 +1,5 @@
-//! `volume set` and `volume reset`: nothing unsupported comes in, and what is stored can always be removed.
+//! `volume set` and `volume reset`. An unsupported setting cannot be added, and a stored one can always be
+//! removed.
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::Answer;
@@ -14,7 +15,7 @@ use super::peers::{Question, Reply};
 use super::server::Glusterd;
 use super::{holding, state_path, store_files};
 
-/// GlusterFS switches these with commands that Lockstep does not have, and refuses them in `volume set`.
+/// GlusterFS changes these with commands that Lockstep lacks, and rejects them in `volume set`.
 const SWITCHED_ELSEWHERE: [&str; 3] = ["features.quota", "features.inode-quota", "features.bitrot"];
 
 /// Whether `typed` names an option that is unsupported with some value.
@@ -31,7 +32,7 @@ fn findings_of(pool: &Pool, name: &str) -> Vec<Finding> {
 }
 
 impl Glusterd {
-    /// `volume set`: all of the options, or none.
+    /// `volume set`: applies all of the options or none.
     pub(super) fn set_options(
         &self,
         pool: &Pool,
@@ -56,7 +57,7 @@ impl Glusterd {
         self.change_options(pool, &name, &keys, Change::Set { volume: name.clone(), options: typed })
     }
 
-    /// `volume reset`.
+    /// `volume reset`: resets one option, or all if `key` is `None`.
     pub(super) fn reset_option(
         &self,
         pool: &Pool,
@@ -93,7 +94,8 @@ impl Glusterd {
         self.propose(pool, change).map(|()| Answer::Done { remark: None })
     }
 
-    /// An earlier release would refuse this change when it applies it, and then differ from the other servers.
+    /// Requires every server to be up and to know all option keys. An earlier release would refuse the change
+    /// when applying it, and diverge.
     fn check_all_know(&self, pool: &Pool, key: &str) -> Result<(), Refusal> {
         let replies = self.ask_all(pool.peers.iter().map(|peer| peer.id), |_| Question::KnowsAllKeys);
         let silent = replies.iter().find(|(_, reply)| !matches!(reply, Ok(Reply::Done)));
@@ -106,8 +108,8 @@ impl Glusterd {
         }
     }
 
-    /// Removes an unsupported setting from this server's store. There is no log yet that could carry the change to the
-    /// others; `adopt` checks that all of them have made it.
+    /// Removes an unsupported setting from this server's store. No Raft log exists yet to replicate the
+    /// change, so `adopt` checks that every server has made it.
     fn repair_before_adoption(&self, changed: Pool, name: &str) -> Result<Answer, Refusal> {
         let written = match changed.volume(name) {
             Ok(volume) if volume.has_foreign_layout() => {

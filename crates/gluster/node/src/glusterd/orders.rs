@@ -1,4 +1,4 @@
-//! What `gluster` asks.
+//! Executes the requests of the `gluster` CLI.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
@@ -14,23 +14,24 @@ use super::replicas::Loss;
 use super::server::Glusterd;
 use super::signals::BrickSignal;
 
-/// How long `volume start` and `volume stop` wait for the bricks.
+/// How long a command waits for bricks to start or stop, or for the reconciler.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Between two looks at them.
+/// The interval at which a command polls the bricks' status.
 const POLL: Duration = Duration::from_millis(50);
 
-/// What upstream calls it when other servers look whether something can be done: it has two generations of that.
+/// Selects the wording of an error from another server. Upstream has two generations of its transaction
+/// protocol, each with its own.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
-    /// `gd_stage_op_phase`.
+    /// "Staging failed", as in `gd_stage_op_phase`.
     Staging,
-    /// `glusterd_mgmt_v3_pre_validate`.
+    /// "Pre Validation failed", as in `glusterd_mgmt_v3_pre_validate`.
     PreValidation,
 }
 
 impl Glusterd {
-    /// Does what `gluster` asks.
+    /// Executes a CLI request. Logs every request that needs more than the view role.
     pub fn order(&self, request: Request) -> Answer {
         if super::roles::required(&request) > control::Role::View {
             tracing::info!("{request:?}");
@@ -57,7 +58,7 @@ impl Glusterd {
             Request::Peers => return Ok(Answer::Peers(self.peers())),
             Request::Volumes => {
                 let mut volumes = pool.volumes.clone();
-                // Viewers get this answer, and no tool needs the bricks' login.
+                // Users with the view role get this response, and no tool needs the bricks' credentials.
                 for volume in &mut volumes {
                     volume.user.clear();
                     volume.password.clear();
@@ -92,7 +93,7 @@ impl Glusterd {
             Request::Stop { volume, force } => self.stop(&pool, volume, force)?,
             Request::Delete { volume } => {
                 pool.volume(&volume)?;
-                // A server that is away still serves its bricks, and nobody could end them.
+                // An unreachable server would keep serving its bricks, with no command left to stop them.
                 if self.peers().iter().any(|peer| !peer.is_connected) {
                     return Refusal::new("Some of the peers are down");
                 }
@@ -141,13 +142,14 @@ impl Glusterd {
         Ok(Answer::Done { remark: None })
     }
 
-    /// Asks for a change that would be taken as things are now: what is refused anyhow does not need a majority.
+    /// Commits a change after a trial on the current configuration, so that an invalid change fails even
+    /// without quorum.
     pub(super) fn propose(&self, pool: &Pool, change: Change) -> Result<(), Refusal> {
         pool.clone().apply(&change)?;
         self.commit(change)
     }
 
-    /// Changes the configuration. When that is done, this server's files say so, and its clients know.
+    /// Commits a change, then waits until this server's reconciler has applied it and notified its clients.
     pub(super) fn commit(&self, change: Change) -> Result<(), Refusal> {
         self.consensus().propose(change)?;
         self.progress.wait(PATIENCE);
@@ -162,7 +164,8 @@ impl Glusterd {
         places.iter().map(whose).collect()
     }
 
-    /// Has a server of the pool do something.
+    /// Sends a request to a server and converts a refusal or a connection failure into upstream's error
+    /// message.
     pub(super) fn demand(
         &self,
         server: Uuid,
@@ -211,7 +214,8 @@ impl Glusterd {
         self.propose_with_folders(pool, Change::Create(Box::new(new)), &bricks, id, force)
     }
 
-    /// Makes folders into bricks on their servers, and takes that back if the change does not come about.
+    /// Prepares the bricks' directories on their servers and commits the change. Undoes the preparation on
+    /// failure.
     pub(super) fn propose_with_folders(
         &self,
         pool: &Pool,
@@ -225,7 +229,8 @@ impl Glusterd {
         self.with_folders(bricks, volume_id, force, step, || self.commit(change))
     }
 
-    /// The same around any `commit`.
+    /// Prepares the bricks' directories on their servers and calls `commit`. Undoes the preparation on
+    /// failure.
     pub(super) fn with_folders(
         &self,
         bricks: &[NewBrick],
@@ -251,7 +256,7 @@ impl Glusterd {
         outcome
     }
 
-    /// `volume start` succeeds when the bricks of all servers that answer listen.
+    /// `volume start`: succeeds once the bricks of all reachable servers are listening.
     fn start(&self, pool: &Pool, name: String, force: bool) -> Result<(), Refusal> {
         let change = Change::Start { volume: name.clone(), force };
         pool.clone().apply(&change)?;
@@ -272,19 +277,19 @@ impl Glusterd {
         match down.collect::<Vec<String>>().join(", ") {
             down if down.is_empty() => Ok(()),
             down => Refusal::new(format!(
-                "The volume is started, but these bricks do not run: {down}. The glusterd log on their servers says why"
+                "The volume is started, but these bricks are not running: {down}. See the glusterd log on their servers"
             )),
         }
     }
 
-    /// `volume stop` is done when no brick runs any more.
+    /// `volume stop`: returns once the bricks of all reachable servers have exited.
     fn stop(&self, pool: &Pool, name: String, force: bool) -> Result<(), Refusal> {
         self.propose(pool, Change::Stop { volume: name.clone(), force })?;
         self.wait_for(&name, |process| process.pid.is_none());
         Ok(())
     }
 
-    /// Waits until this is so for the bricks of all servers that answer; not for ever.
+    /// Waits until `is_done` holds for every brick on the reachable servers, or until `SETTLE_TIMEOUT`.
     pub(super) fn wait_for(&self, name: &str, is_so: impl Fn(&ProcessStatus) -> bool) {
         let until = Instant::now() + PATIENCE;
         while Instant::now() < until {
@@ -299,7 +304,7 @@ impl Glusterd {
         }
     }
 
-    /// The processes of a volume: bricks in their order, then what heals, this server's first.
+    /// `volume status`: the bricks in volume order, then the self-heal daemons, this server's first.
     pub(super) fn status(
         &self,
         pool: &Pool,
@@ -327,7 +332,7 @@ impl Glusterd {
         Ok(all)
     }
 
-    /// What all servers that answer have of a volume.
+    /// Collects a volume's processes from all reachable servers.
     pub(super) fn processes_of(&self, volume: &Volume, in_depth: bool) -> Vec<ProcessStatus> {
         let mut servers: Vec<Uuid> = vec![self.id];
         for brick in &volume.bricks {

@@ -1,7 +1,8 @@
-//! What the servers of a pool say to each other: a program of our own beside upstream's, on the same port.
+//! The protocol between the servers of a pool: Lockstep's own RPC program, on glusterd's port.
 //!
-//! Who calls says HELLO and shows with its next call that it knows the pool's secret; what is answered shows the same. The secret itself
-//! travels once, in the clear, to a server that is taken into the pool: a probe belongs into a network that is trusted, as upstream's.
+//! A connection starts with HELLO, and every later call and reply carries a MAC derived from the pool's
+//! secret. Nothing is encrypted. The secret itself is sent once, in the clear, to a server that joins, so
+//! probing needs a trusted network, as it does upstream.
 
 mod call;
 mod links;
@@ -22,252 +23,227 @@ pub use call::{Link, PRIVILEGED_PORTS, Route, apply, ask, join, read_parts, writ
 pub use links::{Links, Ways};
 pub use seal::{Seal, Secret, random};
 
-/// Number and version of the program: "LKST".
+/// The RPC program number ("LKST") and version.
 pub const PROGRAM: (u32, u32) = (0x4c4b_5354, 1);
 
-/// The caller's identifier and a nonce; answered by a nonce and a proof.
+/// Carries the caller's UUID and a nonce. The reply holds a nonce and a proof of the secret.
 pub const HELLO: u32 = 1;
-/// `Invitation`, from anybody.
+/// Carries an [`Invitation`]. Not authenticated.
 pub const JOIN: u32 = 2;
-/// A message of Raft, sealed.
+/// Carries a Raft message. Authenticated.
 pub const RAFT: u32 = 3;
-/// A `Question`, sealed.
+/// Carries a [`PeerRequest`]. Authenticated.
 pub const ASK: u32 = 4;
-/// An `Application`, from anybody.
+/// Carries a [`RejoinRequest`]. Not authenticated.
 pub const APPLY: u32 = 5;
 
-/// A pool wants this server.
+/// Asks a server to join the sender's pool.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Invitation {
-    /// Who asks.
+    /// The inviting server's UUID.
     pub from: Uuid,
-    /// What the pool's servers know each other by.
+    /// The pool's shared secret.
     pub secret: Secret,
-    /// Of the volumes that both know from upstream's store: `adoption::likeness`.
+    /// For an adoption: the digest of the volumes in the inviter's GlusterFS store.
     #[serde(default)]
     pub likeness: Option<[u8; 32]>,
-    /// Only asks whether it would come.
+    /// Only ask whether the server would join.
     #[serde(default)]
     pub is_question: bool,
-    /// By which a server of the pool recognises that it has lost its place.
+    /// Lets a server recognize that it is a member that has lost its state.
     #[serde(default)]
     pub roster: Option<Roster>,
 }
 
 impl Invitation {
-    /// To the pool of the server `from`.
+    /// An ordinary invitation to the pool of the server `from`.
     pub const fn new(from: Uuid, secret: Secret) -> Self {
         Self { from, secret, likeness: None, is_question: false, roster: None }
     }
 }
 
-/// The servers of the pool that invites.
+/// The members of the inviting pool.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Roster {
-    /// All of them.
+    /// The UUIDs of all peers.
     pub members: Vec<Uuid>,
-    /// Those that vote.
+    /// The UUIDs of the Raft voters.
     pub voters: Vec<Uuid>,
-    /// Of the `Application` that this invitation answers.
+    /// The token of the [`RejoinRequest`] that this invitation answers, if any.
     pub token: Option<Vec<u8>>,
 }
 
-/// A server without the pool's secret asks to be invited again.
+/// Sent by a server that has lost the pool's secret, to be invited again.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Application {
-    /// Who it claims to be.
+    /// The UUID that the sender claims.
     pub id: Uuid,
-    /// By which it recognises the invitation.
+    /// Returned in the invitation, so that the sender can recognize it.
     pub token: Vec<u8>,
-    /// Names and ids of the volumes in its store.
+    /// The names and ids of the volumes in the sender's store.
     pub volumes: Vec<(String, Uuid)>,
 }
 
-/// The answer to that.
+/// The reply to a [`RejoinRequest`].
 #[derive(Debug, Deserialize, Serialize)]
 pub enum Admission {
-    /// It was invited, and has its place again.
+    /// The sender was invited and is a member again.
     Granted,
-    /// The pool has no such server, or is in touch with it.
+    /// The pool has no such server, or can still reach it.
     NotMissed,
-    /// Why it is not taken back.
+    /// The sender cannot rejoin, for this reason.
     Refused(Refusal),
 }
 
-/// What the server says to that.
+/// The reply to an [`Invitation`].
 #[derive(Debug, Deserialize, Serialize)]
 pub enum Welcome {
-    /// It waits for the pool's leader.
+    /// The server has accepted, and waits for the pool's leader.
     Joined {
-        /// Who it is.
+        /// The invited server's UUID.
         id: Uuid,
-        /// What it calls the one that asked.
+        /// The inviter's host name, as the invited server resolves it.
         caller: String,
     },
-    /// It is of this pool already.
+    /// The server is already a member of this pool.
     Member {
-        /// Who it is.
+        /// The invited server's UUID.
         id: Uuid,
     },
-    /// It belongs to another pool, or has volumes.
+    /// The server belongs to another pool, or has volumes.
     Taken,
-    /// The one that asked is this very server.
+    /// The inviter has reached itself.
     Yourself,
-    /// It cannot take its place now, or its own files use something unsupported.
+    /// The server cannot recover its log now, or its own files use an unsupported setting.
     Refused(Refusal),
 }
 
-/// What one server wants of another one.
+/// A request from one server of the pool to another. It concerns only the receiver's own bricks and
+/// processes.
 #[derive(Debug, Deserialize, Serialize)]
 pub enum Question {
-    /// Whether it is there.
+    /// Checks that the server is reachable.
     Ping,
-    /// Whether it can set the options of GlusterFS 11 and reset unknown keys. An earlier release does not answer.
+    /// Asks whether the server can set the options of GlusterFS 11 and reset unknown keys. An earlier release
+    /// does not reply.
     KnowsAllKeys,
-    /// Which of its bricks should run and do not.
+    /// Lists the bricks that should be running and are not.
     DownBricks,
-    /// A folder is to become a brick of a volume.
+    /// Creates and validates a brick's directory, and marks it with the volume id.
     PrepareBrick {
-        /// Which.
         path: String,
-        /// The server's name as it was typed.
+        /// The server's name as the user typed it, for error messages.
         host: String,
-        /// Of which volume.
         volume_id: Uuid,
-        /// Also where it is unwise.
+        /// Skip the checks for mount points, the root file system and earlier use.
         force: bool,
     },
-    /// It does not become one after all.
+    /// Undoes `PrepareBrick` after the command has failed.
     ForgetBrick {
-        /// Which.
         path: String,
-        /// Of which volume.
         volume_id: Uuid,
     },
-    /// Whether its bricks of a volume are there and are that volume's.
+    /// Checks that the volume's brick directories exist and have its id.
     CheckBricks {
-        /// Which.
         volume: String,
     },
-    /// The processes of a volume.
+    /// Lists the volume's processes.
     Status {
-        /// Which.
         volume: String,
-        /// Also who uses its bricks, and how much they have noted.
+        /// Also report each brick's clients and the size of its heal index.
         in_depth: bool,
     },
-    /// What its bricks of a volume tell of their work.
+    /// Collects statistics from the volume's running bricks.
     Statistics {
-        /// Which.
         volume: String,
-        /// What about it.
         wanted: Wanted,
     },
-    /// Its bricks of a volume are to do something.
+    /// Signals the volume's running bricks.
     Signal {
-        /// Which.
         volume: String,
-        /// Only this brick.
+        /// Limits the signal to the brick with this path.
         path: Option<String>,
-        /// What.
         signal: BrickSignal,
     },
-    /// Its self-heal daemon is to look at these sets of replicas.
+    /// Triggers a crawl of the self-heal daemon.
     Heal {
-        /// Of which volume.
         volume: String,
-        /// Counted from 0.
+        /// The replica sets to crawl, numbered from 0.
         sets: Vec<u32>,
-        /// At every file, not only at what bricks have noted.
+        /// Crawl every file, not only those in the heal index.
         is_full: bool,
     },
-    /// The last crawls of its self-heal daemon.
+    /// Lists the recent crawls of the self-heal daemon.
     Crawls {
-        /// Of which volume.
         volume: String,
     },
-    /// Its progress in a volume's rebalance or `remove-brick`.
+    /// Reports progress in the volume's rebalance or `remove-brick`.
     NodeState {
-        /// Which.
         volume: String,
     },
-    /// Whether a decommissioned brick holds no files any more.
+    /// Checks that a decommissioned brick holds no more files.
     CheckDrained {
-        /// Of which volume.
         volume: String,
-        /// Which.
         path: String,
     },
-    /// A brick's process is to end.
+    /// Stops a brick's process, if it is running.
     StopBrick {
-        /// Of which volume.
         volume: String,
-        /// Which.
         path: String,
     },
-    /// A brick's process is to end while it is decided whether the brick leaves. Refused if none runs.
+    /// Stops a brick's process while its removal is being checked. Refused if the process is not running.
     FenceBrick {
-        /// Of which volume.
         volume: String,
-        /// Which.
         path: String,
     },
-    /// The brick stays after all.
+    /// Restarts a brick after `FenceBrick`, when the removal is cancelled.
     ResumeBrick {
-        /// Of which volume.
         volume: String,
-        /// Which.
         path: String,
     },
-    /// What a brick's disk says. The server may not know of the brick yet.
+    /// Reads a brick's heal state from its disk. The brick need not be in the configuration yet.
     InspectBrick {
-        /// Of which volume.
         volume: String,
-        /// That volume's id.
         volume_id: Uuid,
-        /// Which.
         brick: Brick,
-        /// The ids of its replica set.
+        /// The brick ids of its replica set.
         set: Vec<String>,
     },
-    /// Its log, for a server that has lost its own.
+    /// Requests a copy of the Raft log, for a server that has lost its own.
     Log,
-    /// Another program is to serve a brick.
+    /// Restarts a brick with the given implementation.
     Exchange {
-        /// Of which volume.
         volume: String,
-        /// Which.
         path: String,
-        /// Whose.
         maker: Maker,
-        /// Also if others have missed what only it has.
+        /// Proceed even if other replicas still need healing from this brick.
         force: bool,
     },
-    /// It was removed from the pool.
+    /// Tells the server that it has been detached from the pool.
     Leave,
-    /// The pool is handed back: whether all of it is in the store.
+    /// Asks the server to write its store and confirm that it has applied the hand-back.
     HandBack,
 }
 
-/// What it answers.
+/// The reply to a [`PeerRequest`].
 #[derive(Debug, Deserialize, Serialize)]
 pub enum Reply {
-    /// It is done, or it is there.
+    /// The request succeeded and has no result.
     Done,
-    /// It is not done.
+    /// The request failed, for this reason.
     Refused(Refusal),
-    /// Bricks, as `HOST:PATH`.
+    /// The bricks that are down, each as `HOST:PATH`.
     Bricks(Vec<String>),
-    /// Of one brick.
+    /// The heal state of the inspected brick.
     Inspection(Inspection),
-    /// Its log.
+    /// A copy of the Raft log.
     Log(LogCopy),
-    /// Processes.
+    /// The server's processes for the volume.
     Status(Vec<ProcessStatus>),
-    /// Progress.
+    /// The server's progress in the volume's task.
     NodeState(gluster_engine::rebalance::NodeState),
-    /// Of bricks that run.
+    /// The statistics of the server's running bricks.
     Statistics(Vec<BrickStatistics>),
-    /// For each brick of the volume; empty for those of other servers.
+    /// The recent crawls of each brick of the volume. Empty for the bricks of other servers.
     Crawls(Vec<Vec<Crawl>>),
 }

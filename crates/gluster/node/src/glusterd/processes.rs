@@ -1,5 +1,5 @@
-//! The processes of volumes on this server: one for each brick, and one for each volume that heals it. They outlive `glusterd`: what it knows of
-//! them is in pid files, where 10.3 has them.
+//! Starts and stops this server's brick processes and self-heal daemons. They outlive `glusterd`, which
+//! tracks them only through pid files at the paths that GlusterFS 10.3 uses.
 
 use std::fs::{self, File};
 use std::io;
@@ -18,39 +18,39 @@ use uuid::Uuid;
 
 use super::settings::{Settings, brick_volfile_id};
 
-/// How long a brick may take until it listens.
+/// How long a brick may take to start listening.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long a process may take to end before it is killed.
+/// How long a process may take to exit after each signal.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Between two looks at a process that starts or ends.
+/// The interval at which a starting brick's port is probed.
 const POLL: Duration = Duration::from_millis(20);
 
-/// Where Debian and Red Hat have it.
+/// The path of GlusterFS's `glusterfsd` on Debian and Red Hat.
 const UPSTREAMS_BRICK: &str = "/usr/sbin/glusterfsd";
 
-/// Ports that are tried before a brick is given up.
+/// How many random ports are tried before a brick's start fails.
 const PORTS_TRIED: usize = 16;
 
-/// A brick's process.
+/// A running brick process.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Running {
-    /// Its number.
     pub pid: u32,
-    /// Where it listens.
+    /// The TCP port on which the brick listens.
     pub port: u16,
 }
 
-/// The processes of this server.
+/// Manages this server's brick processes and self-heal daemons. All its state is in pid files.
 #[derive(Debug)]
 pub struct Processes {
     settings: Settings,
-    /// This program: it is `glusterfsd`, too.
+    /// This executable, which also runs as `glusterfsd` and the other daemons.
     pub(super) program: PathBuf,
 }
 
-/// The process of a pid file, if it runs and names the word among its arguments, and these: numbers are used again.
+/// Returns the pid and arguments of a pid file's process, if it is running. An argument must contain `word`,
+/// because pids are reused.
 pub(super) fn process(pid_file: &Path, word: &str) -> Option<(u32, Vec<String>)> {
     let pid = fs::read_to_string(pid_file).ok()?.trim().parse().ok()?;
     let arguments = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
@@ -58,31 +58,31 @@ pub(super) fn process(pid_file: &Path, word: &str) -> Option<(u32, Vec<String>)>
     arguments.iter().any(|argument| argument.contains(word)).then_some((pid, arguments))
 }
 
-/// Where a brick's process was told to listen: `--listen` of ours, `--brick-port` of upstream's.
+/// Extracts a brick's port from its command line: `--listen` for Lockstep, `--brick-port` for GlusterFS.
 fn port(arguments: &[String]) -> Option<u16> {
     let at = arguments.iter().position(|word| word == "--listen" || word == "--brick-port")?;
     arguments.get(at + 1)?.rsplit(':').next()?.parse().ok()
 }
 
-/// Ends a process and waits until it has, and until its ports are free.
+/// Terminates a process, with SIGKILL if necessary, and waits until it has exited and released its ports.
 pub(super) fn end(pid: u32) {
     let Some(process) = Pid::from_raw(pid as i32) else { return };
-    // A process that has no arguments any more may still have its files.
+    // Wait on a pidfd: an exiting process loses its command line before it closes its files.
     let Ok(known) = rustix::process::pidfd_open(process, PidfdFlags::empty()) else { return };
     for signal in [Signal::TERM, Signal::KILL] {
         if rustix::process::pidfd_send_signal(&known, signal).is_err() {
             return;
         }
         let mut ended = [PollFd::new(&known, PollFlags::IN)];
-        let patience = END_TIMEOUT.try_into().expect("seconds");
+        let patience = END_TIMEOUT.try_into().expect("the timeout fits a timespec");
         if rustix::event::poll(&mut ended, Some(&patience)).is_ok_and(|count| count > 0) {
             return;
         }
-        tracing::warn!("process {pid} does not end at {signal:?}");
+        tracing::warn!("process {pid} did not exit after {signal:?}");
     }
 }
 
-/// Starts a process that outlives this one.
+/// Starts a process in a new session, so that it outlives this one.
 pub(super) fn spawn_apart(command: &mut Command) -> io::Result<Child> {
     // SAFETY: setsid(2) is safe to call between fork and exec, and touches no memory.
     unsafe {
@@ -91,36 +91,36 @@ pub(super) fn spawn_apart(command: &mut Command) -> io::Result<Child> {
     command.spawn()
 }
 
-/// Waits for a process in a thread of its own, so that it leaves no zombie, and says how it ended.
+/// Reaps a child on a new thread and logs its exit status.
 pub(super) fn watch(mut child: Child, what: String) {
     std::thread::spawn(move || {
         if let Ok(status) = child.wait() {
-            tracing::info!("{what}: process {} has ended: {status}", child.id());
+            tracing::info!("{what}: process {} exited: {status}", child.id());
             observe::refresh();
         }
     });
 }
 
 impl Processes {
-    /// Those of the server with these settings.
+    /// Creates the manager for a server with these settings.
     ///
     /// # Errors
-    /// If this program cannot be found.
+    /// If the path of this executable cannot be determined.
     pub fn new(settings: Settings) -> io::Result<Self> {
         Ok(Self { settings, program: std::env::current_exe()? })
     }
 
-    /// The process of a brick, of ours or of upstream's make.
+    /// Finds a brick's running process, whether Lockstep's or GlusterFS's.
     pub fn brick(&self, volume: &str, brick: &Brick) -> Option<Running> {
         let pid_file = self.settings.brick_pid(volume, brick);
         let (pid, arguments) = process(&pid_file, &brick_volfile_id(volume, brick))?;
         Some(Running { pid, port: port(&arguments)? })
     }
 
-    /// Starts a brick, whose volfile is written, and waits until it listens: at `port`, or at one that is free.
+    /// Starts a brick whose volfile exists, and waits until it listens on `port` or on a free port.
     ///
     /// # Errors
-    /// If it does not; its log says more.
+    /// If the process exits or does not listen in time. Its log has the details.
     pub fn start_brick(
         &self,
         volume: &str,
@@ -147,12 +147,12 @@ impl Processes {
         let until = Instant::now() + START_TIMEOUT;
         while !listens(address) {
             if let Some(status) = child.try_wait()? {
-                return Err(io::Error::other(format!("it ended with {status}: see {}", log_path.display())));
+                return Err(io::Error::other(format!("glusterfsd exited with {status}: see {}", log_path.display())));
             }
             if Instant::now() > until {
                 end(pid);
                 let _ = child.wait();
-                return Err(io::Error::other(format!("it does not listen at {address}")));
+                return Err(io::Error::other(format!("glusterfsd did not start listening at {address}")));
             }
             std::thread::sleep(POLL);
         }
@@ -163,14 +163,15 @@ impl Processes {
 
     fn own_brick(&self, volume: &str, brick: &Brick, address: SocketAddr) -> Command {
         let mut command = Command::new(&self.program);
-        // Its host name stays the system's: self-heal daemons know by it which bricks are theirs.
+        // The brick keeps the system's host name, by which self-heal daemons recognize their local bricks.
         command.arg0("glusterfsd").args(["--listen", &address.to_string()]).arg("--volfile");
         command.arg(self.settings.brick_volfile(volume, brick));
         command.args(["--server-id", &brick.server.to_string()]);
         command
     }
 
-    /// As upstream's `glusterd` starts it (`glusterd_volume_start_glusterfs`), but in the foreground. It asks this one for its volfile.
+    /// Builds the command line of GlusterFS's brick as `glusterd_volume_start_glusterfs` does, but in the
+    /// foreground. The brick fetches its volfile from this glusterd.
     fn upstreams_brick(&self, volume: &str, brick: &Brick, port: u16) -> io::Result<Command> {
         let program = fs::canonicalize(UPSTREAMS_BRICK)
             .ok()
@@ -185,7 +186,7 @@ impl Processes {
         Ok(command)
     }
 
-    /// A port that nobody listens at, by chance, as upstream chooses it.
+    /// Picks a free port at random from the configured range, as upstream does.
     fn free_port(&self) -> io::Result<u16> {
         let (from, to) = self.settings.brick_ports;
         let mut last = io::Error::other("no port is free");
@@ -200,14 +201,14 @@ impl Processes {
         Err(last)
     }
 
-    /// Has a brick's process read its volfile again; upstream's fetches it, also at this signal.
+    /// Sends SIGHUP, which makes a brick of either implementation reload its volfile.
     pub fn reload(running: Running) {
         if let Some(process) = Pid::from_raw(running.pid as i32) {
             let _ = rustix::process::kill_process(process, Signal::HUP);
         }
     }
 
-    /// Ends a brick's process, if it runs.
+    /// Stops a brick's process if it is running, and removes its pid file and socket.
     pub fn stop_brick(&self, volume: &str, brick: &Brick) {
         if let Some(running) = self.brick(volume, brick) {
             end(running.pid);
@@ -216,19 +217,20 @@ impl Processes {
         let _ = fs::remove_file(self.settings.brick_socket(volume, brick));
     }
 
-    /// This program as one of its personalities that have no link of their own.
+    /// A command that runs this executable as `lockstep NAME`, for programs that have no symbolic link of
+    /// their own.
     pub fn personality(&self, name: &str) -> Command {
         let mut command = Command::new(&self.program);
         command.arg0("lockstep").arg(name);
         command
     }
 
-    /// The process that heals a volume.
+    /// The pid of the volume's self-heal daemon, if it is running.
     pub fn self_heal(&self, volume: &Volume) -> Option<u32> {
         process(&self.settings.self_heal(volume).0, &format!("shd/{}", volume.name)).map(|(pid, _)| pid)
     }
 
-    /// Starts the process that heals a volume, if it does not run.
+    /// Starts the volume's self-heal daemon unless it is running. Failures are logged.
     pub fn start_self_heal(&self, volume: &Volume, own: Uuid) {
         if self.self_heal(volume).is_some() {
             return;
@@ -249,17 +251,17 @@ impl Processes {
             .stderr(Stdio::null());
         match spawn_apart(&mut command) {
             Ok(child) => {
-                // Known from now on, so that there is never a second one.
+                // Write the pid file at once, so that a second daemon is never started.
                 if let Err(error) = fs::write(&pid_file, format!("{}\n", child.id())) {
-                    tracing::warn!("{}: {error}", pid_file.display());
+                    tracing::warn!("cannot write the pid file {}: {error}", pid_file.display());
                 }
                 watch(child, format!("self-heal daemon of {}", volume.name));
             }
-            Err(error) => tracing::warn!("volume {}: self-heal daemon: {error}", volume.name),
+            Err(error) => tracing::warn!("volume {}: cannot start the self-heal daemon: {error}", volume.name),
         }
     }
 
-    /// Ends the process that heals a volume, if it runs.
+    /// Stops the volume's self-heal daemon if it is running.
     pub fn stop_self_heal(&self, volume: &Volume) {
         if let Some(pid) = self.self_heal(volume) {
             end(pid);

@@ -1,4 +1,4 @@
-//! `volume rebalance` and `volume remove-brick`: the checks that need the servers' own state.
+//! `volume rebalance` and `volume remove-brick`, with the checks that need each server's local state.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -17,7 +17,7 @@ use super::replicas::Loss;
 use super::server::Glusterd;
 
 impl Glusterd {
-    /// The progress of the servers that answer, this one last; empty if the volume has no task.
+    /// The task progress of each reachable server, this one last. Empty if the volume has no task.
     pub(super) fn task_report(&self, name: &str) -> Result<Vec<NodeReport>, Refusal> {
         let pool = self.pool();
         let volume = pool.volume(name)?;
@@ -37,7 +37,7 @@ impl Glusterd {
         self.task_report(name).is_ok_and(|nodes| aggregate(&nodes).status == Status::InProgress)
     }
 
-    /// Refuses the requests that would take the ground from under a running mover.
+    /// Refuses requests that would disrupt a running rebalance.
     pub(super) fn check_no_mover(&self, pool: &Pool, request: &Request) -> Result<(), Refusal> {
         let names: Vec<&String> = match request {
             Request::Stop { volume, force: false }
@@ -54,7 +54,8 @@ impl Glusterd {
         })
     }
 
-    /// A mover needs every brick; and a server that does not answer may still run the mover of an earlier task.
+    /// Requires all bricks to be online. A rebalance needs every brick, and an unreachable server may still
+    /// run an earlier task.
     fn check_online(&self, volume: &Volume, advice: &str) -> Result<(), Refusal> {
         let processes = self.processes_of(volume, false);
         for brick in &volume.bricks {
@@ -101,7 +102,7 @@ impl Glusterd {
         loss: Loss,
     ) -> Result<Answer, Refusal> {
         let (volume, id) = (pool.volume(name)?, Uuid::new_v4());
-        // A server has several names, and the volume knows its brick by one of them.
+        // A server can have several names, and the volume lists its brick under one of them.
         let canonical = |place: &Place| {
             let server = super::names::server(pool, self.id, &place.host).ok();
             let brick =
@@ -137,19 +138,19 @@ impl Glusterd {
                 check().and_then(|()| self.check_majority(pool))?;
                 return self.fenced(volume, &leaving, check, || self.commit(change)).map(|()| ended);
             }
-            // `force` is the only way to lower the replica count, so it does not give up any data.
+            // `force` is the only way to lower the replica count, so here it does not accept data loss.
             RemovalStep::Force if replicas.is_some_and(|replicas| replicas < volume.replicas) => {
                 self.check_copies(volume, &leaving, loss).and_then(|()| self.check_majority(pool))?;
                 let recheck = || self.recheck_copies(volume, &leaving, loss);
                 return self.fenced(volume, &leaving, recheck, || self.commit(change)).map(|()| ended);
             }
-            // For whole subvolumes it is chosen instead of `start`, and means that their files are given up.
+            // For whole subvolumes, `force` replaces `start` and means that their files are abandoned.
             RemovalStep::Force => ended,
         };
         self.propose(pool, change).map(|()| answer)
     }
 
-    /// The disks decide, not the movers' counters.
+    /// Checks on disk that the decommissioned bricks are empty, without trusting the rebalance counters.
     fn check_all_drained(&self, volume: &Volume) -> Result<(), Refusal> {
         volume.bricks.iter().filter(|brick| volume.is_decommissioned(brick)).try_for_each(|brick| {
             let question = Question::CheckDrained { volume: volume.name.clone(), path: brick.path.clone() };
@@ -159,7 +160,7 @@ impl Glusterd {
 
     /// Refuses if a brick of this server holds anything but directories and link files.
     pub(super) fn check_drained(&self, name: &str, path: &str) -> Result<(), Refusal> {
-        // The mount point of a missing disk is empty too.
+        // The mount point of a missing disk would look empty too.
         super::folders::check_marks(self.pool().volume(name)?, self.id)?;
         match first_file(Path::new(path)) {
             Ok(None) => Ok(()),
@@ -168,7 +169,7 @@ impl Glusterd {
                  option to give up the files that are left",
                 file.display()
             )),
-            Err(error) => Refusal::new(format!("{path} cannot be checked for files that are left: {error}")),
+            Err(error) => Refusal::new(format!("cannot check {path} for remaining files: {error}")),
         }
     }
 }
@@ -182,7 +183,7 @@ fn first_file(brick: &Path) -> io::Result<Option<PathBuf>> {
         walkdir::WalkDir::new(brick).min_depth(1).into_iter().filter_entry(|entry| !is_private(entry))
     {
         let (metadata, path) = match entry.and_then(|entry| Ok((entry.metadata()?, entry.into_path()))) {
-            // Clients go on removing directories.
+            // Clients can remove directories during the walk.
             Err(error) if error.io_error().is_some_and(|error| error.kind() == io::ErrorKind::NotFound) => {
                 continue;
             }

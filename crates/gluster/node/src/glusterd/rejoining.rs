@@ -1,7 +1,8 @@
-//! A server of the pool that was reinstalled, or whose working directory was emptied, takes its place again.
+//! Lets a reinstalled server, or one whose working directory was emptied, rejoin its pool.
 //!
-//! It has its UUID and nothing else. The pool gives it the secret in the way of a probe, and only at an address of its
-//! name: when an administrator probes it, or when it asks from that address and a port that only root can use.
+//! Such a server has only its UUID. The pool sends it the secret as in a probe, and only to an address of its
+//! registered name. That happens when an administrator probes it, or when it asks from such an address and a
+//! privileged port.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::PoisonError;
@@ -16,10 +17,10 @@ use super::peers::{self, Admission, Application, Invitation, Question, Reply, Ro
 use super::server::Glusterd;
 use super::{names, secret_path, state_path};
 
-/// Between two attempts of a server that has only the files of its peers.
+/// The interval between attempts to rejoin.
 const RETRY: Duration = Duration::from_secs(3);
 
-/// Rejoins the pool that the files in `peers` name, if this server has them and no volumes.
+/// If this server has files in `peers` but no volumes, keeps asking those peers to take it back.
 pub fn run(glusterd: &Glusterd) {
     let mut last: Option<Refusal> = None;
     loop {
@@ -55,12 +56,13 @@ impl Glusterd {
         peers.filter(|peer| peer.id != self.id).flat_map(|peer| peer.names).collect()
     }
 
-    /// Whether this server may give up the pool that it has: it decides about no volume.
+    /// Whether this server can abandon its current pool, because it is not a voter or has no volumes.
     pub(super) fn may_rejoin(&self) -> bool {
         !self.consensus().is_member() || self.pool().volumes.is_empty()
     }
 
-    /// Asks the server `host` to take this one back. False if that pool does not miss this server, or does not answer.
+    /// Asks the server `host` to take this one back. Returns false if that server is unreachable or its pool
+    /// is not missing this one.
     pub(super) fn apply_at(&self, host: &str) -> Result<bool, Refusal> {
         if !self.may_rejoin() {
             return Ok(false);
@@ -72,13 +74,13 @@ impl Glusterd {
                 Ok(Admission::Granted) => return Ok(true),
                 Ok(Admission::Refused(refusal)) => return Err(refusal),
                 Ok(Admission::NotMissed) => break,
-                Err(error) => tracing::debug!("{host} takes no application: {error}"),
+                Err(error) => tracing::debug!("{host} did not answer the request to rejoin: {error}"),
             }
         }
         Ok(false)
     }
 
-    /// A caller says that it is a server of this pool. Nothing of what it says is proven but its address and port.
+    /// Handles a request to rejoin. Only the caller's address and port can be trusted.
     pub fn consider(&self, application: Application, caller: SocketAddr) -> Admission {
         let (pool, address) = (self.pool(), caller.ip().to_canonical());
         let is_open: bool = self.consensus().is_member() && !pool.is_handed_back;
@@ -110,7 +112,7 @@ impl Glusterd {
         matches!(self.ask(peer.id, Question::Ping), Ok(Reply::Done))
     }
 
-    /// Who belongs to this pool, for an invitation.
+    /// Lists this pool's members and voters for an invitation.
     pub(super) fn roster(&self, token: Option<Vec<u8>>) -> Roster {
         let voters = self.consensus().copy().map(|copy| copy.voters().iter().map(|peer| peer.id).collect());
         Roster {
@@ -122,7 +124,7 @@ impl Glusterd {
 
     fn invite_back(&self, peer: &Peer, address: IpAddr, token: Option<Vec<u8>>) -> Result<(), Refusal> {
         let name: &str = peer.name();
-        tracing::info!("takes {name} back at {address}");
+        tracing::info!("readmitting {name} at {address}");
         let invitation =
             Invitation { roster: Some(self.roster(token)), ..Invitation::new(self.id, self.secret()) };
         match peers::join(self.route(address), &invitation) {
@@ -138,7 +140,7 @@ impl Glusterd {
         }
     }
 
-    /// `peer probe` of a server that the pool has. True if it had lost its place, and has it again.
+    /// `peer probe` of a known peer. Returns true if the peer had lost its state and has now rejoined.
     pub(super) fn bring_back(&self, peer: &Peer) -> Result<bool, Refusal> {
         if !self.consensus().is_member() || self.pool().is_handed_back {
             return Ok(false);
@@ -147,7 +149,7 @@ impl Glusterd {
         if has_secret && roster.voters.contains(&peer.id) {
             return Ok(false);
         }
-        // The pool's secret is not sent before it is known who is there.
+        // Use a throwaway secret until the other server's identity is known.
         let question =
             Invitation { is_question: true, roster: Some(roster), ..Invitation::new(self.id, Secret::new()) };
         let mut addresses = peer.names.iter().flat_map(|name| names::addresses(name));
@@ -166,14 +168,15 @@ impl Glusterd {
         }
     }
 
-    /// Takes this server's place as a voter, with a log made from those of the others. `inviter` is the address of one.
+    /// Resumes as a voter, with a log recovered from the other servers. `inviter` is the address of one of
+    /// them.
     pub(super) fn recover(&self, secret: &Secret, inviter: IpAddr) -> Result<(), Refusal> {
         let fetch = |address: IpAddr| match peers::ask(self.route(address), self.id, secret, &Question::Log) {
             Ok(Reply::Log(copy)) => Some(copy),
             _ => None,
         };
         let first: LogCopy =
-            fetch(inviter).ok_or_else(|| Refusal(format!("{inviter} does not hand out the pool's log")))?;
+            fetch(inviter).ok_or_else(|| Refusal(format!("cannot fetch the pool's log from {inviter}")))?;
         let mut copies: Vec<LogCopy> = std::thread::scope(|scope| {
             let others = first.voters().iter().filter(|peer| peer.id != self.id);
             let asked: Vec<_> = others
@@ -186,21 +189,22 @@ impl Glusterd {
         copies.insert(0, first);
         let path = state_path(&self.settings);
         let kept: Kept = Kept::recovered(&path, self.id, &copies)?;
-        // No message of the pool may reach another log than this one, and no crash may leave its secret beside a pool of one.
+        // The pool's messages must reach only the recovered log, and a crash must not leave the pool's secret
+        // beside a single-server log.
         let mut current = self.secret.write().unwrap_or_else(PoisonError::into_inner);
         if self.consensus().is_member() {
             self.consensus().become_member(Kept::waiting(&path, self.id, Pool::clone(&self.pool())));
         }
         secret
             .write(&secret_path(&self.settings))
-            .map_err(|error| Refusal(format!("the pool's secret cannot be kept: {error}")))?;
+            .map_err(|error| Refusal(format!("cannot save the pool's secret: {error}")))?;
         self.consensus().become_member(kept);
         *current = secret.clone();
-        tracing::info!("has rejoined its pool");
+        tracing::info!("this server has rejoined its pool");
         Ok(())
     }
 
-    /// `volume sync`. Members are always in step, so for them it only writes the store anew.
+    /// `volume sync`. Members are always up to date, so for them it only rewrites the store.
     pub(super) fn sync(&self, host: &str, volume: Option<&str>) -> Result<(), Refusal> {
         if names::server(&self.pool(), self.id, host) == Ok(self.id) {
             return Refusal::new("sync from localhost not allowed");
@@ -212,7 +216,7 @@ impl Glusterd {
         if !self.consensus().is_member() || !self.answers(peer) {
             return Refusal::new(format!("{host}, is not connected at the moment"));
         }
-        // Any change in the log brings this server up to date, and makes it write all its files.
+        // Committing any change brings this server up to date and makes it write all its files.
         self.check_majority(&pool)?;
         self.progress.wait(super::orders::PATIENCE);
         volume.map_or(Ok(()), |name| self.pool().volume(name).map(drop))

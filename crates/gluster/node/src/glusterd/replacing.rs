@@ -1,4 +1,4 @@
-//! A brick gets another folder, or its own again on another disk.
+//! `volume replace-brick` and `volume reset-brick`.
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::{Place, Role};
@@ -9,7 +9,7 @@ use super::peers::Question;
 use super::replicas::Loss;
 use super::server::Glusterd;
 
-/// The brick of a started volume.
+/// Finds a brick in a volume, which must be started.
 fn brick<'a>(pool: &'a Pool, name: &str, place: &Place) -> Result<&'a Brick, Refusal> {
     let volume = pool.volume(name)?;
     if volume.state != State::Started {
@@ -55,7 +55,7 @@ impl Glusterd {
         if !is_reset {
             self.check_unused(volume, &bricks, loss)?;
         }
-        // A brick that is reset becomes a sink, so it too loses what only it has.
+        // A reset brick becomes a heal sink, so it also loses any data that only it has.
         self.check_copies(volume, &leaving, loss)?;
         self.check_majority(pool)?;
         self.with_folders(&bricks, volume.id, force, Step::PreValidation, || {
@@ -70,7 +70,7 @@ impl Glusterd {
         Ok(())
     }
 
-    /// Waits until new bricks of a started volume listen.
+    /// If the volume is started, waits until these new bricks are listening.
     pub(super) fn wait_for_new(&self, name: &str, bricks: &[NewBrick]) {
         if self.pool().volume(name).is_ok_and(|volume| volume.state == State::Started) {
             let is_new = |role: &Role| matches!(role, Role::Brick(place) if bricks.iter().any(|new| new.to_string() == place.to_string()));
@@ -78,7 +78,7 @@ impl Glusterd {
         }
     }
 
-    /// The brick's process ends, so that its disk can be changed.
+    /// `reset-brick … start`: stops the brick's process so that its disk can be replaced.
     pub(super) fn reset_brick(
         &self,
         pool: &Pool,
@@ -93,7 +93,8 @@ impl Glusterd {
         self.fenced(volume, &leaving, || self.recheck_copies(volume, &leaving, loss), stop)
     }
 
-    /// The folder is the brick again. A disk that has the brick's mark still has its files, too, which may be old.
+    /// `reset-brick … commit`: puts the directory back into service. Without `force`, refuses one that still
+    /// has the volume id, because its files may be stale.
     pub(super) fn commit_brick(
         &self,
         pool: &Pool,

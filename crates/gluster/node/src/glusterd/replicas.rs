@@ -1,4 +1,4 @@
-//! No command takes the only current copy of a file out of a volume, unless `--accept-data-loss` is given.
+//! Prevents commands from removing the only up-to-date copy of a file, unless `--accept-data-loss` is given.
 
 mod inspection;
 mod verdict;
@@ -20,20 +20,20 @@ pub use inspection::{Inspection, blames, changelog_key, is_blank};
 pub use verdict::Replica;
 use verdict::{Danger, Presence, check_growth, check_removal};
 
-/// How long a command waits for a heal that is under way, and between two looks at it.
+/// How long a command waits for a heal in progress, and how often it rechecks.
 const HEAL_PATIENCE: Duration = Duration::from_secs(10);
 const HEAL_POLL: Duration = Duration::from_millis(500);
 
-/// Whether the administrator has given up the data that a command would lose.
+/// Whether the administrator accepts that a command may lose data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Loss {
-    /// Such a command is refused.
+    /// A command that could lose data is refused.
     Refused,
-    /// `--accept-data-loss`.
+    /// `--accept-data-loss` was given.
     Accepted,
 }
 
-/// The replica sets of a volume.
+/// Iterates over the replica sets of a volume.
 pub fn sets(volume: &Volume) -> impl Iterator<Item = &[Brick]> {
     volume.bricks.chunks(volume.replicas.max(1) as usize)
 }
@@ -49,7 +49,7 @@ fn refusal(volume: &Volume, what: &str, danger: &Danger) -> Refusal {
 }
 
 impl Glusterd {
-    /// Reads a brick of this server, or a directory that is to become one.
+    /// Inspects a brick of this server, or a directory that is to become one.
     pub(super) fn inspect_own(&self, volume: &str, volume_id: Uuid, brick: &Brick, set: &[String]) -> Reply {
         match Inspection::read(Path::new(&brick.path), &brick.id, set) {
             Ok(found) => Reply::Inspection(Inspection {
@@ -71,7 +71,8 @@ impl Glusterd {
         self.ask(brick.server, question)
     }
 
-    /// A server of an earlier release tells only the size of a brick's index, which then counts against all other bricks.
+    /// The fallback for a server of an earlier release, which reports only the size of the heal index. That
+    /// count is charged to all other bricks.
     fn estimate(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> Option<Inspection> {
         let question = Question::Status { volume: volume.name.clone(), in_depth: true };
         let Ok(Reply::Status(processes)) = self.ask(brick.server, question) else { return None };
@@ -91,7 +92,7 @@ impl Glusterd {
         use io::ErrorKind::{ConnectionRefused, ConnectionReset, InvalidData, UnexpectedEof, WouldBlock};
         match self.ask_to_inspect(volume, brick, set).map_err(|error| error.kind()) {
             Ok(Reply::Inspection(found)) => Presence::Inspected(found),
-            // An earlier release hangs up on a question that it does not know.
+            // An earlier release closes the connection on an unknown request.
             Err(UnexpectedEof | ConnectionReset) => {
                 self.estimate(volume, brick, set).map_or(Presence::Unmanaged, Presence::Inspected)
             }
@@ -100,7 +101,7 @@ impl Glusterd {
         }
     }
 
-    /// Asks the servers of a replica set, all at once.
+    /// Inspects all bricks of a replica set in parallel.
     pub(super) fn inspect<'a>(&self, volume: &Volume, set: &'a [Brick]) -> Vec<Replica<'a>> {
         std::thread::scope(|scope| {
             let asked: Vec<_> =
@@ -114,7 +115,7 @@ impl Glusterd {
         })
     }
 
-    /// Repeats a check while the self-heal daemons may still make it pass, for `patience` at most.
+    /// Repeats a failing check, for at most `timeout`, while self-heal can still make it pass.
     fn await_heal(
         &self,
         volume: &Volume,
@@ -125,7 +126,7 @@ impl Glusterd {
         loop {
             match check() {
                 Err(danger) if danger.may_heal && volume.wants_self_heal() && Instant::now() < until => {
-                    // If no daemon takes the order, the check goes on failing.
+                    // If no daemon accepts the request, the check keeps failing.
                     let _ = self.heal(&self.pool(), &volume.name, false);
                     std::thread::sleep(HEAL_POLL);
                 }
@@ -165,7 +166,8 @@ impl Glusterd {
         if loss == Loss::Accepted { Ok(()) } else { self.check_copies_within(HEAL_PATIENCE, volume, leaving) }
     }
 
-    /// The same once more, for bricks that [`Self::fenced`] has stopped: nothing can be healed from them now.
+    /// Repeats [`Self::check_copies`] after [`Self::with_stopped_bricks`] has stopped the bricks. Does not
+    /// wait, because nothing can be healed from them now.
     pub(super) fn recheck_copies(
         &self,
         volume: &Volume,
@@ -179,7 +181,7 @@ impl Glusterd {
         }
     }
 
-    /// Refuses to raise the replica count while a stale brick would fill the new ones.
+    /// Refuses to raise the replica count while the new bricks could be filled from a stale one.
     pub(super) fn check_sources(&self, volume: &Volume, loss: Loss) -> Result<(), Refusal> {
         let is_started: bool = volume.state == State::Started;
         for set in sets(volume).filter(|_| loss == Loss::Refused) {
@@ -191,7 +193,7 @@ impl Glusterd {
         Ok(())
     }
 
-    /// Refuses new replicas that hold files. The heal would delete them, or take their old changelogs for current ones.
+    /// Refuses new replicas that hold files. Self-heal would delete the files, or trust their old changelogs.
     pub(super) fn check_unused(
         &self,
         volume: &Volume,
@@ -216,17 +218,19 @@ impl Glusterd {
         Ok(())
     }
 
-    /// Fails without a majority, so that no brick is stopped for a change that cannot be made.
+    /// Commits a no-op, to fail early without Raft quorum instead of stopping bricks for a change that cannot
+    /// commit.
     pub(super) fn check_majority(&self, pool: &Pool) -> Result<(), Refusal> {
-        // Giving a server a name that it has changes nothing. A server without a name is alone.
+        // Giving a peer a name that it already has changes nothing. If no peer has a name, this server is
+        // alone.
         let named = pool.peers.iter().find(|peer| !peer.names.is_empty());
         named.map_or(Ok(()), |peer| {
             self.consensus().propose(Change::NamePeer { peer: peer.id, name: peer.name().to_owned() })
         })
     }
 
-    /// Stops the `leaving` bricks, repeats their check, and commits: no write can fall between the check and the change.
-    /// If either fails, the bricks are started again.
+    /// Stops the `leaving` bricks, runs `recheck` and then `commit`, so that no write falls between the check
+    /// and the change. Restarts the bricks if either fails.
     pub(super) fn fenced(
         &self,
         volume: &Volume,
@@ -254,14 +258,14 @@ impl Glusterd {
         })
     }
 
-    /// Stops a running brick of this server, or starts it again.
+    /// Stops a running brick of this server if `is_fenced` is set, and restarts it otherwise.
     pub(super) fn set_fence(&self, name: &str, path: &str, is_fenced: bool) -> Result<(), Refusal> {
         let pool = self.pool();
         let volume: &Volume = pool.volume(name)?;
         let brick =
             self.own_bricks(volume).find(|brick| brick.path == path && volume.state == State::Started);
         let brick: &Brick =
-            brick.ok_or_else(|| Refusal(format!("{path} is no brick of the started volume {name}")))?;
+            brick.ok_or_else(|| Refusal(format!("{path} is not a brick of the started volume {name}")))?;
         match (is_fenced, self.processes.brick(name, brick)) {
             (true, Some(_)) => {
                 self.processes.stop_brick(name, brick);

@@ -1,4 +1,4 @@
-//! The pool and its volumes as `lockstep status` shows them.
+//! Describes the pool and its volumes for `lockstep status`.
 
 use std::collections::HashMap;
 
@@ -13,11 +13,11 @@ use uuid::Uuid;
 
 use super::server::Glusterd;
 
-/// The servers that answer, each with its bricks that are down.
+/// The reachable servers, each with its bricks that are down.
 type Servers = HashMap<Uuid, Vec<String>>;
 
 impl Glusterd {
-    /// The pool and each volume. It waits for no other server.
+    /// Describes each volume and the pool. Uses cached results, so it never waits for another server.
     pub fn report(&self) -> Vec<Subject> {
         let pool = self.pool();
         let mut servers: Servers =
@@ -37,7 +37,7 @@ impl Glusterd {
         }
         let (up, all) = (servers.len(), pool.peers.len().max(servers.len()));
         subject.state = format!("{up} of {} connected", count(all as u64, "server"));
-        // While a majority answers, the lack of a leader is an election that ends by itself.
+        // While a majority is reachable, a missing leader means only that an election is in progress.
         let is_quorate = self.consensus().has_leader() || 2 * up > all;
         if !is_quorate {
             subject.raise(&condition::POOL_NO_QUORUM, "without a majority, volumes cannot be changed");
@@ -98,7 +98,7 @@ impl Glusterd {
     }
 }
 
-/// Raises a condition for each setting that Lockstep does not serve.
+/// Raises a condition for each unsupported setting and unknown key.
 fn name_settings(
     subject: &mut Subject,
     findings: impl IntoIterator<Item = Finding>,

@@ -1,10 +1,10 @@
-//! The role that each request needs.
+//! Maps each CLI request to the role that it requires.
 
 use control::Role;
 use gluster_engine::admin::{Request, Wanted};
 use gluster_engine::rebalance::RemovalStep;
 
-/// Who may make `request`.
+/// The lowest role that may make `request`.
 pub fn required(request: &Request) -> Role {
     use Request::*;
     match request {

@@ -1,4 +1,4 @@
-//! What `glusterd` is made of, and how its parts reach each other.
+//! The state that the threads of `glusterd` share.
 
 use std::collections::HashMap;
 use std::io;
@@ -19,10 +19,10 @@ use super::settings::Settings;
 use super::survey::Survey;
 use super::watchers::Watchers;
 
-/// How far this server's files, processes and clients have followed the configuration.
+/// Counts published and reconciled configurations, so that a command can wait for the reconciler.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// Changes that were heard of, and those that were followed.
+    /// The numbers of configurations published and reconciled.
     counts: Mutex<(u64, u64)>,
     moved: Condvar,
 }
@@ -32,13 +32,13 @@ impl Progress {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner).0 += 1;
     }
 
-    /// Another change was followed.
+    /// Records that the reconciler has finished another configuration.
     pub fn followed(&self) {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner).1 += 1;
         self.moved.notify_all();
     }
 
-    /// Waits until all that was heard of until now was followed; not longer than this.
+    /// Waits until every configuration published so far has been reconciled, or until `timeout`.
     pub fn wait(&self, patience: Duration) {
         let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let heard = counts.0;
@@ -46,38 +46,38 @@ impl Progress {
     }
 }
 
-/// This server.
+/// The management daemon's state, shared by the RPC, control socket, Raft and reconciler threads.
 pub struct Glusterd {
-    /// What it was told.
+    /// The contents of glusterd.vol and the command line.
     pub settings: Settings,
-    /// `MYUUID`.
+    /// This server's UUID (`MYUUID`).
     pub id: Uuid,
-    /// Its bricks and self-heal daemons.
+    /// The brick processes and self-heal daemons.
     pub processes: Processes,
-    /// How far they are.
+    /// How far the reconciler has got.
     pub progress: Progress,
-    /// Clients that know a volfile.
+    /// The clients to notify when their volfile changes.
     pub watchers: Watchers,
-    /// Ways to the others for messages of Raft.
+    /// The outgoing Raft messages.
     pub links: Links,
-    /// Which servers and bricks are up.
+    /// The cached reachability of peers and their bricks.
     pub survey: Survey,
     pub(super) secret: RwLock<Secret>,
-    /// Held while a mover is started or ended.
+    /// Held while a rebalance process is started or stopped.
     pub(super) tending: Mutex<()>,
-    /// Held while an invitation is answered.
+    /// Held while an invitation is handled.
     pub(super) joining: Mutex<()>,
     /// The bricks that wait for server quorum. Locked while a brick is started.
     pub(super) withheld: Mutex<Withheld>,
     pool: RwLock<Arc<Pool>>,
     consensus: OnceLock<Consensus>,
     news: Mutex<Sender<News>>,
-    /// Where others were last heard from: while this server joins, it does not know their names yet.
+    /// The address from which each peer last connected. A joining server does not know its peers' names yet.
     seen: Mutex<HashMap<u64, IpAddr>>,
 }
 
 impl Glusterd {
-    /// A server that has no part in any pool yet. What changes is told to `news`.
+    /// Creates the state with an empty configuration. Each new configuration is sent to `committed`.
     pub fn new(
         settings: Settings,
         id: Uuid,
@@ -104,37 +104,37 @@ impl Glusterd {
         }
     }
 
-    /// The thread that agrees with the others.
+    /// Completes the construction. Call this exactly once, before serving any request.
     pub fn set_consensus(&self, consensus: Consensus) {
-        assert!(self.consensus.set(consensus).is_ok(), "there is one");
+        assert!(self.consensus.set(consensus).is_ok(), "the Raft thread is set only once");
     }
 
-    /// The thread that agrees with the others.
+    /// The handle to the Raft thread.
     pub fn consensus(&self) -> &Consensus {
-        self.consensus.get().expect("set before anybody is served")
+        self.consensus.get().expect("the Raft thread is set before any request is served")
     }
 
-    /// The configuration as this server knows it.
+    /// A snapshot of the latest configuration that this server has applied.
     pub fn pool(&self) -> Arc<Pool> {
         Arc::clone(&self.pool.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// What the pool's servers know each other by.
+    /// The pool's current shared secret.
     pub fn secret(&self) -> Secret {
         self.secret.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// A server was heard from there.
+    /// Records the address at which a peer was reached, or from which it connected.
     pub fn has_seen(&self, number: u64, address: IpAddr) {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).insert(number, address);
     }
 
-    /// The way to a server at this address.
+    /// The route to the management port at this address.
     pub(super) fn route(&self, address: IpAddr) -> Route {
         Route { to: SocketAddr::new(address, self.settings.port), from: self.settings.bind }
     }
 
-    /// The ways to the server of this number.
+    /// The routes to the peer with this Raft id: its names' addresses, then the address last seen.
     fn routes(&self, wanted: u64) -> Vec<Route> {
         let pool = self.pool();
         let peer = pool.peers.iter().find(|peer| number(peer.id) == wanted);
@@ -150,10 +150,10 @@ impl Glusterd {
         routes
     }
 
-    /// Asks a server of the pool something; this one answers at once.
+    /// Sends a request to a server of the pool. A request to this server is handled directly.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If the server does not reply at any of its addresses.
     pub fn ask(&self, server: Uuid, question: Question) -> io::Result<Reply> {
         if server == self.id {
             return Ok(self.answer(question));
@@ -162,7 +162,7 @@ impl Glusterd {
     }
 
     fn try_all<T>(&self, server: u64, reach: impl Fn(Route) -> io::Result<T>) -> io::Result<T> {
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "no address of it is known");
+        let mut last = io::Error::new(io::ErrorKind::NotFound, "no address of the peer is known");
         for route in self.routes(server) {
             match reach(route) {
                 Ok(reached) => return Ok(reached),
@@ -183,7 +183,7 @@ impl Ways for Glusterd {
     }
 }
 
-/// What the thread that agrees with the others tells this server.
+/// Connects the Raft thread's outputs to the transport and the reconciler.
 pub struct Ear(pub Arc<Glusterd>);
 
 impl Audience for Ear {

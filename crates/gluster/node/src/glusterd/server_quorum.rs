@@ -17,23 +17,23 @@ use uuid::Uuid;
 use super::names;
 use super::server::Glusterd;
 
-/// Between two counts.
+/// The interval between quorum checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A server that takes longer to accept a connection is down.
+/// A server that takes longer to accept a connection counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Counts in a row without quorum before bricks stop, so that a restart of another `glusterd` stops none.
+/// How many checks in a row must fail before bricks stop, so that restarting another `glusterd` stops none.
 const MISSES_MAX: u32 = 3;
 
-/// Bricks, each as the id of its volume and its path.
+/// The bricks that wait for server quorum, each as its volume's id and its path.
 pub type Withheld = HashSet<(Uuid, String)>;
 
 fn is_subject(volume: &Volume) -> bool {
     volume.state == State::Started && volume.wants_server_quorum() && !volume.is_held(Part::Bricks)
 }
 
-/// Stops and starts bricks as quorum is lost and regained, for ever.
+/// Stops and restarts bricks as server quorum is lost and regained. Never returns.
 pub fn run(glusterd: &Glusterd) {
     let mut misses: u32 = 0;
     loop {
@@ -41,7 +41,7 @@ pub fn run(glusterd: &Glusterd) {
         let pool = glusterd.pool();
         let is_lost: bool = pool.volumes.iter().any(is_subject) && !glusterd.has_server_quorum(&pool);
         misses = if is_lost { misses.saturating_add(1) } else { 0 };
-        // Counting takes time, in which a volume may have been stopped.
+        // The check takes time, and a volume may have been stopped meanwhile.
         for volume in &glusterd.pool().volumes {
             if misses >= MISSES_MAX && is_subject(volume) {
                 glusterd.withhold(volume);
@@ -71,10 +71,10 @@ impl Glusterd {
         up >= pool.server_quorum()
     }
 
-    /// The right to start a brick of the volume, which one thread has at a time.
+    /// Takes the lock that serializes brick starts, if the volume's server quorum allows a start.
     ///
     /// # Errors
-    /// If the volume needs server quorum and there is none. The brick is started when there is.
+    /// If the volume needs server quorum and lacks it. The brick is then started when quorum returns.
     pub(super) fn claim_server_quorum(
         &self,
         volume: &Volume,
@@ -83,7 +83,7 @@ impl Glusterd {
         let mut withheld = self.withheld();
         if volume.wants_server_quorum() && !self.has_server_quorum(&self.pool()) {
             withheld.insert((volume.id, brick.path.clone()));
-            return Err(io::Error::other("it waits for server quorum"));
+            return Err(io::Error::other("server quorum is not met; the brick starts when it is"));
         }
         Ok(withheld)
     }

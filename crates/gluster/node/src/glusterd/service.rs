@@ -1,4 +1,5 @@
-//! Port 24007: what clients ask, and what the pool's servers do.
+//! The RPC service on port 24007: volfiles and brick ports for clients, and the peer protocol for other
+//! servers.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -16,7 +17,8 @@ use super::server::Glusterd;
 use super::{local_user, names};
 use gluster_rpc::{Connection, Offer, Outcome, Service};
 
-/// What is served, as upstream calls it. Bricks and mounts ask for the first three; nobody else asks for the fourth.
+/// The RPC programs that DUMP lists. The first three have upstream's names, and the fourth is the peer
+/// protocol.
 const OFFER: Offer = Offer(&[
     ("GF-DUMP", program::DUMP),
     ("Gluster Handshake", program::HANDSHAKE),
@@ -24,20 +26,18 @@ const OFFER: Offer = Offer(&[
     ("Lockstep Pool", peers::PROGRAM),
 ]);
 
-/// `ENOENT`.
 const NOT_THERE: i32 = 2;
 
-/// `EACCES`.
 const FORBIDDEN: i32 = 13;
 
-/// What a caller has shown.
+/// The authentication state of one connection.
 #[derive(Default)]
 pub struct Session {
-    /// It has said HELLO; its calls are taken if they are sealed with this.
+    /// Set by HELLO. Authenticates the connection's later calls.
     seal: Mutex<Option<Seal>>,
 }
 
-/// The programs of `glusterd`.
+/// Serves the RPC programs of `glusterd`.
 pub struct Programs(pub Arc<Glusterd>);
 
 fn written<'a>(value: &impl Xdr<'a>) -> Outcome {
@@ -46,12 +46,13 @@ fn written<'a>(value: &impl Xdr<'a>) -> Outcome {
     Outcome::Reply(bytes, Vec::new())
 }
 
-/// A process of this server calls: over the unix socket, or from an address that is the server's own.
+/// Whether the caller is on this server: it uses the Unix socket or a local address.
 fn is_local(connection: &Connection<Session>) -> bool {
     connection.peer.is_none_or(|peer| names::is_own(peer.ip()))
 }
 
-/// Root on this server calls. Only root can open the unix socket, but every user can connect to the port.
+/// Whether the caller is root on this server. Only root can open the Unix socket, but any user can connect to
+/// the port.
 fn is_local_root(connection: &Connection<Session>) -> bool {
     let is_root = |peer| local_user::of(connection, peer).is_some_and(control::is_own_user);
     is_local(connection) && connection.peer.is_none_or(is_root)
@@ -79,7 +80,7 @@ impl Programs {
             }
         };
         let Some(text) = text else {
-            tracing::info!("{:?} wants the volfile {key:?}, which is not there", connection.peer);
+            tracing::info!("{:?} requested the unknown volfile {key:?}", connection.peer);
             return Ok(written(&GetSpecReply { result: -1, errno: NOT_THERE, ..GetSpecReply::default() }));
         };
         let others = pool.peers.iter().filter(|peer| peer.id != self.0.id && !peer.names.is_empty());
@@ -89,7 +90,7 @@ impl Programs {
         if !servers.is_empty() {
             xdata.push(b"cluster.brick-vol-servers", Value::text(servers));
         }
-        // A self-heal daemon may get several volumes, and notes itself for each; without this it crashes.
+        // GlusterFS's self-heal daemon writes a pid file for each volume, and crashes without this key.
         if let Some(volume) = key.strip_prefix("shd/").and_then(|name| pool.volume(name).ok()) {
             let (pid_file, _) = self.0.settings.self_heal(volume);
             xdata.push(b"pidfile", Value::text(pid_file.to_string_lossy().as_bytes()));
@@ -102,7 +103,7 @@ impl Programs {
         }))
     }
 
-    /// Where the process of a brick of this server listens.
+    /// Handles PORTBYBRICK: returns the port of a running brick of this server.
     fn port_by_brick(&self, mut from: Reader<'_>) -> Result<Outcome, Malformed> {
         let path = String::from_utf8_lossy(&PortByBrick::read(&mut from)?.brick).into_owned();
         let pool = self.0.pool();
@@ -116,7 +117,7 @@ impl Programs {
         }))
     }
 
-    /// What the pool's servers ask.
+    /// Handles a call of the peer protocol. An error closes the connection.
     fn peer(
         &self,
         connection: &Connection<Session>,
@@ -142,7 +143,7 @@ impl Programs {
                 reply(&[&own, &proof])
             }
             (peers::JOIN, _) if is_local(connection) && !is_local_root(connection) => {
-                Err("is an unprivileged local user, and wants this server in a pool".into())
+                Err("is an unprivileged local user, and sent a pool invitation".into())
             }
             (peers::JOIN, [invitation]) => {
                 let invitation = serde_json::from_slice(invitation).map_err(|error| error.to_string())?;
@@ -151,11 +152,11 @@ impl Programs {
             }
             (peers::APPLY, [application]) => {
                 let application = serde_json::from_slice(application).map_err(|error| error.to_string())?;
-                let admission = self.0.consider(application, connection.peer.ok_or("has no address")?);
+                let admission = self.0.consider(application, connection.peer.ok_or("sent a request to rejoin over the Unix socket")?);
                 reply(&[&serde_json::to_vec(&admission).map_err(|error| error.to_string())?])
             }
             (peers::RAFT | peers::ASK, [mac, body]) => {
-                let seal = seal.as_mut().ok_or("wants something before it has said who it is")?;
+                let seal = seal.as_mut().ok_or("sent a peer request before HELLO")?;
                 if !seal.takes_call(procedure, body, mac) {
                     return Err("does not know the pool's secret".into());
                 }
@@ -186,7 +187,8 @@ impl Service for Programs {
             (program::DUMP, 1) => Ok(Outcome::Reply(OFFER.dump(), Vec::new())),
             (program::DUMP, 2) | (program::HANDSHAKE, 3 | 5) => Ok(written(&Done::default())),
             (program::HANDSHAKE, 2) => self.get_spec(connection, from).map_err(|error| error.to_string()),
-            // Upstream's bricks say where they listen (`pmap_signin_rsp`). Their command lines say it, too.
+            // GlusterFS's bricks sign in with their port (`pmap_signin_rsp`). Their command lines already
+            // show it.
             (program::PORTMAP, 4 | 5) if is_local(connection) => Ok(Outcome::Reply(vec![0; 8], Vec::new())),
             (program::PORTMAP, 1) => self.port_by_brick(from).map_err(|error| error.to_string()),
             (peers::PROGRAM, _) => self.peer(connection, procedure, from),

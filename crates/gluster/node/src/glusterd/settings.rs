@@ -1,4 +1,4 @@
-//! What `glusterd` is told: /etc/glusterfs/glusterd.vol and `--xlator-option`, as 10.3's.
+//! The settings of `glusterd`, from /etc/glusterfs/glusterd.vol and `--xlator-option`, as in GlusterFS 10.3.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -12,24 +12,24 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::names;
 
-/// Where things are, and where to listen.
+/// The directories, addresses and ports that `glusterd` uses.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// `working-directory`: what is kept.
+    /// `working-directory`: holds the store and the Raft log.
     pub directory: PathBuf,
-    /// `run-directory`: pid files and sockets.
+    /// `run-directory`: holds pid files and sockets.
     pub run: PathBuf,
-    /// `logging-directory`.
+    /// `logging-directory`: holds the logs of `glusterd` and its child processes.
     pub logs: PathBuf,
-    /// `glusterd-sockfile`: for programs of GlusterFS on this server. The control socket is beside it.
+    /// `glusterd-sockfile`: the Unix socket for local GlusterFS programs. The control socket lies beside it.
     pub socket: PathBuf,
-    /// `transport.socket.bind-address`; everywhere, if it is not given.
+    /// `transport.socket.bind-address`. `None` listens on all addresses.
     pub bind: Option<IpAddr>,
-    /// `transport.socket.listen-port`.
+    /// `transport.socket.listen-port`: the management port, which must be equal on all peers.
     pub port: u16,
-    /// `base-port` and `max-port`: where bricks listen.
+    /// `base-port` and `max-port`: the inclusive range of brick ports.
     pub brick_ports: (u16, u16),
-    /// The options that Lockstep does not serve.
+    /// The options that Lockstep does not support.
     pub findings: Vec<Finding>,
 }
 
@@ -49,10 +49,10 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Those of a file, if it is there, and of `KEY=VALUE` words, which count more.
+    /// Reads `file` if it exists, then applies the `KEY=VALUE` overrides in `words`.
     ///
     /// # Errors
-    /// If one of them cannot be.
+    /// If the file cannot be read or parsed, or a value is invalid.
     pub fn read(file: &Path, words: &[String]) -> anyhow::Result<Self> {
         let mut settings = Self::default();
         match std::fs::read(file) {
@@ -75,7 +75,7 @@ impl Settings {
     }
 
     fn set(&mut self, key: &str, value: &str) -> anyhow::Result<()> {
-        let port = || value.parse().with_context(|| format!("{key}: {value} is no port"));
+        let port = || value.parse().with_context(|| format!("{key}: {value} is not a port number"));
         match key {
             "working-directory" => self.directory = value.into(),
             "run-directory" => self.run = value.into(),
@@ -96,48 +96,49 @@ impl Settings {
         Ok(())
     }
 
-    /// The socket for `gluster`.
+    /// The path of the socket to which the `gluster` CLI connects.
     pub fn control_socket(&self) -> PathBuf {
         gluster_engine::admin::control_socket(&self.socket)
     }
 
-    /// This port at the address that is listened at.
+    /// Combines the bind address with a port.
     pub fn listen_at(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.bind.unwrap_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED)), port)
     }
 
-    /// Where programs of this server find it.
+    /// The host at which local processes reach this `glusterd`.
     pub fn own_host(&self) -> String {
         self.bind.map_or_else(|| "localhost".to_owned(), |address| address.to_string())
     }
 
-    /// Whether an address is this server's. One that was told where to listen may have others beside it on the same machine.
+    /// Whether an address is this server's. With a bind address only that one counts, because other servers
+    /// can share the machine.
     pub fn is_own(&self, address: IpAddr) -> bool {
         self.bind.map_or_else(|| names::is_own(address), |own| own == address.to_canonical())
     }
 
-    /// Where a volume's files are.
+    /// The directory that holds a volume's store files and volfiles.
     pub fn volume(&self, name: &str) -> PathBuf {
         self.directory.join("vols").join(name)
     }
 
-    /// The volfile of a brick.
+    /// The path of a brick's volfile.
     pub fn brick_volfile(&self, volume: &str, brick: &Brick) -> PathBuf {
         self.volume(volume).join(format!("{}.vol", brick_volfile_id(volume, brick)))
     }
 
-    /// What is known of a brick beside the pool's configuration.
+    /// The path of a brick's store file.
     pub fn brick_store(&self, volume: &str, brick: &Brick) -> PathBuf {
         let name = format!("{}:{}", brick.host, gluster_engine::store::path_in_name(&brick.path));
         self.volume(volume).join("bricks").join(name)
     }
 
-    /// The pid file of a brick.
+    /// The path of a brick's pid file.
     pub fn brick_pid(&self, volume: &str, brick: &Brick) -> PathBuf {
         self.run.join("vols").join(volume).join(format!("{}-{}.pid", brick.host, flat(&brick.path)))
     }
 
-    /// Where a brick's process takes orders: a path that is short, however long the brick's is
+    /// The path of a brick's management socket. It is a hash, to stay short however long the brick's path is
     /// (`glusterd_set_brick_socket_filepath`).
     pub fn brick_socket(&self, volume: &str, brick: &Brick) -> PathBuf {
         let place =
@@ -145,12 +146,12 @@ impl Settings {
         self.run.join(format!("{:016x}.socket", xxh64(place.as_os_str().as_encoded_bytes(), 0)))
     }
 
-    /// The log of a brick.
+    /// The path of a brick's log file.
     pub fn brick_log(&self, brick: &Brick) -> PathBuf {
         self.logs.join("bricks").join(format!("{}.log", flat(&brick.path)))
     }
 
-    /// Pid file and socket of a volume's self-heal daemon.
+    /// The paths of the pid file and the socket of a volume's self-heal daemon.
     pub fn self_heal(&self, volume: &Volume) -> (PathBuf, PathBuf) {
         let directory = self.run.join("shd").join(&volume.name);
         let name = format!("{}-shd", volume.name);
@@ -158,12 +159,12 @@ impl Settings {
     }
 }
 
-/// By which a brick's process asks for its volfile.
+/// The id under which a brick process requests its volfile.
 pub fn brick_volfile_id(volume: &str, brick: &Brick) -> String {
     format!("{volume}.{}.{}", brick.host, flat(&brick.path))
 }
 
-/// A path as a name: without its first slash, and with `-` for the others.
+/// Turns a path into a file name: drops the leading slash and replaces the others with `-`.
 fn flat(path: &str) -> String {
     path.trim_start_matches('/').replace('/', "-")
 }

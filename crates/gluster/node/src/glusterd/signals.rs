@@ -1,4 +1,4 @@
-//! What bricks do on a signal: begin a new log (`volume log … rotate`), write down their state (`volume statedump`).
+//! `volume log … rotate` and `volume statedump`, which work by signalling brick processes.
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::Place;
@@ -10,17 +10,17 @@ use super::orders::Step;
 use super::peers::Question;
 use super::server::Glusterd;
 
-/// What the bricks are to do.
+/// An action that a brick performs on a signal.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub enum BrickSignal {
-    /// The old log gets this at the end of its name.
+    /// Rotate the log. The old file gets this timestamp as a suffix.
     NewLog(u64),
-    /// A file with what they are doing.
+    /// Write a statedump to the run directory.
     Statedump,
 }
 
 impl Glusterd {
-    /// Tells all bricks of a volume, or one of them.
+    /// Signals all bricks of a volume, or only the given one.
     pub(super) fn signal(
         &self,
         pool: &Pool,
@@ -51,7 +51,7 @@ impl Glusterd {
         })
     }
 
-    /// Tells those of this server that run.
+    /// Signals this server's running bricks of a volume, or only the one with the given path.
     pub(super) fn signal_own(
         &self,
         name: &str,
@@ -66,14 +66,14 @@ impl Glusterd {
                 BrickSignal::NewLog(suffix) => {
                     let log = self.settings.brick_log(brick);
                     if let Err(error) = std::fs::rename(&log, format!("{}.{suffix}", log.display())) {
-                        tracing::warn!("{}: {error}", log.display());
+                        tracing::warn!("cannot rotate the log {}: {error}", log.display());
                     }
                     Signal::HUP
                 }
                 BrickSignal::Statedump => Signal::USR1,
             };
             if let Some(process) = Pid::from_raw(running.pid as i32) {
-                // One that has ended meanwhile has nothing more to say.
+                // The process may have exited in the meantime.
                 let _ = rustix::process::kill_process(process, number);
             }
         }

@@ -1,4 +1,4 @@
-//! `gluster get-state`: all that this server knows, in a file that scripts read.
+//! `gluster get-state`: writes this server's view of the pool in upstream's format, which scripts parse.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use super::disks;
 use super::server::Glusterd;
 
 impl Glusterd {
-    /// Writes the file and says where it is.
+    /// Writes the state file and returns its path.
     pub(super) fn write_state(
         &self,
         pool: &Pool,

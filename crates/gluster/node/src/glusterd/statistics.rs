@@ -1,4 +1,4 @@
-//! What bricks tell of their work: `volume profile` and `volume top`.
+//! Collects brick statistics for `volume profile` and `volume top`.
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::{BrickStatistics, Place, Wanted};
@@ -9,7 +9,7 @@ use super::peers::{Question, Reply};
 use super::server::Glusterd;
 
 impl Glusterd {
-    /// Of all bricks of a volume that run, in their order, or of one.
+    /// Collects the statistics of all running bricks in volume order, or only of the given brick.
     pub(super) fn statistics(
         &self,
         pool: &Pool,
@@ -44,7 +44,7 @@ impl Glusterd {
         Ok(told)
     }
 
-    /// Of this server's bricks that run.
+    /// Queries this server's running bricks of a volume.
     pub(super) fn own_statistics(
         &self,
         name: &str,

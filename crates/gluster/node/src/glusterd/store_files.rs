@@ -10,23 +10,23 @@ use gluster_format::store::StoreFile;
 
 use super::consensus::write_whole;
 
-/// The text of a file, however it was saved.
+/// Reads a text file, tolerating other encodings and line endings.
 pub fn text(path: &Path) -> io::Result<String> {
     std::fs::read(path).map(|bytes| conf::decode(&bytes))
 }
 
-/// The keys and values of a file.
+/// Reads and parses a store file.
 pub fn read(path: &Path) -> anyhow::Result<StoreFile> {
     let text: String = text(path).with_context(|| path.display().to_string())?;
     StoreFile::parse(&text).with_context(|| path.display().to_string())
 }
 
-/// Brings Lockstep's own keys in a file up to date, and leaves the others.
+/// Updates the keys that Lockstep writes in a file, and preserves all others.
 pub fn merge(path: &Path, kind: File, new: &StoreFile) -> io::Result<()> {
     replace(path, &store::merged(kind, &read(path).unwrap_or_default(), new))
 }
 
-/// Makes a file say `new`. One that does so already, in any order, is not touched.
+/// Replaces a file's content with `new`. A file that already has these pairs, in any order, is not touched.
 pub fn replace(path: &Path, new: &StoreFile) -> io::Result<()> {
     let sorted = |mut file: StoreFile| {
         file.0.sort();
@@ -35,7 +35,7 @@ pub fn replace(path: &Path, new: &StoreFile) -> io::Result<()> {
     if read(path).is_ok_and(|old| sorted(old) == sorted(new.clone())) {
         return Ok(());
     }
-    // A value that is not UTF-8 was changed by decoding, so its line is copied.
+    // Decoding alters a value that is not UTF-8, so copy its original line.
     let old: Vec<u8> = std::fs::read(path).unwrap_or_default();
     let lines = old.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     let foreign: HashMap<String, &[u8]> =
@@ -61,7 +61,7 @@ mod tests {
         let path = directory.path().join("brick");
         let saved: &[u8] = b"# gr\xfc\xdf\r\nlisten-port=1\r\n\r\nfs-type=xfs\r\nlabel=caf\xe9";
         std::fs::write(&path, saved).expect("written");
-        assert_eq!(read(&path).expect("it reads").get("fs-type"), Some("xfs"));
+        assert_eq!(read(&path).expect("the file parses").get("fs-type"), Some("xfs"));
         let port = |port: u16| StoreFile::parse(&format!("listen-port={port}\nfs-type=\n")).expect("pairs");
         merge(&path, File::Brick, &port(1)).expect("merged");
         assert_eq!(std::fs::read(&path).expect("read"), saved);

@@ -1,4 +1,5 @@
-//! Which servers and bricks are up. Servers are asked in the background, so that a report never waits for the network.
+//! Tracks which peers and bricks are up. Peers are polled in the background, so that a status report never
+//! waits for the network.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,30 +11,30 @@ use uuid::Uuid;
 use super::peers::{Question, Reply};
 use super::server::Glusterd;
 
-/// How often each server is asked.
+/// The interval at which each peer is polled.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// A server that takes longer to answer is down.
+/// A peer that takes longer to reply counts as down.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long processes may take to start after a change before they count as down.
 const START_GRACE: Duration = Duration::from_secs(30);
 
-/// The latest findings.
+/// The latest poll results for all peers.
 #[derive(Default)]
 pub struct Survey(Mutex<Findings>);
 
 #[derive(Default)]
 struct Findings {
     peers: HashMap<Uuid, Peer>,
-    /// The configuration whose processes have been started.
+    /// The latest configuration that the reconciler has finished.
     followed: Arc<Pool>,
     changed: Option<Instant>,
 }
 
 #[derive(Default)]
 struct Peer {
-    /// When the unanswered question was asked.
+    /// When the outstanding poll was sent.
     asked: Option<Instant>,
     has_failed: bool,
     down_bricks: Vec<String>,
@@ -44,24 +45,25 @@ impl Survey {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The configuration is changing.
+    /// Records that the configuration has changed, which starts the grace period.
     pub fn pool_changed(&self) {
         self.lock().changed = Some(Instant::now());
     }
 
-    /// The processes of this configuration have been started.
+    /// Records that the reconciler has started this configuration's processes.
     pub fn followed(&self, pool: &Arc<Pool>) {
         self.lock().followed = Arc::clone(pool);
     }
 
-    /// Whether a process should be running by now, where `needs` says whether a version of the volume needs it.
+    /// Whether a process should be running by now. `needs` tells whether a version of the volume requires the
+    /// process.
     pub fn is_due(&self, volume: &Volume, needs: impl Fn(&Volume) -> bool) -> bool {
         let findings = self.lock();
         let is_late = findings.changed.is_none_or(|at| at.elapsed() > START_GRACE);
         needs(volume) && (is_late || findings.followed.volume(&volume.name).is_ok_and(needs))
     }
 
-    /// The bricks that another server last said are down; none if it does not answer.
+    /// The bricks that a peer last reported as down, or `None` if the peer does not reply.
     pub fn down_bricks(&self, server: Uuid) -> Option<Vec<String>> {
         let mut findings = self.lock();
         let peer = findings.peers.entry(server).or_default();
@@ -70,7 +72,7 @@ impl Survey {
     }
 }
 
-/// Asks the other servers, for ever. Each has its own thread, so that a hung one delays no other.
+/// Polls the peers and never returns. Each poll has its own thread, so a hung peer delays no other.
 pub fn run(glusterd: &Glusterd) {
     std::thread::scope(|scope| {
         loop {
@@ -103,7 +105,7 @@ fn ask(glusterd: &Glusterd, server: Uuid) {
 }
 
 impl Glusterd {
-    /// This server's bricks that should run and do not.
+    /// This server's bricks that should be running and are not.
     pub(super) fn down_bricks(&self, pool: &Pool) -> Vec<String> {
         let own =
             pool.volumes.iter().flat_map(|volume| self.own_bricks(volume).map(move |brick| (volume, brick)));

@@ -1,4 +1,4 @@
-//! What a `glusterd` of upstream's make has left on this server: its identity, the other servers of its pool, and volumes.
+//! Reads the store that GlusterFS's `glusterd` left on this server: its UUID, its peers and its volumes.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ use super::consensus::write_whole;
 use super::settings::Settings;
 use super::store_files::read;
 
-/// `MYUUID`: the one that is there, or a new one.
+/// Reads this server's UUID (`MYUUID`) from `glusterd.info`, or creates one.
 pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
     let path = settings.directory.join("glusterd.info");
     if path.exists() {
@@ -22,12 +22,12 @@ pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
         if let Some(id) = file.get("UUID").and_then(|id| Uuid::try_parse(id).ok()) {
             return Ok(id);
         }
-        // Who has neither volumes nor peers may be anybody.
+        // A new UUID is harmless while no volume or peer refers to the old one.
         let is_empty = |folder: &&str| {
             fs::read_dir(settings.directory.join(folder)).map_or(true, |mut entries| entries.next().is_none())
         };
         let is_alone = ["vols", "peers"].iter().all(is_empty);
-        ensure!(is_alone, "{}: `UUID=` with an identifier is missing", path.display());
+        ensure!(is_alone, "{}: `UUID=` is missing or is not a UUID", path.display());
     }
     let id = Uuid::new_v4();
     write_whole(&path, store::identity(id).to_string().as_bytes(), 0o600)
@@ -35,10 +35,11 @@ pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
     Ok(id)
 }
 
-/// The pool that is in the store, if there is more in it than this server.
+/// Reads the pool from the store. Returns `None` if the store has no volumes, peers or options. Changes
+/// nothing.
 ///
 /// # Errors
-/// If it cannot be read, or if bricks share a process, so that the running ones cannot be told apart. Nothing is changed.
+/// If the store cannot be read, or uses brick multiplexing, with which running bricks cannot be told apart.
 pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     let files = |directory: &Path| -> Vec<_> {
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
@@ -82,7 +83,7 @@ mod tests {
 
     #[test]
     fn who_has_lost_its_identity_gets_another_while_nobody_knows_it() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let settings = Settings { directory: folder.path().to_owned(), ..Settings::default() };
         let first = identity(&settings).expect("a new one");
         assert_eq!(identity(&settings).expect("the same"), first);
@@ -90,6 +91,6 @@ mod tests {
         assert_ne!(identity(&settings).expect("another one"), first);
         fs::write(folder.path().join("glusterd.info"), "operating-version=100000\n").expect("written");
         fs::create_dir_all(folder.path().join("vols/v")).expect("a volume");
-        identity(&settings).expect_err("its bricks bear the old one");
+        identity(&settings).expect_err("the volume's bricks refer to the old UUID");
     }
 }

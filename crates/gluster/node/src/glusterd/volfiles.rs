@@ -1,7 +1,7 @@
-//! Volfiles by the names under which they are asked for.
+//! Resolves the volfile ids that clients request.
 //!
-//! Before `adopt`, and for a held volume, they are the stored files: a generated one could lack a translator or an
-//! option that GlusterFS's running bricks and clients rely on.
+//! Before `adopt`, and for a held volume, the stored files are served. A generated volfile could lack a
+//! translator or an option that GlusterFS's running bricks and clients rely on.
 
 use std::path::Path;
 
@@ -13,7 +13,8 @@ use super::server::Glusterd;
 use super::store_files;
 
 impl Glusterd {
-    /// The volfile of a client or of a self-heal daemon. User and password are told to root on this server only.
+    /// The volfile of a client or a self-heal daemon. Only root on this server (`is_local`) gets the bricks'
+    /// credentials.
     pub(super) fn client_volfile(&self, pool: &Pool, key: &str, is_local: bool) -> Option<String> {
         let key = key.trim_start_matches('/');
         if let Some(name) = key.strip_prefix("shd/") {
@@ -29,7 +30,7 @@ impl Glusterd {
         self.stored_or(volume, &path, || graph::client(volume, reader))
     }
 
-    /// The volfile that one of GlusterFS's bricks fetches.
+    /// The volfile that a brick of GlusterFS fetches.
     pub(super) fn served_brick_volfile(&self, volume: &Volume, brick: &Brick) -> Option<String> {
         let path = self.settings.brick_volfile(&volume.name, brick);
         self.stored_or(volume, &path, || self.brick_volfile(volume, brick))

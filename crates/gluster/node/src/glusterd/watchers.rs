@@ -1,4 +1,4 @@
-//! Who has fetched which volfile: they are told when it is another one.
+//! Tracks which volfile each client has fetched, and notifies the client when it changes.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,7 +8,7 @@ use gluster_format::program::Callback;
 use super::service::Session;
 use gluster_rpc::Connection;
 
-/// A client and what it has fetched.
+/// A connection and the volfile that it last fetched.
 struct Watcher {
     connection: Arc<Connection<Session>>,
     key: String,
@@ -16,7 +16,7 @@ struct Watcher {
     text: Option<String>,
 }
 
-/// All of them.
+/// The clients that have fetched a volfile, by connection id.
 #[derive(Default)]
 pub struct Watchers(Mutex<HashMap<u64, Watcher>>);
 
@@ -25,7 +25,7 @@ impl Watchers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client has fetched this.
+    /// Records the volfile that a connection has fetched. `text` is `None` if there was no such volfile.
     pub fn add(
         &self,
         connection: &Arc<Connection<Session>>,
@@ -37,12 +37,12 @@ impl Watchers {
         self.all().insert(connection.id, watcher);
     }
 
-    /// A client is gone.
+    /// Removes a closed connection.
     pub fn remove(&self, connection: u64) {
         self.all().remove(&connection);
     }
 
-    /// Tells those whose volfile has changed to fetch it again.
+    /// Sends FETCHSPEC to each client whose volfile has changed, which makes it fetch the file again.
     pub fn tell(&self, volfile: impl Fn(&str, bool) -> Option<String>) {
         for watcher in self.all().values_mut() {
             let text = volfile(&watcher.key, watcher.is_local);

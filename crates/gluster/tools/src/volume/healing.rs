@@ -1,4 +1,4 @@
-//! `volume heal`.
+//! The `volume heal` commands.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -11,10 +11,10 @@ use super::status;
 use crate::bricks;
 use crate::conversation::{Failure, Gluster, misused, out_of_turn};
 
-/// `volume heal VOLUME …`.
+/// Runs `volume heal VOLUME …` and returns its output.
 ///
 /// # Errors
-/// If it is not done.
+/// If the arguments are invalid or the command fails.
 pub fn heal(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Failure> {
     let volume = name.to_owned();
     let switched = |what, is_on, title: &str| {
@@ -69,7 +69,7 @@ fn tell(
     }
 }
 
-/// Runs this program as `glfsheal`, which talks to the bricks and prints what it finds as it goes.
+/// Runs this executable as `glfsheal`, which connects to the bricks and prints its own output.
 fn glfsheal(gluster: &Gluster, name: &str, about: &[&str], is_question: bool) -> Result<String, Failure> {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("lockstep").args(["glfsheal", name]).args(about);
@@ -85,7 +85,7 @@ fn glfsheal(gluster: &Gluster, name: &str, about: &[&str], is_question: bool) ->
     Err(Failure::Ended(said.to_owned(), status.code().unwrap_or(1) as u8))
 }
 
-/// The last crawls of the self-heal daemons, brick by brick.
+/// `volume heal … statistics`: the recent crawls of each brick's self-heal daemon.
 fn statistics(gluster: &Gluster, name: &str) -> Result<String, Failure> {
     let title = format!("Gathering crawl statistics on volume {name} has been");
     let bricks = match gluster.ask(&Request::Crawls { volume: name.to_owned() })? {
@@ -110,7 +110,8 @@ fn statistics(gluster: &Gluster, name: &str) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// How much bricks have noted that others lack: all of them, or those that have the same files as one.
+/// `volume heal … statistics heal-count`: the heal index size of every brick, or of the replica set that
+/// contains `of`.
 fn count(gluster: &Gluster, name: &str, of: Option<&Place>) -> Result<String, Failure> {
     let title = if of.is_none() {
         "Gathering count of entries to be healed"

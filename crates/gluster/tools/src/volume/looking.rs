@@ -1,4 +1,4 @@
-//! What only looks.
+//! The read-only commands `volume list`, `volume info`, `volume get` and `volume set help`.
 
 use gluster_engine::Refusal;
 use gluster_engine::admin::{Answer, Request};
@@ -8,7 +8,7 @@ use gluster_engine::pool::Volume;
 use crate::conversation::{Failure, Gluster, out_of_turn};
 use crate::{text, xml};
 
-/// `volume list`.
+/// `volume list`: prints the volumes' names.
 pub fn list(gluster: &Gluster) -> Result<String, Failure> {
     let volumes = gluster.volumes()?;
     if gluster.options.is_xml {
@@ -22,7 +22,7 @@ pub fn list(gluster: &Gluster) -> Result<String, Failure> {
     Ok(volumes.iter().map(|volume| format!("{}\n", volume.name)).collect())
 }
 
-/// `volume info`.
+/// `volume info`: prints the configuration of one volume, or of all if `name` is `None`.
 pub fn info(gluster: &Gluster, name: Option<&str>) -> Result<String, Failure> {
     let mut volumes = gluster.volumes()?;
     let of_all = of_all(gluster)?;
@@ -41,7 +41,7 @@ pub fn info(gluster: &Gluster, name: Option<&str>) -> Result<String, Failure> {
     Ok(wanted.iter().map(|volume| text::info(volume, gluster.is_era_2013)).collect())
 }
 
-/// What is set for all volumes together.
+/// Fetches the pool-wide options that are set.
 fn of_all(gluster: &Gluster) -> Result<Vec<(String, String)>, Failure> {
     match gluster.ask(&Request::Options)? {
         Answer::Options(set) => Ok(set),
@@ -49,7 +49,7 @@ fn of_all(gluster: &Gluster) -> Result<Vec<(String, String)>, Failure> {
     }
 }
 
-/// `volume get`.
+/// `volume get`: prints one option or `all`, of a volume or of the pool.
 pub fn get(gluster: &Gluster, name: &str, typed: &str) -> Result<String, Failure> {
     let found = if name == "all" {
         options::listed_of_all(&of_all(gluster)?, typed)
@@ -73,7 +73,7 @@ pub fn get(gluster: &Gluster, name: &str, typed: &str) -> Result<String, Failure
     }
 }
 
-/// `volume set help`: each option, its default, what it takes, and its class.
+/// `volume set help`: prints each option with its default, its values and its support class.
 pub fn set_help() -> String {
     let documented = options::all().filter(|option| option.default != Default::Unlisted);
     let entries = documented.map(|option| {

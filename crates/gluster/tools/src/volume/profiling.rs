@@ -1,4 +1,4 @@
-//! `volume profile` and `volume top`: what bricks have to do.
+//! The `volume profile` and `volume top` commands.
 
 use gluster_engine::admin::{Answer, BrickStatistics, Place, Request, Wanted};
 use gluster_format::management::InfoOp;
@@ -7,13 +7,13 @@ use crate::conversation::{Failure, Gluster, misused, out_of_turn};
 use crate::patterns::meant;
 use crate::{bricks, text, xml};
 
-/// The most files that `top` lists.
+/// The default and maximum of `list-cnt`.
 const FILES_MAX: u32 = 100;
 
-/// The most that is written to measure a disk.
+/// The maximum of `bs` times `count` in a throughput test.
 const MEASURED_BYTES_MAX: u64 = 10 << 30;
 
-/// `volume profile`.
+/// Runs `volume profile VOLUME start`, `stop` or `info`.
 pub fn profile(gluster: &Gluster, name: &str, what: &str, words: &[&str]) -> Result<String, Failure> {
     let switched = |is_on: bool, verb: &str| {
         let request = Request::Profile { volume: name.to_owned(), is_on };
@@ -71,7 +71,7 @@ fn above_zero(what: &str, word: &str) -> Result<u32, Failure> {
     number.ok_or_else(|| Failure::Misused(format!("{what} should be an integer greater than zero")))
 }
 
-/// `volume top`.
+/// Runs `volume top`. `what` names the ranking.
 pub fn top(gluster: &Gluster, name: &str, what: &str, options: &[&str]) -> Result<String, Failure> {
     const WHAT: [&str; 8] =
         ["clear", "open", "read", "write", "opendir", "readdir", "read-perf", "write-perf"];

@@ -1,4 +1,4 @@
-//! `volume rebalance` and `volume remove-brick`.
+//! The `volume rebalance` and `volume remove-brick` commands.
 
 use gluster_engine::admin::{Answer, Place, Request};
 use gluster_engine::rebalance::{Mode, RemovalStep};
@@ -8,11 +8,11 @@ use crate::patterns::meant;
 use crate::xml::{self, group, text};
 use crate::{bricks, tasks};
 
-/// `GF_DEFRAG_CMD_STOP`, `GF_DEFRAG_CMD_STATUS`
+/// The XML `op` values `GF_DEFRAG_CMD_STOP` and `GF_DEFRAG_CMD_STATUS`.
 const OP_STOP: u32 = 2;
 const OP_STATUS: u32 = 3;
 
-/// What `stop` says below the table.
+/// The note that `stop` prints below the status table.
 fn stop_note(subject: &str, command: &str) -> String {
     format!(
         "{subject} process may be in the middle of a file migration.\nThe process will be fully stopped once the migration of the \

@@ -1,17 +1,17 @@
-//! `volume set` and `volume reset`.
+//! The `volume set` and `volume reset` commands.
 
 use gluster_engine::admin::Request;
 
 use super::{Words, tell};
 use crate::conversation::{Failure, Gluster, misused};
 
-/// Files with options that belong together.
+/// The directory of the option groups for `volume set … group`.
 const GROUPS: &str = "/var/lib/glusterd/groups";
 
-/// `volume set`.
+/// Runs `volume set` with key and value pairs, or with a group.
 ///
 /// # Errors
-/// If it is not done.
+/// If the arguments are invalid or `glusterd` refuses.
 pub fn set(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Failure> {
     let options = match words {
         ["group", group] => of_group(group)?,
@@ -34,7 +34,7 @@ fn typed(words: &[&str]) -> Result<Vec<(String, String)>, Failure> {
     let mut options = Vec::new();
     for pair in words.chunks(2) {
         let key = pair[0].to_owned();
-        // Only what is a user's own keeps its blanks.
+        // Only `user.*` values keep their white space.
         let is_own = key.starts_with("user.");
         let value: String = pair[1].chars().filter(|c| is_own || !c.is_whitespace()).collect();
         if value.is_empty() || key == "group" {
@@ -66,10 +66,10 @@ fn of_group(group: &str) -> Result<Vec<(String, String)>, Failure> {
         .ok_or_else(|| Failure::Refused(format!("'{path}' file format not valid.")))
 }
 
-/// `volume reset`.
+/// Runs `volume reset` for one option, or for all.
 ///
 /// # Errors
-/// If it is not done.
+/// If `glusterd` refuses.
 pub fn reset(gluster: &Gluster, name: &str, key: Option<&str>) -> Result<String, Failure> {
     let key = key.filter(|key| *key != "all").map(str::to_owned);
     let words = Words {

@@ -1,4 +1,4 @@
-//! `volume status`.
+//! The `volume status` command.
 
 use gluster_engine::admin::{Answer, Place, ProcessStatus, Request, Role};
 use gluster_engine::pool::{State, Volume};
@@ -9,13 +9,13 @@ use crate::patterns::meant;
 use crate::xml::About;
 use crate::{text, xml};
 
-/// What there is to ask, in upstream's words.
+/// The views that upstream's `volume status` offers.
 const ABOUT: [&str; 8] = ["detail", "mem", "clients", "fd", "inode", "callpool", "tasks", "client-list"];
 
-/// `volume status`.
+/// Runs `volume status` and returns its output.
 ///
 /// # Errors
-/// If there is no answer.
+/// If the arguments are invalid, the volume is not started, or `glusterd` does not respond.
 pub fn status(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
     let about = |word: &str| meant(word, ABOUT);
     let invalid = |word: &str| Failure::Misused(format!("{word} is not a valid status option"));
@@ -38,8 +38,8 @@ pub fn status(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
         Some("tasks") => About::Tasks,
         Some(other) => {
             return Err(Failure::Refused(format!(
-                "volume status … {other} is not a part of Lockstep: `gluster volume statedump VOLNAME` has bricks write down what \
-                 they are doing"
+                "volume status … {other} is not a part of Lockstep: `gluster volume statedump VOLNAME` writes the bricks' \
+                 state to files"
             )));
         }
     };
@@ -92,7 +92,7 @@ pub fn status(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
     Ok(said)
 }
 
-/// The volume's rebalance or `remove-brick`, summed over its servers.
+/// Fetches the volume's rebalance or `remove-brick`, summed over its servers.
 fn task(gluster: &Gluster, name: &str) -> Result<Option<NodeState>, Failure> {
     match gluster.ask(&Request::Task { volume: name.to_owned() })? {
         Answer::Task(nodes) => Ok((!nodes.is_empty()).then(|| aggregate(&nodes))),
@@ -101,7 +101,7 @@ fn task(gluster: &Gluster, name: &str) -> Result<Option<NodeState>, Failure> {
     }
 }
 
-/// Of the processes those that somebody wants to see: a brick's, or what heals.
+/// Filters the processes by the `only` argument: a brick, or a daemon such as `shd`.
 fn chosen(
     volume: Option<&Volume>,
     only: Option<&str>,
@@ -129,10 +129,10 @@ fn chosen(
     Ok(processes)
 }
 
-/// The processes of a started volume.
+/// Fetches the processes of a started volume.
 ///
 /// # Errors
-/// If it is none.
+/// If the volume does not exist or is not started.
 pub fn processes(gluster: &Gluster, name: &str, in_depth: bool) -> Result<Vec<ProcessStatus>, Failure> {
     match gluster.ask(&Request::Status { volume: name.to_owned(), in_depth })? {
         Answer::Status(processes) => Ok(processes),

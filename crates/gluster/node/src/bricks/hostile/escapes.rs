@@ -1,4 +1,4 @@
-//! No name, no gfid and no attribute leads out of a brick, or into what GlusterFS keeps there for itself.
+//! Tests that no name, gfid or xattr lets a client reach outside the brick or into `.glusterfs`.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use super::{Ground, TcpStream};
 use gluster_rpc::caller;
 
-/// Some gfids that clients choose.
+/// Gfids for the inodes that the tests create.
 const FILE: Gfid = [1; 16];
 const OTHER: Gfid = [2; 16];
 const LINK: Gfid = [3; 16];
@@ -33,7 +33,7 @@ fn answer(stream: &mut TcpStream, request: &Request<'_>) -> Vec<u8> {
     caller::call(stream, 3, (number, version, request.procedure() as u32), &bytes).expect("an answer")
 }
 
-/// Carries it out, or gives the error that the brick answers with.
+/// Sends a request and returns the errno of its reply.
 fn ask(stream: &mut TcpStream, request: &Request<'_>) -> Result<(), Errno> {
     let answer = answer(stream, request);
     let mut from = Reader::new(&answer);
@@ -41,7 +41,7 @@ fn ask(stream: &mut TcpStream, request: &Request<'_>) -> Result<(), Errno> {
     if result < 0 { Err(Errno::from_raw_os_error(errno)) } else { Ok(()) }
 }
 
-/// What a client says of something new.
+/// The xdata that proposes a gfid for a new inode.
 fn new(gfid: Gfid) -> Dict<'static> {
     Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(gfid))])
 }
@@ -51,11 +51,11 @@ fn create(parent: Gfid, name: &[u8], gfid: Gfid) -> Request<'_> {
     Request::Create(Create { parent, flags, mode, name: name.into(), xdata: new(gfid), ..Create::default() })
 }
 
-/// A brick with a file, and something beside it that no client is to reach.
+/// Creates a brick with one file, and a sibling directory that clients must not reach.
 fn ground(test: &str) -> Option<(Ground, TcpStream, PathBuf)> {
     let ground = Ground::new(test)?;
     let outside = ground.folder.path().join("outside");
-    fs::create_dir(&outside).expect("a folder beside the brick");
+    fs::create_dir(&outside).expect("a directory beside the brick");
     fs::write(outside.join("secret"), "secret").expect("a file in it");
     let mut client = ground.client();
     assert_eq!(ask(&mut client, &create(ROOT, b"file", FILE)), Ok(()));
@@ -64,9 +64,9 @@ fn ground(test: &str) -> Option<(Ground, TcpStream, PathBuf)> {
 
 fn is_untouched(outside: &std::path::Path) {
     let names: Vec<_> =
-        fs::read_dir(outside).expect("it is there").map(|e| e.expect("read").file_name()).collect();
+        fs::read_dir(outside).expect("the path exists").map(|e| e.expect("read").file_name()).collect();
     assert_eq!(names, ["secret"]);
-    let secret = fs::metadata(outside.join("secret")).expect("it is there");
+    let secret = fs::metadata(outside.join("secret")).expect("the path exists");
     assert_eq!((secret.uid(), secret.mode() & 0o777, secret.len()), (0, 0o644, 6));
 }
 
@@ -130,7 +130,7 @@ fn names_lead_nowhere_else() {
             }),
         ];
         for request in requests {
-            // Who looks `.` up gets the directory itself.
+            // A lookup of `.` returns the directory itself.
             let is_itself = name == b"." && matches!(request, Request::Lookup(_));
             assert_eq!(ask(&mut client, &request).is_ok(), is_itself, "{request:?}");
         }
@@ -148,7 +148,7 @@ fn links_of_clients_are_no_way_out() {
     let root_handle = "../../00/00/00000000-0000-0000-0000-000000000001";
     let secret = outside.join("secret");
     let targets = [
-        // These look as the handles of directories do.
+        // These targets look like directory handles.
         format!("{root_handle}/.."),
         format!("{root_handle}/.glusterfs"),
         format!("{root_handle}/../outside"),
@@ -178,7 +178,7 @@ fn links_of_clients_are_no_way_out() {
                 target = targets[number]
             );
         }
-        // The link itself may change its owner.
+        // Changing the owner of the link itself is allowed.
         let _ =
             ask(&mut client, &Request::SetAttr(SetAttr { gfid, attributes, valid: 3, ..SetAttr::default() }));
     }
@@ -186,7 +186,8 @@ fn links_of_clients_are_no_way_out() {
     drop(ground);
 }
 
-/// Whoever can write to the disk past the brick swaps links in, and clients still do not get out through them.
+/// Symbolic links planted directly on the disk, in place of handles or directories, must not be followed
+/// either.
 #[test]
 fn handles_that_were_swapped_are_not_followed() {
     let Some((ground, mut client, outside)) = ground("handles_that_were_swapped_are_not_followed") else {
@@ -195,11 +196,11 @@ fn handles_that_were_swapped_are_not_followed() {
     let root = PathBuf::from(&ground.name);
     let put = |gfid: Gfid, target: &[u8]| {
         let handle = root.join(brick::handle(&gfid));
-        fs::create_dir_all(handle.parent().expect("two folders")).expect("folders of handles");
+        fs::create_dir_all(handle.parent().expect("a handle has a parent")).expect("the fan-out directories");
         let target = std::str::from_utf8(target).expect("text");
         symlink(target, handle).expect("a handle");
     };
-    symlink(&outside, root.join("folder")).expect("a link in a folder's place");
+    symlink(&outside, root.join("folder")).expect("a symbolic link in place of a directory");
     put(OTHER, &brick::directory_target(&ROOT, b"folder"));
     put(LINK, outside.join("secret").display().to_string().as_bytes());
     for gfid in [OTHER, LINK] {
@@ -216,7 +217,7 @@ fn handles_that_were_swapped_are_not_followed() {
     is_untouched(&outside);
 }
 
-/// They would be the server's devices, and a pipe would keep the thread that opens it.
+/// A device would be the server's own, and opening a FIFO would block the thread.
 #[test]
 fn devices_and_pipes_are_not_opened_here() {
     let Some((_ground, mut client, _)) = ground("devices_and_pipes_are_not_opened_here") else { return };
@@ -234,7 +235,7 @@ fn devices_and_pipes_are_not_opened_here() {
 
 #[test]
 fn what_an_inode_is_nobody_changes() {
-    let Some((ground, mut client, _)) = ground("what_an_inode_is_nobody_changes") else { return };
+    let Some((ground, mut client, _)) = ground("identity_xattrs_cannot_be_changed") else { return };
     let path = PathBuf::from(&ground.name).join("file");
     let attributes = || {
         let value = |name: &str| {
@@ -263,7 +264,7 @@ fn what_an_inode_is_nobody_changes() {
         assert_eq!(ask(&mut client, &get), Err(Errno::NODATA), "{key}");
     }
     assert_eq!(attributes(), before);
-    // Nor does who makes it.
+    // The identity xattrs cannot be set at creation either.
     let mut xdata = new(OTHER);
     for key in [brick::GFID, brick::VOLUME_ID, "trusted.gfid2path.0123456789abcdef"] {
         xdata.push(key.as_bytes(), Value::Binary(LINK.to_vec().into()));
@@ -293,7 +294,7 @@ fn keys_outside_the_known_spaces_reach_nothing() {
         assert!(ask(&mut client, &set).is_err(), "{key:?}");
         assert!(ask(&mut client, &add).is_err(), "{key:?}");
     }
-    // Paths are told of what is in the volume, and as they are there.
+    // Reported paths are paths within the volume.
     let told = |client: &mut TcpStream, gfid, name: &str| {
         let name = name.as_bytes().into();
         let answer = answer(client, &Request::GetXattr(GetXattr { gfid, name, ..GetXattr::default() }));
@@ -307,9 +308,9 @@ fn keys_outside_the_known_spaces_reach_nothing() {
     };
     assert_eq!(told(&mut client, FILE, "glusterfs.gfidtopath").as_deref(), Some("/file"));
     assert_eq!(told(&mut client, LINK, "glusterfs.gfidtopath"), None);
-    let place = told(&mut client, FILE, "glusterfs.pathinfo").expect("a place");
+    let place = told(&mut client, FILE, "glusterfs.pathinfo").expect("a pathinfo value");
     assert!(place.ends_with(&format!("{}/file>", ground.name)), "{place}");
-    // An attribute that lies about where a file is makes nobody look there.
+    // A forged gfid2path xattr does not make the brick access that path.
     let (key, lie) = ("trusted.gfid2path.0", format!("{}/../outside/secret", uuid::Uuid::from_bytes(ROOT)));
     rustix::fs::setxattr(PathBuf::from(&ground.name).join("file"), key, lie.as_bytes(), XattrFlags::empty())
         .expect("an attribute");
@@ -320,7 +321,7 @@ fn keys_outside_the_known_spaces_reach_nothing() {
 
 #[test]
 fn who_knows_something_that_is_gone_looks_again() {
-    let Some((_ground, mut client, _)) = ground("who_knows_something_that_is_gone_looks_again") else {
+    let Some((_ground, mut client, _)) = ground("a_missing_gfid_gives_estale") else {
         return;
     };
     let gfid = OTHER;

@@ -1,7 +1,8 @@
-//! Five servers of a pool whose messages get lost and late, who are cut off and crash: no two of them ever disagree, and what was
-//! confirmed stays.
+//! Simulates five servers with lost and delayed messages, partitions and crashes. Checks that no two servers
+//! diverge and that no confirmed change is lost.
 //!
-//! Faults follow from a seed. When servers stand for election does not: the library draws that by itself.
+//! A seed determines the faults. Election timeouts are not reproducible, because the `raft` crate draws them
+//! itself.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,13 +21,13 @@ use super::{Audience, Event, Kept, Member, News, TICK, node, number};
 
 const SERVERS: usize = 5;
 
-/// What may happen while there are faults.
+/// The number of random steps in one run.
 const STEPS: usize = 1500;
 
-/// Ticks for everybody to catch up when all is well again.
+/// The ticks allowed for all servers to converge after the faults end.
 const CALM_TICKS: usize = 500;
 
-/// A message on its way: to whom, whether it is a snapshot, and itself.
+/// A message in flight: its recipient, whether it is a snapshot, and its bytes.
 type Letter = (u64, bool, Vec<u8>);
 
 struct Post(Sender<Letter>);
@@ -46,14 +47,14 @@ struct World {
     members: Vec<Option<Member>>,
     post: (Sender<Letter>, Receiver<Letter>),
     letters: Vec<Letter>,
-    /// Servers that reach nobody.
+    /// The servers that are partitioned from all others.
     cut_off: [bool; SERVERS],
-    /// Names that somebody wants to give a server, and whether they were confirmed.
+    /// The proposed peer names, each with the channel for its result.
     asked: Vec<(String, Receiver<Result<(), Refusal>>)>,
     confirmed: Vec<String>,
-    /// The pool at each place of the log.
+    /// The configuration at each log index, as first observed.
     agreed: BTreeMap<u64, Arc<Pool>>,
-    /// Servers may lose their logs.
+    /// Whether servers can lose their logs in this run.
     reinstalls: bool,
 }
 
@@ -115,7 +116,7 @@ impl World {
         self.look(server);
     }
 
-    /// What this server believes at its place in the log, everybody believes there.
+    /// Asserts that this server's configuration equals that of every other server at the same log index.
     fn look(&mut self, server: usize) {
         let Some(member) = &self.members[server] else { return };
         let kept = member.node.store();
@@ -160,7 +161,7 @@ impl World {
         }
     }
 
-    /// The log that a server would get from those that it reaches.
+    /// The log that a server would recover from the servers that it can reach.
     fn recovered(&self, server: usize) -> Result<Kept, Refusal> {
         let others = (0..SERVERS).filter(|other| *other != server && !self.cut_off[*other]);
         let members = others.filter_map(|other| self.members[other].as_ref());
@@ -169,7 +170,8 @@ impl World {
         Kept::recovered(&self.path(server), id(server), &copies)
     }
 
-    /// The server loses its log, if it can get another one. That takes longer than any message.
+    /// Replaces a server's log by a recovered one, if recovery is possible. All messages in flight are
+    /// delivered first.
     fn reinstall(&mut self, server: usize) {
         self.members[server] = None;
         self.tick();
@@ -178,7 +180,7 @@ impl World {
         }
     }
 
-    /// One thing that may happen.
+    /// Performs one random action: a proposal, a fault, a repair, a tick or a delivery.
     fn step(&mut self, step: usize) {
         let server = self.rng.usize(..SERVERS);
         match self.rng.u8(..100) {
@@ -191,7 +193,7 @@ impl World {
             }
             20..24 => self.members[server] = None,
             24..34 if self.members[server].is_none() => {
-                let kept = Kept::read(&self.path(server), id(server)).expect("whole").expect("there");
+                let kept = Kept::read(&self.path(server), id(server)).expect("the log is intact").expect("the log exists");
                 self.start(server, kept);
             }
             34 if self.reinstalls => self.reinstall(server),
@@ -208,12 +210,12 @@ impl World {
         }
     }
 
-    /// All is well again: everybody gets to know everything.
+    /// Ends all faults, then asserts that the servers converge and have every confirmed change.
     fn settles(&mut self) {
         self.cut_off = [false; SERVERS];
         for server in 0..SERVERS {
             if self.members[server].is_none() {
-                let kept = Kept::read(&self.path(server), id(server)).expect("whole").expect("there");
+                let kept = Kept::read(&self.path(server), id(server)).expect("the log is intact").expect("the log exists");
                 self.start(server, kept);
             }
         }
@@ -232,13 +234,13 @@ impl World {
 
 #[test]
 fn no_two_servers_disagree() {
-    // What is kept is kept in memory here: there are thousands of writes, and no power cut.
+    // Use tmpfs: there are thousands of synced writes, and no power failure is simulated.
     let memory = Path::new("/dev/shm");
     let folder =
-        if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.expect("a folder");
+        if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.expect("a temporary directory");
     for seed in 0..30 {
         let folder = folder.path().join(seed.to_string());
-        std::fs::create_dir(&folder).expect("a folder");
+        std::fs::create_dir(&folder).expect("a temporary directory");
         let mut world = World::new(seed, &folder);
         world.reinstalls = seed >= 20;
         for step in 0..STEPS {
@@ -250,7 +252,7 @@ fn no_two_servers_disagree() {
 
 #[test]
 fn a_reinstalled_server_keeps_a_change_that_a_bare_majority_had() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let mut world = World::new(1, folder.path());
     world.tick();
     world.cut_off = [false, false, false, true, true];
@@ -260,7 +262,7 @@ fn a_reinstalled_server_keeps_a_change_that_a_bare_majority_had() {
     world.tick();
     assert_eq!(world.confirmed, ["kept"]);
 
-    // The two that lack it would be a majority with the reinstalled one.
+    // The two servers that lack the change would form a majority with the reinstalled one.
     (world.members[0], world.members[2]) = (None, None);
     world.cut_off = [false, true, false, false, false];
     (0..50).for_each(|_| world.tick());
@@ -271,19 +273,19 @@ fn a_reinstalled_server_keeps_a_change_that_a_bare_majority_had() {
     world.cut_off[1] = true;
     world.start(2, kept);
     (0..CALM_TICKS).for_each(|_| world.tick());
-    let lacked = world.members[3].as_ref().expect("it runs");
+    let lacked = world.members[3].as_ref().expect("the server is running");
     assert!(lacked.node.store().pool.peer_named("kept").is_some());
     world.settles();
 }
 
 #[test]
 fn a_heartbeat_for_a_lost_log_is_dropped() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let mut world = World::new(1, folder.path());
     world.tick();
     world.start(2, Kept::waiting(&world.path(2), id(2), Pool::default()));
     (0..10).for_each(|_| world.tick());
-    assert_eq!(world.members[2].as_ref().expect("it runs").node.raft.raft_log.committed, 0);
+    assert_eq!(world.members[2].as_ref().expect("the server is running").node.raft.raft_log.committed, 0);
 }
 
 /// RUSTSEC-2024-0437: some versions of protobuf recurse into unknown groups until the stack overflows. `deny.toml`

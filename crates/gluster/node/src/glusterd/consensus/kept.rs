@@ -1,7 +1,7 @@
-//! The log on the disk: one small file, written anew with each change.
+//! The Raft log on disk: one small file, replaced atomically on every change.
 //!
-//! It begins with a magic and a version. Then follow, each behind its length, Raft's hard state, the snapshot that the entries stand on,
-//! and the entries, all in Raft's own encoding; the CRC-32C of everything ends it.
+//! The file starts with a magic number and a version. Raft's hard state, the snapshot and the entries after
+//! it follow, each as a length-prefixed protobuf message. A CRC-32C of all preceding bytes ends the file.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -19,26 +19,26 @@ use super::{Proposal, number};
 
 const MAGIC: &[u8; 8] = b"LKSTpool";
 
-/// The form of the file; the release before reads it.
+/// The file format version. The previous release must be able to read the file.
 const VERSION: u32 = 1;
 
-/// Entries after which the snapshot is made anew.
+/// The log is compacted into a new snapshot when it has more entries than this.
 const ENTRIES_MAX: usize = 64;
 
-/// The log, as Raft asks for it.
+/// Raft's persistent state, together with the configuration that results from the applied entries.
 #[derive(Debug)]
 pub struct Kept {
     path: PathBuf,
-    /// This server.
+    /// This server's Raft id.
     pub(super) number: u64,
     pub(super) hard: HardState,
-    /// Its data is the pool as it was there.
+    /// Its data is the configuration at the snapshot's index, as JSON.
     snapshot: Snapshot,
     entries: Vec<Entry>,
-    /// The pool with all that is applied, and the servers that count.
+    /// The configuration after all applied entries.
     pub(super) pool: Arc<Pool>,
     pub(super) members: ConfState,
-    /// Index and term of the last entry that is applied.
+    /// The index and term of the last applied entry.
     applied: (u64, u64),
 }
 
@@ -46,34 +46,35 @@ fn damaged(why: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.to_string())
 }
 
-/// A message of Raft in its encoding.
+/// Encodes a Raft protobuf message.
 pub(super) fn encoded(message: &impl Message) -> Vec<u8> {
-    message.write_to_bytes().expect("all its fields are optional")
+    message.write_to_bytes().expect("Raft messages have no required fields")
 }
 
-/// The pool as it is when an entry, told by index and term, is applied.
+/// Builds a snapshot of the configuration at the given index and term.
 fn snapshot(pool: &Pool, members: &ConfState, (index, term): (u64, u64)) -> Snapshot {
     let mut metadata = SnapshotMetadata { index, term, ..SnapshotMetadata::default() };
     metadata.set_conf_state(members.clone());
     let mut snapshot = Snapshot::default();
-    snapshot.set_data(serde_json::to_vec(pool).expect("plain data").into());
+    snapshot.set_data(serde_json::to_vec(pool).expect("a pool always serializes").into());
     snapshot.set_metadata(metadata);
     snapshot
 }
 
 impl Kept {
-    /// A pool of one.
+    /// Creates the log of a new pool that has only this server and no volumes.
     pub fn alone(path: &Path, id: Uuid) -> Self {
         let peers = vec![Peer { id, names: Vec::new() }];
         Self::founded(path, id, Pool { peers, ..Pool::default() })
     }
 
-    /// A pool that this server decides about alone until others are taken in.
+    /// Creates a log that starts with `pool` and has this server as its only voter.
     pub fn founded(path: &Path, id: Uuid, pool: Pool) -> Self {
         Self::from_pool(path, number(id), pool)
     }
 
-    /// The same configuration, in which this server decides alone. Whoever is not there any more comes back by a probe.
+    /// Creates a new log from this one's configuration, including uncommitted entries, with this server as
+    /// the only voter (`--force-new-pool`). Other servers rejoin by a probe.
     pub fn alone_with_everything(self) -> Self {
         let mut pool = (*self.pool).clone();
         for entry in &self.entries {
@@ -84,7 +85,8 @@ impl Kept {
         Self::from_pool(&self.path, self.number, pool)
     }
 
-    /// A server that decides about nothing: it waits for the leader of a pool. Until then it serves what it knows.
+    /// Creates an empty log for a server that is not a voter yet. The server serves `pool` until a leader
+    /// sends it a snapshot.
     pub fn waiting(path: &Path, id: Uuid, pool: Pool) -> Self {
         Self { pool: Arc::new(pool), ..Self::empty(path, number(id)) }
     }
@@ -104,7 +106,7 @@ impl Kept {
 
     fn from_pool(path: &Path, number: u64, pool: Pool) -> Self {
         let members = ConfState { voters: vec![number], ..ConfState::default() };
-        // Whoever joins later begins behind this and so gets it as a snapshot.
+        // The log starts at index 1, so every server that joins later receives a snapshot.
         Self {
             hard: HardState { term: 1, commit: 1, ..HardState::default() },
             snapshot: snapshot(&pool, &members, (1, 1)),
@@ -115,10 +117,10 @@ impl Kept {
         }
     }
 
-    /// Reads the file; none if there is none.
+    /// Reads the log file. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// If it cannot be read or is damaged.
+    /// If the file cannot be read or is corrupt.
     pub fn read(path: &Path, id: Uuid) -> io::Result<Option<Self>> {
         match std::fs::read(path) {
             Ok(bytes) => Self::decode(path, id, &bytes).map(Some),
@@ -127,17 +129,17 @@ impl Kept {
         }
     }
 
-    /// The log in these bytes, to be kept at `path`.
+    /// Decodes the bytes of a log file. Later writes go to `path`.
     pub(super) fn decode(path: &Path, id: Uuid, bytes: &[u8]) -> io::Result<Self> {
-        let Some((rest, sum)) = bytes.split_last_chunk::<4>() else { return Err(damaged("it is too short")) };
+        let Some((rest, sum)) = bytes.split_last_chunk::<4>() else { return Err(damaged("the Raft log is too short")) };
         if crc32c::crc32c(rest) != u32::from_le_bytes(*sum) {
-            return Err(damaged("its checksum is wrong"));
+            return Err(damaged("the Raft log has a wrong checksum"));
         }
-        let body = rest.strip_prefix(MAGIC).ok_or_else(|| damaged("it is no log of a pool"))?;
-        let (version, body) = body.split_first_chunk().ok_or_else(|| damaged("it is too short"))?;
+        let body = rest.strip_prefix(MAGIC).ok_or_else(|| damaged("the file is not a pool's Raft log"))?;
+        let (version, body) = body.split_first_chunk().ok_or_else(|| damaged("the Raft log is too short"))?;
         if u32::from_le_bytes(*version) != VERSION {
             return Err(damaged(format!(
-                "it is of version {}, this program reads 1",
+                "the Raft log has version {}, but this release reads only version 1",
                 u32::from_le_bytes(*version)
             )));
         }
@@ -153,15 +155,15 @@ impl Kept {
         Ok(kept)
     }
 
-    /// Writes the file: afterwards it is the old one or the new one, whatever happens.
+    /// Replaces the log file atomically and durably.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// If the file cannot be written.
     pub fn write(&self) -> io::Result<()> {
         write_whole(&self.path, &self.encode(&self.snapshot), 0o600)
     }
 
-    /// The file as it would be with all that is applied in its snapshot.
+    /// Encodes the log as if it had just been compacted.
     pub(super) fn compacted(&self) -> Vec<u8> {
         self.encode(&self.current())
     }
@@ -178,13 +180,13 @@ impl Kept {
         bytes
     }
 
-    /// Term and index of the last entry: Raft's order of logs.
+    /// The term and index of the last entry, by which Raft compares logs.
     pub(super) fn end(&self) -> (u64, u64) {
         let (index, term) = self.entries.last().map_or(self.base(), |entry| (entry.index, entry.term));
         (term, index)
     }
 
-    /// Everything up to a snapshot is this; it is applied.
+    /// Restores the configuration, the voters and the applied index from a snapshot.
     fn stand_on(&mut self, snapshot: Snapshot) -> Result<(), serde_json::Error> {
         let metadata = snapshot.get_metadata();
         if metadata.index > 0 {
@@ -196,7 +198,7 @@ impl Kept {
         Ok(())
     }
 
-    /// The leader's snapshot replaces the log.
+    /// Replaces the whole log with a snapshot from the leader.
     pub(super) fn take_snapshot(&mut self, snapshot: Snapshot) -> Result<(), serde_json::Error> {
         self.stand_on(snapshot)?;
         self.entries.clear();
@@ -205,7 +207,7 @@ impl Kept {
         Ok(())
     }
 
-    /// Entries more; those that are there from the first one's place on were never agreed upon.
+    /// Appends entries, first dropping any uncommitted entries that they supersede.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         if let Some(first) = entries.first() {
             self.entries.retain(|entry| entry.index < first.index);
@@ -213,7 +215,8 @@ impl Kept {
         }
     }
 
-    /// So far the log is applied. A long one is cut here, and one that ends here: whoever reads it has to see that at once.
+    /// Records the last applied entry. Compacts a long log, and also one that was handed back, so that a
+    /// reader of the file sees the hand-back without replaying it.
     pub(super) fn applied_to(&mut self, index: u64, term: u64) {
         self.applied = (index, term);
         if self.entries.len() > ENTRIES_MAX || self.pool.is_handed_back {
@@ -230,22 +233,22 @@ impl Kept {
         self.applied.0
     }
 
-    /// The servers whose majority decides.
+    /// The Raft ids of the voting servers.
     pub(super) fn voters(&self) -> &[u64] {
         &self.members.voters
     }
 
-    /// Whether this server is the only one.
+    /// Whether this server is the only voter.
     pub(super) fn is_alone(&self) -> bool {
         self.members.voters == [self.number]
     }
 
-    /// Whether it belongs to a pool yet.
+    /// Whether this server is a voter.
     pub fn is_member(&self) -> bool {
         self.members.voters.contains(&self.number)
     }
 
-    /// Whether upstream's `glusterd` was to go on with the pool: the log may be out of date then.
+    /// Whether the pool was handed back to GlusterFS's `glusterd`, which may have changed the store since.
     pub fn is_handed_back(&self) -> bool {
         self.pool.is_handed_back
     }
@@ -256,7 +259,7 @@ impl Kept {
     }
 }
 
-/// Replaces a file by another one, which is on the disk when this returns.
+/// Replaces a file atomically. The new content is durable when this returns.
 pub fn write_whole(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let new = path.with_extension("new");
     let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&new)?;
@@ -266,12 +269,12 @@ pub fn write_whole(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
 }
 
-/// What stands behind lengths.
+/// A cursor over length-prefixed records.
 struct Parts<'a>(&'a [u8]);
 
 impl<'a> Parts<'a> {
     fn next(&mut self) -> io::Result<&'a [u8]> {
-        let cut = || damaged("it ends in the middle");
+        let cut = || damaged("the Raft log ends in the middle of a record");
         let (length, rest) = self.0.split_first_chunk().ok_or_else(cut)?;
         let (part, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize).ok_or_else(cut)?;
         self.0 = rest;

@@ -1,4 +1,4 @@
-//! What Raft wants done after each step: keep, send, apply, in this order.
+//! Processes Raft's `Ready`: persists state, sends messages and applies committed entries.
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -11,11 +11,11 @@ use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
 use super::kept::encoded;
 use super::{Member, Proposal};
 
-/// Those who wait, and what they are told.
+/// The results of applied proposals, each with the channel of the command that waits for it.
 type Outcomes = Vec<(SyncSender<Result<(), Refusal>>, Result<(), Refusal>)>;
 
 impl Member {
-    /// Does what Raft wants, until it wants nothing more.
+    /// Processes `Ready`s until Raft has no more work.
     pub(super) fn settle(&mut self) {
         while self.node.has_ready() {
             let mut ready = self.node.ready();
@@ -25,8 +25,8 @@ impl Member {
             if has_snapshot {
                 let snapshot = ready.snapshot().clone();
                 if let Err(error) = self.node.mut_store().take_snapshot(snapshot) {
-                    // Nothing else is to be done with a leader that sends what it does not itself understand.
-                    panic!("the leader's snapshot of the configuration: {error}");
+                    // This server cannot follow a leader whose snapshot it cannot decode.
+                    panic!("cannot decode the leader's snapshot of the configuration: {error}");
                 }
             }
             self.apply(ready.take_committed_entries(), &mut changes, &mut outcomes);
@@ -48,21 +48,23 @@ impl Member {
             self.apply(light.take_committed_entries(), &mut changes, &mut outcomes);
             self.node.advance_apply();
             if has_snapshot || !changes.is_empty() {
-                // With how far it is agreed upon: who starts again knows all that somebody was told, before there is a leader.
+                // Persist the commit index too, so that after a restart this server knows every change that
+                // it has reported, even without a leader.
                 self.keep();
                 self.tell(if has_snapshot { Vec::new() } else { changes });
             }
-            // Whoever asked finds the change done.
+            // Reply last, so that the command finds its change published.
             for (reply, outcome) in outcomes {
                 let _ = reply.send(outcome);
             }
         }
     }
 
-    /// What is not on the disk must not be answered for: without it this server cannot go on.
+    /// Writes the log to disk. Panics on failure, because Raft must not acknowledge state that is not
+    /// durable.
     pub(super) fn keep(&self) {
         if let Err(error) = self.node.store().write() {
-            panic!("the pool's configuration cannot be written: {error}");
+            panic!("cannot write the pool's Raft log: {error}");
         }
     }
 
@@ -80,7 +82,7 @@ impl Member {
         let members = ConfChangeV2::parse_from_bytes(&entry.data).expect("Raft wrote it");
         match self.node.apply_conf_change(&members) {
             Ok(members) => self.node.mut_store().members = members,
-            Err(error) => tracing::error!("the pool's servers cannot be changed: {error}"),
+            Err(error) => tracing::error!("cannot change the pool's Raft voters: {error}"),
         }
     }
 

@@ -1,8 +1,8 @@
-//! A log for a voter that has lost its own.
+//! Rebuilds the log of a voter that has lost its own.
 //!
-//! Such a server must not come back empty. A committed entry may be on a bare majority that included it; with an empty log
-//! it would elect a server that lacks the entry. So it first collects the logs of enough others to meet every majority, and
-//! goes on from the most recent one.
+//! Such a server must not return with an empty log. An entry may have been committed by a bare majority that
+//! included it, and it could then help elect a leader that lacks the entry. So it collects logs from enough
+//! other voters to intersect every majority, and continues from the most recent one.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,21 +14,21 @@ use uuid::Uuid;
 
 use super::{Kept, Member, number};
 
-/// One server's log, for another server.
+/// One server's log, as sent to a server that is recovering.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct LogCopy {
-    /// Whose.
+    /// The sender's Raft id.
     server: u64,
-    /// The server that it follows; 0 for none.
+    /// The Raft id of the leader that the sender knows, or 0.
     leader: u64,
-    /// The pool's servers that vote.
+    /// The voting servers.
     voters: Vec<Peer>,
-    /// In the form of the file.
+    /// The log, in the format of the log file.
     log: Vec<u8>,
 }
 
 impl LogCopy {
-    /// The pool's servers that vote.
+    /// The voting servers, according to this log.
     pub fn voters(&self) -> &[Peer] {
         &self.voters
     }
@@ -48,10 +48,10 @@ impl Member {
 }
 
 impl Kept {
-    /// The log with which the server `id` takes its place again.
+    /// Builds the log with which the server `id` resumes as a voter.
     ///
     /// # Errors
-    /// If the `copies` are too few to have every committed entry.
+    /// If `copies` are too few to contain every committed entry, or lack the leader's.
     pub fn recovered(path: &Path, id: Uuid, copies: &[LogCopy]) -> Result<Self, Refusal> {
         let own: u64 = number(id);
         let mut logs: BTreeMap<u64, Self> = BTreeMap::new();
@@ -66,7 +66,7 @@ impl Kept {
         let term: u64 = logs.values().map(|log| log.hard.term).max().unwrap_or_default();
         let latest: Option<Self> = logs.into_values().max_by_key(Self::end).filter(Self::is_member);
         let mut kept: Self =
-            latest.ok_or_else(|| Refusal("the pool's servers are being changed: try again".into()))?;
+            latest.ok_or_else(|| Refusal("the pool's membership is changing: try again".into()))?;
         let voters: usize = kept.voters().len();
         let (have, needed) =
             (kept.voters().iter().filter(|voter| answered.contains(voter)).count(), voters.div_ceil(2));
@@ -76,11 +76,11 @@ impl Kept {
                  {have}. Start the others. If they are lost for good, run 'glusterd --force-new-pool' on one that is left, and try again"
             ));
         }
-        // The leader counts on what this server has acknowledged, committed or not.
+        // The leader relies on every entry that this server acknowledged, committed or not.
         if copies.iter().any(|copy| ![0, own].contains(&copy.leader) && !answered.contains(&copy.leader)) {
-            return Refusal::new("the server that leads the pool does not answer: try again");
+            return Refusal::new("the pool's leader does not answer: try again");
         }
-        // It may have voted in this term.
+        // This server may already have voted in the term, so it must not vote again.
         (kept.hard.term, kept.hard.vote) = (term, own);
         Ok(kept)
     }

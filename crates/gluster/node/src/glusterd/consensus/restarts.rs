@@ -1,4 +1,4 @@
-//! Servers in one process that lose their power: what they agreed on has to be there when one of them comes back alone.
+//! Tests that a server that restarts alone, as after a power failure, knows every committed change.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -11,12 +11,12 @@ use uuid::Uuid;
 
 use super::{Audience, Consensus, Kept, News, number};
 
-/// Far longer than an election.
+/// Far longer than an election takes.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 type Servers = Arc<Mutex<HashMap<u64, Arc<Consensus>>>>;
 
-/// Messages go straight to the others.
+/// Delivers Raft messages directly to the other servers in this process.
 struct Wires {
     own: u64,
     servers: Servers,
@@ -41,7 +41,7 @@ fn name(peer: Uuid, name: &str) -> Change {
     Change::NamePeer { peer, name: name.into() }
 }
 
-/// What a server knows as soon as it is back, without anybody else.
+/// Restarts a server without its peers and returns the first configuration that it publishes.
 fn comes_back(path: &Path, id: Uuid) -> Arc<Pool> {
     let kept = Kept::read(path, id).expect("a log").expect("a file");
     let (news, told) = channel();
@@ -53,7 +53,7 @@ fn comes_back(path: &Path, id: Uuid) -> Arc<Pool> {
 
 #[test]
 fn whoever_comes_back_alone_knows_what_was_agreed() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let (a, b) = (Uuid::new_v4(), Uuid::new_v4());
     let path = |id: Uuid| folder.path().join(id.to_string());
     let servers = Servers::default();
@@ -70,8 +70,8 @@ fn whoever_comes_back_alone_knows_what_was_agreed() {
     first.propose(Change::AddPeer(Peer { id: b, names: vec!["b".into()] })).expect("b joins");
     first.propose(name(a, "agreed")).expect("a majority");
     let knows = |pool: &Pool| pool.peer_named("agreed").is_some();
-    while !knows(&told.recv_timeout(PATIENCE).expect("the second server hears of it")) {}
+    while !knows(&told.recv_timeout(PATIENCE).expect("the second server applies the change")) {}
     for (id, server) in [(a, "leads"), (b, "follows")] {
-        assert!(knows(&comes_back(&path(id), id)), "the server that {server} has forgotten it");
+        assert!(knows(&comes_back(&path(id), id)), "the server that {server} has lost the change");
     }
 }

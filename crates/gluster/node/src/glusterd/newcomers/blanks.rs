@@ -1,4 +1,4 @@
-//! Starts this server's bricks, and holds an empty one back until its replicas have noted that it lacks everything.
+//! Starts this server's bricks. An empty brick is delayed until its replicas have marked it for healing.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -12,14 +12,15 @@ use crate::glusterd::consensus::News;
 use crate::glusterd::server::Glusterd;
 use crate::glusterd::{folders, replicas};
 
-/// Between two attempts to introduce a brick.
+/// The interval between attempts to mark an empty brick for healing.
 const RETRY: Duration = Duration::from_secs(3);
 
-/// The bricks that are held back, each with the id of its volume.
+/// Starts bricks, and remembers the delayed empty ones, each with its volume's id.
 #[derive(Debug, Default)]
 pub struct Blanks(Vec<(Uuid, Brick)>);
 
-/// Whether a brick's replica set is served for the first time, so that all its bricks are rightly empty.
+/// Whether the brick's replica set starts for the first time, in which case all its bricks are expected to be
+/// empty.
 fn is_first_start(old: Option<&Volume>, volume: &Volume, brick: &Brick) -> bool {
     let mut set = replicas::sets(volume).filter(|set| set.contains(brick)).flatten();
     old.is_some_and(|old| {
@@ -34,7 +35,7 @@ fn start(glusterd: &Glusterd, volume: &Volume, brick: &Brick) {
 }
 
 impl Blanks {
-    /// Starts the bricks of a volume that do not run. `old` is the volume before the changes in `because`.
+    /// Starts this server's bricks of a volume that are not running. `old` is the volume before `changes`.
     pub fn start_bricks(
         &mut self,
         glusterd: &Glusterd,
@@ -42,14 +43,14 @@ impl Blanks {
         volume: &Volume,
         because: &[Change],
     ) {
-        // Without `old`, the changes are history that is replayed after a restart.
+        // Without `old`, the changes are being replayed after a restart.
         let force: bool =
             old.is_some() && because.contains(&Change::Start { volume: volume.name.clone(), force: true });
         let mut bricks: Vec<&Brick> = glusterd
             .own_bricks(volume)
             .filter(|brick| glusterd.processes.brick(&volume.name, brick).is_none())
             .collect();
-        // An empty brick may need the others.
+        // Start empty bricks last, because marking them needs the others.
         bricks.sort_by_cached_key(|brick| replicas::is_blank(Path::new(&brick.path)));
         self.0.retain(|(id, _)| *id != volume.id);
         for brick in bricks {
@@ -66,7 +67,8 @@ impl Blanks {
         }
     }
 
-    /// Waits for news, and meanwhile tries the bricks again that are held back. None when no more news can come.
+    /// Waits for the next configuration, retrying the delayed bricks in the meantime. Returns `None` when the
+    /// channel is closed.
     pub fn retry_until(&mut self, glusterd: &Glusterd, news: &Receiver<News>) -> Option<News> {
         while !self.0.is_empty() {
             match news.recv_timeout(RETRY) {

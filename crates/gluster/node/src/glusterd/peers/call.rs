@@ -1,4 +1,4 @@
-//! Calls to another server.
+//! The client side of the peer protocol.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -16,25 +16,26 @@ use super::{
 };
 use gluster_rpc::caller::{self, broken};
 
-/// For a server that is there to take a connection.
+/// How long a reachable server may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// For it to answer: it may have to make folders or start processes.
+/// How long a server may take to reply. It may have to create directories or start processes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Source ports that only root can use, without those of well-known services.
+/// The source ports that only root can bind, excluding those of well-known services.
 pub const PRIVILEGED_PORTS: Range<u16> = 665..1024;
 
-/// How another server is reached.
+/// The two ends of a connection to another server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Route {
-    /// Where it listens.
+    /// The other server's address and management port.
     pub to: SocketAddr,
-    /// The address that this server was told to listen at, if it was: it calls from there, too, since it is known by that.
+    /// This server's bind address, if configured. Peers know the server by that address, so it is also the
+    /// source address.
     pub from: Option<IpAddr>,
 }
 
-/// A connection to another server of the pool. One call at a time.
+/// An authenticated connection to another server of the pool. It carries one call at a time.
 pub struct Link {
     stream: TcpStream,
     seal: Seal,
@@ -45,7 +46,7 @@ fn connect(route: Route) -> io::Result<TcpStream> {
     connect_from(route, 0)
 }
 
-/// From this port; 0 for any.
+/// Connects from the source port `port`, or from any port if it is 0.
 fn connect_from(route: Route, port: u16) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(route.to), Type::STREAM, None)?;
     let own: Option<IpAddr> = route.from.filter(|own| own.is_ipv4() == route.to.is_ipv4());
@@ -62,7 +63,7 @@ fn connect_from(route: Route, port: u16) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Calls a procedure with these parts and returns those of the answer.
+/// Makes one call, whose arguments and results are sequences of byte strings.
 fn exchange(stream: &mut TcpStream, xid: u32, procedure: u32, parts: &[&[u8]]) -> io::Result<Vec<Vec<u8>>> {
     let (program, version) = PROGRAM;
     let mut arguments = Vec::new();
@@ -71,14 +72,14 @@ fn exchange(stream: &mut TcpStream, xid: u32, procedure: u32, parts: &[&[u8]]) -
     read_parts(Reader::new(&answer)).map_err(broken)
 }
 
-/// Byte strings one after the other.
+/// Encodes byte strings as consecutive XDR opaques.
 pub fn write_parts(parts: &[&[u8]], to: &mut Vec<u8>) {
     for part in parts {
         Bytes::from(*part).write(to);
     }
 }
 
-/// The other way round.
+/// Decodes consecutive XDR opaques until the input ends.
 pub fn read_parts(mut from: Reader<'_>) -> Result<Vec<Vec<u8>>, gluster_format::Malformed> {
     let mut parts = Vec::new();
     while !from.rest().is_empty() {
@@ -88,65 +89,66 @@ pub fn read_parts(mut from: Reader<'_>) -> Result<Vec<Vec<u8>>, gluster_format::
 }
 
 impl Link {
-    /// Connects and greets.
+    /// Connects, exchanges nonces, and verifies that the other server knows the secret.
     ///
     /// # Errors
-    /// If nobody answers there, or not one of this pool.
+    /// If the server is unreachable or belongs to another pool.
     pub fn open(route: Route, own: Uuid, secret: &Secret) -> io::Result<Self> {
         let mut stream = connect(route)?;
         let nonce = random();
         let answer = exchange(&mut stream, 1, HELLO, &[own.as_bytes(), &nonce])?;
-        let [other, proof] = &answer[..] else { return Err(broken("an answer of another form")) };
+        let [other, proof] = &answer[..] else { return Err(broken("the peer's reply is malformed")) };
         let seal = Seal::new(secret, &nonce, other);
         if !seal.is_proof(proof) {
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "it is not of this pool"));
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the server does not know this pool's secret"));
         }
         Ok(Self { stream, seal, xid: 1 })
     }
 
-    /// Calls a procedure that is for the pool's servers only.
+    /// Makes an authenticated call and verifies the reply.
     ///
     /// # Errors
-    /// If there is no answer. The connection is of no more use then.
+    /// If no valid reply arrives. The connection is unusable afterwards.
     pub fn call(&mut self, procedure: u32, body: &[u8]) -> io::Result<Vec<u8>> {
         self.xid = self.xid.wrapping_add(1);
         let seal = self.seal.seal_call(procedure, body);
         let mut answer = exchange(&mut self.stream, self.xid, procedure, &[&seal, body])?;
         let (Some(body), Some(seal), true) = (answer.pop(), answer.pop(), answer.is_empty()) else {
-            return Err(broken("an answer of another form"));
+            return Err(broken("the peer's reply is malformed"));
         };
         if !self.seal.takes_answer(&body, &seal) {
-            return Err(broken("the answer is not of the one that was asked"));
+            return Err(broken("the peer's reply has an invalid MAC"));
         }
         Ok(body)
     }
 }
 
-/// Asks another server of the pool something.
+/// Sends a request to another server of the pool on a new connection.
 ///
 /// # Errors
-/// If there is no answer.
+/// If no valid reply arrives.
 pub fn ask(route: Route, own: Uuid, secret: &Secret, question: &Question) -> io::Result<Reply> {
     let mut link = Link::open(route, own, secret)?;
     let answer = link.call(ASK, &serde_json::to_vec(question)?)?;
     Ok(serde_json::from_slice(&answer)?)
 }
 
-/// Asks a server that is not of the pool to join it.
+/// Sends an invitation to a server, without authentication.
 ///
 /// # Errors
-/// If there is no answer.
+/// If no valid reply arrives.
 pub fn join(route: Route, invitation: &Invitation) -> io::Result<Welcome> {
     let mut stream = connect(route)?;
     let answer = exchange(&mut stream, 1, JOIN, &[&serde_json::to_vec(invitation)?])?;
-    let [body] = &answer[..] else { return Err(broken("an answer of another form")) };
+    let [body] = &answer[..] else { return Err(broken("the peer's reply is malformed")) };
     Ok(serde_json::from_slice(body)?)
 }
 
-/// Asks a server of a pool to take this one back.
+/// Asks a server of a pool to invite this one again. Connects from a privileged port, to show that the caller
+/// is root.
 ///
 /// # Errors
-/// If there is no answer, or no privileged port is free.
+/// If no valid reply arrives, or no privileged port is free.
 pub fn apply(route: Route, application: &Application) -> io::Result<Admission> {
     let is_taken = |error: &io::Error| {
         matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::AddrNotAvailable)
@@ -155,6 +157,6 @@ pub fn apply(route: Route, application: &Application) -> io::Result<Admission> {
     let mut stream =
         attempts.find(|attempt| !attempt.as_ref().is_err_and(is_taken)).ok_or(io::ErrorKind::AddrInUse)??;
     let answer = exchange(&mut stream, 1, APPLY, &[&serde_json::to_vec(application)?])?;
-    let [body] = &answer[..] else { return Err(broken("an answer of another form")) };
+    let [body] = &answer[..] else { return Err(broken("the peer's reply is malformed")) };
     Ok(serde_json::from_slice(body)?)
 }

@@ -1,4 +1,4 @@
-//! Messages of Raft on their way: a thread and a connection for each server.
+//! Delivers Raft messages, with one thread, queue and connection per peer.
 
 use std::collections::HashMap;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -7,31 +7,31 @@ use std::time::{Duration, Instant};
 
 use super::{Link, RAFT};
 
-/// Messages that wait for one server. Raft takes care of those that get lost.
+/// The queue length per peer. Further messages are dropped, and Raft retransmits them.
 const QUEUE: usize = 64;
 
-/// After a failure messages are dropped for this long: most of them are signs of life.
+/// After a failure, messages are dropped for this long. Most of them are heartbeats.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What a link needs to know from outside.
+/// The services that the delivery threads need from the daemon.
 pub trait Ways: Send + Sync + 'static {
-    /// Connects to the server of this number.
+    /// Connects to the server with this Raft id.
     fn open(&self, number: u64) -> std::io::Result<Link>;
 
-    /// A message has arrived, or has not.
+    /// Reports a failed delivery, or the outcome of a snapshot's.
     fn sent(&self, number: u64, has_arrived: bool, was_snapshot: bool);
 }
 
 type Queue = SyncSender<(bool, Vec<u8>)>;
 
-/// The ways to all servers.
+/// The outgoing Raft message queues of all peers.
 #[derive(Default)]
 pub struct Links {
     queues: Mutex<HashMap<u64, Queue>>,
 }
 
 impl Links {
-    /// Sends a message to the server of this number, some time.
+    /// Queues a message for the server with this Raft id. Never blocks: a full queue drops the message.
     pub fn send(&self, ways: &Arc<impl Ways>, number: u64, is_snapshot: bool, message: Vec<u8>) {
         let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
         let queue = queues.entry(number).or_insert_with(|| {
@@ -45,7 +45,7 @@ impl Links {
         }
     }
 
-    /// Forgets servers that are no longer there; their threads end.
+    /// Drops the queues of servers that have left the pool, which ends their threads.
     pub fn retain(&self, is_there: impl Fn(u64) -> bool) {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner).retain(|number, _| is_there(*number));
     }

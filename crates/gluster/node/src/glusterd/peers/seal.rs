@@ -1,4 +1,4 @@
-//! Who knows the pool's secret.
+//! Peer authentication with HMAC-SHA-256 and the pool's shared secret.
 
 use std::io;
 use std::path::Path;
@@ -9,7 +9,7 @@ use sha2::Sha256;
 
 use crate::glusterd::consensus::write_whole;
 
-/// What the servers of a pool know each other by.
+/// The key that all servers of a pool share, and by which they authenticate each other.
 #[derive(Clone, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Secret([u8; 32]);
 
@@ -19,29 +19,29 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// A number that nobody can guess.
+/// Returns 32 cryptographically random bytes.
 pub fn random() -> [u8; 32] {
     let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).expect("the kernel has random numbers");
+    getrandom::fill(&mut bytes).expect("getrandom(2) failed");
     bytes
 }
 
 impl Secret {
-    /// The secret of a new pool.
+    /// Generates the secret for a new pool.
     pub fn new() -> Self {
         Self(random())
     }
 
-    /// Reads it; none if there is no such file.
+    /// Reads the secret's file. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// If it cannot be read or is none.
+    /// If the file cannot be read or has the wrong length.
     pub fn read(path: &Path) -> io::Result<Option<Self>> {
         match std::fs::read(path) {
             Ok(bytes) => {
                 let bytes = <[u8; 32]>::try_from(bytes);
                 bytes.map(|bytes| Some(Self(bytes))).map_err(|_| {
-                    io::Error::new(io::ErrorKind::InvalidData, "the secret of a pool has 32 bytes")
+                    io::Error::new(io::ErrorKind::InvalidData, "the secret's file must be exactly 32 bytes long")
                 })
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -49,22 +49,22 @@ impl Secret {
         }
     }
 
-    /// A value that only a holder of the secret can make, and that does not reveal it.
+    /// A value that only a holder of the secret can compute, and that does not reveal the secret.
     pub fn token(&self) -> Vec<u8> {
         mac(&self.0, &[b"lockstep gluster application 1"]).finalize().into_bytes().to_vec()
     }
 
-    /// Keeps it where only root reads it.
+    /// Stores the secret durably, readable only by its owner.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// If the file cannot be written.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         write_whole(path, &self.0, 0o600)
     }
 }
 
 fn mac(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("a key of any length");
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts a key of any length");
     for part in parts {
         mac.update(&(part.len() as u64).to_be_bytes());
         mac.update(part);
@@ -72,7 +72,8 @@ fn mac(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
     mac
 }
 
-/// One connection's key. Each call has a number, so that none can be repeated.
+/// Authenticates the calls and replies of one connection. Each MAC covers a sequence number, which prevents
+/// replay. It does not encrypt.
 #[derive(Clone)]
 pub struct Seal {
     key: [u8; 32],
@@ -80,18 +81,18 @@ pub struct Seal {
 }
 
 impl Seal {
-    /// Both ends make the same of the secret and the numbers that they have said.
+    /// Derives the session key from the secret and the nonces of both ends.
     pub fn new(secret: &Secret, caller: &[u8], answerer: &[u8]) -> Self {
         let key = mac(&secret.0, &[b"lockstep gluster peers 1", caller, answerer]).finalize();
         Self { key: key.into_bytes().into(), calls: 0 }
     }
 
-    /// What the one that is called shows at once.
+    /// The proof of the secret that the called server sends in its reply to HELLO.
     pub fn proof(&self) -> Vec<u8> {
         mac(&self.key, &[b"hello"]).finalize().into_bytes().to_vec()
     }
 
-    /// Whether it is that.
+    /// Verifies the proof in the reply to HELLO.
     pub fn is_proof(&self, proof: &[u8]) -> bool {
         mac(&self.key, &[b"hello"]).verify_slice(proof).is_ok()
     }
@@ -104,24 +105,24 @@ impl Seal {
         mac(&self.key, &[b"answer", &self.calls.to_be_bytes(), body])
     }
 
-    /// Seals the next call.
+    /// Advances the sequence number and computes the MAC of the next call.
     pub fn seal_call(&mut self, procedure: u32, body: &[u8]) -> Vec<u8> {
         self.calls += 1;
         self.call(procedure, body).finalize().into_bytes().to_vec()
     }
 
-    /// Whether this is the next call, of somebody who knows the secret.
+    /// Advances the sequence number and verifies the MAC of the next call.
     pub fn takes_call(&mut self, procedure: u32, body: &[u8], seal: &[u8]) -> bool {
         self.calls += 1;
         self.call(procedure, body).verify_slice(seal).is_ok()
     }
 
-    /// Seals the answer to the last call.
+    /// Computes the MAC of the reply to the latest call.
     pub fn seal_answer(&self, body: &[u8]) -> Vec<u8> {
         self.answer(body).finalize().into_bytes().to_vec()
     }
 
-    /// Whether this is the answer to the last call.
+    /// Verifies the MAC of the reply to the latest call.
     pub fn takes_answer(&self, body: &[u8], seal: &[u8]) -> bool {
         self.answer(body).verify_slice(seal).is_ok()
     }
@@ -139,8 +140,8 @@ mod tests {
         let seal = caller.seal_call(4, b"question");
         let mut other = answerer.clone();
         assert!(answerer.takes_call(4, b"question", &seal));
-        assert!(!answerer.takes_call(4, b"question", &seal), "repeated");
-        assert!(!other.takes_call(3, b"question", &seal), "of another procedure");
+        assert!(!answerer.takes_call(4, b"question", &seal), "a replayed call is rejected");
+        assert!(!other.takes_call(3, b"question", &seal), "the MAC covers the procedure number");
         let mut stranger = Seal::new(&Secret::new(), b"a", b"b");
         assert!(!stranger.is_proof(&caller.proof()));
         assert!(!stranger.takes_call(4, b"question", &seal));

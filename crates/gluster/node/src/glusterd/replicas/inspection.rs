@@ -1,5 +1,5 @@
-//! What a brick's disk says about its replica set. It is read from the disk and not from the brick's process, so it works for
-//! stopped bricks, stopped volumes and GlusterFS's own bricks.
+//! Reads a brick's heal state directly from its disk. This also works for stopped bricks and for GlusterFS's
+//! own.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -14,44 +14,44 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Less than another server waits for the answer.
+/// Shorter than the time for which the requesting server waits.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Paths that a refusal names.
+/// How many example paths a refusal lists.
 const EXAMPLES_MAX: usize = 3;
 
-/// More levels than fit into `PATH_MAX`: the handles form a loop.
+/// More levels than fit in `PATH_MAX`, which means that the handles form a loop.
 const DEPTH_MAX: usize = 2048;
 
-/// The files of which one brick has changes that another one lacks.
+/// The files for which one brick blames another.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Pending {
-    /// How many, directories included.
+    /// The number of files and directories.
     pub count: u64,
-    /// The paths of a few.
+    /// The paths of the first few.
     pub examples: Vec<String>,
 }
 
-/// The state of one brick.
+/// The state of one brick, as read by its server.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Inspection {
-    /// Its process runs.
+    /// The brick's process is running.
     pub is_running: bool,
-    /// Its directory has the volume's id. The mount point of a missing disk has none.
+    /// The directory has the volume's id, which the mount point of a missing disk lacks.
     pub is_marked: bool,
-    /// It holds files or directories.
+    /// The brick holds files or directories of the volume.
     pub has_entries: bool,
-    /// It began empty, and its root has not been healed yet.
+    /// The brick started empty, and its root has not been healed yet.
     pub is_unfilled: bool,
-    /// Its changelogs, by the id of the brick that they blame.
+    /// The pending heals in this brick's changelogs, keyed by the id of the blamed brick.
     pub pending: BTreeMap<String, Pending>,
 }
 
 impl Inspection {
-    /// Reads the brick at `root`, whose id is `own`. `set` are the ids of its replica set.
+    /// Reads the brick at `root`, whose brick id is `own`. `set` holds the brick ids of its replica set.
     ///
     /// # Errors
-    /// If its root or its index cannot be listed.
+    /// If the root or the heal index cannot be listed.
     pub fn read(root: &Path, own: &str, set: &[String]) -> io::Result<Self> {
         let mut found = Self {
             has_entries: has_entries(root)?,
@@ -59,7 +59,7 @@ impl Inspection {
             ..Self::default()
         };
         let until: Instant = Instant::now() + SCAN_TIMEOUT;
-        // A changelog that was set by hand is in no index.
+        // Always check the root: a changelog that was set by hand has no index entry.
         found.note(root, &ROOT, own, set);
         for entry in list(&root.join(PRIVATE).join("indices/xattrop"))? {
             let Ok(gfid) = Uuid::try_parse_ascii(entry?.file_name().as_bytes()) else { continue };
@@ -76,7 +76,7 @@ impl Inspection {
         Ok(found)
     }
 
-    /// A changelog that cannot be read counts against all other bricks.
+    /// Records which bricks one inode blames. An unreadable changelog counts against all other bricks.
     fn note(&mut self, root: &Path, gfid: &Gfid, own: &str, set: &[String]) {
         let directory: Option<PathBuf> = directory_path(root, gfid);
         let place: PathBuf = root.join(directory.clone().unwrap_or_else(|| handle(gfid).into()));
@@ -97,7 +97,7 @@ impl Inspection {
     }
 }
 
-/// The changelog in which other bricks blame the brick with this id.
+/// The name of the changelog xattr that blames the brick with this id.
 pub fn changelog_key(id: &str) -> String {
     format!("trusted.afr.{id}")
 }
@@ -117,7 +117,7 @@ pub fn is_blank(root: &Path) -> bool {
     root.join(handle(&ROOT)).symlink_metadata().is_err() && has_entries(root).is_ok_and(|has| !has)
 }
 
-/// The entries of a directory; none if it does not exist.
+/// Lists a directory, treating a missing one as empty.
 fn list(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<std::fs::DirEntry>> + use<>> {
     match std::fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None.into_iter().flatten()),
@@ -136,8 +136,8 @@ fn has_entries(root: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-/// A directory's path below the root; none for another kind of inode. The kernel follows only 40 links in a row, so
-/// the handles are followed here.
+/// Resolves a directory's gfid to its path below the root. Returns `None` for other file types. Follows the
+/// handles itself, because the kernel stops after 40 links.
 fn directory_path(root: &Path, gfid: &Gfid) -> Option<PathBuf> {
     let (mut names, mut at) = (Vec::new(), *gfid);
     while at != ROOT {

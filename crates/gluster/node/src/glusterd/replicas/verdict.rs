@@ -1,43 +1,41 @@
-//! Whether a replica set can lose or gain bricks without losing an acknowledged change.
+//! Decides whether a replica set can lose or gain bricks without losing an acknowledged write.
 
 use gluster_engine::pool::Brick;
 use observe::text::count;
 
 use super::Inspection;
 
-/// What is known of a brick.
+/// The result of trying to inspect a brick.
 #[derive(Clone, Debug)]
 pub enum Presence {
-    /// Its server has answered.
+    /// The brick's server has replied.
     Inspected(Inspection),
-    /// Its server is up and `glusterd` is not: the brick may still be serving clients.
+    /// The server is up but `glusterd` is not, so the brick may still be serving clients.
     Unmanaged,
-    /// Its server or its disk does not answer.
+    /// The server is unreachable, or its disk cannot be read.
     Lost,
 }
 
-/// A brick of the set.
+/// One brick of a replica set, with the result of its inspection.
 #[derive(Clone, Debug)]
 pub struct Replica<'a> {
-    /// Which.
     pub brick: &'a Brick,
-    /// It has no contents.
+    /// The brick stores no file data.
     pub is_arbiter: bool,
-    /// What is known of it.
     pub presence: Presence,
 }
 
-/// Why the set has to stay as it is.
+/// Why a replica set must not be changed now.
 #[derive(Debug, Eq, PartialEq)]
 pub struct Danger {
-    /// For the administrator.
+    /// The explanation for the administrator.
     pub reason: String,
-    /// A heal can end it without another brick being started.
+    /// Self-heal can resolve the problem without another brick being started.
     pub may_heal: bool,
 }
 
 impl Replica<'_> {
-    /// What its server has found.
+    /// The inspection, if the brick's server replied.
     pub const fn inspection(&self) -> Option<&Inspection> {
         match &self.presence {
             Presence::Inspected(inspection) => Some(inspection),
@@ -45,12 +43,12 @@ impl Replica<'_> {
         }
     }
 
-    /// Whether it is known to hold nothing.
+    /// Whether the brick is known to have the volume id and no files.
     pub fn is_empty(&self) -> bool {
         self.inspection().is_some_and(|found| found.is_marked && !found.has_entries)
     }
 
-    /// Why it cannot serve; none if it can.
+    /// Why the brick cannot serve clients, or `None` if it can.
     fn absence(&self, is_started: bool) -> Option<&'static str> {
         match self.inspection() {
             None => Some("cannot be reached"),
@@ -60,7 +58,8 @@ impl Replica<'_> {
         }
     }
 
-    /// What it lacks according to the set's bricks, and whether a brick that knows it runs.
+    /// Describes the changes that this brick lacks according to its set, and whether the brick that blames it
+    /// is running.
     fn lack(&self, set: &[Replica<'_>]) -> Option<(String, bool)> {
         let witnesses = || set.iter().filter_map(|other| Some((other.brick, other.inspection()?)));
         let blames =
@@ -74,14 +73,15 @@ impl Replica<'_> {
             };
             return Some((format!("lacks changes to {files}{examples} according to {by}"), found.is_running));
         }
-        // No changelog tells of a brick that was emptied by hand. One that clients have emptied blames those that are not.
+        // No changelog blames a brick that was emptied by hand. A brick that clients emptied blames the
+        // bricks that still have files.
         let own: &Inspection = self.inspection().filter(|own| own.is_marked && !own.has_entries)?;
         let (by, found) =
             witnesses().find(|(by, found)| found.has_entries && !own.pending.contains_key(&by.id))?;
         Some((format!("is empty while {by} is not"), found.is_running))
     }
 
-    /// Why it is not a current copy that clients can use.
+    /// Why the brick is not an up-to-date, usable copy, or `None` if it is one.
     fn defect(&self, set: &[Replica<'_>], is_started: bool) -> Option<Danger> {
         let (reason, may_heal) = match (self.absence(is_started), self.lack(set)) {
             (None, None) => return None,
@@ -93,7 +93,8 @@ impl Replica<'_> {
     }
 }
 
-/// Unless most bricks have answered, one that may still be serving can have changes that no other brick knows of.
+/// Unless a majority of the set was inspected, an unmanaged brick can hold writes that no inspected brick
+/// knows of.
 fn check_witnesses(set: &[Replica<'_>], matters: impl Fn(&Brick) -> bool) -> Result<(), Danger> {
     let witnesses: usize = set.iter().filter_map(Replica::inspection).count();
     let unmanaged = set.iter().find(|one| matches!(one.presence, Presence::Unmanaged) && matters(one.brick));
@@ -113,10 +114,10 @@ fn together(dangers: &[Danger]) -> Danger {
     Danger { reason: reasons.join("; "), may_heal: dangers.iter().any(|danger| danger.may_heal) }
 }
 
-/// Bricks may leave if a data brick stays that is in service and that no brick blames.
+/// Allows a removal if a data brick remains that is in service and that no brick blames.
 ///
 /// # Errors
-/// What is wrong with each one that stays.
+/// The defect of each remaining brick.
 pub fn check_removal(set: &[Replica<'_>], leaving: &[&Brick], is_started: bool) -> Result<(), Danger> {
     if set.iter().all(Replica::is_empty) {
         return Ok(());
@@ -132,11 +133,11 @@ pub fn check_removal(set: &[Replica<'_>], leaving: &[&Brick], is_started: bool) 
     }
 }
 
-/// Bricks may join if the data bricks in service are all current, and there is one. A stale brick and a new one would
-/// be a quorum that overrules the current one.
+/// Allows new replicas if at least one brick is in service and all such bricks are up to date. Otherwise a
+/// stale brick and a new one could form a quorum that overrules the good copy.
 ///
 /// # Errors
-/// What is wrong with them.
+/// The defects of the existing bricks.
 pub fn check_growth(set: &[Replica<'_>], is_started: bool) -> Result<(), Danger> {
     if set.iter().all(Replica::is_empty) {
         return Ok(());
@@ -162,7 +163,7 @@ mod tests {
         })
     }
 
-    /// A running brick with files, which blames these bricks.
+    /// A running brick that has files and blames the given bricks.
     fn up(blamed: &[&str]) -> Inspection {
         let pending = |id: &&str| ((*id).to_owned(), Pending { count: 2, examples: vec!["/f".into()] });
         let pending = blamed.iter().map(pending).collect();
@@ -182,7 +183,7 @@ mod tests {
         bricks.iter().zip(found).map(replica).collect()
     }
 
-    /// Why the first brick of a started volume cannot leave.
+    /// The reason why the first brick of a started volume cannot be removed, if any.
     fn first_leaves(found: &[Option<Inspection>], has_arbiter: bool) -> Option<String> {
         let bricks = bricks();
         check_removal(&set(&bricks, found, has_arbiter), &[&bricks[0]], true)
