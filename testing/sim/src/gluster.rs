@@ -1,7 +1,9 @@
-//! A GlusterFS volume: the real client, healer and bricks on a simulated clock, network and disks (docs/gluster-simulation.md).
+//! Deterministic simulation of a GlusterFS volume: the real client, self-heal, rebalance and bricks on a
+//! simulated clock, network and disks (docs/gluster-simulation.md).
 //!
-//! A seed chooses a `shape`. Several clients run a `workload` on the same few names while `faults` strike between and inside calls. Every
-//! result is checked against the `history` of what was acknowledged. Then the faults stop, and the volume is healed and checked at `rest`.
+//! A seed selects a `shape`. Several clients run a `workload` on the same few names while `faults` are
+//! injected between and inside calls. Every result is checked against the `history` of acknowledged
+//! operations. Then the faults stop, and the volume is healed and verified (`final_checks`).
 
 #[cfg(test)]
 mod cases;
@@ -21,23 +23,23 @@ mod xattrs;
 
 use crate::{Outcome, caught};
 
-/// In nanoseconds, the unit of all times here.
+/// One millisecond in nanoseconds, the unit of all simulated times.
 const MS: u64 = 1_000_000;
 const S: u64 = 1000 * MS;
 
-/// Runs one seed; with `tracing` it prints what happens.
+/// Runs one seed. With `tracing`, prints every call and fault.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
     play(&world::Shared::new(shape::Shape::new(seed), seed, tracing), stage::Stage::storm)
 }
 
-/// Boots a world, lets a `course` happen in it, and checks it at rest.
+/// Boots the simulated volume, runs the given scenario on it, and performs the final checks.
 fn play(shared: &world::Shared, course: impl FnOnce(&mut stage::Stage)) -> Outcome {
     let fault = caught(|| stage::Stage::new(shared).run(course));
     let mut world = shared.lock();
     let fault = fault.map(|fault| format!("{fault} [{}]", world.shape));
     let outcome =
         Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests: world.calls };
-    // Tasks refer to the world, and may use it when they are dropped.
+    // Drop tasks outside the lock: they refer to the world, and their destructors may use it.
     let tasks = std::mem::take(&mut world.spawned);
     drop(world);
     drop(tasks);

@@ -1,4 +1,4 @@
-//! The simulation of a GlusterFS volume itself. `cargo xtask test` runs its seeds.
+//! Checks that the GlusterFS simulation is deterministic. `cargo xtask test` runs its seeds.
 
 #[test]
 fn a_seed_is_always_the_same_course() {

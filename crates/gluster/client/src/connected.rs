@@ -1,4 +1,4 @@
-//! The connections to a subvolume's bricks at one moment. Locks and file descriptors are valid only on the connection that got them.
+//! Detects reconnects. Locks and file descriptors are valid only on the connection that obtained them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,19 +6,20 @@ use std::sync::Arc;
 use crate::members::Members;
 use crate::port::Port;
 
+/// The connections to a subvolume's bricks at one point in time.
 #[derive(Clone)]
 pub(crate) struct Connected {
     pub epoch: u64,
-    /// By the bricks' places.
+    /// Each brick's connection number, by replica index; `None` if it was disconnected.
     pub to: Vec<Option<u32>>,
     port: Arc<dyn Port>,
-    /// The port's numbers of the bricks.
+    /// The transport's brick numbers, by replica index.
     bricks: Arc<[usize]>,
 }
 
 impl Connected {
     pub fn now(port: &Arc<dyn Port>, bricks: Arc<[usize]>) -> Self {
-        // A brick that is lost in between changes the epoch once more.
+        // Read the epoch first: a disconnect during the snapshot then makes the snapshot look stale.
         let epoch = port.epoch();
         Self {
             epoch,
@@ -28,12 +29,12 @@ impl Connected {
         }
     }
 
-    /// Whether a brick was connected then and has been ever since.
+    /// Whether a brick was connected at the snapshot and still has that same connection.
     pub fn lasts(&self, place: usize) -> bool {
         self.to[place].is_some() && self.to[place] == self.port.connection(self.bricks[place])
     }
 
-    /// All such bricks.
+    /// The bricks that still have the connection they had at the snapshot.
     pub fn lasting(&self) -> Members {
         (0..self.to.len()).filter(|place| self.lasts(*place)).collect()
     }

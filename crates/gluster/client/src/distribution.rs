@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::graph::{Graph, Subvolume};
 use crate::hash::NameHash;
 
-/// Free space below which a subvolume takes no new files (`min-free-disk`).
+/// The free space or inodes below which a subvolume gets no new files (`min-free-disk`, `min-free-inodes`).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Reserve {
     Percent(f64),
@@ -13,7 +13,8 @@ pub(crate) enum Reserve {
 }
 
 impl Reserve {
-    /// `10%`, `10` or `5GB`: a plain number below 100 is a percentage (`gf_string2percent_or_bytesize`).
+    /// Parses `10%`, `10` or `5GB`. A plain number below 100 is a percentage
+    /// (`gf_string2percent_or_bytesize`).
     fn parse(text: &str) -> Option<Self> {
         let digits = text.trim_end_matches(|letter: char| !letter.is_ascii_digit());
         let number: f64 = digits.trim().parse().ok()?;
@@ -27,7 +28,7 @@ impl Reserve {
         }
     }
 
-    /// Its share of `total`.
+    /// The reserve as an absolute amount, for a file system of size `total`.
     pub fn of(self, total: u64) -> u64 {
         match self {
             Self::Percent(percent) => (total as f64 * percent / 100.0) as u64,
@@ -36,19 +37,20 @@ impl Reserve {
     }
 }
 
-/// How a volume spreads names over its subvolumes.
+/// The DHT options that control how names are spread over subvolumes.
 #[derive(Debug)]
 pub(crate) struct Distribution {
     pub hash: Arc<NameHash>,
-    /// `decommissioned-bricks`, by subvolume: `remove-brick` is emptying it.
+    /// For each subvolume, whether `remove-brick` is draining it (`decommissioned-bricks`).
     pub is_decommissioned: Vec<bool>,
     /// `weighted-rebalance`: hash ranges are proportional to disk sizes.
     pub is_weighted: bool,
     /// `randomize-hash-range-by-gfid`: a directory's gfid, not its path, selects the subvolume with the first range.
     pub rotates_by_gfid: bool,
-    /// `lookup-optimize`: new layouts are committed, so upstream's clients ask only a name's hashed subvolume.
+    /// `lookup-optimize`: new layouts carry the commit hash, so upstream's clients query only a name's hashed
+    /// subvolume.
     pub optimizes_lookups: bool,
-    /// `directory-layout-spread`: the most subvolumes that share a directory.
+    /// `directory-layout-spread`: the maximum number of subvolumes that get a hash range in one directory.
     pub spread: usize,
     pub min_free_disk: Reserve,
     pub min_free_inodes: Reserve,

@@ -1,8 +1,8 @@
-//! Why something was refused.
+//! The error type of file operations.
 
 use std::fmt;
 
-/// An error as errno(3) numbers it on Linux.
+/// A Linux error number, as in errno(3).
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub struct Errno(pub i32);
 
@@ -30,7 +30,7 @@ errors! {
 }
 
 impl Errno {
-    /// Which of two says more of what several bricks have refused (`afr_higher_errno`).
+    /// Picks the more informative of two bricks' errors (`afr_higher_errno`).
     #[must_use]
     pub(crate) fn or(self, later: Self) -> Self {
         if later == Self::NOTCONN {

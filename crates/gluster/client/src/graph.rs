@@ -1,4 +1,4 @@
-//! The structure of a volume, as a client's volfile gives it.
+//! Extracts a volume's topology from a client volfile.
 
 use std::sync::Arc;
 
@@ -6,69 +6,73 @@ use gluster_format::volfile::{self, Volume};
 
 use crate::hash::NameHash;
 
-/// Prefixes of the translators that change nothing of what is stored where, and may stand anywhere. The last adds a
-/// directory of snapshots from its second subvolume.
+/// Type prefixes of translators that do not affect data placement, and are skipped wherever they appear.
+/// `snapview-client` only adds a snapshot directory from its second subvolume.
 const PASSED: [&str; 6] =
     ["performance/", "debug/", "features/utime", "meta", "features/read-only", "features/snapview-client"];
 
-/// The last two only choose another subvolume for new files, and leave a link where the first looks for them.
+/// Translator types that are treated as DHT. `nufa` and `switch` only place new files differently, and leave
+/// a link file on the hashed subvolume.
 const DISTRIBUTING: [&str; 3] = ["cluster/distribute", "cluster/nufa", "cluster/switch"];
 
-/// The bits of `Members`.
+/// The largest replica count: the number of bits in a `BrickSet`.
 const REPLICAS_MAX: usize = 32;
 
-/// A volume as a client has to see it.
+/// A volume's topology: its bricks, their grouping into subvolumes, and the translators' options.
 #[derive(Clone, Debug, Default)]
 pub struct Graph {
-    /// Every brick: `protocol/client`, with its options.
+    /// The `protocol/client` translator of every brick.
     pub bricks: Vec<Volume>,
-    /// Bricks that hold the same, in the order of their names' hashes.
+    /// The replica sets, in the order in which `cluster/distribute` lists them.
     pub subvolumes: Vec<Subvolume>,
-    /// `cluster/distribute` with its options.
+    /// The `cluster/distribute` translator; empty if the volfile has none.
     pub distribute: Volume,
     pub(crate) hash: Arc<NameHash>,
 }
 
-/// One of them.
+/// A child of DHT: a replica set or a single brick.
 #[derive(Clone, Debug, Default)]
 pub struct Subvolume {
-    /// By this name links refer to it.
+    /// The name by which link files refer to this subvolume.
     pub name: String,
-    /// What `cluster/distribute` calls it: with `performance.parallel-readdir`, the name of a cache between the two.
+    /// The name in `cluster/distribute`'s list of children. With `performance.parallel-readdir` it names a
+    /// cache translator above the subvolume.
     pub alias: String,
-    /// Places in [`Graph::bricks`].
+    /// Indices into [`Graph::bricks`].
     pub bricks: Vec<usize>,
-    /// For each brick, its attribute in the changelogs of the others.
+    /// For each brick, the name of the `trusted.afr.*` xattr in which the others count its pending changes.
     pub changelog_keys: Vec<String>,
-    /// `strict-locks` of its bricks.
+    /// At least one brick's `protocol/client` has `strict-locks` on.
     pub has_strict_locks: bool,
-    /// Options of `cluster/replicate`; none of a single brick.
+    /// The `cluster/replicate` translator; empty for a single brick.
     pub replicate: Volume,
 }
 
-/// Why a volume cannot be mounted.
+/// Why this client cannot use a volfile.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Unsupported {
-    /// It is no volfile.
+    /// The volfile has a syntax error.
     #[error("{0}")]
     Malformed(#[from] gluster_format::Malformed),
-    /// A translator that this client lacks, at least in this place.
-    #[error("{kind} is unsupported: this client cannot run it where {name} stands")]
+    /// The client does not implement this translator, or not at this position in the graph.
+    #[error("{kind} is unsupported: this client cannot run translator {name} at its position in the graph")]
     Kind {
-        /// `type`.
+        /// The translator's `type`.
         kind: String,
-        /// Its name in the volfile.
+        /// The translator's name in the volfile.
         name: String,
     },
-    /// Data would be looked for elsewhere than other clients put it.
+    /// Ignoring this option's value would make the client disagree with other clients about data placement or
+    /// changelogs.
     #[error("option {0} is unsupported: this client cannot evaluate its value")]
     Option(&'static str),
-    /// A translator that stands on nothing, or on something that is not defined before it.
+    /// The named translator has no subvolumes, or one that is not defined before it.
     #[error("the volfile does not define the subvolumes of `{0}` before it")]
     Below(String),
 }
 
-/// A translator, and those that are defined before it. It can stand only on these, so a walk downwards ends.
+/// A translator and those defined before it. Children are looked up only among those, so a cycle cannot cause
+/// an endless walk.
 #[derive(Clone, Copy)]
 struct Node<'a> {
     volume: &'a Volume,
@@ -93,7 +97,7 @@ impl<'a> Node<'a> {
         PASSED.iter().any(|prefix| self.volume.kind.starts_with(prefix))
     }
 
-    /// The first translator from here downwards that is not passed over.
+    /// Descends through pass-through translators to the first one that matters.
     fn effective(mut self) -> Result<Self, Unsupported> {
         while self.is_passed()
             && (self.volume.subvolumes.len() < 2 || self.volume.kind == "features/snapview-client")
@@ -109,18 +113,19 @@ impl<'a> Node<'a> {
 }
 
 impl Graph {
-    /// [`Self::of`] the text of a volfile.
+    /// Parses the text of a volfile and builds the graph.
     ///
     /// # Errors
-    /// See [`Unsupported`].
+    /// If the volfile is malformed or uses an unsupported translator or option.
     pub fn read(text: &str) -> Result<Self, Unsupported> {
         Self::of(&volfile::parse(text)?)
     }
 
-    /// From the translators of a client's volfile, or of a self-heal daemon's, whose top one stands on all replica sets.
+    /// Builds the graph from a client volfile, or from a self-heal daemon's, whose top translator has all
+    /// replica sets as children.
     ///
     /// # Errors
-    /// See [`Unsupported`].
+    /// If the volfile uses an unsupported translator or option.
     pub fn of(translators: &[Volume]) -> Result<Self, Unsupported> {
         let top =
             Node::last(translators).ok_or_else(|| Unsupported::Below("volume".to_owned()))?.effective()?;
@@ -165,8 +170,8 @@ impl Graph {
     }
 }
 
-/// A pool whose op-version is below 3.9.0 does not write `afr-pending-xattr`. The bricks' names in the volfile count
-/// then (`afr_pending_xattrs_init`).
+/// Names each brick's changelog xattr. A pool with an op-version below 3.9.0 does not set
+/// `afr-pending-xattr`; the bricks' translator names are used then (`afr_pending_xattrs_init`).
 fn changelog_keys(replicate: &Volume, bricks: &[Node<'_>]) -> Result<Vec<String>, Unsupported> {
     const OPTION: &str = "afr-pending-xattr";
     let names: Vec<&str> = match replicate.get(OPTION) {
@@ -184,7 +189,7 @@ fn changelog_keys(replicate: &Volume, bricks: &[Node<'_>]) -> Result<Vec<String>
 mod tests {
     use super::*;
 
-    /// Each translator is `NAME TYPE REST`, above the bricks `a` and `b`.
+    /// Builds a graph from translators given as `NAME TYPE REST`, on top of the bricks `a` and `b`.
     fn read(translators: &[&str]) -> Result<Graph, Unsupported> {
         let all = ["a protocol/client", "b protocol/client"].iter().chain(translators);
         Graph::read(

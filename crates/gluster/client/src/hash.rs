@@ -1,4 +1,4 @@
-//! Where a name belongs: a hash of it (`gf_dm_hashfn`, the Davies-Meyer construction on the block cipher TEA).
+//! DHT's hash of file names (`gf_dm_hashfn`): the Davies-Meyer construction on the TEA block cipher.
 
 use gluster_format::volfile::Volume;
 use regex::bytes::{Regex, RegexBuilder};
@@ -7,8 +7,8 @@ const DELTA: u32 = 0x9e37_79b9;
 const ROUNDS_BETWEEN: u32 = 6;
 const ROUNDS_LAST: u32 = 10;
 
-/// Hashes names. Of a name that matches `extra-hash-regex` or `rsync-hash-regex` only the first group counts, so that a temporary file is
-/// created where its final name belongs (`dht_hash_compute`).
+/// Hashes file names (`dht_hash_compute`). If a name matches `extra-hash-regex` or `rsync-hash-regex`, only
+/// the first group is hashed, so a temporary file lands on the subvolume of its final name.
 #[derive(Debug, Default)]
 pub(crate) struct NameHash {
     patterns: Vec<Regex>,
@@ -17,7 +17,8 @@ pub(crate) struct NameHash {
 }
 
 impl NameHash {
-    /// From the options of `cluster/distribute`. The error is the option whose expression is invalid, or has back-references.
+    /// Compiles the patterns in the options of `cluster/distribute`. Fails with the name of an option whose
+    /// pattern is invalid or uses back-references.
     pub fn new(options: &Volume) -> Result<Self, &'static str> {
         const RSYNC: &str = "rsync-hash-regex";
         let compile = |key| {
@@ -37,7 +38,8 @@ impl NameHash {
     }
 }
 
-/// `^\.(.+)\.[^.]+$`
+/// Strips the decoration from an rsync temporary name, like the default `rsync-hash-regex`:
+/// `^\.(.+)\.[^.]+$`.
 fn final_name(name: &[u8]) -> Option<&[u8]> {
     let rest = name.strip_prefix(b".")?;
     let end = rest.iter().rposition(|&byte| byte == b'.')?;
@@ -60,7 +62,7 @@ pub(crate) fn of(text: &[u8]) -> u32 {
         *to = word(bytes);
     }
     if let Some(last) = words.get_mut(whole.len()) {
-        // Upstream's `char` has a sign.
+        // Sign-extend each byte, because upstream's `char` is signed.
         *last = tail.iter().fold(*last, |word, &byte| word << 8 | i32::from(byte as i8) as u32);
     }
     mix(ROUNDS_LAST, &words, &mut state);
@@ -101,7 +103,7 @@ mod tests {
         assert_eq!(hash.of(b".a.x"), of(b".a.x"));
     }
 
-    /// Where GlusterFS 10.3 has put them: on a volume of two subvolumes, of which one has the names below 0x7fffffff.
+    /// The expected placement is that of GlusterFS 10.3 on two subvolumes, split at hash 0x7fffffff.
     #[test]
     fn names_belong_where_upstream_has_them() {
         for name in ["g10", "g12", "g3", "g5", "g6", "g7", "g9", "hard", "plain"] {

@@ -1,4 +1,4 @@
-//! What a client knows of an inode.
+//! The client's in-memory inodes and open files.
 
 use std::ops::{Deref, Index};
 use std::sync::atomic::AtomicBool;
@@ -13,48 +13,46 @@ use crate::connected::Connected;
 use crate::layout::Layout;
 use crate::replicate::{Readable, Writing};
 
-/// `S_IFDIR`, `S_IFREG` and `S_IFLNK`.
+/// The file type `S_IFDIR`. `FILE` and `SYMBOLIC_LINK` are `S_IFREG` and `S_IFLNK`.
 pub(crate) const DIRECTORY: u32 = 0o040_000;
 pub(crate) const FILE: u32 = 0o100_000;
 pub(crate) const SYMBOLIC_LINK: u32 = 0o120_000;
 
-/// `S_IFMT` of a mode.
+/// Extracts the file type bits (`S_IFMT`) from a mode.
 pub(crate) const fn kind(mode: u32) -> u32 {
     mode & 0o170_000
 }
 
-/// An inode that somebody uses.
+/// An inode in use on this client, with cached DHT and AFR state. A volume has at most one per gfid.
 #[derive(Debug)]
 pub struct Inode {
-    /// Its name in the volume.
     pub gfid: Gfid,
-    /// `S_IFMT` of its mode.
+    /// The file type: the `S_IFMT` bits of the mode.
     pub kind: u32,
     place: Mutex<Place>,
-    /// It has lost its last name.
+    /// This client has removed the inode's last link.
     is_nameless: AtomicBool,
-    /// Whoever has it open here.
+    /// This client's open files on the inode.
     handles: Mutex<Vec<Weak<Handle>>>,
 }
 
-/// Where it is.
+/// The mutable per-inode state of DHT and AFR (upstream's inode context).
 #[derive(Debug, Default)]
 struct Place {
-    /// The subvolume that has it; a directory is on all of them.
+    /// The cached subvolume: the one that holds a file's data. Directories exist on all subvolumes.
     subvolume: usize,
     layout: Option<Arc<Layout>>,
-    /// When that was read, in seconds since 1970.
+    /// When `layout` was read from the bricks, in seconds since the Unix epoch.
     layout_read_s: u64,
-    /// Of a directory: what it is in, and its name there, as they were seen last.
+    /// For a directory, its parent and name as last seen.
     name: Option<(Gfid, Vec<u8>)>,
-    /// Bricks that miss nothing, of each subvolume that was asked.
+    /// The bricks with good copies, for each subvolume that has been queried.
     readable: Vec<(usize, Readable)>,
-    /// What this client has locked to write to it, by subvolume: while a file is moved it is written to on two.
+    /// The eager lock on each subvolume. A file under migration is written on two.
     writing: Vec<(usize, Arc<Writing>)>,
 }
 
 impl Inode {
-    /// Whether it is one.
     pub const fn is_directory(&self) -> bool {
         self.kind == DIRECTORY
     }
@@ -63,7 +61,7 @@ impl Inode {
         self.place.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Through what it is reached if it has no name any more.
+    /// For an unlinked inode, open descriptors through which it can still be reached.
     pub(crate) fn nameless_fds(&self) -> Option<Fds> {
         if !self.is_nameless() {
             return None;
@@ -71,7 +69,7 @@ impl Inode {
         self.handles().into_iter().map(|handle| handle.fds()).find(Fds::is_open)
     }
 
-    /// One of so many names is gone.
+    /// Records that a link was removed. `names` is the link count before the removal.
     pub(crate) fn lose_name(&self, names: u32) {
         self.is_nameless.fetch_or(names <= 1, AcqRel);
     }
@@ -80,7 +78,7 @@ impl Inode {
         self.is_nameless.fetch_and(false, AcqRel);
     }
 
-    /// Where it is open here.
+    /// The files that this client currently has open on the inode.
     pub(crate) fn handles(&self) -> Vec<Arc<Handle>> {
         let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
         handles.iter().filter_map(Weak::upgrade).collect()
@@ -143,15 +141,15 @@ impl Inode {
     }
 }
 
-/// All inodes that somebody uses: two names of one lead to the same.
+/// Maps gfids to the inodes in use, so that all hard links of a file share one [`Inode`].
 #[derive(Debug, Default)]
 pub(crate) struct Inodes(Mutex<FxHashMap<Gfid, Weak<Inode>>>);
 
-/// Inodes that nobody uses any more are looked for whenever the table has grown by so many.
+/// The table drops entries of unused inodes whenever its size reaches a multiple of this.
 const SWEEP: usize = 4096;
 
 impl Inodes {
-    /// Every open file.
+    /// The open files of all inodes in the table.
     pub fn handles(&self) -> Vec<Arc<Handle>> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let inodes: Vec<_> = all.values().filter_map(Weak::upgrade).collect();
@@ -159,12 +157,12 @@ impl Inodes {
         inodes.iter().flat_map(|inode| inode.handles()).collect()
     }
 
-    /// The inode of this name, if somebody uses it.
+    /// The inode with this gfid, if it is still in use.
     pub fn known(&self, gfid: &Gfid) -> Option<Arc<Inode>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(gfid).and_then(Weak::upgrade)
     }
 
-    /// One of another volume's table, which is on this subvolume here.
+    /// Copies an inode from another graph's table into this one, with `subvolume` as its cached subvolume.
     pub fn adopt(&self, inode: &Inode, subvolume: usize) -> Arc<Inode> {
         let adopted = self.get(inode.gfid, inode.kind, subvolume);
         adopted.is_nameless.fetch_or(inode.is_nameless.load(Acquire), AcqRel);
@@ -172,7 +170,8 @@ impl Inodes {
         adopted
     }
 
-    /// The inode of this name, which has just been seen with this mode on a subvolume.
+    /// Finds or creates the inode `gfid`, and records that it was just seen on `subvolume`. An entry of
+    /// another file type is replaced.
     pub fn get(&self, gfid: Gfid, mode: u32, subvolume: usize) -> Arc<Inode> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = all.get(&gfid).and_then(Weak::upgrade).filter(|known| known.kind == kind(mode)) {
@@ -195,25 +194,26 @@ impl Inodes {
     }
 }
 
-/// The numbers that bricks have given an open file, by their places in the subvolume; `ANONYMOUS_FD` where it is not open.
+/// The bricks' descriptors for an open file, by replica index. `ANONYMOUS_FD` marks a brick where it is not
+/// open.
 #[derive(Clone, Debug)]
 pub(crate) struct Fds {
-    /// Whose bricks these are.
+    /// The index of the subvolume that the bricks belong to.
     pub subvolume: usize,
     numbers: Arc<[i64]>,
-    /// On which the bricks have given them.
+    /// The connections on which the descriptors were obtained.
     connected: Option<Arc<Connected>>,
-    /// The same for all numbers that one open file ever has.
+    /// An identity token, shared by all descriptor sets of one open file across reopens.
     file: Arc<()>,
 }
 
 impl Fds {
-    /// Of an open file that is not known yet.
+    /// Creates the descriptor set of a newly opened file, with a new identity.
     pub fn new(subvolume: usize, numbers: Vec<i64>) -> Self {
         Self { subvolume, numbers: numbers.into(), connected: None, file: Arc::default() }
     }
 
-    /// The same, valid only as long as these connections last.
+    /// Ties each descriptor to its brick's current connection, so that it becomes invalid after a reconnect.
     pub fn on(self, connected: &Connected) -> Self {
         Self { connected: Some(Arc::new(connected.clone())), ..self }
     }
@@ -222,7 +222,7 @@ impl Fds {
         Arc::ptr_eq(&self.file, &other.file)
     }
 
-    /// Whether bricks have it open: else what has lost its last name is gone.
+    /// Whether any brick has the file open. If none has, an unlinked file no longer exists.
     pub fn is_open(&self) -> bool {
         self.iter().any(|fd| *fd != ANONYMOUS_FD)
     }
@@ -236,7 +236,8 @@ impl Deref for Fds {
     }
 }
 
-/// The number to send now. On another connection the brick's number would mean another file, or none.
+/// Returns the descriptor to send to a brick, or `ANONYMOUS_FD` after a reconnect, when the old number could
+/// refer to another file.
 impl Index<usize> for Fds {
     type Output = i64;
 
@@ -246,25 +247,25 @@ impl Index<usize> for Fds {
     }
 }
 
-/// An open file.
+/// An open file: the bricks' descriptors and the POSIX locks taken through it.
 #[derive(Debug)]
 pub struct Handle {
-    /// Of what.
     pub inode: Arc<Inode>,
-    /// As open(2) had them.
+    /// The flags passed to open(2).
     pub flags: u32,
     opened: Mutex<Opened>,
-    /// Bricks that are there again open it anew for one caller at a time.
+    /// Serializes reopening the file on reconnected bricks.
     pub(crate) turn: futures_util::lock::Mutex<()>,
 }
 
+/// The mutable state of a [`Handle`].
 #[derive(Debug)]
 struct Opened {
     fds: Fds,
     connected: Connected,
-    /// Programs' locks; those of one owner do not overlap.
+    /// The POSIX locks held through this file. Ranges of one owner never overlap.
     locks: Vec<LockRange<'static>>,
-    /// Somebody else has got one of them while bricks were away.
+    /// A lock could not be reacquired after a brick was disconnected.
     has_lost_locks: bool,
     is_closed: bool,
 }
@@ -286,7 +287,7 @@ impl Handle {
         handle
     }
 
-    /// The same open file in another volume: its bricks have these numbers for it, on these connections.
+    /// Creates this open file's counterpart in another graph, with new descriptors and the same locks.
     pub(crate) fn moved(&self, inode: Arc<Inode>, fds: Fds, connected: Connected) -> Arc<Self> {
         let handle = Self::new(inode, self.flags, fds, connected);
         let old = self.opened();
@@ -303,7 +304,8 @@ impl Handle {
         self.opened().fds.clone()
     }
 
-    /// Bricks of this subvolume know it by these numbers from now on; gives those from before if they were another one's.
+    /// Replaces the descriptors. Returns the old ones if they belong to another subvolume, so that the caller
+    /// can close them.
     pub(crate) fn set_fds(&self, subvolume: usize, numbers: Vec<i64>, connected: Connected) -> Option<Fds> {
         let mut opened = self.opened();
         let fds = Fds::new(subvolume, numbers).on(&connected);
@@ -315,12 +317,12 @@ impl Handle {
         Some(std::mem::replace(&mut opened.fds, fds))
     }
 
-    /// By which connections bricks know it.
+    /// The connections on which the file was last opened.
     pub(crate) fn connected(&self) -> Connected {
         self.opened().connected.clone()
     }
 
-    /// The locks that programs hold through it.
+    /// The POSIX locks that applications hold through this file.
     pub fn locks(&self) -> Vec<LockRange<'static>> {
         self.opened().locks.clone()
     }
@@ -329,7 +331,7 @@ impl Handle {
         change(&mut self.opened().locks);
     }
 
-    /// Forgets the locks of a program; whether there were any.
+    /// Drops the record of `owner`'s locks. Returns whether there were any.
     pub(crate) fn forget_locks(&self, owner: &[u8]) -> bool {
         let locks = &mut self.opened().locks;
         let before = locks.len();

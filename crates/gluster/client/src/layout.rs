@@ -1,41 +1,44 @@
-//! Which subvolume of a directory has which names (`trusted.glusterfs.dht`).
+//! Directory layouts (`trusted.glusterfs.dht`): the assignment of name hashes to subvolumes.
 
 use std::sync::Arc;
 
 use crate::hash::NameHash;
 
-/// The layout's attribute on a directory of each subvolume.
+/// The xattr that holds a subvolume's hash range, on that subvolume's copy of a directory.
 pub(crate) const LAYOUT: &str = "trusted.glusterfs.dht";
-/// On the directory of the subvolume whose owner, mode and attributes count.
+/// The xattr that marks a directory's metadata subvolume (MDS), whose owner, mode and xattrs are
+/// authoritative.
 pub(crate) const METADATA: &str = "trusted.glusterfs.dht.mds";
-/// On a directory while it is renamed: both its names. Upstream ignores it.
+/// The xattr that records a directory's old and new name during a rename. Upstream ignores it.
 pub(crate) const RENAME: &str = "trusted.glusterfs.dht.rename";
-/// On a file without contents: the subvolume that has it.
+/// The xattr on a link file that names the subvolume with the data.
 pub(crate) const LINK: &str = gluster_format::brick::LINK_TO;
 
-/// On the root, in decimal: the volume's commit hash. A layout whose parts all have it is committed: every name of the directory is on its
-/// hashed subvolume, as a file or a link file.
+/// The xattr on the root that holds the volume's commit hash, in decimal. A layout is committed if all its
+/// ranges carry that hash: every name then exists on its hashed subvolume, as a file or a link file.
 pub(crate) const VOLUME_COMMIT: &str = "trusted.glusterfs.dht.commithash";
-/// `DHT_LAYOUT_HASH_INVALID`: never a volume's commit hash.
+/// The commit hash of an uncommitted layout (`DHT_LAYOUT_HASH_INVALID`). No volume has it as its commit hash.
 pub(crate) const UNCOMMITTED: u32 = 1;
-/// The same for upstream; to our clients it also says that files of the directory are being moved.
+/// A commit hash that tells our clients that the directory's files are being migrated. Upstream treats it as
+/// uncommitted.
 pub(crate) const MIGRATING: u32 = 2;
-/// `DHT_HASH_TYPE_DM_USER`
+/// The hash type of a range that an administrator has set (`DHT_HASH_TYPE_DM_USER`).
 const SET_BY_USER: u32 = 1;
 
-/// `dht_layout_t.list[]`: the hashes of names that a subvolume has, first and last.
+/// The inclusive range of name hashes that one subvolume holds in a directory (`dht_layout_t.list[]`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Part {
-    /// Whether all names are where they belong, for who looks for one that is not there.
+    /// The commit hash. If it equals the volume's, a name that is missing on its hashed subvolume does not
+    /// exist.
     pub commit: u32,
-    /// `DHT_HASH_TYPE_DM`, or the same set by a user.
+    /// The hash type: `DHT_HASH_TYPE_DM` or `DHT_HASH_TYPE_DM_USER`.
     pub kind: u32,
     pub start: u32,
     pub stop: u32,
 }
 
 impl Part {
-    /// As it is on the disk.
+    /// Encodes the value of the layout xattr: four big-endian words.
     pub fn encode(self) -> [u8; 16] {
         let mut bytes = [0; 16];
         for (to, word) in
@@ -56,18 +59,19 @@ impl Part {
         self.start != 0 || self.stop != 0
     }
 
-    /// The number of hashes that both have.
+    /// The number of hashes that lie in both ranges.
     fn overlap(self, other: Self) -> i64 {
         let shared = i64::from(self.stop.min(other.stop)) - i64::from(self.start.max(other.start)) + 1;
         if self.has_range() && other.has_range() { shared.max(0) } else { 0 }
     }
 }
 
-/// Of each subvolume; none where it has no names, or no such directory.
+/// A directory's hash ranges, indexed by subvolume. An entry is `None` if that subvolume lacks the directory
+/// or its layout xattr.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layout {
     pub parts: Vec<Option<Part>>,
-    /// The subvolume whose owner, mode and attributes count.
+    /// The metadata subvolume (MDS), whose owner, mode and xattrs are authoritative.
     pub metadata: Option<usize>,
     pub hash: Arc<NameHash>,
 }
@@ -79,8 +83,8 @@ impl PartialEq for Layout {
 }
 
 impl Layout {
-    /// Divides all hashes among `shares`, subvolumes with their weights, in that order (`dht_selfheal_layout_new_directory`). The other
-    /// subvolumes get empty ranges.
+    /// Divides the hash space among `shares`, pairs of subvolume and weight, in that order
+    /// (`dht_selfheal_layout_new_directory`). Other subvolumes get empty ranges.
     pub fn divided(&self, shares: &[(usize, u64)], commit: u32) -> Self {
         let empty = Part { commit, ..Part::default() };
         let mut parts = vec![Some(empty); self.parts.len()];
@@ -95,10 +99,12 @@ impl Layout {
         Self { parts, ..self.clone() }
     }
 
-    /// The same for an existing directory. It keeps ranges that have the right sizes; and equal ranges are exchanged so that few names
-    /// change their subvolume (`dht_selfheal_layout_maximize_overlap`).
+    /// Computes the new layout of an existing directory. Keeps the layout if its ranges already have the
+    /// right sizes. Otherwise swaps equal-sized ranges so that few names change subvolume
+    /// (`dht_selfheal_layout_maximize_overlap`).
     pub fn rebalanced(&self, shares: &[(usize, u64)], commit: u32) -> Self {
-        /// Of a range's size: some file systems report a size that varies a little.
+        /// A range may be off by 1% of its size, because some file systems report a slightly varying
+        /// capacity.
         const TOLERANCE_DIVISOR: i64 = 100;
         let mut new = self.divided(shares, commit);
         let size = |part: Part| part.overlap(part);
@@ -130,7 +136,7 @@ impl Layout {
         (0..self.parts.len()).all(|at| range(self.part(at)) == range(other.part(at)))
     }
 
-    /// The commit hash that all parts agree on.
+    /// The layout's commit hash, if all ranges carry the same valid one.
     pub fn commit(&self) -> Option<u32> {
         let mut commits = self.parts.iter().flatten().map(|part| part.commit);
         commits
@@ -142,17 +148,17 @@ impl Layout {
         self.parts.iter().flatten().any(|part| part.commit == MIGRATING)
     }
 
-    /// An administrator has written the ranges: a rebalance keeps them.
+    /// Whether an administrator has set the ranges. A rebalance keeps such a layout.
     pub fn is_set_by_user(&self) -> bool {
         self.is_whole() && self.parts.iter().flatten().any(|part| part.kind == SET_BY_USER)
     }
 
-    /// The subvolume whose copy of the directory the others are healed from.
+    /// The subvolume to heal the directory's other copies from: the MDS, or else the first one with a range.
     pub fn model(&self) -> Option<usize> {
         self.metadata.or_else(|| (0..self.parts.len()).find(|at| self.part(*at).has_range()))
     }
 
-    /// The subvolume that a name belongs to.
+    /// The hashed subvolume of `name`; `None` if its hash falls in a hole.
     pub fn subvolume(&self, name: &[u8]) -> Option<usize> {
         let hash = self.hash.of(name);
         self.parts.iter().position(|part| {
@@ -160,7 +166,7 @@ impl Layout {
         })
     }
 
-    /// Whether every name belongs to exactly one.
+    /// Whether the ranges cover the hash space with no holes or overlaps.
     pub fn is_whole(&self) -> bool {
         let mut ranges: Vec<_> = self
             .parts

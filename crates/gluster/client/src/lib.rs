@@ -1,10 +1,12 @@
-//! A GlusterFS volume as its clients see it.
+//! The client side of a GlusterFS volume: distribution (DHT), replication (AFR), self-heal and rebalance.
 //!
-//! A [`Volume`] spreads names over subvolumes (`layout`, upstream's `cluster/distribute`); each of those is a few bricks that hold the same
-//! (`replicate`, upstream's `cluster/replicate`). What an operation does is straight-line code that waits where it has to; calls, time and
-//! threads are the [`Port`]'s.
+//! A [`Volume`] hashes names to subvolumes (upstream's `cluster/distribute`). Each subvolume is a replica set
+//! of one or more bricks (`cluster/replicate`). Operations are `async` functions. The crate does no I/O
+//! itself: RPC, time, randomness and task spawning come from a [`Transport`], which the mount and the
+//! simulation implement.
 //!
-//! *Invariant:* what is locked, counted and written is what upstream's client would lock, count and write: both may use a volume at once.
+//! *Invariant:* the client takes the same locks and writes the same changelogs and xattrs as upstream's, so
+//! both can use a volume at the same time.
 
 mod connected;
 mod distribution;

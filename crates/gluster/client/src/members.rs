@@ -1,13 +1,13 @@
-//! Some of the bricks that hold the same.
+//! Subsets of the bricks of one replica set.
 
-/// By their places in the subvolume, 32 at most.
+/// A set of bricks within one replica set, as a bit mask of replica indices (at most 32).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Members(u32);
 
 impl Members {
     pub const NONE: Self = Self(0);
 
-    /// The first so many.
+    /// The set of the replicas `0..count`.
     pub const fn first(count: usize) -> Self {
         Self(if count >= 32 { u32::MAX } else { (1 << count) - 1 })
     }

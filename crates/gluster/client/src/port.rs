@@ -1,4 +1,4 @@
-//! What a volume needs of the world.
+//! The client's interface to its environment.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,12 +13,14 @@ use gluster_format::xdr::{Reader, Xdr};
 
 use crate::{Errno, Session};
 
-/// Something that goes on by itself.
+/// A background task for [`Transport::spawn`].
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The way to bricks, time, and chance.
+/// Provides the client with RPC to bricks, time, task spawning and unique identifiers. The mount implements
+/// it on sockets, the simulation in memory. Bricks are identified by number.
 pub trait Port: Send + Sync {
-    /// Calls a brick at once; `payload` follows the request. The answer never comes if the connection ends before it does, or has ended.
+    /// Sends a request and its `payload` to a brick immediately. The receiver is cancelled if the brick is
+    /// disconnected, or disconnects before it replies.
     fn call(
         &self,
         brick: usize,
@@ -27,15 +29,17 @@ pub trait Port: Send + Sync {
         payload: &[u8],
     ) -> oneshot::Receiver<Answer>;
 
-    /// Shows the session of a brick and its time, if leases are agreed with it. Then `call` goes through that session.
+    /// Calls the closure with a brick's lease session and the session's clock. Does nothing if leases were
+    /// not negotiated with the brick.
     fn with_session(&self, _brick: usize, _look: &mut dyn FnMut(&mut Session, Duration)) {}
 
-    /// Has the session of a brick fetch a page of a directory.
+    /// Fetches a page of a directory, with leases, into a brick's session cache.
     fn survey(&self, _brick: usize, _caller: &Caller<'_>, _survey: &Survey) -> oneshot::Receiver<Answer> {
         oneshot::channel().1
     }
 
-    /// The number of the connection to a brick, if there is one: another one each time.
+    /// The number of the current connection to a brick, which changes on every reconnect. `None` while
+    /// disconnected.
     fn connection(&self, brick: usize) -> Option<u32>;
 
     /// Whether a brick is connected and its server is not suspected to be dead.
@@ -54,48 +58,49 @@ pub trait Port: Send + Sync {
         128 << 10
     }
 
-    /// Changes whenever any brick is connected or lost.
+    /// A counter that changes whenever any brick connects or disconnects.
     fn epoch(&self) -> u64;
 
-    /// Seconds since 1970, and nanoseconds.
+    /// The wall-clock time, as seconds and nanoseconds since the Unix epoch.
     fn now(&self) -> (u64, u32);
 
-    /// Something comes after so long.
+    /// Returns a receiver that completes after `duration`.
     fn sleep(&self, duration: Duration) -> oneshot::Receiver<()>;
 
-    /// Has something done while others go on.
+    /// Runs `task` in the background.
     fn spawn(&self, task: Task);
 
-    /// A name for a new inode that nobody else ever gives.
+    /// Generates a globally unique gfid for a new inode.
     fn new_gfid(&self) -> Gfid;
 
-    /// A number that was never given before: by these, bricks tell apart what this client locks.
+    /// Generates a lock owner that this client has not used before. Bricks tell its transactions apart by
+    /// lock owner.
     fn new_owner(&self) -> u64;
 }
 
-/// What a brick has answered.
+/// A brick's undecoded reply to one call.
 #[derive(Debug)]
 pub struct Answer {
-    /// The reply with its header.
+    /// The whole RPC record, including the header.
     pub record: Vec<u8>,
-    /// Where the results begin.
+    /// Offset in `record` at which the results start.
     pub results: usize,
 }
 
 impl Answer {
-    /// How it went: every reply begins with that.
+    /// Decodes `op_ret` and `op_errno`, with which every reply starts.
     pub(crate) fn outcome(&self) -> Result<(), Errno> {
         let mut from = Reader::new(&self.record[self.results..]);
         let mut next = || i32::read(&mut from).map_err(|_| Errno::IO);
         let (result, errno) = (next()?, next()?);
-        // Some operations count something there.
+        // Some operations return a positive count on success.
         if result < 0 { Err(Errno(errno)) } else { Ok(()) }
     }
 
-    /// The results, and the payload behind them.
+    /// Decodes the results, and returns them with the payload that follows.
     pub(crate) fn read<'a, T: Xdr<'a>>(&'a self) -> Result<(T, &'a [u8]), Errno> {
         let mut from = Reader::new(&self.record[self.results..]);
-        // Whoever answers with something else is no brick.
+        // A correct brick never sends a malformed reply.
         let results = T::read(&mut from).map_err(|_| Errno::IO)?;
         Ok((results, from.rest()))
     }

@@ -1,18 +1,19 @@
 //! Client quorum of a replica set.
 
-/// How many bricks have to take a change (`quorum-type`).
+/// How many bricks of a replica set must accept a change (`quorum-type`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Quorum {
-    /// Any one.
+    /// A single brick is enough.
     None,
-    /// So many.
+    /// At least this many bricks (`quorum-count`).
     Fixed(usize),
-    /// More than half; of exactly half that with the first brick.
+    /// More than half of the bricks, or exactly half if they include the first brick.
     Auto,
 }
 
 impl Quorum {
-    /// From the options `quorum-type` and `quorum-count`, where they are set.
+    /// Interprets the options `quorum-type` and `quorum-count`. The default is `Auto` for more than two
+    /// replicas, otherwise `None`.
     pub fn of(kind: Option<&str>, count: Option<&str>, replicas: usize) -> Self {
         match kind {
             Some("fixed") => Self::Fixed(count.and_then(|count| count.parse().ok()).unwrap_or(0)),
@@ -22,7 +23,8 @@ impl Quorum {
         }
     }
 
-    /// Whether `count` of the replicas suffice.
+    /// Whether `count` of `replicas` bricks are a quorum. `has_first` says whether they include the first
+    /// brick.
     pub fn is_met(self, count: usize, replicas: usize, has_first: bool) -> bool {
         match self {
             Self::None => count > 0,

@@ -1,7 +1,8 @@
-//! Bricks that hold the same (`cluster/replicate`).
+//! Automatic file replication (AFR, `cluster/replicate`).
 //!
-//! Every change is made on all of them while the others are locked out. Who misses one is told of in the others' changelogs: for each brick
-//! three numbers, of data, metadata and entries that it misses (`trusted.afr.…`), so that nobody reads from it and it gets them later.
+//! The client applies every change to all bricks of a replica set, under locks that exclude other clients. If
+//! a brick misses a change, the others blame it: their changelog xattrs (`trusted.afr.*`) count its pending
+//! data, metadata and entry changes. No client reads from a blamed brick until self-heal has repaired it.
 
 mod answers;
 mod change;
@@ -42,97 +43,107 @@ pub(crate) use heal::{RESCUED, Rescue};
 pub(crate) use lock::{Held, Lock, METADATA_START};
 pub(crate) use writing::Writing;
 
-/// `AFR_DIRTY`: somebody is changing it, or has died while he did.
+/// The xattr that marks a transaction in progress (`AFR_DIRTY`). It stays set if the client dies during the
+/// transaction.
 pub(crate) const DIRTY: &str = "trusted.afr.dirty";
 
-/// A subvolume.
+/// One replica set, which DHT uses as a subvolume. [`crate::Volume`] calls it for lookups, reads and
+/// transactions; with a single brick, changes need no locks or changelogs.
+///
+/// Bricks are addressed by replica index, their position in the set. `changelog.rs` states the invariants
+/// that transactions maintain.
 pub(crate) struct Replicate {
-    /// Its place in the volume.
+    /// The index of this subvolume in the volume.
     at: usize,
     pub name: String,
-    /// See [`Subvolume::alias`].
+    /// The name under which DHT lists this subvolume ([`Subvolume::alias`]).
     alias: String,
     bricks: Vec<Brick>,
     quorum: Quorum,
-    /// The last brick holds names and changelogs, and no contents.
+    /// The last brick is an arbiter: it stores names and changelogs but no file data.
     has_arbiter: bool,
-    /// `granular-entry-heal`: bricks keep the names that somebody misses.
+    /// `granular-entry-heal`: bricks index the individual names that need healing.
     keeps_names: bool,
-    /// `strict-locks`
+    /// `strict-locks`: POSIX locks are not reacquired unless a quorum of bricks has held them throughout.
     has_strict_locks: bool,
-    /// `ensure-durability`
+    /// `ensure-durability`: data is flushed to disk before the post-op clears the dirty mark.
     ensures_durability: bool,
-    /// How often this client has blamed a brick that it is connected to.
+    /// Counts how often this client has blamed a connected brick. Each increment invalidates the cached
+    /// [`Readable`] sets.
     distrusted: AtomicU64,
-    /// The domain of locks of those who heal (`AFR_SH_DATA_DOMAIN_FMT`).
+    /// The lock domain in which healers exclude each other (`AFR_SH_DATA_DOMAIN_FMT`).
     healing: String,
-    /// Where bricks keep what has lost its name on them alone, if they do.
+    /// The directory where entry self-heal parks renamed inodes; `None` without `use-anonymous-inode`.
     rescue: Option<Rescue>,
     self_heal: heal::SelfHeal,
     read_policy: read_child::ReadPolicy,
-    /// The pid in its lock requests. Upstream's bricks hold back an UNLINK while another client has a lock, unless that is negative.
+    /// The pid sent in lock requests. Upstream's bricks delay an UNLINK while another client holds a lock,
+    /// unless that lock's pid is negative.
     pub lock_pid: AtomicI32,
     port: Arc<dyn Port>,
-    /// What LOOKUP asks for beside the attributes.
+    /// The xattrs that every LOOKUP requests: AFR's changelogs and DHT's records.
     wishes: Dict<'static>,
 }
 
+/// One brick of a replica set.
 struct Brick {
-    /// The port's.
+    /// The transport's number for this brick.
     number: usize,
-    /// Its attribute in the others' changelogs.
+    /// The name of the changelog xattr that counts this brick's pending changes.
     key: String,
-    /// When a lookup last had to do without it, in seconds since 1970.
+    /// When a lookup last got no reply from this brick, in seconds since the Unix epoch.
     unheard_at_s: AtomicU64,
 }
 
-/// Bricks that an inode can be read from.
+/// The bricks that hold a good copy of an inode, and may serve reads.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Readable {
-    /// Contents, or of a directory its entries.
+    /// The bricks with good file data or, for a directory, good entries.
     pub data: Members,
     pub metadata: Members,
-    /// When that was so.
+    /// The [`Replicate::readable_epoch`] at which the sets were determined.
     epoch: (u64, Moment),
 }
 
-/// Where something is looked up.
+/// The target of a lookup (upstream's `loc_t`).
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Place<'a> {
-    /// A name in a directory.
+    /// A parent directory and a name in it.
     Name(Gfid, &'a [u8]),
-    /// An inode, whatever its name.
+    /// An inode by gfid (a nameless lookup).
     Inode(Gfid),
 }
 
-/// What LOOKUP has found on a subvolume.
+/// The combined result of a LOOKUP on the bricks of one subvolume.
 #[derive(Clone, Debug)]
 pub(crate) struct Found {
     pub attributes: Iatt,
     pub readable: Readable,
-    /// Every brick has it, and has answered.
+    /// Every brick replied and has the inode.
     is_from_all: bool,
-    /// Of a directory.
+    /// For a directory, this subvolume's hash range.
     pub part: Option<Part>,
-    /// Of a directory: the record of a rename that may not be complete.
+    /// For a directory, the record of a rename that may be incomplete.
     pub rename: Option<Vec<u8>>,
-    /// Of the root: the volume's commit hash.
+    /// For the root directory, the volume's commit hash.
     pub commit: Option<u32>,
-    /// This subvolume's owner, mode and attributes of the directory count.
+    /// This subvolume is the directory's MDS: its owner, mode and xattrs are authoritative.
     pub has_metadata: bool,
-    /// The subvolume that has the contents, if this one has only a link to them; or to which they are being moved.
+    /// The `linkto` xattr: the subvolume with the data if this is a link file, or the destination if the file
+    /// is being migrated.
     pub link: Option<String>,
 }
 
 impl Found {
-    /// Whether the contents are elsewhere.
+    /// Whether the inode is a DHT link file, whose data is on another subvolume.
     pub fn is_link(&self) -> bool {
         self.link.is_some() && is_link(&self.attributes)
     }
 }
 
 impl Replicate {
-    /// `numbers` are the port's of all bricks of the graph.
+    /// Creates the replica set with index `at`. `numbers` maps each brick of the graph to its transport
+    /// number.
     pub fn new(
         at: usize,
         subvolume: &Subvolume,
@@ -181,12 +192,12 @@ impl Replicate {
         }
     }
 
-    /// Whether a link with this name refers to it.
+    /// Whether `name`, taken from a link file, refers to this subvolume.
     pub fn is_named(&self, name: &str) -> bool {
         self.name == name || self.alias == name
     }
 
-    /// Its bricks, as `afr_priv_dump` writes them.
+    /// The replica set's section of a statedump, in the format of `afr_priv_dump`.
     pub fn statedump(&self) -> String {
         let mut text = format!("[cluster/replicate.{}]\nchild_count={}\n", self.name, self.bricks.len());
         for (at, brick) in self.bricks.iter().enumerate() {
@@ -196,12 +207,12 @@ impl Replicate {
         text
     }
 
-    /// The port's numbers of its bricks.
+    /// The transport numbers of the bricks, by replica index.
     pub fn numbers(&self) -> Vec<usize> {
         self.bricks.iter().map(|brick| brick.number).collect()
     }
 
-    /// So many bricks.
+    /// The number of bricks, including any arbiter.
     pub fn size(&self) -> usize {
         self.bricks.len()
     }
@@ -214,24 +225,25 @@ impl Replicate {
         self.all().iter().filter(|place| self.port.connection(self.bricks[*place].number).is_some()).collect()
     }
 
-    /// Whether these bricks, by the port's numbers, have quorum and file contents.
+    /// Whether the bricks that `is_usable` accepts (by transport number) form a quorum that includes a data
+    /// brick.
     pub fn is_served_by(&self, is_usable: impl Fn(usize) -> bool) -> bool {
         let usable: Members =
             self.all().iter().filter(|place| is_usable(self.bricks[*place].number)).collect();
         self.has_quorum(usable) && !usable.and(self.with_contents()).is_empty()
     }
 
-    /// How they are connected now.
+    /// Takes a snapshot of the current connections to the bricks.
     pub fn connected(&self) -> Connected {
         Connected::now(&self.port, self.bricks.iter().map(|brick| brick.number).collect())
     }
 
-    /// Members that have contents.
+    /// The bricks that store file data: all except the arbiter.
     pub fn with_contents(&self) -> Members {
         if self.has_arbiter { Members::first(self.bricks.len() - 1) } else { self.all() }
     }
 
-    /// How many have to say something before it is believed (`afr_get_quorum_count`).
+    /// The number of bricks that always form a quorum; 0 if quorum is off (`afr_get_quorum_count`).
     fn majority(&self) -> usize {
         match self.quorum {
             Quorum::None => 0,
@@ -240,30 +252,32 @@ impl Replicate {
         }
     }
 
-    /// Whether so many may change something, or speak for all (`afr_has_quorum`).
+    /// Whether `members` satisfy client quorum (`afr_has_quorum`).
     pub fn has_quorum(&self, members: Members) -> bool {
         self.quorum.is_met(members.len(), self.bricks.len(), members.has(0))
     }
 
-    /// Whether a program's lock may be taken again on a brick that has returned, if `holders` have had it all along. Without
-    /// a quorum of them another client may have had it meanwhile, which `strict-locks` does not tolerate.
+    /// Whether a POSIX lock may be reacquired on a reconnected brick, given the `holders` that never lost it.
+    /// If they are not a quorum, another client may have held the lock in between, which `strict-locks` does
+    /// not tolerate.
     pub fn may_retake_locks(&self, holders: Members) -> bool {
         !self.has_strict_locks || self.has_quorum(holders)
     }
 
-    /// Whether these bricks are a quorum without which no change can have been acknowledged.
+    /// Whether `members` intersect every quorum, so that at least one of them has seen each acknowledged
+    /// change.
     fn outvote(&self, members: Members) -> bool {
         let (twice, all) = (2 * members.len(), self.size());
         2 * self.majority() > all && (twice > all || twice == all && members.has(0))
     }
 
-    /// GlusterFS's own doings, as root, with locks that are nobody else's.
+    /// Credentials for internal operations: root, with a fresh lock owner.
     fn oneself(&self) -> Caller<'static> {
         let lock_owner = self.port.new_owner().to_be_bytes().to_vec().into();
         Caller { pid: self.lock_pid.load(Ordering::Relaxed), lock_owner, ..Caller::default() }
     }
 
-    /// Calls some members at once, and waits for all.
+    /// Sends a request to each of the given bricks in parallel, and waits for all replies.
     pub async fn ask<'r>(
         &self,
         whom: Members,
@@ -281,7 +295,8 @@ impl Replicate {
         answers
     }
 
-    /// The same under a lock: a brick that has been connected anew has dropped it, and counts as not connected.
+    /// Like [`Self::call`], for requests under a lock. A brick that has reconnected since the snapshot has
+    /// lost the lock, so it is skipped and reported as ENOTCONN.
     async fn ask_on<'r>(
         &self,
         connected: &Connected,
@@ -296,7 +311,7 @@ impl Replicate {
         answers
     }
 
-    /// The same of all that are connected; an error if too few have done it.
+    /// Sends a request to all connected bricks. Fails unless a quorum succeeds.
     pub async fn ask_all<'r>(
         &self,
         caller: &Caller<'_>,
@@ -306,36 +321,38 @@ impl Replicate {
         if self.has_quorum(answers.succeeded()) { Ok(answers) } else { Err(answers.error()) }
     }
 
-    /// Calls some members, and does not wait.
+    /// Sends a request to each of the given bricks and ignores the replies.
     pub fn tell<'r>(&self, whom: Members, caller: &Caller<'_>, request: impl Fn(usize) -> Request<'r>) {
         for place in whom.iter() {
             drop(self.port.call(self.bricks[place].number, caller, &request(place), &[]));
         }
     }
 
-    /// Changes whenever what was readable may not be any more.
+    /// A value that changes whenever a cached [`Readable`] may have become stale.
     fn trust_epoch(&self) -> (u64, Moment) {
         (self.port.epoch() + self.distrusted.load(Ordering::Acquire), Moment::now())
     }
 
-    /// These bricks have just been blamed. One that is away changes the port's epoch when it returns.
+    /// Invalidates the cached [`Readable`] sets after `blamed` were blamed. A disconnected brick needs no
+    /// invalidation: its reconnect changes the transport's epoch.
     fn distrust(&self, blamed: Members) {
         if !blamed.and(self.up()).is_empty() {
             self.distrusted.fetch_add(1, Ordering::AcqRel);
         }
     }
 
-    /// From whom an inode can be read now.
+    /// The bricks from which `inode` may be read. Uses the cached result if it is current, and otherwise does
+    /// a lookup.
     pub async fn readable(&self, inode: &Inode) -> Result<Readable, Errno> {
         if self.bricks.len() == 1 {
             let one = Members::one(0);
             return Ok(Readable { data: one, metadata: one, ..Readable::default() });
         }
         let known = inode.readable(self.at);
-        // Another client recalls the leases before it blames a brick.
+        // Another client's blaming of a brick first recalls our leases.
         let is_current =
             |(epoch, since)| epoch == self.trust_epoch().0 && self.keeps_leases(&inode.gfid, since);
-        // A split brain may be resolved at any time.
+        // A split-brain is never cached, because it may be resolved at any time.
         if let Some(known) = known.filter(|known| is_current(known.epoch) && !known.is_split()) {
             return Ok(known);
         }
@@ -351,24 +368,26 @@ impl Replicate {
                 inode.set_readable(self.at, Some(found.readable));
                 Ok(found.readable)
             }
-            // It has lost its last name, and is open: nobody looks it up, and nobody brings bricks what they missed.
+            // The file is unlinked but open. It can be neither looked up nor healed, so the old result stays
+            // valid.
             (Err(Errno::NOENT | Errno::STALE), Some(known)) if !inode.is_directory() => Ok(known),
             (Err(errno), _) => Err(errno),
         }
     }
 
-    /// What these have just made can be read from them.
+    /// The [`Readable`] sets of an inode that was just created on the bricks `made`.
     pub fn fresh(&self, made: Members) -> Readable {
         Readable { data: made.and(self.with_contents()), metadata: made, epoch: self.trust_epoch() }
     }
 
-    /// Whether enough bricks are connected.
+    /// Whether a quorum of bricks is connected.
     pub fn is_connected(&self) -> bool {
         self.has_quorum(self.up())
     }
 }
 
-/// `IS_DHT_LINKFILE_MODE`: it is a link if it says where to, too. One to which contents are being copied has their size.
+/// Whether the mode is that of a link file (`IS_DHT_LINKFILE_MODE`). A real link file also has the `linkto`
+/// xattr. The size is not checked, because a migration's destination has the file's size.
 pub(crate) fn is_link(attributes: &Iatt) -> bool {
     attributes.mode & 0o7777 == 0o1000 && kind(attributes.mode) == FILE
 }

@@ -1,7 +1,9 @@
-//! The client's side of one connection on which leases are agreed (docs/gluster-leases.md).
+//! The client's side of a brick connection with leases (docs/gluster-leases.md).
 //!
-//! It sits below replication and distribution, which make the same requests of every brick. A session answers those whose answers it
-//! knows, and wraps the others into compound calls. *Invariant:* it answers only what the brick would answer now.
+//! The session sits below AFR and DHT, which make the same requests whether or not a brick has leases. It
+//! answers a request from its cache if it can, and otherwise wraps it in a compound call.
+//!
+//! *Invariant:* the session gives only replies that the brick would give now.
 
 mod cache;
 mod locks;
@@ -27,51 +29,54 @@ pub use traffic::Moment;
 use crate::port::Answer;
 use crate::replicate::BEFORE_POST_OP;
 
-/// `O_ACCMODE`
+/// The mask `O_ACCMODE`. Its bits are zero for a read-only open.
 const WRITES: u32 = 3;
 
-/// Deferred requests that one call carries at most, beside the locks that it has to announce.
+/// The most deferred requests that one call carries, not counting locks that must be announced.
 const DEFERRED_MAX: usize = 256;
 
-/// Leases that one call returns unasked at most.
+/// The most evicted leases that one renewal returns.
 const RETURNED_MAX: usize = 64 << 10;
 
-/// What a compound call is made for.
+/// The main content of a compound call, apart from its prelude.
 #[derive(Clone, Copy, Debug)]
 pub enum Errand<'a> {
-    /// A request; its payload is to follow the arguments.
+    /// A file operation. The caller appends its payload after the arguments.
     Request(&'a Request<'a>),
-    /// A page of a directory.
+    /// A prefetch of one page of a directory.
     Survey(&'a Survey),
-    /// Only to carry what is deferred, and to renew the term.
+    /// No request: the call only carries the prelude and renews the lease term.
     Renewal,
 }
 
-/// A call that is on its way; to be handed to [`Session::receive`] with its answer.
+/// A compound call in flight. Pass it to [`Session::receive`] with the reply.
 #[derive(Debug)]
 pub struct Sent {
     time: Duration,
     moment: Moment,
     is_change: bool,
     inodes: Vec<Gfid>,
-    /// Those that it changes.
+    /// The directory entries that the call changes.
     names: Vec<(Gfid, Vec<u8>)>,
     lock: Option<locks::Asked>,
 }
 
-/// How far what a session has answered about an inode may be relied on.
+/// Whether leases guarantee the results that a session has given for an inode.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Cover {
-    /// It was not asked.
+    /// The session has not dealt with the inode.
     Unconcerned,
-    /// Until this time, or a recall.
+    /// The results hold until this time, unless the lease is recalled.
     Until(Duration),
-    /// Not at all.
+    /// A lease was missing or has ended, so the results must not be cached.
     Uncovered,
 }
 
-/// Leases, delegated locks and deferred requests of one connection; they end with it. Times are of a monotonic clock that goes on
-/// while the machine is suspended.
+/// The leases, delegated locks and deferred requests of one connection, all of which end with it.
+///
+/// The transport first offers each request to [`Self::try_reply_locally`]. Otherwise it encodes the call with
+/// [`Self::send`] and passes the reply to [`Self::receive`]. Times come from a monotonic clock that keeps
+/// running during suspend.
 #[derive(Debug, Default)]
 pub struct Session {
     cache: Cache,
@@ -84,24 +89,26 @@ pub struct Session {
 }
 
 impl Session {
-    /// How often [`Session::is_idle`] is to be asked, and an [`Errand::Renewal`] sent if it is not.
+    /// How often the transport should check [`Session::is_idle`], and send a [`CompoundPurpose::Renewal`] if
+    /// it is false.
     pub const RENEWAL: Duration = Duration::from_secs(2);
 
-    /// How long what is deferred is to wait for a call that takes it along.
+    /// How long deferred requests may wait for another call to carry them.
     pub const LINGER: Duration = Duration::from_millis(20);
 
-    /// Bounds the memory for names and attributes.
+    /// Limits the memory used for cached names and attributes.
     pub fn limit(&mut self, bytes: usize) {
         self.cache.bytes_max = bytes;
     }
 
-    /// The answer to a request, if the brick need not be called for it now.
+    /// Answers a request from the cache, or defers it and predicts the reply. Returns `None` if the brick
+    /// must be called now.
     pub fn answer(&mut self, now: Duration, caller: &Caller<'_>, request: &Request<'_>) -> Option<Answer> {
         if self.locks.release(caller, request) {
             return Some(replies::success(()));
         }
         if let Request::Release(release) = request {
-            // A file that is closed before the brick has heard of it was never open.
+            // If the OPEN is still deferred, it and this RELEASE cancel out.
             if self.deferred.pop_if(|last| last.fd == Some(release.fd)).is_none() {
                 self.cache.is_delegated(&release.gfid).then_some(())?;
                 self.defer(caller, request, None)?;
@@ -143,7 +150,8 @@ impl Session {
         has_room.then(|| self.deferred.push(Deferred { fd, ..Deferred::new(caller, request, &[]) }))
     }
 
-    /// Appends the arguments of a compound call. Calls have to go on the wire in the order in which they are made here.
+    /// Appends the arguments of a compound call to `to`. Calls must go on the wire in the order in which they
+    /// were encoded.
     pub fn send(&mut self, now: Duration, caller: &Caller<'_>, errand: Errand<'_>, to: &mut Vec<u8>) -> Sent {
         let (request, survey) = match errand {
             Errand::Request(request @ Request::Lookup(lookup)) => {
@@ -182,15 +190,15 @@ impl Session {
         sent
     }
 
-    /// Takes in what the brick has stated, and gives the answer to the request itself.
+    /// Caches the statement in a compound reply, and returns the reply to the request itself.
     ///
     /// # Errors
-    /// If it is no answer to a compound call: the connection has to end.
+    /// If the reply is malformed. The connection must then be closed.
     pub fn receive(&mut self, now: Duration, sent: Sent, mut answer: Answer) -> Result<Answer, Malformed> {
         let mut from = Reader::new(&answer.record[answer.results..]);
         self.cache.learn(now, &sent, &Statement::take(&mut from)?);
         answer.results = answer.record.len() - from.rest().len();
-        // Every recall from before that time has come ahead of this answer.
+        // Any recall that the brick sent before this call has arrived ahead of the reply.
         self.valid_until = self.valid_until.max(sent.time + TERM);
         if let Some(lock) = sent.lock {
             self.locks.answered(&lock, answer.outcome().is_ok());
@@ -198,40 +206,42 @@ impl Session {
         Ok(answer)
     }
 
-    /// The brick recalls a lease. If this is true, [`Session::give_back`] is to follow as soon as nothing relies on earlier answers.
+    /// Handles a lease recall. If it returns true, call [`Session::return_lease`] as soon as no cache above
+    /// relies on earlier results.
     pub fn recall(&mut self, gfid: Gfid) -> bool {
         self.cache.recall(gfid)
     }
 
-    /// Returns a lease with the next call, behind the locks that were taken under it.
+    /// Queues a lease for return with the next call, after the locks that were granted locally under it.
     pub fn give_back(&mut self, gfid: Gfid) {
         self.cache.give_back(gfid);
         self.locks.announce(&gfid, &mut self.deferred);
         self.returned.push(gfid);
     }
 
-    /// Whether something waits for the next call.
+    /// Whether deferred requests or returned leases are waiting for the next call.
     pub fn has_prelude(&self) -> bool {
         !self.deferred.is_empty() || !self.returned.is_empty()
     }
 
-    /// Whether there is nothing to renew or to send.
+    /// Whether the session has no leases to renew and nothing to send.
     pub fn is_idle(&self) -> bool {
         self.cache.is_empty() && !self.has_prelude()
     }
 
-    /// The page that is to be fetched next before a directory can be listed from here; none if nothing is missing, or it is too large.
+    /// The next page to fetch before the directory can be listed from the cache. `None` if the cache is
+    /// complete or the directory is too large.
     pub fn next_page(&mut self, directory: &Gfid, is_first: bool) -> Option<Survey> {
         self.cache.next_page(directory, is_first)
     }
 
-    /// All that is in a directory, if all of it is known.
+    /// All entries of a directory, if the cache has them all and the lease term has not expired.
     pub fn listing(&mut self, now: Duration, caller: &Caller<'_>, directory: &Gfid) -> Option<Vec<Listed>> {
         (now < self.valid_until).then(|| self.cache.listing(caller, directory))?
     }
 
-    /// How far the answers about an inode, or about names in it, hold that were given since a moment. The client's own changes do not
-    /// count.
+    /// Whether leases guarantee the results given since `since` for an inode and its entries. This client's
+    /// own changes do not end the guarantee.
     pub fn cover(&self, gfid: &Gfid, since: Moment) -> Cover {
         self.cache.cover(gfid, since, self.valid_until)
     }

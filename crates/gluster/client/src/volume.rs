@@ -1,4 +1,5 @@
-//! What programs do with a volume.
+//! The distribution layer (DHT, `cluster/distribute`), and the file system operations that it offers to a
+//! mount.
 
 mod attributes;
 mod changing;
@@ -50,30 +51,36 @@ pub use healing::BrickPlace;
 pub use listing::{Listing, Named};
 pub use split_brain::FileName;
 
-/// `MDATA_*`: which times an operation changes.
+/// The `MDATA_*` bit that makes an operation update the inode's ctime. `MTIME` and `ATIME` are its siblings.
 pub(crate) const CTIME: u32 = 1;
 pub(crate) const MTIME: u32 = 2;
 pub(crate) const ATIME: u32 = 4;
-/// Of the directory that a name is in.
+/// The `MDATA_*` bits that update the parent directory's ctime and mtime.
 pub(crate) const PARENT: u32 = 8 | 16;
 
-/// `DHT_DIR_STAT_SIZE`, `DHT_DIR_STAT_BLOCKS`: what every directory says, whatever it takes on its bricks.
+/// The size that every directory reports, whatever it occupies on the bricks (`DHT_DIR_STAT_SIZE`,
+/// `DHT_DIR_STAT_BLOCKS`).
 const DIRECTORY_BYTES: u64 = 4096;
 const DIRECTORY_BLOCKS: u64 = 8;
 
-/// A volume.
+/// A client's view of one volume, with an `async` method for each file system operation.
+///
+/// A volume is built from one [`Graph`] and never changes its topology; a new volfile means a new `Volume`. A
+/// directory exists on every subvolume. A file's data is on one (its cached subvolume), and its name's hashed
+/// subvolume holds either the file or a link file that points to it.
 pub struct Volume {
     port: Arc<dyn Port>,
     subvolumes: Vec<Arc<Replicate>>,
     inodes: Inodes,
     distribution: Distribution,
     usage: space::UsageCache,
-    /// The commit hash as it was last read.
+    /// The volume's commit hash, as last read from the root directory.
     commit: AtomicU32,
 }
 
 impl Volume {
-    /// As its volfile describes it. `bricks` are the port's numbers of the graph's.
+    /// Creates the volume that `graph` describes. `bricks` maps each brick of the graph to its transport
+    /// number.
     pub fn new(graph: &Graph, bricks: &[usize], port: Arc<dyn Port>) -> Self {
         let replicate = |(at, subvolume): (usize, &Subvolume)| {
             Arc::new_cyclic(|this| Replicate::new(at, subvolume, bricks, Arc::clone(&port), this.clone()))
@@ -89,40 +96,43 @@ impl Volume {
         }
     }
 
-    /// Whether names are distributed over several subvolumes. If there is only one, the original leaves everything to that.
+    /// Whether the volume has more than one subvolume. With only one, DHT passes operations straight through,
+    /// as upstream does.
     pub fn is_distributed(&self) -> bool {
         self.subvolumes.len() > 1
     }
 
-    /// Its root directory. A volume that nobody has mounted before gets its layout.
+    /// Looks up the root directory. On the volume's first mount this also writes the root's layout.
     ///
     /// # Errors
-    /// NOTCONN if too few bricks are connected.
+    /// ENOTCONN if too few bricks are connected.
     pub async fn root(&self, caller: &Caller<'_>) -> Result<(Arc<Inode>, Iatt), Errno> {
         self.find_directory(caller, Place::Inode(ROOT), ROOT).await
     }
 
-    /// The caller of an operation that changes these times.
+    /// Adds the current time to the credentials, with the mask of timestamps that the operation updates.
     fn at_this_time<'a>(&self, caller: &Caller<'a>, changes: u32) -> Caller<'a> {
         let (s, nsec) = self.port.now();
         Caller { time: Some(CallTime { s, nsec, changes }), ..caller.clone() }
     }
 
-    /// Remembers what was found.
+    /// Enters the result of a lookup on subvolume `at` in the inode table.
     fn know(&self, at: usize, found: &Found) -> Arc<Inode> {
         let inode = self.inodes.get(found.attributes.gfid, found.attributes.mode, at);
         inode.set_readable(at, Some(found.readable));
         inode
     }
 
-    /// A new inode, which these members of a subvolume have made. If none has, it has to be looked up before it is read.
+    /// Enters a new inode in the inode table. `made` are the bricks that created it; if empty, the first read
+    /// looks it up.
     fn know_new(&self, at: usize, attributes: &Iatt, made: Members) -> Arc<Inode> {
         let inode = self.inodes.get(attributes.gfid, attributes.mode, at);
         inode.set_readable(at, (!made.is_empty()).then(|| self.subvolumes[at].fresh(made)));
         inode
     }
 
-    /// A directory's layout, at most a second old: other clients do not find a name that was placed by an outdated one.
+    /// A directory's layout, reread if it is older than a second: other clients would not find a name placed
+    /// by an outdated layout.
     async fn layout(&self, caller: &Caller<'_>, directory: &Inode) -> Result<Arc<Layout>, Errno> {
         if !directory.is_directory() {
             return Err(Errno::NOTDIR);
@@ -135,7 +145,8 @@ impl Volume {
         directory.layout().ok_or(Errno::STALE)
     }
 
-    /// Reads a layout again after a name that was placed by it has been refused. Fails with IO if it was not `outdated` after all.
+    /// Rereads a layout after a brick has rejected a name that was placed by it. Fails with EIO if the layout
+    /// still equals `outdated`.
     async fn newer_layout(
         &self,
         caller: &Caller<'_>,
@@ -146,13 +157,14 @@ impl Volume {
         directory.layout().filter(|layout| **layout != *outdated).ok_or(Errno::IO)
     }
 
-    /// The subvolume of a link's name.
+    /// The index of the subvolume that a link file's `linkto` value names.
     fn linked(&self, name: &str) -> Option<usize> {
         self.subvolumes.iter().position(|subvolume| subvolume.is_named(name))
     }
 }
 
-/// One directory's attributes of what several subvolumes say of it (`dht_iatt_merge`).
+/// Merges one subvolume's attributes of a directory into `into`, keeping the latest times and the highest
+/// link count (`dht_iatt_merge`).
 fn merge(into: &mut Iatt, other: &Iatt) {
     let later = |a: (i64, u32), b: (i64, u32)| a.max(b);
     (into.atime, into.atime_nsec) = later((into.atime, into.atime_nsec), (other.atime, other.atime_nsec));

@@ -1,4 +1,4 @@
-//! What a brick's files carry beside their contents: extended attributes and the tree of gfids.
+//! On-disk metadata of a brick: extended attributes and the gfid handles under `.glusterfs`.
 
 use uuid::Uuid;
 use xxhash_rust::xxh64::xxh64;
@@ -7,50 +7,56 @@ use crate::iatt::Times;
 use crate::xdr::{Reader, Xdr};
 use crate::{Gfid, Malformed};
 
-/// The gfid of an object.
+/// Name of the xattr that holds an inode's gfid.
 pub const GFID: &str = "trusted.gfid";
-/// On the root: which volume the brick belongs to.
+/// Name of the xattr on a brick's root that identifies the brick's volume.
 pub const VOLUME_ID: &str = "trusted.glusterfs.volume-id";
-/// Times that clients keep.
+/// Name of the xattr that holds the client-assigned ctime, mtime and atime.
 pub const MDATA: &str = "trusted.glusterfs.mdata";
-/// Prefix of an attribute for each name of a file: `<gfid of the directory>/<name>`.
+/// Prefix of the xattrs that record a file's hard links, one each. The value is `<parent gfid>/<name>`.
 pub const GFID2PATH: &str = "trusted.gfid2path.";
-/// Whether an attribute says what an inode is, and where: no client changes it.
+/// Whether an xattr records an inode's identity or location. Clients may not change these.
 pub fn is_identity(name: &str) -> bool {
     [GFID, VOLUME_ID].contains(&name) || name.starts_with(GFID2PATH)
 }
 
-/// `GF_PROTECT_FROM_EXTERNAL_WRITES`, on a file that is being copied here: somebody else has changed it since, so that whoever copies gives up.
+/// `GF_PROTECT_FROM_EXTERNAL_WRITES`: marks the destination of a file migration that another client has
+/// modified, so that the rebalance process abandons the migration.
 pub const CHANGED: &str = "trusted.glusterfs.protect.writes";
 
-/// The folder in a brick's root that belongs to GlusterFS.
+/// The directory in a brick's root that holds GlusterFS's internal files.
 pub const PRIVATE: &str = ".glusterfs";
 
-/// `AFR_ANON_DIR_PREFIX`: in this folder a brick keeps what has lost its name there, and has another one elsewhere.
+/// `AFR_ANON_DIR_PREFIX`: prefix of the directory where entry self-heal parks an inode that has lost its name
+/// on this brick but has another name on the source.
 pub const RESCUED: &str = ".glusterfs-anonymous-inode-";
 
-/// On a link file: the subvolume that has the contents. On a file that is being moved: its destination.
+/// Name of the xattr that points to another subvolume: on a link file, the one with the data; on a file under
+/// migration, the destination.
 pub const LINK_TO: &str = "trusted.glusterfs.dht.linkto";
 
-/// The place of an inode's handle below the brick's root: a hard link for files, a symbolic link for directories.
+/// Path of an inode's gfid handle, relative to the brick's root. The handle is a hard link for a file and a
+/// symbolic link for a directory.
 pub fn handle(gfid: &Gfid) -> String {
     let name = Uuid::from_bytes(*gfid).hyphenated().to_string();
     format!("{PRIVATE}/{}/{}/{name}", &name[..2], &name[2..4])
 }
 
-/// What the handle of a directory points to, seen from where the handle is: its name in the handle of its parent.
+/// Target of the symbolic link that is a directory's gfid handle: the directory's name under its parent's
+/// handle.
 pub fn directory_target(parent: &Gfid, name: &[u8]) -> Vec<u8> {
     let parent = Uuid::from_bytes(*parent).hyphenated().to_string();
     [format!("../../{}/{}/{parent}/", &parent[..2], &parent[2..4]).as_bytes(), name].concat()
 }
 
-/// The attribute that tells one of a file's names: key and value.
+/// Key and value of the `trusted.gfid2path` xattr that records the link `name` in `parent`.
 pub fn gfid2path(parent: &Gfid, name: &[u8]) -> (String, Vec<u8>) {
     let value = [Uuid::from_bytes(*parent).hyphenated().to_string().as_bytes(), b"/", name].concat();
     (format!("{GFID2PATH}{:016x}", xxh64(&value, 0)), value)
 }
 
-/// `posix_mdata_disk_t`: a version, flags, then ctime, mtime, atime as seconds and nanoseconds of 8 bytes each.
+/// Encodes `posix_mdata_disk_t`: a version, flags, then ctime, mtime and atime, each as 8 bytes of seconds
+/// and 8 of nanoseconds.
 pub fn encode_mdata(times: &Times) -> Vec<u8> {
     let mut to = vec![1];
     0u64.write(&mut to);
@@ -63,10 +69,10 @@ pub fn encode_mdata(times: &Times) -> Vec<u8> {
     to
 }
 
-/// The other way round.
+/// Decodes the value of the [`MDATA`] xattr (`posix_mdata_disk_t`).
 ///
 /// # Errors
-/// If it is of another length or version.
+/// If the length or version is wrong.
 pub fn decode_mdata(bytes: &[u8]) -> Result<Times, Malformed> {
     let malformed = |found: String| Malformed {
         place: "posix_mdata_disk_t",

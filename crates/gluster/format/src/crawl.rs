@@ -1,22 +1,22 @@
-//! Orders to a self-heal daemon, and its record of crawls (`afr_xl_op`).
+//! Commands to the self-heal daemon, and the crawl statistics that it returns (`afr_xl_op`).
 
 use serde::{Deserialize, Serialize};
 
 use crate::dict::{Dict, Value};
 
-/// `gf_xl_afr_op_t`, the value of `xl-op`.
+/// A command to the self-heal daemon: the value of `xl-op` (`gf_xl_afr_op_t`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum HealOp {
-    /// Heal what is in the bricks' indices.
+    /// Heal the inodes listed in the bricks' indices.
     Index = 1,
-    /// Look at every file.
+    /// Crawl the whole volume and heal every file.
     Full = 2,
-    /// Report the last crawls.
+    /// Report the statistics of recent crawls.
     Statistics = 7,
 }
 
 impl HealOp {
-    /// The order in a request's dictionary.
+    /// Reads `xl-op` from a request. Returns `None` if it is missing or unsupported.
     pub fn of(input: &Dict<'_>) -> Option<Self> {
         [Self::Index, Self::Full, Self::Statistics]
             .into_iter()
@@ -24,20 +24,20 @@ impl HealOp {
     }
 }
 
-/// One pass over a brick (`crawl_event_t`).
+/// Statistics of one self-heal crawl of a brick (`crawl_event_t`).
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Crawl {
     /// `INDEX` or `FULL`.
     pub kind: String,
-    /// As ctime(3) writes it, with the newline.
+    /// Start time in ctime(3) format, including the newline.
     pub start: String,
-    /// The same; none while it runs.
+    /// End time in ctime(3) format; `None` while the crawl is running.
     pub end: Option<String>,
-    /// Inodes that were healed.
+    /// Number of inodes that the crawl healed.
     pub healed: u64,
-    /// Inodes in split brain.
+    /// Number of inodes found in split-brain.
     pub split: u64,
-    /// Inodes that could not be healed for other reasons.
+    /// Number of inodes whose heal failed for a reason other than split-brain.
     pub failed: u64,
 }
 
@@ -46,7 +46,8 @@ fn key(field: &str, (set, member): (usize, usize), number: usize) -> Vec<u8> {
 }
 
 impl Crawl {
-    /// Adds the crawls of a brick, given as replica set and place in it.
+    /// Adds a brick's crawls to a reply. `brick` is the index of the replica set and the brick's index within
+    /// it.
     pub fn write_all(crawls: &[Self], brick: (usize, usize), to: &mut Dict<'_>) {
         for (number, crawl) in crawls.iter().enumerate() {
             for (field, value) in [
@@ -67,7 +68,7 @@ impl Crawl {
         );
     }
 
-    /// The reverse.
+    /// Reads the crawls that [`Self::write_all`] stored for `brick`.
     pub fn read_all(from: &Dict<'_>, brick: (usize, usize)) -> Vec<Self> {
         let read = |number| {
             let text =

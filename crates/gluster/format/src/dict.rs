@@ -1,7 +1,8 @@
-//! Dictionaries: named values beside the fixed fields of nearly every message.
+//! Dictionaries (`dict_t`): the key-value pairs that accompany nearly every message.
 //!
-//! They have two forms. File operations of version 400 carry `gfx_dict`, in which a value has a type. Everything older carries
-//! an opaque string made by `dict_serialize`, in which every value is bytes, and a number is its decimal digits.
+//! There are two encodings. Version 400 of the file operations uses `gfx_dict`, whose values are typed. Older
+//! programs use the opaque string of `dict_serialize`, in which every value is bytes and numbers are decimal
+//! text.
 
 use std::borrow::Cow;
 
@@ -9,39 +10,33 @@ use crate::iatt::{Iatt, Times};
 use crate::xdr::{Bytes, Reader, Xdr};
 use crate::{Gfid, Malformed};
 
-/// Pairs of one dictionary at most: upstream's clients ask for some thirty at a time.
+/// Limit on the pairs in one dictionary. Upstream's clients send about thirty.
 const PAIRS_MAX: usize = 1 << 16;
 
-/// `gfx_value`; the numbers are `gf_dict_data_type_t`.
+/// A typed dictionary value (`gfx_value`).
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value<'a> {
-    /// Bytes of a kind that nobody declared; text ends with a zero.
+    /// Bytes of undeclared type. If they are text, they end with a NUL.
     Untyped(Bytes<'a>),
-    /// A signed number.
     Int(i64),
-    /// An unsigned number.
     Uint(u64),
-    /// A floating-point number.
     Double(f64),
-    /// Text, with its terminating zero.
+    /// Text, including its terminating NUL.
     Text(Bytes<'a>),
-    /// Bytes.
     Binary(Bytes<'a>),
-    /// The identifier of an inode.
     Gfid(Gfid),
-    /// Attributes.
     Iatt(Box<Iatt>),
-    /// Times that a client has set.
+    /// Client-assigned timestamps (`gfx_mdata_iatt`).
     Times(Box<Times>),
 }
 
 impl<'a> Value<'a> {
-    /// Text, which gets its terminating zero.
+    /// Creates a text value and appends the terminating NUL.
     pub fn text(text: impl AsRef<[u8]>) -> Self {
         Self::Text(Cow::Owned([text.as_ref(), b"\0"].concat()))
     }
 
-    /// Its bytes, if it is made of bytes.
+    /// The raw bytes of a text, binary, untyped or gfid value.
     pub fn as_bytes(&self) -> Option<&[u8]> {
         match self {
             Self::Untyped(bytes) | Self::Text(bytes) | Self::Binary(bytes) => Some(bytes),
@@ -50,7 +45,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Its text, without the zeroes at its end.
+    /// The bytes of a text, binary or untyped value, without trailing NULs.
     pub fn as_text(&self) -> Option<&[u8]> {
         match self {
             Self::Untyped(bytes) | Self::Text(bytes) | Self::Binary(bytes) => {
@@ -61,7 +56,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Its number, also from digits.
+    /// The value as an integer. Decimal text is parsed.
     pub fn as_number(&self) -> Option<i64> {
         match self {
             Self::Int(number) => Some(*number),
@@ -70,7 +65,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Its number, which may have a fraction, also from digits.
+    /// The value as a floating-point number. Integers are converted and decimal text is parsed.
     pub fn as_fraction(&self) -> Option<f64> {
         match self {
             Self::Double(number) => Some(*number),
@@ -80,7 +75,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// `gf_dict_data_type_t`.
+    /// The type tag on the wire (`gf_dict_data_type_t`).
     const fn kind(&self) -> u32 {
         match self {
             Self::Untyped(_) => 1,
@@ -95,7 +90,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// What `dict_serialize` makes of it.
+    /// The value's bytes in the `dict_serialize` encoding.
     fn serialized(&self) -> Cow<'_, [u8]> {
         let digits = |text: String| Cow::Owned((text + "\0").into_bytes());
         match self {
@@ -105,7 +100,8 @@ impl<'a> Value<'a> {
             Self::Uint(number) => digits(number.to_string()),
             Self::Double(number) => digits(format!("{number:.6}")),
             Self::Iatt(_) | Self::Times(_) => {
-                // Upstream copies its own memory here, which no other machine could read. It never puts them into such a dict.
+                // Upstream would copy its in-memory struct, which is not portable. It never puts these types
+                // in a serialized dict.
                 debug_assert!(false, "attributes have no serialized form");
                 Cow::Borrowed(&[])
             }
@@ -143,65 +139,63 @@ impl<'a> Xdr<'a> for Value<'a> {
     }
 }
 
-/// A dictionary. Keys are without their terminating zero.
+/// An ordered list of key-value pairs (`dict_t`). Keys are stored without their terminating NUL.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Dict<'a> {
-    /// In the order of the wire; few enough that looking one up is a walk.
+    /// The pairs in wire order. There are few, so lookup is a linear search.
     pub pairs: Vec<(Bytes<'a>, Value<'a>)>,
-    /// The sender had no dictionary at all, which is not the same as an empty one.
+    /// The sender passed a NULL dictionary, which the protocol distinguishes from an empty one.
     pub is_absent: bool,
 }
 
 impl<'a> Dict<'a> {
-    /// None at all.
+    /// The NULL dictionary, which the protocol distinguishes from an empty one.
     pub const ABSENT: Self = Self { pairs: Vec::new(), is_absent: true };
 
-    /// The value of a key.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<&Value<'a>> {
         let key = key.as_ref();
         self.pairs.iter().find(|(name, _)| **name == *key).map(|(_, value)| value)
     }
 
-    /// The text of a key.
+    /// Looks up `key` and converts its value with [`Value::as_text`].
     pub fn text(&self, key: impl AsRef<[u8]>) -> Option<&[u8]> {
         self.get(key).and_then(Value::as_text)
     }
 
-    /// The number of a key.
+    /// Looks up `key` and converts its value with [`Value::as_number`].
     pub fn number(&self, key: impl AsRef<[u8]>) -> Option<i64> {
         self.get(key).and_then(Value::as_number)
     }
 
-    /// Whether the key is there, whatever its value.
     pub fn contains(&self, key: impl AsRef<[u8]>) -> bool {
         self.get(key).is_some()
     }
 
-    /// Adds a pair. The key must be new.
+    /// Appends a pair without checking for duplicates: `key` must not be present yet.
     pub fn push(&mut self, key: impl Into<Bytes<'a>>, value: Value<'a>) {
         self.is_absent = false;
         self.pairs.push((key.into(), value));
     }
 
-    /// Adds a pair, or gives the key another value.
+    /// Appends a pair, removing any earlier pair with the same key.
     pub fn set(&mut self, key: impl Into<Bytes<'a>>, value: Value<'a>) {
         let key = key.into();
         self.pairs.retain(|(name, _)| *name != key);
         self.push(key, value);
     }
 
-    /// Reads the form of `dict_serialize`: a count, then for each pair both lengths, the key with its zero, the value. No bytes
-    /// are no dictionary.
+    /// Decodes the `dict_serialize` encoding: a count, then for each pair both lengths, the NUL-terminated
+    /// key and the value. Empty input yields [`Self::ABSENT`].
     ///
     /// # Errors
-    /// If the lengths do not add up.
+    /// If the lengths are inconsistent with the input.
     pub fn deserialize(bytes: &'a [u8]) -> Result<Self, Malformed> {
         if bytes.is_empty() {
             return Ok(Self::ABSENT);
         }
         let mut from = Reader::new(bytes);
         from.at("serialized dict", "pairs");
-        // Two lengths and the zero of an empty key.
+        // The smallest pair is two lengths and the NUL of an empty key.
         let count = from.count(9)?;
         let mut pairs = Vec::with_capacity(count.min(PAIRS_MAX));
         for _ in 0..count {
@@ -209,14 +203,14 @@ impl<'a> Dict<'a> {
             let value_bytes = u32::read(&mut from)? as usize;
             let key = from.take(key_bytes)?;
             if from.take(1)? != [0] {
-                return Err(from.malformed("a key without an end", "a zero after the key"));
+                return Err(from.malformed("an unterminated key", "a NUL after the key"));
             }
             pairs.push((Cow::Borrowed(key), Value::Untyped(Cow::Borrowed(from.take(value_bytes)?))));
         }
         Ok(Self { pairs, is_absent: false })
     }
 
-    /// Writes the form of `dict_serialize`; nothing, if it is absent.
+    /// Encodes in the `dict_serialize` format. An absent dictionary encodes as zero bytes.
     pub fn serialize(&self) -> Vec<u8> {
         let mut to = Vec::new();
         if self.is_absent {
@@ -241,13 +235,15 @@ impl<'a, K: Into<Bytes<'a>>> FromIterator<(K, Value<'a>)> for Dict<'a> {
     }
 }
 
-/// `gfx_dict`: the bytes of the pairs, their number (-1: no dictionary), the pairs as an array.
+/// The `gfx_dict` encoding: the pairs' size in bytes, their count (-1 for a NULL dictionary), then the array
+/// of pairs.
 impl<'a> Xdr<'a> for Dict<'a> {
     fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
-        // The size helps upstream find a payload behind the structure; what is read tells it as well.
+        // Upstream uses the size to locate the payload after the structure. Our reader's position gives that
+        // already.
         u32::read(from)?;
         let declared = i32::read(from)?;
-        // The length of the key and the type of the value, and four bytes of the least value.
+        // The smallest pair is a key length, a value type and a four-byte value.
         let count = from.count(12)?;
         if count > PAIRS_MAX {
             return Err(from.malformed(format!("{count} pairs"), "65,536 at most"));
@@ -259,7 +255,7 @@ impl<'a> Xdr<'a> for Dict<'a> {
         for _ in 0..count {
             let key = match Bytes::read(from)? {
                 Cow::Borrowed(key) => Cow::Borrowed(key.strip_suffix(b"\0").unwrap_or(key)),
-                Cow::Owned(_) => unreachable!("a reader lends"),
+                Cow::Owned(_) => unreachable!("a reader always borrows from its input"),
             };
             pairs.push((key, Value::read(from)?));
         }

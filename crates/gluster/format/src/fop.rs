@@ -1,4 +1,4 @@
-//! File operations, program 1298437 version 400: requests and replies of each.
+//! Requests and replies of the file operations (fops): RPC program 1298437, version 400.
 
 mod listing;
 mod locks;
@@ -21,9 +21,9 @@ pub use request::{
     StatFsOf, SymLink, Truncate, Unlink, Write, XattrOp, ZeroFill,
 };
 
-/// `fd` of a request that goes to the inode, opened by nobody.
+/// The `fd` of a request that addresses an inode without an open descriptor (an anonymous fd).
 pub const ANONYMOUS_FD: i64 = -2;
 
-/// Asked for as an attribute: a signal has come for a program that waits for a lock (`GF_XATTR_INTRLK_CMD`). What follows is where the
-/// lock is: `WHENCE,START-LENGTH`.
+/// Prefix of the virtual xattr that cancels a blocked lock request after a signal (`GF_XATTR_INTRLK_CMD`).
+/// The lock's range follows as `WHENCE,START-LENGTH`.
 pub const INTERRUPT_LOCK: &str = "glusterfs.intrlk.tposix.kblocked.";

@@ -1,89 +1,93 @@
-//! How a client finds bricks and introduces itself: GF-DUMP, the handshake, the port map, and calls of servers to clients.
+//! Messages for connection setup (GF-DUMP, handshake and port mapper) and for callbacks from servers to
+//! clients.
+//!
+//! Every `xdata` and `dict` field here is a dictionary in the `dict_serialize` encoding.
 
 use crate::fop::LockRange;
 use crate::iatt::OldIatt;
 use crate::xdr::{Bytes, Reader, Xdr, read_list, structures, write_list};
 use crate::{Gfid, Malformed};
 
-/// `GF_GETSPEC_FLAG_SERVERS_LIST`: the client also wants to know who else could answer.
+/// `GF_GETSPEC_FLAG_SERVERS_LIST`: the client also requests the list of other volfile servers.
 pub const GETSPEC_SERVERS_LIST: u32 = 1;
 
-/// Key in SETVOLUME: the path of the directory that the client means by the root's gfid.
+/// SETVOLUME key for a subdirectory mount: the path that the root gfid stands for on this connection.
 pub const SUBDIRECTORY_KEY: &str = "subdir-mount";
 
-/// Lockstep's key in SETVOLUME: a random number that all connections of one mount share, also across restarts of its daemon.
+/// Lockstep's SETVOLUME key for a random identifier shared by all connections of one mount, even across
+/// restarts of its daemon.
 pub const MOUNT_ID_KEY: &str = "lockstep.mount-id";
 
 structures! {
-    /// `gf_dump_req`.
+    /// Asks which RPC programs a server offers (`gf_dump_req`).
     DumpRequest { gfs_id: u64, }
-    /// `gf_prog_detail`: a program that is served here.
+    /// One RPC program that a server offers (`gf_prog_detail`).
     Program<'a> { name: Bytes<'a>, number: u64, version: u64, }
 
-    /// `gf_common_rsp`: the answer to a PING, which asks nothing. `xdata` is a serialized dictionary here and below.
+    /// A reply with only a status and serialized xdata, as for PING (`gf_common_rsp`).
     Done<'a> { result: i32, errno: i32, xdata: Bytes<'a>, }
 
-    /// `gf_getspec_req`: the volfile of a volume, a brick or a daemon; `key` names it.
+    /// Fetches the volfile named `key`, for a volume, brick or daemon (`gf_getspec_req`).
     GetSpec<'a> { flags: u32, key: Bytes<'a>, xdata: Bytes<'a>, }
-    /// `gf_getspec_rsp`; `result` is the length of the volfile.
+    /// The fetched volfile (`gf_getspec_rsp`). `result` is its length.
     GetSpecReply<'a> { result: i32, errno: i32, spec: Bytes<'a>, xdata: Bytes<'a>, }
 
-    /// `gf_setvolume_req`: who the client is and which brick it wants.
+    /// Identifies the client and selects the brick that it attaches to (`gf_setvolume_req`).
     SetVolume<'a> { dict: Bytes<'a>, }
-    /// `gf_setvolume_rsp`.
+    /// The brick's acceptance or refusal of a client (`gf_setvolume_rsp`).
     SetVolumeReply<'a> { result: i32, errno: i32, dict: Bytes<'a>, }
 
-    /// `gf_set_lk_ver_req`.
+    /// Announces the client's lock version (`gf_set_lk_ver_req`).
     SetLockVersion<'a> { uid: Bytes<'a>, version: i32, }
-    /// `gf_set_lk_ver_rsp`.
+    /// Acknowledges a client's lock version (`gf_set_lk_ver_rsp`).
     SetLockVersionReply { result: i32, errno: i32, version: i32, }
 
-    /// `gf_event_notify_req`.
+    /// Reports an event, such as rebalance status, to `glusterd` (`gf_event_notify_req`).
     EventNotify<'a> { operation: i32, dict: Bytes<'a>, }
 
-    /// `gf_get_volume_info_req`.
+    /// Asks `glusterd` for a volume's UUID (`gf_get_volume_info_req`).
     GetVolumeInfo<'a> { dict: Bytes<'a>, }
-    /// `gf_get_volume_info_rsp`.
+    /// The reply to [`GetVolumeInfo`] (`gf_get_volume_info_rsp`).
     GetVolumeInfoReply<'a> { result: i32, errno: i32, error: Bytes<'a>, dict: Bytes<'a>, }
 
-    /// `pmap_port_by_brick_req`.
+    /// Asks `glusterd` for a brick's TCP port (`pmap_port_by_brick_req`).
     PortByBrick<'a> { brick: Bytes<'a>, }
-    /// `pmap_port_by_brick_rsp`.
+    /// The TCP port of the requested brick (`pmap_port_by_brick_rsp`).
     PortByBrickReply { result: i32, errno: i32, status: i32, port: i32, }
-    /// `pmap_signin_req`: a brick says where it listens.
+    /// Registers a brick's port with `glusterd` (`pmap_signin_req`).
     SignIn<'a> { brick: Bytes<'a>, port: i32, pid: i32, }
-    /// `pmap_signout_req`.
+    /// Unregisters a brick's port (`pmap_signout_req`).
     SignOut<'a> { brick: Bytes<'a>, port: i32, rdma_port: i32, }
-    /// `pmap_signin_rsp`, `pmap_signout_rsp`.
+    /// The reply to [`SignIn`] and [`SignOut`] (`pmap_signin_rsp`, `pmap_signout_rsp`).
     SignedReply { result: i32, errno: i32, }
 
-    /// `gfs3_cbk_cache_invalidation_req`: something that the client may have cached has changed.
+    /// Upcall that invalidates a client's cached state of an inode (`gfs3_cbk_cache_invalidation_req`).
     CacheInvalidation<'a> {
         gfid: Bytes<'a>, event: u32,
-        /// `UP_*`: what has changed.
+        /// A mask of `UP_*` bits that says which attributes changed.
         flags: u32,
         expire_time_s: u32, attributes: OldIatt, parent: OldIatt, old_parent: OldIatt, xdata: Bytes<'a>,
     }
-    /// `gfs3_recall_lease_req`: the client is to give back a lease.
+    /// Upcall that recalls a lease (`gfs3_recall_lease_req`).
     RecallLease<'a> { gfid: Gfid, kind: u32, transaction: [u8; 16], xdata: Bytes<'a>, }
-    /// `gfs4_inodelk_contention_req`: somebody waits for a lock on a range that the client holds.
+    /// Upcall to the holder of an INODELK: another client is waiting for it (`gfs4_inodelk_contention_req`).
     RangeContention<'a> { gfid: Gfid, range: LockRange<'a>, pid: u32, domain: Bytes<'a>, xdata: Bytes<'a>, }
-    /// `gfs4_entrylk_contention_req`: the same of a name; `kind` is `entrylk_type`.
+    /// Upcall to the holder of an ENTRYLK: another client is waiting for it (`gfs4_entrylk_contention_req`).
+    /// `kind` is `entrylk_type`.
     NameContention<'a> {
         gfid: Gfid, kind: u32, pid: u32, name: Bytes<'a>, domain: Bytes<'a>, xdata: Bytes<'a>,
     }
 }
 
-/// `gf_dump_rsp`.
+/// The list of RPC programs that a server offers (`gf_dump_rsp`).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DumpReply<'a> {
-    /// The number of the request.
+    /// Echoes the `gfs_id` of the request.
     pub gfs_id: u64,
-    /// `op_ret`.
+    /// `op_ret`: -1 on failure.
     pub result: i32,
-    /// `op_errno`.
+    /// `op_errno`: a Linux error number.
     pub errno: i32,
-    /// All that is served here.
     pub programs: Vec<Program<'a>>,
 }
 

@@ -1,16 +1,18 @@
-//! Attributes of an inode.
+//! Inode attributes (`struct iatt`) on the wire.
 
 use crate::Gfid;
 use crate::xdr::structures;
 
-/// All that lstat(2) and the gfid tell: `IATT_TYPE` to `IATT_BLOCKS`, and `IATT_GFID`.
+/// Value of [`Iatt::flags`] when the fields of lstat(2) and the gfid are valid: `IATT_TYPE` to `IATT_BLOCKS`,
+/// and `IATT_GFID`.
 pub const BASIC: u64 = 0x17ff;
 
 structures! {
-    /// `gfx_iattx`: attributes as lstat(2) has them, and which of them are valid. Sizes in bytes, `blocks` of 512.
+    /// An inode's attributes, as lstat(2) returns them (`gfx_iattx`). Sizes are in bytes, `blocks` in units
+    /// of 512 bytes.
     Iatt {
         gfid: Gfid,
-        /// `IATT_*`: which fields mean something.
+        /// A mask of `IATT_*` bits that says which fields are valid.
         flags: u64,
         ino: u64,
         dev: u64,
@@ -35,7 +37,7 @@ structures! {
         mode: u32,
     }
 
-    /// `gfx_mdata_iatt`: the three times that clients keep (`features.utime`).
+    /// The three timestamps that clients assign with `features.utime` (`gfx_mdata_iatt`).
     Times {
         atime: i64,
         mtime: i64,
@@ -45,7 +47,7 @@ structures! {
         ctime_nsec: u32,
     }
 
-    /// `gf_iatt`: attributes in version 3 of the programs, which notifications of servers still use.
+    /// Inode attributes in the encoding of protocol version 3 (`gf_iatt`), which upcalls still use.
     OldIatt {
         gfid: Gfid,
         ino: u64,
@@ -92,7 +94,8 @@ impl From<&Iatt> for OldIatt {
 }
 
 impl Iatt {
-    /// The kernel's number of a device (`new_encode_dev`); GlusterFS has major and minor in a half each (`ia_makedev`).
+    /// Converts `rdev` to the kernel's encoding (`new_encode_dev`). GlusterFS stores major and minor in 32
+    /// bits each (`ia_makedev`).
     pub const fn device_number(&self) -> u32 {
         let (major, minor) = ((self.rdev >> 32) as u32, self.rdev as u32);
         minor & 0xff | major << 8 | (minor & !0xff) << 12

@@ -1,7 +1,7 @@
 //! Leases and compound calls: Lockstep's extension of the brick protocol (docs/gluster-leases.md).
 //!
-//! A connection uses it only if SETVOLUME and its reply both carry [`AGREEMENT`]. A brick recalls a lease with the callback
-//! `RecallLease`, whose argument is then the gfid alone.
+//! A connection uses the extension only if both SETVOLUME and its reply carry [`FEATURE_KEY`]. A brick
+//! recalls a lease with the `RecallLease` callback, whose only argument is then the gfid.
 
 use std::time::Duration;
 
@@ -13,26 +13,26 @@ use crate::rpc::{Call, Caller, Message};
 use crate::xdr::{Bytes, Reader, Xdr, structures};
 use crate::{Gfid, Malformed};
 
-/// Key in the dictionaries of SETVOLUME and its reply.
+/// The key in SETVOLUME and its reply that negotiates leases.
 pub const AGREEMENT: &str = "lockstep.leases.v1";
 
 /// Program (from RFC 5531's range for local use), version and procedure of a [`Compound`].
 pub const COMPOUND: (u32, u32, u32) = (0x2c4b_5350, 1, 1);
 
-/// A client relies on its leases for this long after it sent a call that was answered.
+/// How long a client may rely on its leases, counted from when it sent the last call that was answered.
 pub const TERM: Duration = Duration::from_secs(6);
 
-/// A brick disconnects a client that has not returned a lease this long after the recall. The margin over [`TERM`] covers clocks
-/// that run at different rates, and the brick's coarse one.
+/// A brick disconnects a client that has not returned a lease this long after the recall. The margin over
+/// [`TERM`] covers clock drift and the brick's coarse timer.
 pub const PATIENCE: Duration = Duration::from_secs(8);
 
-/// For this long at most a client's user relies on an answer without asking again: the kernel's timeouts.
+/// The longest time for which the kernel may cache a result that was served from a lease.
 pub const HANDED_ON_MAX: Duration = Duration::from_secs(1);
 
-/// Descriptors from here on are chosen by the client, for an OPEN that it has deferred.
+/// The lowest descriptor number that a client may choose itself, for a deferred OPEN.
 pub const FIRST_CHOSEN_FD: i64 = 1 << 32;
 
-/// Whether [`Facts::xattrs`] holds an extended attribute of this name: the records of replication and distribution.
+/// Whether [`Facts::xattrs`] includes the xattr of this name. It includes those of AFR and DHT.
 pub fn is_stated(xattr: &[u8]) -> bool {
     xattr.starts_with(b"trusted.afr.") || xattr.starts_with(b"trusted.glusterfs.dht")
 }
@@ -40,54 +40,59 @@ pub fn is_stated(xattr: &[u8]) -> bool {
 structures! {
     /// Arguments of a compound call. The request of `procedure` and its payload follow.
     Compound<'a> {
-        /// How many earlier calls on this connection had a prelude. The brick finishes those preludes first.
+        /// The number of earlier calls on this connection that had a prelude. The brick finishes those
+        /// preludes first.
         preludes_before: u64,
-        /// First part of the prelude: requests whose answers the client has anticipated.
+        /// First part of the prelude: deferred requests, whose results the client has already predicted.
         deferred: Listing<Deferred<'a>>,
-        /// Second part of the prelude: leases that end.
+        /// Second part of the prelude: the leases that the client returns.
         returned: Listing<Gfid>,
         survey: Option<Survey>,
         procedure: Option<Fop>,
     }
-    /// Asks for a page of a directory's names, with a lease on each inode. `offset` is 0 or a page's `next`.
+    /// Requests a page of a directory's entries, with a lease on each inode. `offset` is 0 or the previous
+    /// page's `next`.
     Survey { directory: Gfid, offset: u64, names_max: u32, }
-    /// What a brick promises and states about the inodes and names that a call has touched, as they are after it.
+    /// The leases that a brick grants with a reply, and the state after the call of the inodes and names that
+    /// it accessed.
     Statement<'a> { grants: Listing<Grant<'a>>, names: Listing<Binding<'a>>, page: Option<Page<'a>>, }
     /// The client's rights on one inode.
     Grant<'a> {
         gfid: Gfid,
-        /// No other client changes the inode, or names in it, before the lease is returned.
+        /// No other client can change the inode, or its entries, until the lease is returned.
         is_leased: bool,
-        /// No other client has or gets an INODELK or ENTRYLK on it either.
+        /// In addition to the lease, no other client holds or can get an INODELK or ENTRYLK on the inode.
         is_delegated: bool,
         facts: Option<Facts<'a>>,
     }
-    /// What LOOKUP, STAT and GETXATTR would say of an inode.
+    /// An inode's state as LOOKUP, STAT and GETXATTR would report it.
     Facts<'a> {
         attributes: Iatt,
-        /// All that [`is_stated`].
+        /// The AFR and DHT xattrs: all that [`is_in_facts`] selects.
         xattrs: Dict<'a>,
-        /// It has extended attributes that are not GlusterFS's own.
+        /// The inode has xattrs other than GlusterFS's internal ones.
         has_other_xattrs: bool,
     }
-    /// A name in a directory, and the inode that has it, if any.
+    /// A directory entry: the gfid that `name` resolves to, or `None` if the name does not exist.
     Binding<'a> { directory: Gfid, name: Bytes<'a>, gfid: Option<Gfid>, }
-    /// Answer to a [`Survey`]; `next` is none at the end of the directory.
+    /// The reply to a [`Survey`]. `next` is `None` at the end of the directory.
     Page<'a> { directory: Gfid, offset: u64, names: Listing<Binding<'a>>, next: Option<u64>, }
 }
 
 impl Compound<'_> {
-    /// Whether later calls have to wait for a part of this one.
+    /// Whether the call carries deferred requests or returned leases, which the brick must process before
+    /// later calls.
     pub fn has_prelude(&self) -> bool {
         !self.deferred.0.is_empty() || !self.returned.0.is_empty()
     }
 }
 
-/// Stands where a reply has `op_ret`, which is never less than -1, when a [`Statement`] precedes the reply.
+/// Marks a reply that starts with a [`Statement`]. It takes the position of `op_ret`, which is never below
+/// -1.
 const STATED: i32 = i32::MIN;
 
 impl<'a> Statement<'a> {
-    /// The results of a compound call: this, and then the reply to its request.
+    /// Encodes the results of a compound call: this statement, followed by `reply`.
     pub fn before(&self, reply: &[u8]) -> Vec<u8> {
         let mut results = Vec::with_capacity(1024);
         STATED.write(&mut results);
@@ -96,10 +101,11 @@ impl<'a> Statement<'a> {
         results
     }
 
-    /// Reads it off the results of a compound call. The answer to a lock request that had to wait has an empty one.
+    /// Decodes the statement that precedes a compound call's reply. Returns an empty one if there is none, as
+    /// in the reply to a lock request that blocked.
     ///
     /// # Errors
-    /// If the bytes are no statement.
+    /// If the statement is truncated or invalid.
     pub fn take(from: &mut Reader<'a>) -> Result<Self, Malformed> {
         if i32::read(&mut from.clone())? != STATED {
             return Ok(Self::default());
@@ -110,17 +116,17 @@ impl<'a> Statement<'a> {
 }
 
 structures! {
-    /// A request that is carried out later than it was made.
+    /// A request that the client has postponed and sends in the prelude of a later call.
     Deferred<'a> {
-        /// Of an OPEN: the descriptor that the file is to have.
+        /// For an OPEN, the descriptor number that the client chose.
         fd: Option<i64>,
-        /// The call as it would be on the wire, without its record mark.
+        /// The encoded RPC call, without its record mark.
         call: Bytes<'a>,
     }
 }
 
 impl Deferred<'_> {
-    /// Keeps a request, with the payload that follows it.
+    /// Encodes a request and its payload for sending later.
     pub fn new(caller: &Caller<'_>, request: &Request<'_>, payload: &[u8]) -> Self {
         let mut call = Vec::with_capacity(320 + payload.len());
         let procedure = (FOP.0, FOP.1, request.procedure() as u32);
@@ -130,10 +136,10 @@ impl Deferred<'_> {
         Self { fd: None, call: call.into() }
     }
 
-    /// Caller, request and payload.
+    /// Decodes the caller, the request and its payload.
     ///
     /// # Errors
-    /// If it is no call of a file operation.
+    /// If the bytes are not a call of a file operation.
     pub fn unpack(&self) -> Result<(Caller<'_>, Request<'_>, &[u8]), Malformed> {
         let mut from = Reader::new(&self.call);
         let Message::Call(call) = Message::read(&mut from)? else {

@@ -1,6 +1,8 @@
-//! GlusterFS 10 on the wire, in its configuration files and on bricks: pure, total, no IO; one place per layout.
+//! Encoders and decoders for the formats of GlusterFS 10: the RPC protocols, volfiles, `glusterd`'s store
+//! files and the metadata on bricks.
 //!
-//! What is read borrows from the record it came in: a request is looked at in place.
+//! The crate does no I/O, and defines each layout once. Decoders return [`Malformed`] for bad input instead
+//! of panicking. Decoded values borrow from the input record, so a request is parsed without copying.
 
 pub mod brick;
 pub mod crawl;
@@ -21,7 +23,7 @@ pub mod xdr;
 
 pub use malformed::Malformed;
 
-/// `ia_gfid`: 16 bytes that name an inode in a volume for ever; the root's is 0…01.
+/// The permanent, volume-wide identifier of an inode (`ia_gfid`).
 pub type Gfid = [u8; 16];
 
 /// The root directory of every volume.

@@ -1,15 +1,14 @@
-//! What every decoder of this crate answers when bytes do not make sense.
+//! The error of every decoder in this crate.
 
-/// Bytes from a disk, a file or a peer that no correct implementation writes: where, what was found, what would be right.
+/// Invalid input from a disk, a file or a peer: its location, the value found and what was expected.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{place}: {field} is {found}, expected {expected}")]
 pub struct Malformed {
-    /// The structure that was being read, in upstream's words.
+    /// The name of the structure that was being decoded.
     pub place: &'static str,
-    /// The field of it.
+    /// The field of that structure that is invalid.
     pub field: &'static str,
-    /// The value found.
     pub found: String,
-    /// What would have been accepted.
+    /// A description of the valid values.
     pub expected: &'static str,
 }

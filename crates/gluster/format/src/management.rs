@@ -1,14 +1,15 @@
-//! What `gluster` asks of `glusterd`, `glusterd` of its bricks, and a foreign `glusterd` of ours. Dictionaries are serialized.
+//! Management messages: from `gluster` to `glusterd`, from `glusterd` to its bricks, and from an upstream
+//! `glusterd` to ours. Dictionaries use the `dict_serialize` encoding.
 
 use serde::{Deserialize, Serialize};
 
 use crate::xdr::{Bytes, Reader, Xdr, structures};
 use crate::{Gfid, Malformed};
 
-/// `DEFAULT_GLUSTERD_SOCKFILE`: where programs on a server reach its `glusterd`.
+/// The Unix socket on which `glusterd` serves local clients (`DEFAULT_GLUSTERD_SOCKFILE`).
 pub const GLUSTERD_SOCKET: &str = "/var/run/glusterd.socket";
 
-/// `unsigned char uuid[16]`: XDR gives each of the bytes a word of its own.
+/// A UUID declared as `unsigned char uuid[16]`, which XDR encodes with four bytes per element.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct SpreadUuid(pub Gfid);
 
@@ -26,25 +27,25 @@ impl<'a> Xdr<'a> for SpreadUuid {
     }
 }
 
-/// `GF_CLI_STATUS_CLIENTS`, of `cmd` in the question for a brick's status.
+/// The bit in a brick status request's `cmd` that asks for the list of clients (`GF_CLI_STATUS_CLIENTS`).
 pub const STATUS_CLIENTS: i64 = 2;
 
-/// What a brick is to tell of its work (`gf1_cli_info_op`).
+/// Which profile statistics a brick should report (`gf1_cli_info_op`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum InfoOp {
-    /// Since it began, and since it was asked last.
+    /// Both the cumulative and the incremental statistics.
     All = 1,
-    /// Since it was asked last.
+    /// Statistics since the previous request.
     Incremental = 2,
-    /// Since it began.
+    /// Statistics since the brick started.
     Cumulative = 3,
-    /// Nothing: it counts from 0 again.
+    /// Reset the counters and report nothing.
     Clear = 4,
 }
 
 impl InfoOp {
-    /// The one with this number; anything else means all.
+    /// Converts a wire value. A missing or unknown value means [`Self::All`].
     pub const fn of(number: Option<i64>) -> Self {
         match number {
             Some(2) => Self::Incremental,
@@ -56,31 +57,32 @@ impl InfoOp {
 }
 
 structures! {
-    /// `gf_cli_req`.
+    /// A command from the `gluster` CLI, with its arguments in `dict` (`gf_cli_req`).
     CliRequest<'a> { dict: Bytes<'a>, }
-    /// `gf_cli_rsp`.
+    /// The result of a CLI command (`gf_cli_rsp`).
     CliReply<'a> { result: i32, errno: i32, error: Bytes<'a>, dict: Bytes<'a>, }
-    /// `gf1_cli_peer_list_req`; `flags` is 2 with this node itself, 1 without.
+    /// Lists the pool's peers (`gf1_cli_peer_list_req`). `flags` is 2 to include the local node, 1 to omit
+    /// it.
     PeerList<'a> { flags: i32, dict: Bytes<'a>, }
-    /// `gf1_cli_peer_list_rsp`.
+    /// The pool's peers, as a serialized dictionary (`gf1_cli_peer_list_rsp`).
     PeerListReply<'a> { result: i32, errno: i32, friends: Bytes<'a>, }
-    /// `gf1_cli_getwd_req`.
+    /// Asks for `glusterd`'s working directory (`gf1_cli_getwd_req`).
     GetWd { unused: i32, }
-    /// `gf1_cli_getwd_rsp`.
+    /// The path of `glusterd`'s working directory (`gf1_cli_getwd_rsp`).
     GetWdReply<'a> { result: i32, errno: i32, path: Bytes<'a>, }
 
-    /// `gd1_mgmt_brick_op_req`.
+    /// A command from `glusterd` to a brick or daemon (`gd1_mgmt_brick_op_req`).
     BrickOp<'a> { name: Bytes<'a>, operation: i32, input: Bytes<'a>, dict: Bytes<'a>, }
-    /// `gd1_mgmt_brick_op_rsp`.
+    /// The result of a [`BrickOp`] (`gd1_mgmt_brick_op_rsp`).
     BrickOpReply<'a> { result: i32, errno: i32, output: Bytes<'a>, error: Bytes<'a>, }
 
-    /// `gf_mgmt_hndsk_req`.
+    /// Starts the op-version handshake between two `glusterd` peers (`gf_mgmt_hndsk_req`).
     Versions<'a> { dict: Bytes<'a>, }
-    /// `gf_mgmt_hndsk_rsp`.
+    /// The op-versions that a peer supports (`gf_mgmt_hndsk_rsp`).
     VersionsReply<'a> { result: i32, errno: i32, dict: Bytes<'a>, }
 
-    /// `gd1_mgmt_probe_req`.
+    /// Invites a node into the pool (`gd1_mgmt_probe_req`).
     Probe<'a> { uuid: SpreadUuid, host: Bytes<'a>, port: i32, }
-    /// `gd1_mgmt_probe_rsp`.
+    /// A node's acceptance or refusal of a [`Probe`] (`gd1_mgmt_probe_rsp`).
     ProbeReply<'a> { uuid: SpreadUuid, host: Bytes<'a>, port: i32, result: i32, errno: i32, error: Bytes<'a>, }
 }

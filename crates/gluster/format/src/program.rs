@@ -1,29 +1,30 @@
-//! Programs and procedures, by upstream's numbers (`protocol-common.h`).
+//! RPC program and procedure numbers (upstream's `protocol-common.h`). Each program constant is a pair of
+//! number and version.
 
-/// `GLUSTER_DUMP_PROGRAM` 1: what else is served here, and whether anybody is alive.
+/// `GLUSTER_DUMP_PROGRAM`: lists a server's programs and answers pings.
 pub const DUMP: (u32, u32) = (123_451_501, 1);
-/// `GLUSTER_HNDSK_PROGRAM` 2.
+/// `GLUSTER_HNDSK_PROGRAM`: fetches volfiles and attaches clients to bricks.
 pub const HANDSHAKE: (u32, u32) = (14_398_633, 2);
-/// `GLUSTER_PMAP_PROGRAM` 1: which port a brick listens on.
+/// `GLUSTER_PMAP_PROGRAM`: maps bricks to TCP ports.
 pub const PORTMAP: (u32, u32) = (34_123_456, 1);
-/// `GLUSTER_CBK_PROGRAM` 1: calls of a server to its clients, which are not answered.
+/// `GLUSTER_CBK_PROGRAM`: one-way callbacks from a server to its clients.
 pub const CALLBACK: (u32, u32) = (52_743_234, 1);
-/// `GLUSTER_FOP_PROGRAM` 400: file operations.
+/// `GLUSTER_FOP_PROGRAM`: file operations.
 pub const FOP: (u32, u32) = (1_298_437, 400);
-/// `GLUSTER_CLI_PROGRAM` 2: what `gluster` asks of `glusterd`.
+/// `GLUSTER_CLI_PROGRAM`: commands from `gluster` to `glusterd`.
 pub const CLI: (u32, u32) = (1_238_463, 2);
-/// `GD_MGMT_PROGRAM` 2 and 3: transactions among peers.
+/// `GD_MGMT_PROGRAM` version 2: management transactions between peers.
 pub const MANAGEMENT: (u32, u32) = (1_238_433, 2);
-/// The same, in phases.
+/// `GD_MGMT_PROGRAM` version 3: multi-phase management transactions between peers.
 pub const MANAGEMENT_V3: (u32, u32) = (1_238_433, 3);
-/// `GD_FRIEND_PROGRAM` 2: who belongs to the pool.
+/// `GD_FRIEND_PROGRAM`: pool membership.
 pub const FRIEND: (u32, u32) = (1_238_437, 2);
-/// `GD_MGMT_HNDSK_PROGRAM` 1: versions that peers agree on.
+/// `GD_MGMT_HNDSK_PROGRAM`: op-version negotiation between peers.
 pub const MANAGEMENT_HANDSHAKE: (u32, u32) = (1_239_873, 1);
-/// `GD_BRICK_PROGRAM` 2: what `glusterd` asks of a brick.
+/// `GD_BRICK_PROGRAM`: commands from `glusterd` to a brick.
 pub const BRICK: (u32, u32) = (4_867_634, 2);
 
-/// Procedures of one program, in the order of their numbers.
+/// Defines an enum of procedures for each program, and a conversion from the procedure number.
 macro_rules! procedures {
     ($($(#[$doc:meta])* $name:ident { $($procedure:ident = $number:literal,)* })*) => {
         $(
@@ -33,7 +34,7 @@ macro_rules! procedures {
             pub enum $name { $($procedure = $number,)* }
 
             impl $name {
-                /// The procedure of this number.
+                /// Converts a procedure number. Returns `None` for an unknown one.
                 pub const fn of(number: u32) -> Option<Self> {
                     match number { $($number => Some(Self::$procedure),)* _ => None }
                 }
@@ -43,18 +44,18 @@ macro_rules! procedures {
 }
 
 procedures! {
-    /// `gf_dump_procnum`.
+    /// Procedures of the [`DUMP`] program (`gf_dump_procnum`).
     Dump { Dump = 1, Ping = 2, }
-    /// `gf_handshake_procnum`.
+    /// Procedures of the [`HANDSHAKE`] program (`gf_handshake_procnum`).
     Handshake { SetVolume = 1, GetSpec = 2, Ping = 3, SetLockVersion = 4, EventNotify = 5, GetVolumeInfo = 6, GetSnapshotInfo = 7, }
-    /// `gf_pmap_procnum`.
+    /// Procedures of the [`PORTMAP`] program (`gf_pmap_procnum`).
     Portmap { PortByBrick = 1, BrickByPort = 2, SignIn = 4, SignOut = 5, }
-    /// `gf_cbk_procnum`.
+    /// Procedures of the [`CALLBACK`] program (`gf_cbk_procnum`).
     Callback {
         FetchSpec = 1, InodeFlush = 2, EventNotify = 3, GetSnapshots = 4, CacheInvalidation = 5, ChildUp = 6, ChildDown = 7,
         RecallLease = 8, Statedump = 9, InodeLockContention = 10, EntryLockContention = 11,
     }
-    /// `gf_fop_procnum`.
+    /// Procedures of the [`FOP`] program (`gf_fop_procnum`).
     Fop {
         Stat = 1, ReadLink = 2, MkNod = 3, MkDir = 4, Unlink = 5, RmDir = 6, SymLink = 7, Rename = 8, Link = 9, Truncate = 10,
         Open = 11, Read = 12, Write = 13, StatFs = 14, Flush = 15, Fsync = 16, SetXattr = 17, GetXattr = 18, RemoveXattr = 19,
@@ -64,7 +65,7 @@ procedures! {
         Fallocate = 44, Discard = 45, ZeroFill = 46, Ipc = 47, Seek = 48, Lease = 50, GetActiveLk = 51, SetActiveLk = 52,
         ICreate = 53, NameLink = 54, Put = 55, CopyFileRange = 56,
     }
-    /// `gluster_cli_procnum`, as far as they are served.
+    /// Procedures of the [`CLI`] program (`gluster_cli_procnum`).
     Cli {
         Probe = 1, Deprobe = 2, ListFriends = 3, CreateVolume = 4, GetVolume = 5, GetNextVolume = 6, DeleteVolume = 7,
         StartVolume = 8, StopVolume = 9, DefragVolume = 11, SetVolume = 12, AddBrick = 13, RemoveBrick = 14, ReplaceBrick = 15,
@@ -74,23 +75,24 @@ procedures! {
         SysExec = 38, Snap = 39, BarrierVolume = 40, GetVolumeOption = 41, Ganesha = 42, Bitrot = 43, AttachTier = 44, Tier = 45,
         GetState = 46, ResetBrick = 47,
     }
-    /// `glusterd_brick_procnum`.
+    /// Procedures of the [`BRICK`] program (`glusterd_brick_procnum`).
     Brick {
         Terminate = 1, XlatorInfo = 2, XlatorOp = 3, Status = 4, Op = 5, XlatorDefrag = 6, NodeProfile = 7, NodeStatus = 8,
         VolumeBarrierOp = 9, Barrier = 10, NodeBitrot = 11, Attach = 12, DumpMetrics = 13, SvcAttach = 14, SvcDetach = 15,
     }
-    /// `glusterd_mgmt_procnum`.
+    /// Procedures of the [`MANAGEMENT`] program (`glusterd_mgmt_procnum`).
     Management { ClusterLock = 1, ClusterUnlock = 2, StageOp = 3, CommitOp = 4, }
-    /// `glusterd_mgmt_v3_procnum`.
+    /// Procedures of the [`MANAGEMENT_V3`] program (`glusterd_mgmt_v3_procnum`).
     ManagementV3 { Lock = 1, PreValidate = 2, BrickOp = 3, Commit = 4, PostValidate = 5, Unlock = 6, PostCommit = 7, }
-    /// `glusterd_friend_procnum`.
+    /// Procedures of the [`FRIEND`] program (`glusterd_friend_procnum`).
     Friend { ProbeQuery = 1, Add = 2, Remove = 3, Update = 4, }
-    /// `glusterd_mgmt_hndsk_procnum`.
+    /// Procedures of the [`MANAGEMENT_HANDSHAKE`] program (`glusterd_mgmt_hndsk_procnum`).
     ManagementHandshake { Versions = 1, VersionsAck = 2, }
 }
 
 impl Fop {
-    /// Its number where operations are counted (`glusterfs_fop_t`): from FORGET on, which is no procedure, others.
+    /// The operation's index in profile statistics (`glusterfs_fop_t`). From FORGET on it differs from the
+    /// procedure number, because some operations have no procedure.
     pub const fn operation(self) -> usize {
         let later = match self {
             Self::Release | Self::ReleaseDir | Self::Lease => 1,

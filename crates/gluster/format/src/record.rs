@@ -1,20 +1,21 @@
-//! Record marking (RFC 5531, section 11): messages in a stream of bytes.
+//! Record marking (RFC 5531, section 11): the framing of RPC messages on a byte stream.
 
 use crate::Malformed;
 
-/// The marker before each fragment: its length, and in the highest bit whether it is the last one.
+/// Size of the mark before each fragment. The mark holds the fragment's length; its top bit flags the
+/// record's last fragment.
 pub const MARK_BYTES: usize = 4;
 
-/// The longest record that upstream's transport takes (`rpc_transport_reqinfo`, 1 GiB) is far beyond what its clients send:
-/// 128 KiB of a write, 1 MiB with their options, and a dictionary beside it.
+/// The longest accepted record. Upstream accepts 1 GiB, but its clients send far less: a write of 128 KiB (1
+/// MiB with tuning) and a dictionary.
 pub const RECORD_BYTES_MAX: usize = 16 << 20;
 
 const LAST: u32 = 1 << 31;
 
-/// The length of the fragment behind a marker, and whether the record ends with it.
+/// Decodes a record mark into the fragment's length and whether it is the last fragment.
 ///
 /// # Errors
-/// If the record that has `so_far` bytes already would get too long.
+/// If the fragment and the `so_far` bytes before it exceed [`RECORD_BYTES_MAX`].
 pub fn unmark(mark: [u8; MARK_BYTES], so_far: usize) -> Result<(usize, bool), Malformed> {
     let mark = u32::from_be_bytes(mark);
     let length = (mark & !LAST) as usize;
@@ -29,7 +30,7 @@ pub fn unmark(mark: [u8; MARK_BYTES], so_far: usize) -> Result<(usize, bool), Ma
     Ok((length, mark & LAST != 0))
 }
 
-/// The marker of a record of one fragment.
+/// Encodes the mark for a record that consists of one fragment of `length` bytes.
 pub const fn mark(length: usize) -> [u8; MARK_BYTES] {
     (length as u32 | LAST).to_be_bytes()
 }

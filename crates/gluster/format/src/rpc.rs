@@ -1,119 +1,117 @@
-//! Calls and replies of ONC RPC (RFC 5531), and who GlusterFS says is calling.
+//! ONC RPC call and reply headers (RFC 5531), with GlusterFS's credentials.
 
 use std::borrow::Cow;
 
 use crate::Malformed;
 use crate::xdr::{Bytes, Reader, Xdr, structures};
 
-/// `GF_AUTH_GLUSTERFS_v2`.
+/// The credential flavor `GF_AUTH_GLUSTERFS_v2`, which has no timestamp.
 const FLAVOR_V2: u32 = 390_039;
 
-/// `GF_AUTH_GLUSTERFS_v3`.
+/// The credential flavor `GF_AUTH_GLUSTERFS_v3`, which adds a timestamp.
 const FLAVOR_V3: u32 = 390_040;
 
-/// `rpcvers`.
+/// The version of ONC RPC itself (`rpcvers`).
 const RPC_VERSION: u32 = 2;
 
-/// Groups that a call may name (`GF_MAX_AUTH_GROUPS`).
+/// Limit on the supplementary groups in a credential (`GF_MAX_AUTH_GROUPS`).
 const GROUPS_MAX: usize = 65_535;
 
-/// Bytes of a lock owner (`GF_MAX_LOCK_OWNER_LEN`).
+/// Limit on the length of a lock owner (`GF_MAX_LOCK_OWNER_LEN`).
 const LOCK_OWNER_BYTES_MAX: usize = 1024;
 
 structures! {
-    /// `auth_glusterfs_parms_v2`.
+    /// Wire form of a version 2 credential (`auth_glusterfs_parms_v2`).
     CallerV2<'a> { pid: i32, uid: u32, gid: u32, groups: Vec<u32>, lock_owner: Bytes<'a>, }
 
-    /// `auth_glusterfs_params_v3`: also when the call was made, by the caller's clock.
+    /// Wire form of a version 3 credential (`auth_glusterfs_params_v3`), which adds the client's time of the
+    /// call.
     CallerV3<'a> {
         pid: i32, uid: u32, gid: u32, flags: u32, time_nsec: u32, time_s: u64, groups: Vec<u32>, lock_owner: Bytes<'a>,
     }
 }
 
-/// On whose behalf a call is made: a process, its user and groups, and the owner of the locks that it may take.
+/// The credentials of a call: process, user, groups and lock owner.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Caller<'a> {
-    /// Negative for GlusterFS's own doings (`GF_CLIENT_PID_*`): self-heal, rebalance.
+    /// Negative for internal clients such as self-heal and rebalance (`GF_CLIENT_PID_*`).
     pub pid: i32,
-    /// User.
     pub uid: u32,
-    /// Group.
     pub gid: u32,
-    /// Further groups.
+    /// Supplementary group IDs.
     pub groups: Vec<u32>,
-    /// `lk_owner`: equal for all calls of one owner of locks.
+    /// `lk_owner`: an opaque value that identifies the owner of any lock that the call takes.
     pub lock_owner: Bytes<'a>,
-    /// When the call was made.
+    /// The client's timestamp of the call. Only version 3 credentials carry one.
     pub time: Option<CallTime>,
 }
 
-/// `MDATA_CTIME`, in `CallTime::changes`.
+/// The bit in [`CallTime::changes`] that updates the inode's ctime (`MDATA_CTIME`).
 pub const CTIME: u32 = 1;
-/// `MDATA_MTIME`.
+/// The bit in [`CallTime::changes`] that updates the inode's mtime (`MDATA_MTIME`).
 pub const MTIME: u32 = 2;
-/// `MDATA_ATIME`.
+/// The bit in [`CallTime::changes`] that updates the inode's atime (`MDATA_ATIME`).
 pub const ATIME: u32 = 4;
 
-/// When a call was made by the caller's clock, which the times of inodes are taken from (`features.utime`).
+/// The time of a call by the client's clock. Bricks use it for inode timestamps, so that replicas agree
+/// (`features.utime`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct CallTime {
-    /// Seconds since 1970.
+    /// Seconds since the Unix epoch.
     pub s: u64,
-    /// Nanoseconds.
     pub nsec: u32,
-    /// Which times the operation changes: the inode's ctime 1, mtime 2, atime 4, its directory's ctime 8, mtime 16 (`MDATA_*`).
+    /// A mask of the timestamps to update (`MDATA_*`): the inode's ctime (1), mtime (2) and atime (4), and
+    /// the parent's ctime (8) and mtime (16).
     pub changes: u32,
 }
 
-/// The beginning of a call; the arguments follow.
+/// The header of an RPC call. The arguments follow it in the record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call<'a> {
-    /// The caller's number for it.
+    /// The transaction ID, which the reply echoes.
     pub xid: u32,
-    /// Program, version, procedure.
+    /// The program number, program version and procedure number.
     pub procedure: (u32, u32, u32),
-    /// Who calls; none with `AUTH_NULL`.
+    /// The credentials; `None` for `AUTH_NULL`.
     pub caller: Option<Caller<'a>>,
 }
 
-/// Why a call was not carried out (`accept_stat`).
+/// Why the server did not execute a call (`accept_stat`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Unserved {
-    /// No such program here.
+    /// `PROG_UNAVAIL`: the server does not offer the program.
     Program,
-    /// The program is there in versions from and to.
+    /// `PROG_MISMATCH`, with the lowest and highest supported version.
     Version(u32, u32),
-    /// The program has no such procedure.
+    /// `PROC_UNAVAIL`: the program has no such procedure.
     Procedure,
-    /// The arguments are none.
+    /// `GARBAGE_ARGS`: the arguments cannot be decoded.
     Arguments,
-    /// Something went wrong here.
+    /// `SYSTEM_ERR`: an internal error in the server.
     System,
 }
 
-/// The beginning of a reply; the results follow, if the call was served.
+/// The header of an RPC reply. The results follow it if the call was executed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Reply {
-    /// The call's number.
+    /// The transaction ID of the call.
     pub xid: u32,
-    /// Whether it was served.
+    /// `Ok` if the server executed the call, whatever the operation's own result.
     pub outcome: Result<(), Unserved>,
 }
 
-/// Either.
+/// The header at the start of an RPC record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Message<'a> {
-    /// Somebody wants something.
     Call(Call<'a>),
-    /// Somebody has an answer.
     Reply(Reply),
 }
 
 impl<'a> Message<'a> {
-    /// The message at the beginning of a record; what follows is left to the reader.
+    /// Decodes the header of a record. The arguments or results stay in the reader.
     ///
     /// # Errors
-    /// If it is none of GlusterFS's.
+    /// If the header is invalid, or uses a feature that GlusterFS does not.
     pub fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
         from.at("rpc_msg", "xid");
         let xid = u32::read(from)?;
@@ -137,7 +135,7 @@ impl<'a> Call<'a> {
         let procedure = (u32::read(from)?, u32::read(from)?, u32::read(from)?);
         from.at("call_body", "cred");
         let flavor = u32::read(from)?;
-        let Cow::Borrowed(credential) = Bytes::read(from)? else { unreachable!("a reader lends") };
+        let Cow::Borrowed(credential) = Bytes::read(from)? else { unreachable!("a reader always borrows from its input") };
         let caller = Caller::read(flavor, credential)?;
         from.at("call_body", "verf");
         u32::read(from)?;
@@ -145,7 +143,8 @@ impl<'a> Call<'a> {
         Ok(Self { xid, procedure, caller })
     }
 
-    /// Appends it; the arguments are to follow. A caller with a time is told in version 3 of the credentials.
+    /// Appends the encoded header. Credentials use version 3 if they have a timestamp, and version 2
+    /// otherwise.
     pub fn write(&self, to: &mut Vec<u8>) {
         let (program, version, procedure) = self.procedure;
         for word in [self.xid, 0, RPC_VERSION, program, version, procedure] {
@@ -213,7 +212,7 @@ impl<'a> Caller<'a> {
 }
 
 impl Reply {
-    /// The call was served; the results are to follow.
+    /// The header of a reply to a call that was executed.
     pub const fn served(xid: u32) -> Self {
         Self { xid, outcome: Ok(()) }
     }
@@ -240,7 +239,7 @@ impl Reply {
         Ok(Self { xid, outcome })
     }
 
-    /// Appends it.
+    /// Appends the encoded header. The caller appends the results.
     pub fn write(&self, to: &mut Vec<u8>) {
         let status = match self.outcome {
             Ok(()) => 0,

@@ -1,13 +1,13 @@
-//! What a brick tells of its work: the dictionaries of `debug/io-stats`, which every brick's process gives to `glusterd`.
+//! A brick's profile statistics, in the dictionary format that `debug/io-stats` sends to `glusterd`.
 
 use serde::{Deserialize, Serialize};
 
 use crate::dict::{Dict, Value};
 
-/// Classes of sizes: number `n` has calls of at least `2^n` bytes.
+/// The number of buckets in an I/O size histogram. Bucket `n` counts calls of at least `2^n` bytes.
 pub const SIZES: usize = 32;
 
-/// Operations by their numbers (`glusterfs_fop_t`), which are not those of the procedures.
+/// Operation names, indexed by `glusterfs_fop_t`. These indices differ from the RPC procedure numbers.
 pub const OPERATIONS: [&str; 59] = [
     "NULL",
     "STAT",
@@ -70,42 +70,36 @@ pub const OPERATIONS: [&str; 59] = [
     "COPY_FILE_RANGE",
 ];
 
-/// Some time of a brick's life.
+/// A brick's I/O statistics over one interval, or since it started.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct Period {
-    /// Which of those between two questions; none: since the process began.
+    /// The sequence number of the interval between two requests; `None` for cumulative statistics.
     pub interval: Option<u32>,
-    /// Seconds.
     pub duration_s: u64,
-    /// Bytes that clients read.
     pub read_bytes: u64,
-    /// Bytes that clients wrote.
     pub written_bytes: u64,
-    /// Reads by size.
+    /// Histogram of read sizes, in power-of-two buckets.
     pub reads: [u64; SIZES],
-    /// Writes by size.
+    /// Histogram of write sizes, in power-of-two buckets.
     pub writes: [u64; SIZES],
-    /// Those operations that were called.
+    /// One entry for each operation that was called at least once.
     pub calls: Vec<Calls>,
 }
 
-/// Calls of one operation.
+/// The call count and latency of one file operation.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct Calls {
-    /// Which: its place in `OPERATIONS`.
+    /// The operation's index in [`OPERATIONS`].
     pub operation: usize,
-    /// How many.
     pub count: u64,
-    /// How long they took in the middle; 0 if nobody looked.
+    /// Mean latency; 0 if latency was not measured.
     pub mean_ns: f64,
-    /// The fastest.
     pub least_ns: f64,
-    /// The slowest.
     pub most_ns: f64,
 }
 
 impl Period {
-    /// Adds it to an answer.
+    /// Adds these statistics to a reply dictionary.
     pub fn write(&self, to: &mut Dict<'_>) {
         let number = self.interval.map_or(-1, i64::from);
         let mut add = |key: String, value| to.push(key.into_bytes(), value);
@@ -127,7 +121,7 @@ impl Period {
         }
     }
 
-    /// Those that an answer has: of the process's life first.
+    /// Reads the statistics in a reply dictionary: first the cumulative ones, then the interval's.
     pub fn all(from: &Dict<'_>) -> Vec<Self> {
         let numbers = ["cumulative", "interval"].into_iter().filter_map(|key| from.number(key));
         numbers.map(|number| Self::read(from, number)).collect()

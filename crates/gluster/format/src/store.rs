@@ -1,18 +1,18 @@
-//! Files in which `glusterd` keeps what it knows: a `key=value` a line (`glusterd-store.c`).
+//! `glusterd`'s store files, which have one `key=value` per line (`glusterd-store.c`).
 
 use std::fmt;
 
 use crate::Malformed;
 
-/// One of them, in the order of the file.
+/// The key-value pairs of a store file, in file order.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct StoreFile(pub Vec<(String, String)>);
 
 impl StoreFile {
-    /// Reads one. Blank lines and `#` comments are skipped, and lines may end in CRLF.
+    /// Parses a store file. Blank lines and `#` comments are skipped, and lines may end in CRLF.
     ///
     /// # Errors
-    /// If a line is no `key=value`.
+    /// If a line is not of the form `key=value`.
     pub fn parse(text: &str) -> Result<Self, Malformed> {
         let pair = |line: &str| match line.split_once('=') {
             Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
@@ -28,12 +28,12 @@ impl StoreFile {
         settings.map(pair).collect::<Result<_, _>>().map(Self)
     }
 
-    /// The value of a key.
+    /// The value of the first line with this key.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
-    /// Adds a line.
+    /// Appends a line without checking for a duplicate key.
     pub fn push(&mut self, key: impl Into<String>, value: impl ToString) {
         self.0.push((key.into(), value.to_string()));
     }

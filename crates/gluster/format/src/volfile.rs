@@ -1,23 +1,23 @@
-//! Volfiles: the graph of translators that a process of GlusterFS runs, from the bottom up.
+//! Volfiles, which describe the translator graph of a GlusterFS process from the bottom up.
 
 use std::fmt;
 
 use crate::Malformed;
 
-/// A node of the graph.
+/// One translator of the graph: a `volume … end-volume` block.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Volume {
-    /// Its name, by which others refer to it.
+    /// The name by which other translators list this one as a subvolume.
     pub name: String,
-    /// The translator, `protocol/client` for one.
+    /// The translator's type, such as `protocol/client`.
     pub kind: String,
-    /// In the order of the file.
+    /// The `option` lines as key and value, in file order.
     pub options: Vec<(String, String)>,
-    /// What it stands on.
+    /// The names of the translator's children.
     pub subvolumes: Vec<String>,
 }
 
-/// What a word that means yes or no means.
+/// Parses any of GlusterFS's spellings of a boolean, such as `on`, `yes` or `disable`, ignoring case.
 pub fn boolean(word: &str) -> Option<bool> {
     let is_in = |words: [&str; 5]| words.iter().any(|known| known.eq_ignore_ascii_case(word));
     if is_in(["1", "on", "yes", "true", "enable"]) {
@@ -28,37 +28,37 @@ pub fn boolean(word: &str) -> Option<bool> {
 }
 
 impl Volume {
-    /// A node without options.
+    /// Creates a translator with no options or subvolumes.
     pub fn new(name: impl Into<String>, kind: impl Into<String>) -> Self {
         Self { name: name.into(), kind: kind.into(), ..Self::default() }
     }
 
-    /// The same with an option more.
+    /// Appends an `option` line.
     #[must_use]
     pub fn option(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.options.push((key.into(), value.into()));
         self
     }
 
-    /// The same on something more.
+    /// Appends a child to the `subvolumes` line.
     #[must_use]
     pub fn on(mut self, below: impl Into<String>) -> Self {
         self.subvolumes.push(below.into());
         self
     }
 
-    /// The value of an option.
+    /// The value of the first option with this key.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.options.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
-    /// A boolean option; none if it is not set, or is no boolean.
+    /// The value of a boolean option; `None` if it is unset or not a boolean.
     pub fn flag(&self, key: &str) -> Option<bool> {
         boolean(self.get(key)?)
     }
 }
 
-/// As `glusterd_volfile` writes it.
+/// Formats the block exactly as upstream's `glusterd` writes it.
 impl fmt::Display for Volume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "volume {}\n    type {}", word(&self.name), word(&self.kind))?;
@@ -73,7 +73,7 @@ impl fmt::Display for Volume {
     }
 }
 
-/// A word as it is, or in quotes if it would be read as more or less than one.
+/// Quotes `value` if the parser would not otherwise read it back as one plain word.
 fn word(value: &str) -> String {
     let is_plain = !value.is_empty()
         && !value.contains(|c: char| c.is_whitespace() || matches!(c, '"' | '\\' | '#'))
@@ -85,11 +85,11 @@ fn word(value: &str) -> String {
     }
 }
 
-/// Reads a volfile: `volume NAME`, `type T`, `option K V`, `subvolumes A B …`, `end-volume`; the words may stand on any lines, and
-/// `#` begins a comment.
+/// Parses a volfile: blocks of `volume NAME`, `type T`, `option K V`, `subvolumes A B …` and `end-volume`.
+/// Line breaks are not significant, and `#` starts a comment.
 ///
 /// # Errors
-/// If a word is not where it may be.
+/// On a syntax error. The error gives the line.
 pub fn parse(text: &str) -> Result<Vec<Volume>, Malformed> {
     let mut words = words(text)?.into_iter().peekable();
     let mut volumes = Vec::new();
@@ -128,14 +128,14 @@ fn volume(words: &mut std::iter::Peekable<impl Iterator<Item = Word>>) -> Result
     }
 }
 
-/// What ends a list of subvolumes.
+/// The keywords inside a block. Any of them ends a list of subvolumes.
 const KEYWORDS: [&str; 4] = ["type", "option", "subvolumes", "end-volume"];
 
 fn malformed(found: impl ToString, expected: &'static str) -> Malformed {
     Malformed { place: "volfile", field: "word", found: found.to_string(), expected }
 }
 
-/// A word, and where it stands.
+/// A token of a volfile, with its line number for error messages.
 struct Word {
     text: String,
     line: usize,

@@ -4,40 +4,39 @@ use std::borrow::Cow;
 
 use crate::Malformed;
 
-/// Bytes that are read in place.
+/// A cursor that decodes XDR from a byte slice without copying.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
-    /// The structure and the field that are being read, for errors.
+    /// The structure and field being decoded, for error messages.
     place: (&'static str, &'static str),
 }
 
 impl<'a> Reader<'a> {
-    /// Reads from the first byte on.
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes, place: ("record", "header") }
     }
 
-    /// What was not read yet: the payload of a READ or WRITE, once its structure is read.
+    /// The unread bytes. After the structure of a WRITE request or READ reply, they are the payload.
     pub const fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// Names what comes next, for errors.
+    /// Records which field is decoded next, for error messages.
     pub(crate) const fn at(&mut self, structure: &'static str, field: &'static str) {
         self.place = (structure, field);
     }
 
-    /// An error about what is being read.
+    /// Builds an error for the field being decoded.
     pub(crate) fn malformed(&self, found: impl ToString, expected: &'static str) -> Malformed {
         Malformed { place: self.place.0, field: self.place.1, found: found.to_string(), expected }
     }
 
-    /// So many bytes, without padding.
+    /// Consumes exactly `bytes` bytes. Does not skip padding.
     pub(crate) fn take(&mut self, bytes: usize) -> Result<&'a [u8], Malformed> {
         let Some((taken, rest)) = self.rest.split_at_checked(bytes) else {
-            let found = format!("{bytes} bytes long, of which {} are there", self.rest.len());
-            return Err(self.malformed(found, "a record that holds it whole"));
+            let found = format!("{bytes} bytes long, of which only {} are present", self.rest.len());
+            return Err(self.malformed(found, "a record long enough to hold it"));
         };
         self.rest = rest;
         Ok(taken)
@@ -49,8 +48,8 @@ impl<'a> Reader<'a> {
         Ok(array)
     }
 
-    /// The number of elements that follow, each at least `least_bytes` long: what cannot be there is refused before memory is
-    /// asked for.
+    /// Reads the length of an array whose elements take at least `least_bytes` each. Rejects a length that
+    /// the remaining input cannot hold, so that the caller can allocate safely.
     pub(crate) fn count(&mut self, least_bytes: usize) -> Result<usize, Malformed> {
         let count = u32::read(self)? as usize;
         if count > self.rest.len() / least_bytes {
@@ -60,15 +59,15 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A value that has one form in XDR.
+/// A type with an XDR encoding.
 pub trait Xdr<'a>: Sized {
-    /// Reads it.
+    /// Decodes a value and advances the reader past it.
     ///
     /// # Errors
-    /// If the bytes are no such value.
+    /// If the input is truncated or invalid.
     fn read(from: &mut Reader<'a>) -> Result<Self, Malformed>;
 
-    /// Appends it.
+    /// Appends the value's encoding to `to`.
     fn write(&self, to: &mut Vec<u8>);
 }
 
@@ -87,7 +86,7 @@ macro_rules! numbers {
 
 numbers!(i32, u32, i64, u64, f64);
 
-/// `opaque[16]`: a gfid, a lease id.
+/// The encoding of `opaque[16]`, used for gfids and lease IDs.
 impl<'a> Xdr<'a> for [u8; 16] {
     fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
         from.array()
@@ -97,7 +96,7 @@ impl<'a> Xdr<'a> for [u8; 16] {
     }
 }
 
-/// `opaque<>` and `string<>`: a length, the bytes, padding.
+/// XDR's `opaque<>` and `string<>`: a length, the bytes, then padding.
 pub type Bytes<'a> = Cow<'a, [u8]>;
 
 impl<'a> Xdr<'a> for Bytes<'a> {
@@ -114,7 +113,7 @@ impl<'a> Xdr<'a> for Bytes<'a> {
     }
 }
 
-/// `unsigned int<>`.
+/// The encoding of the variable-length array `unsigned int<>`.
 impl<'a> Xdr<'a> for Vec<u32> {
     fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
         let count = from.count(4)?;
@@ -126,7 +125,7 @@ impl<'a> Xdr<'a> for Vec<u32> {
     }
 }
 
-/// `bool`.
+/// A boolean is a 32-bit 0 or 1.
 impl<'a> Xdr<'a> for bool {
     fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
         match u32::read(from)? {
@@ -150,7 +149,7 @@ impl<'a, T: Xdr<'a>> Xdr<'a> for Option<T> {
     }
 }
 
-/// Nothing: the body of an answer that says only how it went.
+/// XDR's `void`: the body of a reply that has only a status.
 impl<'a> Xdr<'a> for () {
     fn read(_from: &mut Reader<'a>) -> Result<Self, Malformed> {
         Ok(())
@@ -158,7 +157,8 @@ impl<'a> Xdr<'a> for () {
     fn write(&self, _to: &mut Vec<u8>) {}
 }
 
-/// Elements of a linked list, `struct x { …; struct x *next; }`: each follows a 1, the end is a 0.
+/// Decodes an XDR linked list (`struct x { …; struct x *next; }`): a 1 precedes each element, and a 0 ends
+/// the list.
 pub(crate) fn read_list<'a, T: Xdr<'a>>(from: &mut Reader<'a>) -> Result<Vec<T>, Malformed> {
     let mut elements = Vec::new();
     loop {
@@ -170,7 +170,7 @@ pub(crate) fn read_list<'a, T: Xdr<'a>>(from: &mut Reader<'a>) -> Result<Vec<T>,
     }
 }
 
-/// The other way round.
+/// Encodes `elements` as an XDR linked list.
 pub(crate) fn write_list<'a, T: Xdr<'a>>(elements: &[T], to: &mut Vec<u8>) {
     for element in elements {
         1u32.write(to);
@@ -179,7 +179,7 @@ pub(crate) fn write_list<'a, T: Xdr<'a>>(elements: &[T], to: &mut Vec<u8>) {
     0u32.write(to);
 }
 
-/// Structures whose fields lie one after the other, named in upstream's order.
+/// Defines structs whose XDR encoding is their fields in declaration order, which must match upstream's.
 macro_rules! structures {
     ($($(#[$doc:meta])* $name:ident $(<$life:lifetime>)? { $($(#[$field_doc:meta])* $field:ident: $ty:ty,)* })*) => {
         $(

@@ -42,12 +42,12 @@ struct CommandLine {
     nolog: bool,
 }
 
-/// The definition of the command line.
+/// The command-line definition of `glfsheal`, for help and the manual page.
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// An operation's action gives none if the number of operands is wrong.
+/// One operation keyword. Its action returns `None` if the number of operands is wrong.
 type Row = Keyword<for<'a> fn(&[&'a [u8]]) -> Option<Operation<'a>>>;
 
 const OPERATIONS: &[Row] = &[
@@ -82,7 +82,7 @@ enum Operation<'a> {
     MarkEmpty(&'a [u8]),
 }
 
-/// Where the volume's description comes from.
+/// Where the volfile comes from: a file, or the `glusterd` on a Unix socket.
 #[derive(Clone, Copy)]
 enum Source<'a> {
     File(&'a [u8]),
@@ -114,36 +114,37 @@ impl<'a> Arguments<'a> {
     }
 }
 
+/// A brick of a replica set, with the names by which commands refer to it.
 struct Brick {
     place: BrickPlace,
-    /// `HOST:PATH`
+    /// The brick as `HOST:PATH`.
     name: String,
-    /// The name of its `protocol/client`.
+    /// The name of the brick's `protocol/client` translator.
     child: String,
 }
 
-/// Why an operation has failed: the exit status, and the last line of the output.
+/// A failed operation: the errno that determines the exit status, and the last line of output.
 struct Failure(Errno, String);
 
 impl Failure {
-    /// With the exit status 1.
+    /// A failure with exit status 1.
     const fn plain(message: String) -> Self {
         Self(Errno(1), message)
     }
 }
 
-/// Prints a line. A reader that has gone away must not interrupt a heal.
+/// Prints a line and ignores write errors, so that a closed pipe cannot interrupt a heal.
 fn say(line: impl AsRef<[u8]>) {
     let _ = io::stdout().write_all(&[line.as_ref(), b"\n"].concat());
 }
 
-/// strerror(3)
+/// The strerror(3) text of an error, without Rust's `(os error N)` suffix.
 fn strerror(errno: Errno) -> String {
     let text = io::Error::from_raw_os_error(errno.0).to_string();
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
-/// The personality `glfsheal`.
+/// The entry point of `glfsheal`.
 pub fn glfsheal(args: Vec<OsString>) -> ExitCode {
     let line = cli::parse(args, u8::MAX);
     let Some(arguments) = Arguments::parse(&line) else {
@@ -205,7 +206,8 @@ fn volfile(source: Source<'_>, name: &str) -> Result<String, Failure> {
     })?;
     stream.set_read_timeout(Some(PATIENCE)).map_err(unreachable)?;
     let mut fetch = |key: &str| fetch_volfile(&mut stream, "glusterd", key);
-    // The daemon's volfile has nothing above the replica sets, so it serves for sharded volumes too.
+    // Prefer the self-heal daemon's volfile: it has nothing above the replica sets, so it works for sharded
+    // volumes too.
     fetch(&format!("shd/{name}")).or_else(|_| fetch(name)).map_err(|why| match why.kind() {
         io::ErrorKind::NotFound => Failure(Errno::NOENT, format!("Volume {name} does not exist")),
         _ => unreachable(why),

@@ -1,5 +1,5 @@
-//! `glustershd`: on each server one for each volume. It heals what the server's bricks know others to have missed, and has the volume's description
-//! and connections as a mount has them.
+//! `glustershd`, the self-heal daemon. Each server runs one per volume, which heals what the indices of that
+//! server's bricks list. It uses the same volfile handling and connections as a mount.
 
 mod healer;
 
@@ -20,47 +20,47 @@ use crate::links::Links;
 use crate::management::{Server as Glusterd, watch};
 use crate::volfile::{self, Findings, Overrides, Volfile};
 
-/// Where upstream's programs write down their state.
+/// The directory in which upstream's programs write statedumps.
 const STATEDUMPS: &str = "/var/run/gluster";
 
 /// Run the self-heal daemon of a volume
 ///
-/// SIGUSR1 writes down in /var/run/gluster which bricks are connected.
+/// On SIGUSR1 it writes a statedump with the bricks' connection state to /var/run/gluster.
 #[derive(Parser)]
 #[command(name = "glustershd", version)]
 struct Arguments {
     /// The volume to heal
     #[arg(long, value_name = "shd/VOLUME", required_unless_present = "volfile")]
     volfile_id: Option<String>,
-    /// The volume's volfile, if there is no glusterd
+    /// Read the volfile from this file instead of fetching it from glusterd
     #[arg(short = 'f', long, value_name = "FILE", conflicts_with = "volfile_id")]
     volfile: Option<PathBuf>,
-    /// Whose glusterd describes the volume
+    /// The host whose glusterd provides the volfile
     #[arg(short = 's', long, value_name = "HOST", default_value = "localhost")]
     volfile_server: String,
     /// The port of that glusterd
     #[arg(long, value_name = "PORT", default_value_t = 24007)]
     volfile_server_port: u16,
-    /// Which server of the pool this is: it heals what the bricks there know, and without it what any brick knows
+    /// This server's UUID: crawl only its bricks. Without it, crawl all bricks
     #[arg(long, value_name = "UUID")]
     server_id: Option<Uuid>,
-    /// Where this server's glusterd gives orders
+    /// The Unix socket on which to accept commands from glusterd
     #[arg(short = 'S', long, value_name = "PATH")]
     socket_file: Option<PathBuf>,
-    /// How it is called in lists of processes, where upstream's tools look for it
+    /// A name that appears in process listings, where upstream's tools look for it
     #[arg(long, value_name = "NAME")]
     process_name: Option<String>,
-    /// Write what happens there, not to standard error
+    /// Log to this file instead of standard error
     #[arg(short = 'l', long, value_name = "FILE")]
     log_file: Option<PathBuf>,
 }
 
-/// What parses its command line.
+/// The command-line definition of `glustershd`, for the manual page.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The personality `glustershd`.
+/// The entry point of `glustershd`.
 pub fn glustershd(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::GlusterClient);
     let arguments = match Arguments::try_parse_from(std::iter::once("glustershd".into()).chain(args)) {
@@ -90,31 +90,31 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
         log = log.instance(id.trim_start_matches("shd/"));
     }
     log.start().map_err(|why| why.to_string())?;
-    let mut signals = Signals::new([SIGUSR1]).map_err(|why| format!("signals: {why}"))?;
-    // Not a client's: this one says who may do everything with the bricks.
+    let mut signals = Signals::new([SIGUSR1]).map_err(|why| format!("cannot install signal handlers: {why}"))?;
+    // This is not a client's volfile: it has the credentials for full access to the bricks.
     let name = arguments.volfile_id.as_deref().unwrap_or_default();
     let server = (&*arguments.volfile_server, arguments.volfile_server_port);
     let text = match &arguments.volfile {
         Some(path) => volfile::load(path).map_err(at(path))?,
         None => Glusterd::connect(server.0, server.1, None)
             .and_then(|mut glusterd| glusterd.volfile(name))
-            .map_err(|why| format!("{}: {why}", server.0))?,
+            .map_err(|why| format!("cannot fetch the volfile from {}: {why}", server.0))?,
     };
-    let links = Links::new(name).map_err(|why| format!("threads: {why}"))?;
+    let links = Links::new(name).map_err(|why| format!("cannot start threads: {why}"))?;
     let _ = links.retry.set(healer::RECONNECT);
     let volfile = Volfile::read(&text, &Overrides::default())?;
     let volume = volfile.build(&links)?.0;
     let refusal: Arc<Mutex<Findings>> = Arc::default();
     let mut listeners = Vec::new();
     if let Some(path) = &arguments.socket_file {
-        // Whoever was here before has left it.
+        // Remove the socket left by a previous process.
         let _ = std::fs::remove_file(path);
         listeners.push(Listener::Unix(control::bind_private(path).map_err(at(path))?));
     }
     let orders = Server::new(healer::Healer::new(volume, arguments.server_id), listeners)
-        .map_err(|why| format!("threads: {why}"))?;
+        .map_err(|why| format!("cannot start threads: {why}"))?;
     let orders = Arc::new(orders);
-    signals.add_signal(SIGTERM).map_err(|why| format!("signals: {why}"))?;
+    signals.add_signal(SIGTERM).map_err(|why| format!("cannot install signal handlers: {why}"))?;
     let instance = arguments
         .volfile
         .as_ref()
@@ -127,7 +127,7 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
         vec![subject]
     };
     let _registration = observe::serve(observe::Program::Glustershd, &instance, report);
-    tracing::info!("heals {name}");
+    tracing::info!("self-heal daemon started for {name}");
     std::thread::scope(|scope| {
         scope.spawn(|| orders.run(1));
         scope.spawn(|| {
@@ -138,7 +138,7 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
                 }
                 let now = orders.service.volume();
                 if let Err(why) = write_statedump(&now, Path::new(STATEDUMPS)) {
-                    tracing::warn!("{STATEDUMPS}: {why}");
+                    tracing::warn!("cannot write a statedump to {STATEDUMPS}: {why}");
                 }
             }
         });
@@ -149,7 +149,8 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
             let changed = |text: &str| {
                 let read: Result<Volfile, Findings> = Volfile::read(text, &Overrides::default());
                 *held(&refusal) = read.as_ref().err().cloned().unwrap_or_default();
-                // Without connections nothing is healed by rules that no longer hold.
+                // If the new volfile is unusable, disconnect, so that nothing is healed under outdated
+                // settings.
                 let (now, bricks) = read.inspect_err(|_| links.end_others(&[]))?.build(&links)?;
                 orders.service.change_volume(now);
                 links.end_others(&bricks);

@@ -1,4 +1,4 @@
-//! One FUSE request after the other, answered by the volume.
+//! Translates FUSE requests into operations on the volume.
 
 mod attributes;
 mod files;
@@ -39,47 +39,52 @@ pub use restart::UPGRADE;
 
 type Outcome = Result<Answer, Errno>;
 
-/// How the volume is mounted.
+/// The mount options that affect how requests are handled.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// `attribute-timeout`: for so long the kernel may believe attributes.
+    /// `attribute-timeout`: how long the kernel may cache attributes that are not leased.
     pub attributes: Duration,
-    /// `entry-timeout`: the same of names.
+    /// `entry-timeout`: how long the kernel may cache names that are not leased.
     pub names: Duration,
-    /// `negative-timeout`: the same of names that are not there.
+    /// `negative-timeout`: how long the kernel may cache the absence of a name that is not leased.
     pub missing: Duration,
     /// `gid-timeout`: how long a process's groups are cached.
     pub groups: Duration,
-    /// `acl`: access lists are kept to, and can be seen and changed.
+    /// `acl`: POSIX ACLs are enforced, and can be read and set.
     pub has_acl: bool,
-    /// `selinux`: files have labels of SELinux.
+    /// `selinux`: files have SELinux labels.
     pub has_labels: bool,
-    /// `capability`, or `selinux`: programs may have capabilities from their files. The kernel asks for them before each write.
+    /// `capability` or `selinux`: file capabilities are supported. The kernel then asks for them before each
+    /// write.
     pub has_capabilities: bool,
-    /// `enable-ino32`
+    /// `enable-ino32`: inode numbers are folded to 32 bits.
     pub has_32_bit_inodes: bool,
-    /// `direct-io-mode`: files are read and written past the kernel's cache.
+    /// `direct-io-mode`: reads and writes bypass the page cache.
     pub past_cache: bool,
-    /// `lru-limit`: inodes that the kernel may keep beside those in use; 0 for any number.
+    /// `lru-limit`: the number of unused inodes that the kernel may cache; 0 for no limit.
     pub inodes_max: usize,
 }
 
-/// Something open, and the volume it was opened in.
+/// An open file or directory, and the graph in which it is open.
 struct Open<T> {
     volume: Arc<Volume>,
     what: T,
 }
 
-/// What requests are answered with.
+/// The FUSE file system of one mount. The reactor runs [`Self::serve`] as a task for each request.
+///
+/// Node IDs, file handles, listing positions and locks are mirrored in shared memory, so that a successor
+/// process can take over the mount.
 pub struct Handler {
-    /// As it is now. Whoever goes by inodes keeps it from becoming another one meanwhile; open files have their own.
+    /// The current graph. Requests on inodes hold the read lock, which delays a graph switch; open files
+    /// refer to their own graph.
     current: RwLock<Arc<Volume>>,
     is_distributed: AtomicBool,
     hold: Hold,
     links: Arc<Links>,
     nodes: Arc<Nodes>,
     kernel: Arc<Kernel>,
-    /// How many the kernel has made.
+    /// Counts the kernel's requests.
     pub traffic: Traffic,
     files: Opened<Open<Arc<Handle>>>,
     directories: Opened<Open<Listing>>,
@@ -92,9 +97,10 @@ pub struct Handler {
     serving: RwLock<()>,
     /// The kernel can resend requests to a successor.
     can_restart: bool,
-    /// The kernel allows shared mappings of files that bypass its cache (Linux 6.6).
+    /// The kernel allows shared mappings of files opened for direct I/O (Linux 6.6).
     can_map_uncached: bool,
-    /// Nodes that may have pages which no recall will drop, with the size at their last read if that is known.
+    /// Nodes that may have cached pages which no lease recall will drop, with the file size at their last
+    /// read if known.
     unleased_pages: Mutex<rustc_hash::FxHashMap<u64, Option<u64>>>,
     options: Options,
     groups: Mutex<HashMap<u32, (Instant, Vec<u32>)>>,
@@ -105,7 +111,8 @@ fn refusal(errno: gluster_client::Errno) -> Errno {
 }
 
 impl Handler {
-    /// `root` is the mount's root directory; a successor finds it in the `store`.
+    /// Creates the handler. `root` is the mount's root directory; a successor passes `None` and restores it
+    /// from `store`.
     pub fn new(
         links: &Arc<Links>,
         volume: Arc<Volume>,
@@ -150,7 +157,7 @@ impl Handler {
         self.current.read().await
     }
 
-    /// The volume is another one from now on, and what the kernel knows and has open goes on in it.
+    /// Switches to a new graph, and carries over the inodes and files that the kernel has open.
     pub async fn change(&self, volume: &Arc<Volume>) {
         let mut current = self.current.write().await;
         let before = std::mem::replace(&mut *current, Arc::clone(volume));
@@ -164,15 +171,15 @@ impl Handler {
             match volume.adopt_open(&file.volume, &file.what).await {
                 Ok(what) => {
                     self.files.replace(number, Open { volume: Arc::clone(volume), what });
-                    // Nobody begins to write by the one before any more.
+                    // No new write starts in the old graph, so release its eager lock.
                     file.volume.end_writing(&file.what).await;
                 }
-                Err(why) => tracing::warn!(?why, "an open file goes on with the bricks that it had"),
+                Err(why) => tracing::warn!(?why, "cannot move an open file to the new graph; it keeps using its old bricks"),
             }
         }
     }
 
-    /// On whose behalf bricks are called.
+    /// The RPC credentials for a request, with the process's supplementary groups.
     fn caller(&self, request: &Request<'_>) -> Caller<'static> {
         let groups = if request.uid == 0 { Vec::new() } else { self.groups(request.pid) };
         Caller { pid: request.pid as i32, uid: request.uid, gid: request.gid, groups, ..Caller::default() }
@@ -196,7 +203,7 @@ impl Handler {
         self.nodes.get(node, async |gfid| Box::pin(volume.resolve(gfid)).await.map_err(refusal)).await
     }
 
-    /// Answers a request.
+    /// Executes one FUSE request and sends its reply.
     pub async fn serve(self: Arc<Self>, call: Call) {
         let request = call.request();
         match request.operation {
@@ -218,7 +225,8 @@ impl Handler {
         if let (Err(Errno::NOENT), Operation::Open(_) | Operation::Readlink | Operation::Getattr(_)) =
             (&outcome, request.operation)
         {
-            // The inode is gone, but its name may be another one's now: this makes the kernel look it up again.
+            // The inode is gone, but its name may refer to a new one. ESTALE makes the kernel look it up
+            // again.
             outcome = Err(Errno::STALE);
         }
         self.check_pages(&promise, &request, &mut outcome).await;

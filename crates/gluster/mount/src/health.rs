@@ -14,25 +14,26 @@ use rustix::io::Errno;
 
 use crate::volfile::Findings;
 
-/// The virtual attribute that a mount answers from its own state. For `system.` the kernel checks no permissions, so it
-/// does not first fetch the inode's attributes from the bricks.
+/// The virtual xattr that a mount answers from its own state. The kernel checks no permissions for
+/// `system.*`, so it does not first fetch the inode's attributes from the bricks.
 pub(crate) const XATTR: &str = "system.lockstep.health";
 
 const HEALTHY: &str = "healthy";
 
-/// `XATTR_SIZE_MAX`.
+/// The largest xattr value (`XATTR_SIZE_MAX`).
 const VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// A mount that takes longer to answer hangs.
+/// A mount that takes longer than this to reply counts as hung.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// After a failed accept(2), which may be out of descriptors.
+/// The pause after a failed accept(2), for example when descriptors have run out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// Tell whether a GlusterFS mount can serve its volume
+/// Check whether a GlusterFS mount can serve its volume
 ///
-/// Prints `healthy`, or `degraded:` and the reason: the mount is gone, does not answer within a second, has a subvolume
-/// whose reachable bricks lack quorum, or has a volfile that it cannot serve. A lost replica that the others make up for is healthy. No brick is called.
+/// Prints `healthy`, or `degraded:` and the reason: the mount is gone, does not answer within a second, has a
+/// subvolume whose reachable bricks lack quorum, or has a volfile that it cannot serve. A mount that has lost
+/// a replica but still has quorum is healthy. No brick is called.
 #[derive(Debug, Parser)]
 #[command(
     name = "lockstep mount-health",
@@ -51,7 +52,7 @@ pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The personality `mount-health`.
+/// The entry point of `lockstep mount-health`.
 pub fn mount_health(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::MountHealth);
     let arguments = Arguments::parse_from([OsString::from("lockstep mount-health")].into_iter().chain(args));
@@ -70,14 +71,14 @@ pub fn mount_health(args: Vec<OsString>) -> ExitCode {
     };
     loop {
         match listener.accept() {
-            // A checker that has given up needs no answer.
+            // Ignore write errors: the health checker may have given up.
             Ok((mut client, _)) => drop(client.write_all((probe.verdict() + "\n").as_bytes())),
             Err(_) => std::thread::sleep(ACCEPT_RETRY),
         }
     }
 }
 
-/// The value of [`XATTR`].
+/// The health line that a mount returns as the value of [`XATTR`].
 pub(crate) fn of(volume: &Volume, findings: &Findings) -> String {
     if let Some(why) = findings.objection() {
         return format!("degraded: I/O fails because {why}");
@@ -88,11 +89,12 @@ pub(crate) fn of(volume: &Volume, findings: &Findings) -> String {
     }
 }
 
-/// Asks the mount from one thread, so that a hung mount blocks that thread only, however often it is checked.
+/// Queries the mount from a single thread, so that a hung mount blocks only that thread, however often it is
+/// checked.
 struct Probe {
     questions: SyncSender<()>,
     answers: Receiver<String>,
-    /// When the unanswered question was asked.
+    /// When the outstanding query was sent.
     pending: Option<Instant>,
 }
 

@@ -1,4 +1,5 @@
-//! What a mount is recognised by across restarts of its daemon.
+//! Identifiers that survive a restart of the mount's daemon: the mount ID, and gfids that encode the request
+//! that created them.
 
 use std::cell::Cell;
 use std::sync::OnceLock;
@@ -11,24 +12,27 @@ use gluster_format::handshake::MOUNT_ID_KEY;
 /// A random number that all daemons of one mount share. Other clients (healers, rebalance) have none.
 pub static MOUNT_ID: OnceLock<u64> = OnceLock::new();
 
-/// The leading bytes of a gfid that name the request which created it. 74 random bits remain, among them the inode number.
+/// The number of leading gfid bytes that identify the creating request. 74 random bits remain, including the
+/// inode number.
 const TAG_BYTES: usize = 6;
 
-/// Request numbers whose inodes have their handles side by side: some 70 files, which fill one block of a directory.
+/// This many consecutive request numbers share a gfid handle directory. That is about 70 files, which fill
+/// one directory block.
 const RUN: u64 = 1024;
 
 thread_local! {
     static SERVED: Cell<Option<Unique>> = const { Cell::new(None) };
 }
 
-/// Adds the mount id to a SETVOLUME, for which our bricks grant a grace period after a disconnect.
+/// Adds the mount ID to a SETVOLUME request. Our bricks then grant a grace period for its locks after a
+/// disconnect.
 pub fn introduce(handshake: &mut Dict<'_>) {
     if let Some(id) = MOUNT_ID.get() {
         handshake.set(MOUNT_ID_KEY.as_bytes(), Value::Int(*id as i64));
     }
 }
 
-/// Inodes that `work` creates are created for `request`.
+/// Wraps `work` so that the gfids it generates are tagged with `request`.
 pub fn serving(request: Unique, mut work: impl Future<Output = ()> + Unpin) -> impl Future<Output = ()> {
     std::future::poll_fn(move |context| {
         SERVED.set(Some(request));
@@ -42,13 +46,13 @@ fn tag(request: Unique) -> [u8; TAG_BYTES] {
     let mix = |number: u64| {
         (MOUNT_ID.get().unwrap_or(&0) ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes()
     };
-    // The first two bytes choose one of a brick's 65,536 directories of handles. A run of inodes shares one, which is then made, read
-    // and written once; over many runs all are used alike.
+    // The first two bytes select one of a brick's 65,536 handle directories. A run of inodes shares one, so
+    // it is created, read and written once. Over many runs all are used evenly.
     let ([a, b, ..], [c, d, e, f, ..]) = (mix(request.number() / RUN), mix(request.number()));
     [a, b, c, d, e, f]
 }
 
-/// The gfid for a new inode.
+/// Generates a random gfid, tagged with the request being served, if any.
 pub fn new_gfid() -> Gfid {
     let mut gfid = uuid::Uuid::new_v4().into_bytes();
     if let Some(request) = SERVED.get() {

@@ -1,4 +1,4 @@
-//! What the holder keeps for the daemon's successor.
+//! The state that a mount's worker stores with its supervisor, for the next worker.
 
 use std::fs::File;
 use std::io;
@@ -19,28 +19,29 @@ const HELD_VOLFILE: &str = "held-volfile";
 const CONFINED: &str = "confined";
 const MOUNT_ID: &str = "mount-id";
 
-/// The connection to the holder, and what a predecessor has left there.
+/// The connection to the supervisor, and the state that a previous worker stored there.
 pub struct Store {
     holder: Mutex<Holder>,
     left: Vec<Kept>,
-    /// The volume is mounted already.
+    /// A previous worker has already mounted the volume.
     pub is_successor: bool,
 }
 
 impl Store {
     pub fn open() -> io::Result<Self> {
-        let mut holder = Holder::from_env()?.ok_or_else(|| io::Error::other("there is none"))?;
+        let mut holder = Holder::from_env()?.ok_or_else(|| io::Error::other("this process was not started by the mount's supervisor"))?;
         let left = holder.restore()?;
         let is_successor = left.iter().any(|kept| kept.name == SESSION);
         Ok(Self { holder: holder.into(), left, is_successor })
     }
 
-    /// None for the first daemon of a mount; an error if a successor lacks it.
+    /// Removes an item from the inherited state. Returns `None` in a mount's first worker, and fails if a
+    /// successor lacks the item.
     fn take(&mut self, name: &str) -> io::Result<Option<Kept>> {
         match self.left.iter().position(|kept| kept.name == name) {
             _ if !self.is_successor => Ok(None),
             Some(at) => Ok(Some(self.left.swap_remove(at))),
-            None => Err(io::Error::other(format!("the previous daemon has left no `{name}`"))),
+            None => Err(io::Error::other(format!("the previous daemon did not hand over `{name}`"))),
         }
     }
 
@@ -48,7 +49,8 @@ impl Store {
         held(&self.holder).store(name, data, fds)
     }
 
-    /// The predecessor's table, or a new one. A new record layout needs a new name.
+    /// The predecessor's shared-memory table of this name, or a new one. A new record layout needs a new
+    /// name.
     pub fn table<const WORDS: usize>(&mut self, name: &str) -> io::Result<Table<WORDS>> {
         if let Some(fd) = self.take(name)?.and_then(|mut kept| kept.fds.pop()) {
             return Table::inherit(fd);
@@ -66,7 +68,7 @@ impl Store {
         Ok(id)
     }
 
-    /// The volfile that the predecessor used last: a restart does not depend on a volfile server.
+    /// The volfile that the predecessor used last, so that a restart does not depend on a volfile server.
     pub fn volfile(&mut self) -> io::Result<Option<String>> {
         self.text(VOLFILE)
     }
@@ -75,7 +77,7 @@ impl Store {
         self.keep_text(VOLFILE, text)
     }
 
-    /// A later volfile that the predecessor could not serve.
+    /// A newer volfile that put the predecessor on hold, if any.
     pub fn held_volfile(&mut self) -> io::Result<Option<String>> {
         if !self.left.iter().any(|kept| kept.name == HELD_VOLFILE) {
             return Ok(None);
@@ -101,7 +103,7 @@ impl Store {
         self.keep(name, &[], &[file.as_fd()])
     }
 
-    /// Whether the predecessor has asked the bricks for a subdirectory only.
+    /// Whether the predecessor attached to the bricks with `subdir-mount`.
     pub fn is_confined(&self) -> bool {
         self.left.iter().any(|kept| kept.name == CONFINED)
     }
@@ -110,7 +112,7 @@ impl Store {
         self.keep(CONFINED, &[], &[])
     }
 
-    /// The predecessor's FUSE session, whose unanswered requests come again.
+    /// The predecessor's FUSE session. The kernel resends its unanswered requests.
     pub fn session(&mut self) -> io::Result<Option<Server>> {
         self.take(SESSION)?.map(resume_session).transpose()
     }
@@ -119,7 +121,8 @@ impl Store {
         self.keep(SESSION, &session_data(server), &server.descriptors().collect::<Vec<_>>())
     }
 
-    /// The daemon was told to stop and goes on: it still needs a successor.
+    /// Tells the supervisor that the worker continues despite a stop signal, and must still be restarted if
+    /// it dies.
     pub fn stay(&self) -> io::Result<()> {
         held(&self.holder).stay()
     }

@@ -1,8 +1,8 @@
-//! What the kernel may remember under leases, and how it is made to forget (docs/gluster-leases.md).
+//! Tracks what the kernel caches under leases, and invalidates it on a recall (docs/gluster-leases.md).
 //!
-//! *Invariant:* a lease is returned only when the kernel has dropped what it was told under it, or that has timed out. Timeouts are
-//! short because a notification may wait for a directory or page lock whose holder waits, through a brick, for this very return; and
-//! because a stopped daemon sends none.
+//! *Invariant:* a lease is returned only after the kernel has dropped what it cached under it, or that has
+//! timed out. Timeouts are short for two reasons: a notification may block on a directory or page lock whose
+//! holder waits, through a brick, for this very lease; and a stopped daemon sends no notifications.
 
 use std::collections::{HashSet, VecDeque};
 use std::ffi::OsStr;
@@ -21,17 +21,18 @@ use gluster_format::lease::HANDED_ON_MAX;
 use crate::links::{Links, uptime};
 use crate::nodes::{Nodes, held};
 
-/// An answer takes effect when the process that asked runs again, which nothing reports. A notification before that would be lost.
+/// How long to wait between a reply and its invalidation. A reply takes effect only when the requesting
+/// process runs again, which cannot be observed; an earlier notification would be lost.
 const SETTLE: Duration = Duration::from_millis(20);
 
-/// One request's answer. It counts as sent when this is dropped.
+/// Brackets the handling of one request, for lease checks. The reply counts as sent when this is dropped.
 pub struct Promise {
     since: Moment,
     answered_at: Arc<OnceLock<Duration>>,
 }
 
 impl Promise {
-    /// To be made before bricks or sessions are asked for the answer.
+    /// Starts the bracket. Call it before consulting bricks or lease caches.
     pub fn new() -> Self {
         Self { since: Moment::now(), answered_at: Arc::default() }
     }
@@ -43,7 +44,7 @@ impl Drop for Promise {
     }
 }
 
-/// Attributes of an inode, or a name in it, that the kernel was given with a timeout.
+/// An inode's attributes, or a name in a directory, that the kernel was allowed to cache.
 #[derive(Clone)]
 struct Told {
     gfid: Gfid,
@@ -58,14 +59,14 @@ impl Told {
     }
 }
 
-/// The kernel's caches of one mount.
+/// The kernel's attribute, dentry and page caches for one mount.
 pub struct Kernel {
     notifier: Notifier<Arc<Device>>,
-    /// The notifier's descriptor.
+    /// The number of the FUSE descriptor that the notifier uses.
     device: u32,
     can_expire: bool,
     nodes: Arc<Nodes>,
-    /// About the last second's, oldest first.
+    /// The entries handed out in about the last second, oldest first.
     told: Mutex<VecDeque<Told>>,
 }
 
@@ -76,7 +77,8 @@ impl Kernel {
         Self { notifier: server.notifier(), device, can_expire, nodes, told: Mutex::default() }
     }
 
-    /// The timeout for a node's attributes, or for a name in it; none if not all bricks grant leases.
+    /// The cache timeout that leases allow for a node's attributes, or for `name` in it. Records the entry
+    /// for invalidation. Returns `None` if not all bricks grant leases.
     pub fn timeout(
         &self,
         links: &Links,
@@ -85,7 +87,7 @@ impl Kernel {
         name: Option<&OsStr>,
     ) -> Option<Duration> {
         let gfid = self.nodes.gfid(node)?;
-        // A recall either comes before this lock, and uncovers the inode, or finds what is noted under it.
+        // A recall either precedes this lock, and ends the coverage, or finds the entry recorded under it.
         let mut told = held(&self.told);
         let now = uptime();
         let timeout = links.leased_until(&gfid, promise.since)?.saturating_sub(now).min(HANDED_ON_MAX);
@@ -101,24 +103,26 @@ impl Kernel {
         Some(timeout)
     }
 
-    /// How much longer a node is leased; none if not all bricks grant leases.
+    /// The remaining lease time on a node; `None` if not all bricks grant leases.
     pub fn lease_left(&self, links: &Links, promise: &Promise, node: u64) -> Option<Duration> {
         Some(links.leased_until(&self.nodes.gfid(node)?, promise.since)?.saturating_sub(uptime()))
     }
 
-    /// Has the kernel forget a node's attributes. Never waits.
+    /// Invalidates a node's cached attributes. Never blocks.
     pub fn forget_attributes(&self, node: u64) {
         let _ = self.notifier.invalidate_inode(node, -1, 0);
     }
 
-    /// Has the kernel drop the pages of a file of this size; completes when it has.
+    /// Drops a file's cached pages in the background, and tells the kernel its size. The receiver completes
+    /// when that is done.
     pub fn drop_pages(self: &Arc<Self>, node: u64, size: u64) -> oneshot::Receiver<()> {
         let (kernel, (dropped, completion)) = (Arc::clone(self), oneshot::channel());
-        // A notifying thread has no descriptor to wake the reactor with.
+        // A second thread waits for the result, because a notifying thread has no descriptor with which to
+        // wake the reactor.
         in_background(move || {
             let (done, wait) = channel();
             kernel.notifying(move |kernel| {
-                // The kernel ignores the size in an answer that a notification has overtaken.
+                // The kernel ignores the size in a reply that a notification has overtaken.
                 let _ = kernel.notifier.extend(node, size);
                 let _ = done.send(kernel.notifier.invalidate_inode(node, 0, 0));
             });
@@ -128,7 +132,8 @@ impl Kernel {
         completion
     }
 
-    /// A rename takes the kernel's entry to another name, with the timeout that it has. Without a lease there, that has to end.
+    /// Expires a renamed dentry if its new name is not leased. A rename moves the dentry with the timeout
+    /// that it had.
     pub fn renamed(
         self: &Arc<Self>,
         links: &Links,
@@ -145,8 +150,8 @@ impl Kernel {
         }
     }
 
-    /// Has the kernel forget the attributes and pages of all inodes: a predecessor's leases have ended with its connections. Names are
-    /// left to their timeouts, as expiring all at once would unmount what is mounted on them.
+    /// Invalidates the attributes and pages of all inodes, as needed when a predecessor's leases have ended.
+    /// Dentries are left to time out, because expiring all at once would unmount whatever is mounted on them.
     pub fn forget_inodes(self: &Arc<Self>) {
         let nodes = self.nodes.ids();
         nodes.iter().for_each(|node| drop(self.notifier.invalidate_inode(*node, -1, 0)));
@@ -155,8 +160,9 @@ impl Kernel {
         });
     }
 
-    /// Sends notifications that may wait, unkillably, for a request. If the daemon dies then, only its successor can answer that, and
-    /// needs the locks that the bricks keep as long as the old sockets are open. So `work` has the notifier's descriptor and no other.
+    /// Runs `work` on a thread that has only the notifier's descriptor. A notification may block unkillably
+    /// on a request. If the daemon then dies, only its successor can answer that request, and it needs locks
+    /// that the bricks keep for as long as the old sockets are open.
     fn notifying(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
         let kernel = Arc::clone(self);
         in_background(move || {
@@ -169,12 +175,14 @@ impl Kernel {
         });
     }
 
-    /// False on a kernel before 6.2, whose only way to drop a name unmounts what is mounted below it.
+    /// Expires a dentry. Returns false on kernels before 6.2, whose only way to drop a dentry unmounts what
+    /// is mounted below it.
     fn expire(&self, directory: u64, name: &OsStr) -> bool {
         self.can_expire && self.notifier.expire_entry(directory, name).is_ok()
     }
 
-    /// Has the kernel forget an inode's attributes, pages and names; without a gfid all attributes and names. Never waits.
+    /// Invalidates an inode's attributes, pages and dentries in the background, then calls `then`. Without a
+    /// gfid, invalidates all attributes and dentries.
     pub fn forget(self: &Arc<Self>, gfid: Option<Gfid>, then: impl FnOnce() + Send + 'static) {
         let now = uptime();
         let is_meant = |told: &&Told| gfid.is_none_or(|gfid| told.gfid == gfid) && !told.has_expired(now);
@@ -201,7 +209,7 @@ impl Kernel {
         });
     }
 
-    /// Whether the kernel has dropped all of it.
+    /// Sends the invalidations. Returns whether the kernel accepted all of them.
     fn notify(&self, told: &[Told], with_pages: Option<u64>) -> bool {
         let nodes: HashSet<u64> = told.iter().map(|told| told.node).collect();
         let names: HashSet<_> =
@@ -212,9 +220,10 @@ impl Kernel {
     }
 }
 
-/// Without a thread the lease is not returned, and the brick ends the connection.
+/// Runs `work` on a new thread. If that cannot be started, the lease is not returned and the brick closes the
+/// connection.
 fn in_background(work: impl FnOnce() + Send + 'static) {
     if let Err(why) = std::thread::Builder::new().name("recall".to_owned()).spawn(work) {
-        tracing::error!(%why, "no thread to notify the kernel");
+        tracing::error!(%why, "cannot start a thread to invalidate the kernel's cache");
     }
 }

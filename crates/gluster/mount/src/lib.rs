@@ -1,11 +1,13 @@
-//! `mount.glusterfs`: GlusterFS volumes through FUSE.
+//! The programs that run the GlusterFS client on real sockets: `mount.glusterfs`, `glustershd`, `glfsheal`,
+//! `gluster-rebalance` and `mount-health`.
 //!
-//! The program that mount(8) calls reads the options (`options`), starts the daemon (`start`), and ends when the volume is mounted. The daemon
-//! is a holder and a replaceable `worker`, which leaves its state with the holder (`kept`, `nodes`). The worker
-//! gets the volume's description from `glusterd` (`management`, `volfile`), has a connection to every brick (`links`), and answers the kernel (`handler`)
-//! with what [`gluster_client::Volume`] does.
+//! mount(8) runs `mount.glusterfs`, which parses the options (`options`), starts the daemon (`start`) and
+//! exits once the volume is mounted. The daemon is a supervisor and a replaceable `worker`, which stores its
+//! state with the supervisor (`handover`, `nodes`). The worker fetches the volfile from `glusterd`
+//! (`management`, `volfile`), connects to every brick (`connections`), and answers FUSE requests (`handler`)
+//! by calling [`gluster_client::Volume`].
 //!
-//! `glustershd` heals a volume, and `glfsheal` lists what is to be healed and resolves split brains, with the same description and connections.
+//! *Invariant:* requests run as tasks on one thread (`reactor`), and must not block it.
 
 mod glfsheal;
 mod glustershd;

@@ -1,4 +1,5 @@
-//! Connections to bricks. The reactor serves them; a thread for each brick connects, and again when its connection is lost.
+//! The connections to a volume's bricks. The reactor does their I/O; one thread per brick connects and
+//! reconnects.
 
 mod connection;
 mod leasing;
@@ -35,49 +36,52 @@ use leasing::Leasing;
 use liveness::{Liveness, Peer};
 pub use times::Times;
 
-/// How long a changed volume waits for its added bricks: `glusterd` announces them before they listen.
+/// How long a graph switch waits for newly added bricks, which `glusterd` announces before they listen.
 const BRICK_START: Duration = Duration::from_secs(3);
 
-/// Between two attempts to reach a brick.
+/// The default delay between attempts to connect to a brick.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// All bricks of a volume, and whatever else it needs.
+/// The real [`Transport`]: connections to all bricks of a volume, and the reactor that runs tasks and timers.
+/// It outlives graph switches, so a brick that stays in the volume keeps its connection and number.
 pub struct Links {
-    /// By their numbers, which stay the same, also when the volume changes.
+    /// The bricks, indexed by transport number. Entries are never removed, so numbers stay valid across graph
+    /// switches.
     links: RwLock<Vec<Arc<Link>>>,
     pub reactor: Arc<Reactor>,
-    /// Set if bricks are asked for leases.
+    /// Set if connections negotiate leases.
     leasing: OnceLock<Arc<Leasing>>,
-    /// Set if bricks are asked for this directory only, which they then show as the root.
+    /// The directory to request with `subdir-mount`, which the bricks then present as the root.
     pub subdirectory: OnceLock<String>,
-    /// Between two attempts to reach a brick, if not [`RETRY`].
+    /// Overrides [`RETRY`], the delay between connection attempts.
     pub retry: OnceLock<Duration>,
-    /// A [`Times`].
+    /// A [`TimestampMode`] as a number.
     times: AtomicU8,
-    /// The volume's name.
+    /// The volume's name, sent as `volfile-key`.
     name: String,
-    /// The same for all bricks and all their connections.
+    /// The prefix of the `process-uuid` that identifies this process to all bricks.
     identity: String,
-    /// What is made of the bricks, and told when one is there again.
+    /// The current graph, which is told to reopen files when a brick reconnects.
     above: Mutex<Weak<client::Volume>>,
-    /// How often any brick was connected or lost.
+    /// The epoch: the number of times that any brick has connected or disconnected.
     changes: AtomicU64,
     owners: AtomicU64,
 }
 
+/// One brick, and its current connection if there is one.
 struct Link {
-    /// `protocol/client`
+    /// The brick's `protocol/client` translator.
     volume: Volume,
     liveness: Liveness,
     was_tried: AtomicBool,
     /// The brick is on this machine.
     is_local: AtomicBool,
-    /// Why there is no connection, or was none last.
+    /// The reason for the last failure to connect, or the last disconnect.
     why: Mutex<String>,
-    /// No connection is made any more.
+    /// The brick has left the graph: do not reconnect.
     ends: AtomicBool,
     current: Mutex<Option<Arc<Connection>>>,
-    /// How often it was connected or lost: odd while there is a connection.
+    /// The number of connects and disconnects so far. It is odd while connected.
     changes: AtomicU32,
 }
 
@@ -87,12 +91,12 @@ impl Link {
         (changes % 2 == 1).then_some(changes)
     }
 
-    /// Where its brick is.
+    /// The brick's host and path.
     fn place(&self) -> (Option<&str>, Option<&str>) {
         place(&self.volume)
     }
 
-    /// `HOST:PATH`.
+    /// The brick's name in the form `HOST:PATH`.
     fn brick(&self) -> String {
         let (host, path) = self.place();
         format!("{}:{}", host.unwrap_or_default(), path.unwrap_or_default())
@@ -115,10 +119,10 @@ impl Drop for Links {
 }
 
 impl Links {
-    /// For a volume of this name, without any brick.
+    /// Starts the reactor and the liveness monitor for the volume `name`, with no bricks yet.
     ///
     /// # Errors
-    /// From the system, if there can be no further threads.
+    /// If a thread or descriptor cannot be created.
     pub fn new(name: &str) -> io::Result<Arc<Self>> {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let (context, process) = (uuid::Uuid::new_v4(), std::process::id());
@@ -151,7 +155,7 @@ impl Links {
         self.all().iter().filter_map(|link| held(&link.current).clone()).collect()
     }
 
-    /// How many calls the present connections have made.
+    /// The number of calls made on the current connections.
     pub fn calls(&self) -> u64 {
         self.connections().iter().map(|connection| connection.calls()).sum()
     }
@@ -172,10 +176,11 @@ impl Links {
         self.links.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The numbers of these bricks. Begins to connect to those that are new, and waits until each was tried once.
+    /// Starts connecting to those `bricks` that are new, and waits until each has been tried once. Returns
+    /// the bricks' transport numbers.
     ///
     /// # Errors
-    /// From the system, if there can be no further threads.
+    /// If a thread cannot be started or a socket option cannot be set.
     pub fn connect(self: &Arc<Self>, bricks: &[Volume]) -> io::Result<Vec<usize>> {
         let mut numbers = Vec::with_capacity(bricks.len());
         let (known, begun) = (self.all().len(), Instant::now());
@@ -214,18 +219,18 @@ impl Links {
         Ok(numbers)
     }
 
-    /// The volume that stands on the bricks from now on.
+    /// Registers the current graph, for reopening files and for failover decisions.
     pub fn carry(&self, volume: &Arc<client::Volume>) {
         *held(&self.above) = Arc::downgrade(volume);
     }
 
-    /// Ends all connections for good, but for those to these bricks.
+    /// Permanently closes the connections to all bricks except `bricks`.
     pub fn end_others(&self, bricks: &[usize]) {
         let others = self.all().into_iter().enumerate().filter(|(number, _)| !bricks.contains(number));
         others.for_each(|(_, link)| link.end());
     }
 
-    /// Has a connection to a brick until that ends for good.
+    /// A brick's thread: connects, maintains the connection and reconnects, until the brick leaves the graph.
     fn keep(&self, link: &Link) {
         let mut count = 0;
         while !link.ends.load(Acquire) {
@@ -249,7 +254,7 @@ impl Links {
                     self.change(link);
                     link.liveness.close();
                     *held(&link.current) = None;
-                    // Whoever waits hears that there will be no answer, and finds another epoch.
+                    // Cancel waiting calls only now, so that their callers see the new epoch.
                     connection.end();
                     ended.to_string()
                 }
@@ -265,7 +270,7 @@ impl Links {
         }
     }
 
-    /// Bricks that are not connected, each with the reason.
+    /// Lists the disconnected bricks with their last errors, for messages.
     pub fn missing(&self) -> String {
         let missing =
             self.all().into_iter().filter(|link| link.connection().is_none() && !link.ends.load(Acquire));
@@ -273,19 +278,19 @@ impl Links {
         missing.map(tell).collect::<Vec<_>>().join("; ")
     }
 
-    /// Whether a brick that is not connected has refused this client's address.
+    /// Whether a disconnected brick has refused to authenticate this client.
     pub fn is_refused(&self) -> bool {
         self.missing().contains("Authentication failed")
     }
 
-    /// A brick is connected, or lost.
+    /// Records that a brick has connected or disconnected, which starts a new epoch.
     fn change(&self, link: &Link) {
         link.changes.fetch_add(1, AcqRel);
         self.changes.fetch_add(1, AcqRel);
         self.share_out();
     }
 
-    /// Connects to a brick, and says who this is.
+    /// Connects to a brick and performs the SETVOLUME handshake.
     fn greet(&self, link: &Link, count: u32) -> io::Result<Arc<Connection>> {
         let get = |key: &str| link.volume.get(key).unwrap_or_default();
         let (host, path) = (get("remote-host"), get("remote-subvolume"));
@@ -314,7 +319,8 @@ impl Links {
             .map(|(key, value)| (key.as_bytes().to_vec(), value)),
         );
         crate::identity::introduce(&mut dict);
-        // Whom it wants, and the name and password of the pool's own.
+        // The translator's options name the brick, and in a trusted volfile carry the pool's user name and
+        // password.
         for (key, value) in &link.volume.options {
             dict.set(key.clone().into_bytes(), Value::text(value));
         }
@@ -332,7 +338,7 @@ impl Links {
         let said = Dict::deserialize(&reply.dict).map_err(broken)?;
         if reply.result < 0 {
             let why = String::from_utf8_lossy(said.text("ERROR").unwrap_or(b"no reason")).into_owned();
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, format!("it is refused: {why}")));
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, format!("the brick refused this client: {why}")));
         }
         link.liveness.attach(&stream)?;
         Connection::start(

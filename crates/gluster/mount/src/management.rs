@@ -1,4 +1,4 @@
-//! What `glusterd` tells clients: what a volume is made of, and where its bricks listen.
+//! The client's calls to `glusterd`: fetching and watching volfiles, and looking up brick ports.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -14,30 +14,31 @@ use gluster_rpc::caller::{broken, call, receive};
 use mount_options::glusterfs::Family;
 use xxhash_rust::xxh64::xxh64;
 
-/// Where `glusterd` listens.
+/// `glusterd`'s TCP port.
 pub const PORT: u16 = 24007;
 
-/// Operating versions that this client understands (`GD_OP_VERSION_MIN`, `GD_OP_VERSION_MAX`).
+/// The range of op-versions that this client supports (`GD_OP_VERSION_MIN`, `GD_OP_VERSION_MAX`).
 const VERSIONS: (i64, i64) = (1, 100_000);
 
-/// For a connection, and for an answer.
+/// The timeout for connecting, and for each blocking read or write.
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A server that says nothing may be gone: it is asked again after so long.
+/// The volfile is fetched again after this long without a notification, because a silent server may be dead.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
 
-/// Between two attempts to reach one.
+/// The delay between attempts to reach a volfile server.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// A connection to the first address of a host that answers. Those of `family` are tried first.
+/// Connects to the first address of `host` that accepts. Addresses of `family` are tried first.
 ///
 /// # Errors
-/// From the resolver and the sockets.
+/// If the name cannot be resolved or no address accepts.
 pub fn connect(host: &str, port: u16, family: Option<Family>) -> io::Result<TcpStream> {
     connect_with(host, port, family, |address| TcpStream::connect_timeout(&address, PATIENCE))
 }
 
-/// [`connect`] from a port below 1024, which shows a brick that root is calling (`client.bind-insecure off`).
+/// Like [`connect`], but from a port below 1024, which proves to a brick that the client is root
+/// (`client.bind-insecure off`).
 ///
 /// # Errors
 /// Also if no such port is free, or without `CAP_NET_BIND_SERVICE`.
@@ -69,31 +70,34 @@ fn connect_with(
     Err(last)
 }
 
-/// A connection to `glusterd`, which says on it when a volume is another one.
+/// A connection to `glusterd`, on which it serves volfiles and announces their changes.
 pub struct Server {
     host: String,
     stream: TcpStream,
 }
 
 impl Server {
+    /// Connects to the `glusterd` on `host`.
+    ///
     /// # Errors
-    /// If nobody answers there.
+    /// If the host cannot be resolved or reached.
     pub fn connect(host: &str, port: u16, family: Option<Family>) -> io::Result<Self> {
         Ok(Self { host: host.to_owned(), stream: connect(host, port, family)? })
     }
 
-    /// The volfile of a volume, for a client.
+    /// Fetches the volfile with the key `volume`.
     ///
     /// # Errors
-    /// If there is no answer; with `glusterd`'s own words, if it refuses.
+    /// If `glusterd` does not reply, or refuses.
     pub fn volfile(&mut self, volume: &str) -> io::Result<String> {
         fetch_volfile(&mut self.stream, &self.host, volume)
     }
 
-    /// Waits until it says something, or for a while: then it is to be asked again.
+    /// Blocks until `glusterd` sends a notification or [`REFETCH_INTERVAL`] passes. The volfile should then
+    /// be fetched again.
     ///
     /// # Errors
-    /// If the connection ends.
+    /// If the connection closes.
     pub fn wait(&mut self) -> io::Result<()> {
         self.stream.set_read_timeout(Some(LOOK_AGAIN))?;
         let said = receive(&mut self.stream);
@@ -101,16 +105,16 @@ impl Server {
         match said {
             Err(why) if matches!(why.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => Ok(()),
             Err(why) => Err(why),
-            // Whatever it is: that a volume has changed is all that it says by itself.
+            // The content does not matter: `glusterd` sends nothing unprompted except volfile changes.
             Ok(_) => Ok(()),
         }
     }
 }
 
-/// GETSPEC on any connection to the `glusterd` of `host`.
+/// Fetches a volfile with GETSPEC over any stream to `glusterd`. `host` is used only in messages.
 ///
 /// # Errors
-/// As [`Server::volfile`].
+/// If `glusterd` does not reply, or refuses.
 pub fn fetch_volfile(
     stream: &mut (impl io::Read + io::Write),
     host: &str,
@@ -130,13 +134,14 @@ pub fn fetch_volfile(
         let why = io::Error::from_raw_os_error(reply.errno.max(1));
         return Err(io::Error::new(
             why.kind(),
-            format!("{host} has no volume `{volume}`, or does not give it: {why}"),
+            format!("{host} has no volume `{volume}`, or refuses to send its volfile: {why}"),
         ));
     }
     Ok(conf::decode(&reply.spec))
 }
 
-/// Tells `changed` of a volume's description whenever that is another one than `text`, for ever.
+/// Watches a volume's volfile, and calls `changed` whenever it differs from the last one, initially `text`.
+/// Fails over between `servers`, and does not return.
 pub fn watch(
     servers: &[String],
     (port, family): (u16, Option<Family>),
@@ -166,13 +171,15 @@ pub fn watch(
     }
 }
 
-/// The ports that a mount has learnt; a record is a hash of the brick's name, and its port.
+/// The last known brick ports, which survive a restart of the daemon. A record is a hash of the brick's name,
+/// and its port.
 pub static BRICK_PORTS: OnceLock<Mutex<Table<2>>> = OnceLock::new();
 
-/// The port of a brick, by its path on the host. Bricks outlive `glusterd`, so without one a mount tries the last known port.
+/// Asks the `glusterd` on `host` for a brick's port. Bricks outlive `glusterd`, so if it is down a mount uses
+/// the last known port.
 ///
 /// # Errors
-/// If nobody answers there, or the brick does not run.
+/// If `glusterd` is unreachable and no port is known, or the brick is not running.
 pub fn brick_port(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
     let asked = ask_port_map(host, path, family);
     let Some(mut ports) = BRICK_PORTS.get().map(crate::nodes::held) else { return asked };

@@ -17,12 +17,13 @@ pub fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What stat(2) shows as an inode's number (`gfid_to_ino`).
+/// The inode number that stat(2) shows for a gfid (`gfid_to_ino`).
 pub fn number(gfid: &Gfid) -> u64 {
     if *gfid == ROOT { ROOT_ID } else { u64::from_be_bytes(gfid[8..].try_into().expect("eight bytes")) }
 }
 
-/// Objects by the kernel's number, which is the first word of their records. An object is None until it is restored.
+/// Objects indexed by the kernel's number for them, each mirrored by a shared-memory record that starts with
+/// that number. An inherited object is `None` until it is restored.
 struct Mirrored<T, const WORDS: usize> {
     objects: FxHashMap<u64, (Slot, Option<Arc<T>>)>,
     records: Table<WORDS>,
@@ -37,7 +38,7 @@ impl<T, const WORDS: usize> Mirrored<T, WORDS> {
         self.objects.get(&number)?.1.clone()
     }
 
-    /// Sets the object; an existing record stays.
+    /// Stores an object, and inserts `record` unless the number already has one.
     fn put(&mut self, record: [u64; WORDS], object: Arc<T>) -> Slot {
         let entry = self.objects.entry(record[0]).or_insert_with(|| (self.records.insert(record), None));
         entry.1 = Some(object);
@@ -69,13 +70,13 @@ impl Mirrored<Inode, 4> {
         Some(Uuid::from_u64_pair(high, low).into_bytes())
     }
 
-    /// The node id that a gfid has, or would get. The first inode is the mount's root.
+    /// The node ID that a gfid has, or would get. The first inode registered becomes the mount's root.
     fn id(&self, gfid: &Gfid) -> u64 {
         if self.gfid(ROOT_ID).is_none_or(|root| root == *gfid) {
             return ROOT_ID;
         }
         let mut node = number(gfid);
-        // Two gfids may have the same number, and 0 is no id.
+        // Probe linearly: two gfids may have the same inode number, and 0 is not a valid ID.
         while node == 0 || self.gfid(node).is_some_and(|other| other != *gfid) {
             node = node.wrapping_add(1);
         }
@@ -88,7 +89,7 @@ impl Nodes {
         Self { all: Mirrored::new(records).into(), pruning: pruning.into() }
     }
 
-    /// Counts a lookup of an inode; returns its node id.
+    /// Registers an inode and increments its lookup count. Returns its node ID.
     pub fn introduce(&self, inode: Arc<Inode>) -> u64 {
         let mut all = held(&self.all);
         let (node, (high, low)) = (all.id(&inode.gfid), Uuid::from_bytes(inode.gfid).as_u64_pair());
@@ -99,10 +100,11 @@ impl Nodes {
         node
     }
 
-    /// The inode of a node id. One that is only known by its gfid, after a restart or a change of the volume, is found by `resolve`.
+    /// The inode of a node ID. If only its gfid is known, after a restart or graph switch, `resolve` looks it
+    /// up.
     ///
     /// # Errors
-    /// STALE for an unknown id; from `resolve`.
+    /// ESTALE for an unknown ID, or the error of `resolve`.
     pub async fn get(
         &self,
         node: u64,
@@ -126,19 +128,19 @@ impl Nodes {
         Some(all.id(gfid)).filter(|node| all.objects.contains_key(node))
     }
 
-    /// All node ids.
+    /// The IDs of all nodes that the kernel knows.
     pub fn ids(&self) -> Vec<u64> {
         held(&self.all).objects.keys().copied().collect()
     }
 
-    /// Replaces every inode by its counterpart in a changed volume.
+    /// Replaces every inode with its counterpart in a new graph.
     pub fn change(&self, adopt: impl Fn(&Inode) -> Option<Arc<Inode>>) {
         for (_, inode) in held(&self.all).objects.values_mut() {
             *inode = inode.take().and_then(|inode| adopt(&inode));
         }
     }
 
-    /// The kernel gives back so many lookups.
+    /// Subtracts `times` from a node's lookup count, and drops the node at zero.
     pub fn forget(&self, node: u64, times: u64) {
         let mut all = held(&self.all);
         let Some(&(slot, _)) = all.objects.get(&node) else { return };
@@ -160,14 +162,17 @@ impl<T> Opened<T> {
         Self(Mirrored::new(records).into())
     }
 
-    /// Returns the file handle, which is the number of the request: never reused, and the same if the request is resent.
+    /// Registers an open file or directory, and returns its handle. That is the request's number, which is
+    /// never reused and stays the same if the request is resent.
     pub fn add(&self, request: Unique, node: u64, flags: u32, opened: T) -> u64 {
         held(&self.0).put([request.number(), node, flags.into()], Arc::new(opened));
         request.number()
     }
 
+    /// The open object for a file handle.
+    ///
     /// # Errors
-    /// BADF for a handle that is unknown or not restored.
+    /// EBADF if the handle is unknown or not restored yet.
     pub fn get(&self, fh: u64) -> Result<Arc<T>, Errno> {
         held(&self.0).get(fh).ok_or(Errno::BADF)
     }
@@ -180,22 +185,22 @@ impl<T> Opened<T> {
         Some((node, flags as u32))
     }
 
-    /// All handles, restored or not.
+    /// All file handles, including inherited ones that are not restored yet.
     pub fn handles(&self) -> Vec<u64> {
         held(&self.0).objects.keys().copied().collect()
     }
 
-    /// All that are restored, with their handles.
+    /// All open objects with their handles, except inherited ones that are not restored yet.
     pub fn each(&self) -> Vec<(u64, Arc<T>)> {
         held(&self.0).objects.iter().filter_map(|(fh, (_, opened))| Some((*fh, opened.clone()?))).collect()
     }
 
-    /// Replaces one, unless it was closed meanwhile.
+    /// Replaces the object of a handle, unless the handle has been closed meanwhile.
     pub fn replace(&self, fh: u64, opened: T) {
         held(&self.0).replace(fh, Arc::new(opened));
     }
 
-    /// Removes one that is closed.
+    /// Unregisters a handle, and returns its object if it had been restored.
     pub fn remove(&self, fh: u64) -> Option<Arc<T>> {
         held(&self.0).remove(fh)
     }

@@ -1,4 +1,4 @@
-//! What mount(8) passes on: a volume, a directory, and a list of options.
+//! Parses the arguments that mount(8) passes: the volume, the mount point and the option list.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,46 +27,47 @@ pub fn command_line() -> clap::Command {
         )
 }
 
-/// Everything that was asked for.
+/// The parsed command line of `mount.glusterfs`.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// As mount tables show it.
+    /// The source argument, as the mount table shows it.
     pub source: String,
-    /// Who is asked what the volume is made of, one after the other; without any the source is a volfile.
+    /// The volfile servers, tried in order. Empty if the source is a volfile's path.
     pub servers: Vec<String>,
-    /// Where they listen.
+    /// The volfile servers' TCP port.
     pub port: u16,
-    /// Which of their addresses are tried first.
+    /// The address family to try first.
     pub family: Option<Family>,
     pub volume: String,
-    /// The directory of the volume that is to be its root here.
+    /// The directory of the volume to mount as the root; empty for the whole volume.
     pub below: String,
-    /// Where it is to appear.
+    /// The mount point.
     pub directory: PathBuf,
     pub flags: MountFlags,
-    /// SELinux's options for mount(2).
+    /// The SELinux options to pass to mount(2).
     pub labels: Vec<String>,
     pub options: Options,
     pub overrides: Overrides,
-    /// `cache-size`.
+    /// `cache-size`: the memory limit for leased names and attributes. 0 disables leases.
     pub cache_bytes: usize,
-    /// `background-qlen`.
+    /// `background-qlen`: the most background requests that the kernel keeps outstanding.
     pub background_requests: u16,
     pub congestion_threshold: Option<u16>,
     pub oom_score: Option<i16>,
     pub log_file: Option<PathBuf>,
     pub log_level: LevelFilter,
-    /// `mount -f`: everything but mounting.
+    /// `mount -f`: check the arguments, but do not mount.
     pub is_dry: bool,
-    /// Options that are refused for a new mount. The daemon of one that an earlier version has made goes on without them.
+    /// Invalid options. A new mount refuses them; a daemon that takes over an earlier version's mount ignores
+    /// them.
     pub mistakes: Vec<Mistake>,
 }
 
 impl Request {
-    /// From the matches of [`command_line`].
+    /// Interprets the matches of [`command_line`].
     ///
     /// # Errors
-    /// If the source is neither a volume nor a volfile.
+    /// If the source is neither a volume nor an absolute path.
     pub fn read(matches: &ArgMatches) -> Result<Self, String> {
         let Invocation { source, directory, options, is_fake: is_dry } = Invocation::new(matches);
         let Source { servers, volume, subdirectory } = if source.starts_with('/') {
@@ -125,7 +126,7 @@ impl Request {
         Ok(request)
     }
 
-    /// The same with relative paths resolved against `base`.
+    /// Resolves the relative paths in the request against `base`.
     pub fn relative_to(self, base: &Path) -> Self {
         Self {
             directory: base.join(self.directory),
@@ -139,7 +140,7 @@ impl Request {
             Setting::Acl(is_on) => self.options.has_acl = is_on,
             Setting::AttributeTimeout(time) => self.options.attributes = time,
             Setting::BackgroundRequests(count) => self.background_requests = count,
-            // As in the original, a volfile is never fetched in place of the one that the source names.
+            // Like upstream, never fetch a volfile instead of the one that the source names.
             Setting::BackupServers(_) if self.servers.is_empty() => {}
             Setting::BackupServers(servers) => self.servers.extend(servers),
             Setting::CacheBytes(bytes) => self.cache_bytes = bytes,

@@ -1,4 +1,5 @@
-//! `lru-limit`: the kernel keeps inodes until it runs short of memory, and the daemon has to keep as many.
+//! Enforces `lru-limit`. Otherwise the kernel caches inodes until it runs short of memory, and the daemon
+//! must keep them all too.
 
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -7,10 +8,11 @@ use fuse::{Device, Notifier};
 use lru::LruCache;
 use rustc_hash::FxBuildHasher;
 
-/// Node ids in one notification.
+/// The number of node IDs in one prune notification.
 const BATCH: usize = 512;
 
-/// The kernel's node ids in the order of their last lookups. A name in use is looked up again at each timeout.
+/// Asks the kernel to drop the least recently looked-up inodes. A name in use stays recent, because it is
+/// looked up again after each timeout.
 pub struct Pruning {
     limit: usize,
     order: LruCache<u64, (), FxBuildHasher>,
@@ -18,7 +20,7 @@ pub struct Pruning {
 }
 
 impl Pruning {
-    /// Keeps the kernel to `limit` inodes beside those in use; 0 for any number.
+    /// Starts the thread that limits the kernel to `limit` unused inodes; 0 means no limit.
     pub fn start(limit: usize, notifier: Notifier<Arc<Device>>) -> std::io::Result<Self> {
         let (batches, asked) = sync_channel::<Vec<u64>>(64);
         std::thread::Builder::new().name("pruning".to_owned()).spawn(move || {

@@ -1,6 +1,7 @@
-//! The one thread that reads the kernel's requests and the bricks' answers, and runs everything in between.
+//! The mount's executor: one thread that reads FUSE requests and brick replies, and polls all tasks.
 //!
-//! A wake-up of another thread costs more than most requests do, so a request never changes threads. Nothing here may block.
+//! Waking another thread costs more than most requests do, so a request never changes threads. Tasks must not
+//! block.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,27 +23,29 @@ use rustix::event::{EventfdFlags, Timespec, eventfd};
 
 use crate::nodes::held;
 
-/// After an event the next one is polled for this long: a program's next request, or a nearby brick's answer, comes sooner than a
-/// sleeping processor wakes up.
+/// How long to busy-poll after an event. An application's next request, or a nearby brick's reply, often
+/// arrives faster than a sleeping CPU wakes up.
 const SPIN: Duration = Duration::from_micros(100);
 
-/// A thread that yields to a long-running one waits for its whole time slice, while one that sleeps is woken ahead of it. So when a
-/// yield has taken this long, nothing is polled for a while.
+/// If a yield takes this long, the CPU is contended and busy-polling is paused. A thread that yields waits
+/// for the other's whole time slice, whereas a sleeping one is woken ahead of it.
 const CROWDED: Duration = Duration::from_millis(1);
 const CROWDED_PAUSE: Duration = Duration::from_millis(50);
 
-/// Starts a task on the reactor's own thread.
+/// A callback that spawns a task, which need not be `Send`, on the reactor's thread.
 pub type Start<'a> = &'a mut dyn FnMut(LocalBoxFuture<'static, ()>);
 
-/// A descriptor that is watched.
+/// A descriptor that the reactor watches with epoll.
 pub trait Source: AsFd + Send + Sync {
-    /// There is something to read, or room to write.
+    /// Called when the descriptor is readable, or writable if that was requested.
     fn ready(self: Arc<Self>, start: Start<'_>);
 
-    /// All tasks wait: the time to send what they have queued.
+    /// Called after [`Reactor::flush_soon`] once all tasks are idle, to send what they have queued in one
+    /// batch.
     fn flush(&self) {}
 }
 
+/// The sources, tasks and timers that any thread may register with the reactor.
 #[derive(Default)]
 struct Orders {
     sources: FxHashMap<u64, Arc<dyn Source>>,
@@ -51,9 +54,11 @@ struct Orders {
     timers: BTreeMap<Instant, Vec<oneshot::Sender<()>>>,
 }
 
+/// The handle to the reactor thread. Any thread may use it to watch a descriptor, spawn a task or set a
+/// timer.
 pub struct Reactor {
     epoll: OwnedFd,
-    /// Ends its sleep.
+    /// An eventfd that wakes the reactor from `epoll_wait`.
     bell: OwnedFd,
     has_work: AtomicBool,
     is_asleep: AtomicBool,
@@ -72,10 +77,10 @@ fn key(fd: &(impl AsFd + ?Sized)) -> EventData {
 }
 
 impl Reactor {
-    /// Starts the thread.
+    /// Starts the reactor thread.
     ///
     /// # Errors
-    /// From the system.
+    /// If epoll, the eventfd or the thread cannot be created.
     pub fn start() -> io::Result<Arc<Self>> {
         let (epoll, bell) = (epoll::create(CreateFlags::CLOEXEC)?, eventfd(0, EventfdFlags::CLOEXEC)?);
         epoll::add(&epoll, &bell, key(&bell), EventFlags::IN | EventFlags::ET)?;
@@ -89,7 +94,7 @@ impl Reactor {
         Ok(reactor)
     }
 
-    /// Ends the thread, with all tasks.
+    /// Makes the reactor thread exit, which drops all tasks.
     pub fn end(&self) {
         self.has_ended.store(true, SeqCst);
         self.ring();
@@ -101,10 +106,10 @@ impl Reactor {
         }
     }
 
-    /// Calls a source whenever it has something to read, until `unwatch`.
+    /// Calls `source` whenever it is readable, until [`Self::unwatch`].
     ///
     /// # Errors
-    /// From the system.
+    /// If epoll refuses the descriptor.
     pub fn watch(&self, source: Arc<dyn Source>) -> io::Result<()> {
         let mut orders = held(&self.orders);
         epoll::add(&self.epoll, source.as_fd(), key(&*source), EventFlags::IN)?;
@@ -112,10 +117,10 @@ impl Reactor {
         Ok(())
     }
 
-    /// Whether it is also called when it has room to write.
+    /// Sets whether a watched source is also called when it is writable.
     pub fn watch_room(&self, source: &impl Source, is_wanted: bool) {
         let flags = if is_wanted { EventFlags::IN | EventFlags::OUT } else { EventFlags::IN };
-        // It is not watched any more if this fails.
+        // This fails only if the source is no longer watched.
         let _ = epoll::modify(&self.epoll, source, key(source), flags);
     }
 
@@ -125,7 +130,7 @@ impl Reactor {
         drop(removed);
     }
 
-    /// Has [`Source::flush`] called once.
+    /// Schedules one call of [`Source::flush`].
     pub fn flush_soon(&self, source: Arc<dyn Source>) {
         held(&self.orders).to_flush.push(source);
         self.ring();
@@ -136,7 +141,7 @@ impl Reactor {
         self.ring();
     }
 
-    /// Something comes after so long.
+    /// Returns a receiver that completes after `duration`.
     pub fn after(&self, duration: Duration) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         held(&self.orders).timers.entry(Instant::now() + duration).or_default().push(sender);
@@ -169,7 +174,8 @@ impl Reactor {
         }
     }
 
-    /// Waits for events, work or a timer.
+    /// Waits for an event, new work or the deadline `until`. Busy-polls briefly first, unless `spins_from` is
+    /// in the future.
     fn wait(&self, events: &mut Vec<Event>, until: Option<Instant>, spins_from: &mut Instant) {
         let mut has_events = |timeout: Option<Duration>| {
             let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
@@ -192,7 +198,7 @@ impl Reactor {
         }
         self.is_asleep.store(false, SeqCst);
         if begun.elapsed() > 4 * SPIN {
-            // Events are far apart: the next wait is not polled either.
+            // Events are far apart, so skip busy-polling on the next wait too.
             *spins_from = (*spins_from).max(Instant::now() + SPIN);
         }
     }

@@ -1,4 +1,5 @@
-//! `gluster-rebalance`: one server's mover. It runs [`Volume::rebalance`] until that has come through, and keeps the counters in a file.
+//! `gluster-rebalance`: one server's rebalance process. It retries [`Volume::rebalance`] until that
+//! completes, and writes the counters to a state file.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -21,44 +22,45 @@ use crate::links::Links;
 use crate::nodes::held;
 use crate::volfile::{self, Overrides, Volfile};
 
-/// Between two updates of the state file.
+/// The interval between updates of the state file.
 const REPORT_PERIOD: Duration = Duration::from_millis(500);
-/// Between two attempts; those that fail for an offline brick are not counted.
+/// The pause between attempts. Attempts that fail because a brick is offline do not count towards
+/// `ATTEMPTS_MAX`.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPTS_MAX: u32 = 5;
 
 /// Migrate files for a rebalance or remove-brick
 ///
-/// It waits for offline bricks. SIGTERM ends it; started again, it continues.
+/// Waits for offline bricks. Exits on SIGTERM, and resumes when started again.
 #[derive(Parser)]
 #[command(name = "gluster-rebalance", version)]
 struct Arguments {
-    /// The volume's description
+    /// The volume's volfile
     #[arg(short = 'f', long, value_name = "FILE")]
     volfile: PathBuf,
     /// The task and its counters, as glusterd's node_state.info; rewritten twice a second
     #[arg(long, value_name = "FILE")]
     state_file: PathBuf,
-    /// The volume's new commit hash, the same for all movers of a task
+    /// The volume's new commit hash, the same for all processes of a task
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(8..))]
     commit_hash: u32,
-    /// Files to move at the same time
+    /// The number of files to migrate concurrently
     #[arg(long, value_name = "COUNT")]
     parallelism: usize,
     /// Log to this file, not to standard error
     #[arg(short = 'l', long, value_name = "FILE")]
     log_file: Option<PathBuf>,
-    /// The subvolumes whose files it moves, counted from 0
+    /// The subvolumes whose files this process migrates, counted from 0
     #[arg(required = true)]
     subvolumes: Vec<usize>,
 }
 
-/// What parses its command line.
+/// The command-line definition of `gluster-rebalance`, for the manual page.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The personality `gluster-rebalance`.
+/// The entry point of `gluster-rebalance`.
 pub fn rebalance(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::GlusterClient);
     let arguments = Arguments::parse_from(std::iter::once("gluster-rebalance".into()).chain(args));
@@ -68,7 +70,7 @@ pub fn rebalance(args: Vec<OsString>) -> ExitCode {
     let mut state = match std::fs::read_to_string(&arguments.state_file) {
         Ok(text) => NodeState::read(&text),
         Err(why) => {
-            tracing::error!("{}: {why}", arguments.state_file.display());
+            tracing::error!("cannot read the state file {}: {why}", arguments.state_file.display());
             return ExitCode::FAILURE;
         }
     };
@@ -78,15 +80,15 @@ pub fn rebalance(args: Vec<OsString>) -> ExitCode {
     });
     state.time_left_s = None;
     save(&arguments.state_file, &state);
-    tracing::info!(state.files, state.bytes, state.failures, state.skipped, "ends: {}", state.describe().1);
+    tracing::info!(state.files, state.bytes, state.failures, state.skipped, "rebalance process exiting: {}", state.describe().1);
     if state.status == Status::Failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 fn run(arguments: &Arguments, state: &mut NodeState) -> Result<Status, String> {
-    let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(|why| format!("signals: {why}"))?;
+    let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(|why| format!("cannot install signal handlers: {why}"))?;
     let text =
         volfile::load(&arguments.volfile).map_err(|why| format!("{}: {why}", arguments.volfile.display()))?;
-    let links = Links::new("rebalance").map_err(|why| format!("threads: {why}"))?;
+    let links = Links::new("rebalance").map_err(|why| format!("cannot start threads: {why}"))?;
     let (volume, _) = Volfile::read(&text, &Overrides::default())?.build(&links)?;
     let plan = RebalancePlan {
         commit_hash: arguments.commit_hash,
@@ -95,7 +97,7 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<Status, String> {
         subvolumes: arguments.subvolumes.clone(),
         parallelism: arguments.parallelism,
     };
-    tracing::info!(task = %state.id, ?plan, "starts");
+    tracing::info!(task = %state.id, ?plan, "rebalance started");
     let mut meter = Meter { earlier: state.clone(), started: Instant::now(), first_work: None };
     let progress = RebalanceProgress::default();
     let file = arguments.volfile.file_name().unwrap_or_default().to_string_lossy();
@@ -122,7 +124,8 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<Status, String> {
     })
 }
 
-/// For `lockstep status`. The counters come from glusterd, which still has them when this process has ended.
+/// The progress to show in `lockstep status`. The counters come from `glusterd` instead, which still has them
+/// after this process exits.
 fn shown(state: &NodeState, progress: &RebalanceProgress) -> Progress {
     let (done, total) = (progress.work_done.load(Relaxed), progress.work_total.load(Relaxed));
     Progress {
@@ -138,13 +141,13 @@ fn persevere(volume: &Volume, plan: &RebalancePlan, progress: &RebalanceProgress
     loop {
         let errno = match block_on(volume.rebalance(plan, progress)) {
             Ok(()) => return Ok(Status::Completed),
-            // Whether it is stopped for good is glusterd's to say.
+            // Only `glusterd` knows whether the rebalance is stopped for good.
             Err(Errno::INTR) => return Ok(Status::InProgress),
             Err(errno) => errno,
         };
         attempts += u32::from(errno != Errno::NOTCONN);
         if attempts == ATTEMPTS_MAX {
-            return Err(format!("the root directory: {}", std::io::Error::from_raw_os_error(errno.0)));
+            return Err(format!("cannot rebalance the root directory: {}", std::io::Error::from_raw_os_error(errno.0)));
         }
         let situation = Some((errno, progress.scanned.load(Relaxed)));
         if std::mem::replace(&mut logged, situation) != situation {
@@ -154,11 +157,11 @@ fn persevere(volume: &Volume, plan: &RebalancePlan, progress: &RebalanceProgress
     }
 }
 
-/// Adds this process's progress to that of its predecessors.
+/// Adds this process's progress to that of its predecessors, and estimates the time left.
 struct Meter {
     earlier: NodeState,
     started: Instant,
-    /// When work was first seen done in this pass, and how much.
+    /// The first sample of `work_done` in this pass, with its time: the baseline for the rate.
     first_work: Option<(Instant, u64)>,
 }
 
@@ -188,7 +191,7 @@ impl Meter {
     }
 }
 
-/// Replaces the state file. The files' safety does not depend on it, so a failure is only logged.
+/// Replaces the state file atomically. Data safety does not depend on it, so a failure is only logged.
 fn save(path: &Path, state: &NodeState) {
     let new = path.with_extension("mover");
     let saved = std::fs::File::create(&new).and_then(|mut file| {
@@ -199,6 +202,6 @@ fn save(path: &Path, state: &NodeState) {
         std::fs::rename(&new, path)
     });
     if let Err(why) = saved {
-        tracing::warn!("{}: {why}", path.display());
+        tracing::warn!("cannot write the state file {}: {why}", path.display());
     }
 }

@@ -1,4 +1,4 @@
-//! The kernel's requests, as tasks of the reactor.
+//! Reads FUSE requests from the kernel, and spawns a reactor task for each.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -13,7 +13,7 @@ use crate::identity;
 use crate::nodes::held;
 use crate::reactor::{Reactor, Source, Start};
 
-/// Requests that are read before any of them is begun: their calls go to the bricks together.
+/// The most requests to read before running any, so that their calls go to the bricks together.
 const BATCH_MAX: usize = 32;
 
 struct Requests {
@@ -24,7 +24,7 @@ struct Requests {
     ended: Sender<io::Result<()>>,
 }
 
-/// Has the reactor serve a mount, and waits until that is unmounted.
+/// Serves a mount on the reactor, and blocks until it is unmounted.
 pub fn serve(server: Server, handler: Arc<Handler>, reactor: &Arc<Reactor>) -> io::Result<()> {
     server.stop_blocking()?;
     let device = server.descriptors().next().expect("a session has a descriptor").try_clone_to_owned()?;

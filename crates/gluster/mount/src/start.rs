@@ -1,4 +1,4 @@
-//! The program `mount.glusterfs`: it ends when the volume is mounted, and its daemon goes on.
+//! The `mount.glusterfs` helper, which starts the daemon and exits once the volume is mounted.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -16,16 +16,17 @@ use crate::worker;
 
 const PROGRAM: &str = "mount.glusterfs";
 
-/// The first argument of the holder, which stays in the foreground.
+/// The first argument that selects the supervisor, which stays in the foreground.
 const DAEMON: &str = "--daemon";
 
-/// The first argument of its worker. The second is the directory that relative paths start from.
+/// The first argument that selects the worker. The second is the directory against which relative paths are
+/// resolved.
 const WORKER: &str = "--worker";
 
-/// An exit status of mount(8), and the message.
+/// A failure to mount: the exit status for mount(8), and the message.
 type Failure = (u8, String);
 
-/// The personality `mount.glusterfs`.
+/// The entry point of `mount.glusterfs`, and of the daemon processes that it starts.
 pub fn mount(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     run(&words).unwrap_or_else(|(status, why)| {
@@ -66,7 +67,7 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The daemon's first process: it keeps the FUSE connection open and a worker running.
+/// Runs the supervisor, which keeps the FUSE connection open and restarts the worker.
 fn hold(request: &Request, base: &Path, words: &[String]) -> Result<ExitCode, Failure> {
     // Lowering the score needs a capability that the daemon does not keep. Workers inherit it.
     let scored = request.oom_score.map(|score| std::fs::write("/proc/self/oom_score_adj", score.to_string()));
@@ -83,7 +84,7 @@ fn hold(request: &Request, base: &Path, words: &[String]) -> Result<ExitCode, Fa
     Ok(exit_code(supervise(&program, &arguments, &|_| front::holder::Stuck::GoOn)))
 }
 
-/// Replaces the worker of a mount by the program that is installed now.
+/// Replaces the worker of the mount at `directory` with the currently installed program.
 fn upgrade(directory: &Path) -> Result<(), String> {
     let root = File::open(directory).map_err(|why| why.to_string())?;
     if !is_mounted(directory) {
@@ -101,11 +102,11 @@ fn upgrade(directory: &Path) -> Result<(), String> {
 fn start(request: &Request, words: &[String]) -> Result<(), Failure> {
     match std::fs::metadata(&request.directory) {
         Ok(found) if found.is_dir() => {}
-        Ok(_) => return Err((FAILED, format!("{} is no directory", request.directory.display()))),
+        Ok(_) => return Err((FAILED, format!("{} is not a directory", request.directory.display()))),
         Err(why) => return Err((FAILED, format!("{}: {why}", request.directory.display()))),
     }
     if is_mounted(&request.directory) {
-        // As the original's, which mount -a and units rely on.
+        // This is upstream's message, which `mount -a` and systemd units rely on.
         let place = request.directory.display();
         return Err((FAILED, format!("according to mtab, GlusterFS is already mounted on {place}")));
     }
@@ -117,7 +118,7 @@ fn start(request: &Request, words: &[String]) -> Result<(), Failure> {
     launch(command, |_| ())
 }
 
-/// Whether there is a GlusterFS volume already.
+/// Whether a GlusterFS volume is mounted on `directory`.
 fn is_mounted(directory: &Path) -> bool {
     let Ok(directory) = std::fs::canonicalize(directory) else { return false };
     let directory = directory.to_string_lossy().replace('\\', "\\134").replace(' ', "\\040");
@@ -128,7 +129,7 @@ fn is_mounted(directory: &Path) -> bool {
     })
 }
 
-/// Where the original writes what it has to say of a mount: `/srv/www` in `srv-www.log`.
+/// Upstream's default log file for a mount point: `/srv/www` logs to `/var/log/glusterfs/srv-www.log`.
 fn log_file(directory: &Path) -> PathBuf {
     let name = directory.to_string_lossy().trim_matches('/').replace('/', "-");
     Path::new("/var/log/glusterfs").join(format!("{name}.log"))

@@ -1,4 +1,4 @@
-//! From the text of a volfile to the volume that it describes.
+//! Checks a volfile for unsupported settings, and builds the [`Volume`] that it describes.
 
 use std::ffi::CString;
 use std::io;
@@ -14,12 +14,12 @@ use support::{Risk, Unsupported};
 
 use crate::links::{Links, Times};
 
-/// What mount options change in every volfile of a mount.
+/// The changes that mount options make to every volfile of a mount.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides {
-    /// `volume-name=`
+    /// `volume-name=`: the translator to use as the top of the graph.
     pub top: Option<String>,
-    /// `xlator-option=`
+    /// `xlator-option=`: options to set on matching translators.
     pub options: Vec<TranslatorOption>,
 }
 
@@ -54,7 +54,7 @@ fn matches(pattern: &str, name: &str) -> bool {
     unsafe { libc::fnmatch(pattern.as_ptr(), name.as_ptr(), libc::FNM_NOESCAPE) == 0 }
 }
 
-/// What a volfile asks for that this client does not do.
+/// The settings in a volfile that this client does not support.
 #[derive(Clone, Debug, Default)]
 pub struct Findings(Vec<Unsupported>);
 
@@ -71,13 +71,14 @@ impl Findings {
         Self(found)
     }
 
-    /// Why the volume must not be served, if it must not.
+    /// Describes the unsafe settings, because of which the volume must not be served. `None` if there are
+    /// none.
     pub fn objection(&self) -> Option<String> {
         let serious = self.0.iter().filter(|found| found.risk == Risk::Unsafe);
         Some(serious.map(ToString::to_string).collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
     }
 
-    /// Adds a condition for each.
+    /// Raises a status condition on `subject` for each unsupported setting.
     pub fn raise(&self, subject: &mut Subject) {
         for found in &self.0 {
             let code = match found.risk {
@@ -109,7 +110,7 @@ impl From<client::Unsupported> for Findings {
     }
 }
 
-/// A volfile whose structure this client understands.
+/// A parsed volfile whose translator graph this client supports.
 pub struct Volfile {
     graph: Graph,
     findings: Findings,
@@ -118,17 +119,20 @@ pub struct Volfile {
 }
 
 impl Volfile {
+    /// Parses a volfile and applies the mount's overrides.
+    ///
     /// # Errors
-    /// If the volume must not be served.
+    /// If it is malformed or has a setting that is unsafe to ignore.
     pub fn read(text: &str, overrides: &Overrides) -> Result<Self, Findings> {
         let volfile = Self::read_structure(text, overrides)?;
         if volfile.findings.objection().is_some() { Err(volfile.findings) } else { Ok(volfile) }
     }
 
-    /// [`Self::read`] without refusing options, for a volfile that an earlier version has mounted.
+    /// Like [`Self::read`], but accepts unsafe options. For a volfile that an earlier version has already
+    /// mounted.
     ///
     /// # Errors
-    /// If the client lacks one of its translators.
+    /// If it is malformed or has a translator that the client lacks.
     pub fn read_structure(text: &str, overrides: &Overrides) -> Result<Self, Findings> {
         let mut translators: Vec<Translator> = volfile::parse(text).map_err(client::Unsupported::from)?;
         overrides.apply(&mut translators)?;
@@ -166,17 +170,18 @@ impl Volfile {
         self.is_read_only
     }
 
-    /// Connects to the bricks. Returns the volume and their numbers.
+    /// Connects to the bricks and creates the volume. Returns it with the bricks' transport numbers.
     ///
     /// # Errors
-    /// If there can be no further threads.
+    /// If a connection thread cannot be started.
     pub fn build(&self, links: &Arc<Links>) -> Result<(Arc<Volume>, Vec<usize>), String> {
         for found in self.findings.0.iter().filter(|found| found.risk == Risk::Degraded) {
             tracing::warn!("the volume is served without a setting: {found}");
         }
         let mut graph: Graph = self.graph.clone();
         for subvolume in graph.subvolumes.iter_mut().filter(|_| links.subdirectory.get().is_some()) {
-            // That folder belongs into the true root.
+            // The anonymous inode directory belongs in the volume's real root, which a subdirectory mount
+            // cannot reach.
             subvolume.replicate.options.retain(|(key, _)| key != "use-anonymous-inode");
         }
         let bricks = links.connect(&graph.bricks).map_err(|why| format!("threads: {why}"))?;

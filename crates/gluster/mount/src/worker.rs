@@ -1,4 +1,4 @@
-//! The process that serves a mount.
+//! The worker: the process that serves a mount, and that the supervisor restarts.
 
 use std::io;
 use std::path::Path;
@@ -25,13 +25,15 @@ use crate::management::{BRICK_PORTS, Server as Glusterd, watch};
 use crate::options::Request;
 use crate::volfile::{self, Findings, Volfile};
 
-/// For READ and WRITE. The kernel's own limit for reads is in pages: with pages of 64 KiB it exceeds what a brick returns.
+/// The largest READ or WRITE. The kernel's own read limit is in pages, and with 64 KiB pages would exceed
+/// what a brick returns.
 const TRANSFER_BYTES_MAX: u32 = 1 << 20;
 
-/// Two READs of the largest size.
+/// The kernel's read-ahead for the mount: two READs of the largest size.
 const READ_AHEAD_KIB: u32 = 2048;
 
-/// How soon a silent server becomes an event. A lost connection is one at once.
+/// How often the mount's status is sampled, which bounds how soon a silent server becomes an event. A lost
+/// connection is reported at once.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 fn failed(step: &str) -> impl FnOnce(io::Error) -> String {
@@ -80,7 +82,7 @@ pub fn serve(request: &Request) -> Result<(), String> {
         links: Arc::clone(&links),
         store: Arc::clone(&store),
     };
-    // The hold stays, unless this version can serve that volfile. Its findings are in the report.
+    // Stay on hold unless this version can serve the newer volfile. The reasons appear in the status report.
     let _ = held_text.as_deref().map(|text| follower.apply(text));
     let registration = observed(request, &handler, &links);
     say(READY);
@@ -103,9 +105,10 @@ pub fn serve(request: &Request) -> Result<(), String> {
     served
 }
 
-/// Makes the daemon visible to `lockstep status`.
+/// Registers the daemon with `lockstep status`.
 fn observed(request: &Request, handler: &Arc<Handler>, links: &Arc<Links>) -> observe::Registration {
-    // As the mount table has it. Only the parent is resolved: the mount itself is not served yet.
+    // Report the path as the mount table has it. Resolve only the parent, because the mount itself is not
+    // served yet.
     let resolved = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     let directory = resolved(&request.directory).unwrap_or_else(|| request.directory.clone());
     let instance = directory.to_string_lossy().into_owned();
@@ -122,10 +125,10 @@ fn observed(request: &Request, handler: &Arc<Handler>, links: &Arc<Links>) -> ob
     observe::serve(observe::Program::GlusterMount, &instance, report).sampled(SAMPLE_INTERVAL)
 }
 
-/// The volume, and the path in it that is still to be looked up.
+/// Connects to the bricks. Returns the volume, and the path in it that must still be looked up.
 ///
-/// Bricks are asked for the subdirectory only if they refuse the whole volume: a client that sees the directories above its own can create
-/// them on new bricks, and gets leases.
+/// The client requests only the subdirectory if the bricks refuse the whole volume. It prefers the whole
+/// volume, because it can then create the parent directories on new bricks, and gets leases.
 fn connect<'a>(
     below: &'a str,
     volfile: &Volfile,
@@ -162,23 +165,23 @@ fn attach(request: &Request, is_read_only: bool) -> Result<Server, String> {
     let device = place.attach_labelled(&request.directory, &request.labels).map_err(failed("mount(2)"))?;
     let server = Server::start(device, &wishes(request)).map_err(failed("FUSE"))?;
     if let Err(why) = widen_read_ahead(&request.directory) {
-        tracing::info!(%why, "the kernel reads ahead 128 KiB only");
+        tracing::info!(%why, "cannot raise the kernel's read-ahead above 128 KiB");
     }
     Ok(server)
 }
 
-/// INIT can only lower the kernel's read-ahead.
+/// Raises the mount's read-ahead through sysfs, because FUSE INIT can only lower it.
 fn widen_read_ahead(directory: &Path) -> io::Result<()> {
-    // Asks for nothing that the daemon would have to answer.
+    // Request no attributes, because the daemon cannot answer yet.
     let found = statx(CWD, directory, AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
     let setting = format!("/sys/class/bdi/{}:{}/read_ahead_kb", found.stx_dev_major, found.stx_dev_minor);
     std::fs::write(setting, READ_AHEAD_KIB.to_string())
 }
 
-/// Makes the mount follow its volfile.
+/// Applies volfile changes to a running mount.
 struct Follower {
     request: Request,
-    /// The kernel refuses changes.
+    /// The file system is mounted read-only.
     is_read_only: bool,
     handler: Arc<Handler>,
     links: Arc<Links>,
@@ -186,18 +189,18 @@ struct Follower {
 }
 
 impl Follower {
-    /// Applies every change of the volfile, which is `text` now.
+    /// Watches the volfile, whose current content is `text`, and applies every change. Does not return.
     fn follow(&self, text: String) {
         let Request { servers, port, family, volume, .. } = &self.request;
         watch(servers, (*port, *family), volume, text, |text| self.apply(text));
     }
 
-    /// Serves the volume that `text` describes, or holds the mount.
+    /// Switches to the graph that `text` describes, or puts the mount on hold if it cannot be served.
     fn apply(&self, text: &str) -> Result<(), String> {
         let findings: Findings = self.switch(text).unwrap_or_else(|refusal| refusal);
         let objection: Option<String> = findings.objection();
         if let Err(why) = self.store.keep_held_volfile(objection.is_some().then_some(text)) {
-            tracing::warn!(%why, "the holder does not take the new volfile");
+            tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
         }
         self.handler.set_findings(findings);
         observe::refresh();
@@ -215,7 +218,7 @@ impl Follower {
         let (volume, bricks) =
             volfile.build(&self.links).map_err(|why| Findings::refusal("the volfile", why))?;
         if let Err(why) = self.store.keep_volfile(text) {
-            tracing::warn!(%why, "the holder does not take the new volfile");
+            tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
         }
         self.links.send_times(volfile.times());
         block_on(self.handler.change(&volume));
@@ -224,7 +227,7 @@ impl Follower {
     }
 }
 
-/// The volume's description, from the first server that gives it, or from a file.
+/// Fetches the volfile from the first server that provides it, or reads it from the source path.
 fn describe(request: &Request) -> Result<String, String> {
     if request.servers.is_empty() {
         return volfile::load(Path::new(&request.source)).map_err(|why| why.to_string());
@@ -241,17 +244,17 @@ fn describe(request: &Request) -> Result<String, String> {
     Err(refused.join("; "))
 }
 
-/// The directory that is to be the mount's root.
+/// Looks up the directory that becomes the mount's root.
 fn root(volume: &Volume, below: &str) -> Result<Arc<Inode>, String> {
     let caller = Caller::default();
     let failed = |errno: gluster_client::Errno| std::io::Error::from_raw_os_error(errno.0).to_string();
     let (mut inode, _) =
-        block_on(volume.root(&caller)).map_err(|errno| format!("its bricks: {}", failed(errno)))?;
+        block_on(volume.root(&caller)).map_err(|errno| format!("cannot look up the volume's root on its bricks: {}", failed(errno)))?;
     for name in below.split('/').filter(|name| !name.is_empty()) {
         let found = block_on(volume.lookup(&caller, &inode, name.as_bytes()));
         inode = found.map_err(|errno| format!("/{below}: {}", failed(errno)))?.0;
     }
-    if inode.is_directory() { Ok(inode) } else { Err(format!("/{below} is no directory")) }
+    if inode.is_directory() { Ok(inode) } else { Err(format!("/{below} is not a directory")) }
 }
 
 fn wishes(request: &Request) -> Wishes {
@@ -289,15 +292,15 @@ fn wishes(request: &Request) -> Wishes {
     }
 }
 
-/// Unmounts the volume on SIGTERM or SIGINT, which ends this process. A mount that is in use stays.
+/// Unmounts the volume on SIGTERM or SIGINT, which ends this process. A mount that is in use keeps running.
 fn unmount_when_told(mut signals: Signals, directory: &Path, store: &Store) {
     for _ in signals.forever() {
         let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
         if let Err(why) = fuse::unmount(&directory) {
             if let Err(why) = store.stay() {
-                tracing::error!(%why, "the holder is gone: this daemon has no successor");
+                tracing::error!(%why, "the supervisor is gone; the mount will fail if this daemon crashes");
             }
-            tracing::error!("told to end, and not unmounted: {why}; it goes on");
+            tracing::error!("cannot unmount after a stop signal; still serving the mount: {why}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Calls to others, one at a time.
+//! A blocking RPC client with one call in flight at a time.
 
 use std::io::{self, Read, Write};
 
@@ -6,15 +6,16 @@ use gluster_format::record::{self, MARK_BYTES};
 use gluster_format::rpc::{Call, Message};
 use gluster_format::xdr::Reader;
 
-/// The other side does not speak as it should.
+/// Wraps a peer's protocol violation in an `InvalidData` error.
 pub fn broken(why: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.to_string())
 }
 
-/// Calls a procedure (program, version, number) with these arguments, and returns its results.
+/// Calls `procedure` (program, version, number) without credentials, and returns the encoded results.
 ///
 /// # Errors
-/// If there is no answer, or not one to this call. The stream is of no more use then.
+/// If I/O fails, the server rejects the call, or the next record is not its reply. The stream is unusable
+/// afterwards.
 pub fn call(
     stream: &mut (impl Read + Write),
     xid: u32,
@@ -31,17 +32,17 @@ pub fn call(
     let mut from = Reader::new(&answer);
     match Message::read(&mut from).map_err(broken)? {
         Message::Reply(reply) if reply.xid == xid => {
-            reply.outcome.map_err(|why| broken(format!("it does not serve this program: {why:?}")))?;
+            reply.outcome.map_err(|why| broken(format!("the server does not serve this program: {why:?}")))?;
         }
-        _ => return Err(broken("an answer to something else")),
+        _ => return Err(broken("the server's reply does not match the call")),
     }
     Ok(from.rest().to_vec())
 }
 
-/// One record.
+/// Blocks until one complete record has arrived, and returns it without its marks.
 ///
 /// # Errors
-/// From the stream; if it is no record.
+/// If I/O fails or the record is too long.
 pub fn receive(stream: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     loop {

@@ -1,4 +1,4 @@
-//! One client: records in, replies out.
+//! The server's side of one client connection: framing, buffering and back-pressure.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -13,44 +13,46 @@ use rustix::net::Shutdown;
 
 use crate::stream::{Inbox, Outbox};
 
-/// Replies that wait for a client that does not read: more than these, and it loses its connection.
+/// A client is disconnected when its unsent replies exceed this size.
 const OUTBOX_BYTES_MAX: usize = 32 << 20;
 
-/// Replies that wait while further calls are still taken.
+/// While a client's unsent replies exceed this size, the server reads no further calls from it.
 const OUTBOX_BYTES_BUSY: usize = 4 << 20;
 
-/// What is next on a connection.
+/// The result of reading from a connection.
 #[derive(Debug)]
 pub(super) enum Received {
-    /// A whole record, and whether there may be more already.
+    /// A complete record, and whether more input may already be waiting.
     Record(Vec<u8>, bool),
-    /// More bytes have to come.
+    /// No complete record is available to this thread yet.
     Nothing,
-    /// It has ended, or what comes is no record.
+    /// The connection must be closed, with the reason unless the client closed it normally.
     End(Option<String>),
 }
 
-/// A client's connection.
+/// One client's socket and buffers, shared by all server threads. Only one thread reads from it at a time;
+/// any thread may send.
 #[derive(Debug)]
 pub struct Connection<S> {
-    /// No other connection of this process has or had this number.
+    /// An identifier that the server never reuses.
     pub id: u64,
-    /// Where it comes from; none on a unix socket.
+    /// The client's address; `None` on a Unix socket.
     pub peer: Option<SocketAddr>,
-    /// The service knows who it is.
+    /// Set by the service once the client has identified itself. This lifts the lower limit on record size.
     pub is_known: AtomicBool,
-    /// What the service keeps of it.
+    /// The service's state for this client, set before the first call.
     pub session: std::sync::OnceLock<S>,
     socket: OwnedFd,
     inbox: Mutex<Inbox>,
-    /// Events that a thread is looking into: who comes to more than none leaves them to that one.
+    /// The number of pending readiness events. The thread that raises it from 0 reads the socket; the others
+    /// leave their event to that thread.
     events: AtomicU32,
     outbox: Mutex<Outbox>,
     is_closed: AtomicBool,
-    /// Bytes of all its records, and of all that it was sent.
+    /// Total bytes received, including record marks.
     received: AtomicU64,
     sent: AtomicU64,
-    /// Calls that are carried out, and one for the connection itself.
+    /// A reference count: one for each running call, and one while the connection is open.
     pub(super) users: AtomicU32,
 }
 
@@ -82,18 +84,18 @@ impl<S> Connection<S> {
         }
     }
 
-    /// What the service keeps of it.
+    /// The state that `Service::connected` created for this client.
     pub fn session(&self) -> &S {
         self.session.get().expect("set before the first call")
     }
 
-    /// Bytes that it has sent us, and that we have sent it.
+    /// The total bytes received from and sent to the client, in that order.
     pub fn bytes(&self) -> (u64, u64) {
         (self.received.load(Ordering::Relaxed), self.sent.load(Ordering::Relaxed))
     }
 
-    /// Reads until a record is whole or nothing more is there. `spare` is memory that an earlier record had; `has_ended` says that
-    /// the client sends nothing more than what is there.
+    /// Reads until a record is complete or the socket is drained. `spare` is a buffer to reuse. `has_ended`
+    /// means that epoll has reported a hang-up.
     pub(super) fn receive(
         &self,
         spare: &mut Vec<u8>,
@@ -112,7 +114,7 @@ impl<S> Connection<S> {
                     if self.events.compare_exchange(seen, 0, Ordering::AcqRel, Ordering::Relaxed).is_ok() {
                         return Received::Nothing;
                     }
-                    // One of the others may have been told of the end.
+                    // The event that another thread left to this one may have been a hang-up.
                     is_read_empty = true;
                 }
                 Received::Record(record, has_more) => {
@@ -124,8 +126,8 @@ impl<S> Connection<S> {
         }
     }
 
-    /// The same, by the only thread that does it. What has come is known to be all when less comes than there is room for, unless the
-    /// end is to be found, too.
+    /// The read loop of [`Self::receive`], run by the one thread that holds the inbox. A short read counts as
+    /// a drained socket, unless `is_read_empty` asks to read on in order to detect end of file.
     fn fill(
         &self,
         inbox: &mut Inbox,
@@ -144,7 +146,7 @@ impl<S> Connection<S> {
                     if inbox.announced() > strangers_bytes_max && !self.is_known.load(Ordering::Relaxed) =>
                 {
                     let why =
-                        format!("it says {} bytes at once before it has said who it is", inbox.announced());
+                        format!("sent a record of {} bytes before identifying itself", inbox.announced());
                     return Received::End(Some(why));
                 }
                 Ok(None) if is_drained => return Received::Nothing,
@@ -153,7 +155,7 @@ impl<S> Connection<S> {
             }
             let before = inbox.len();
             match inbox.receive(&self.socket) {
-                // What comes from now on is told by another event (epoll(7), question 9).
+                // Any later input raises a new edge-triggered event (epoll(7), question 9).
                 Ok(is_all) => is_drained = is_all && (!is_read_empty || inbox.len() == before),
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Received::End(None),
                 Err(error) => return Received::End(Some(error.to_string())),
@@ -161,24 +163,25 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Sends a record of at most three parts. What the client has no room for waits.
+    /// Sends a record made of at most three parts, without blocking. Bytes that do not fit in the socket are
+    /// queued.
     pub fn send(&self, parts: &[&[u8]]) {
         let length: usize = parts.iter().map(|part| part.len()).sum();
         self.sent.fetch_add((MARK_BYTES + length) as u64, Ordering::Relaxed);
         let mut outbox = held(&self.outbox);
         if !outbox.is_empty() {
-            // The event that there is room again sends it, and takes up the calls that were held back.
+            // The next writability event flushes the queue and resumes reading calls.
             outbox.queue(parts);
         } else if outbox.send(&self.socket, parts).is_err() {
             self.close();
         }
         if outbox.len() > OUTBOX_BYTES_MAX {
-            tracing::warn!("client {} takes no answers: it is disconnected", self.id);
+            tracing::warn!("client {} is not reading its replies; disconnecting it", self.id);
             self.close();
         }
     }
 
-    /// Calls the client, which does not answer.
+    /// Sends a one-way callback (upcall) to the client.
     pub fn notify(&self, procedure: Callback, arguments: &[u8]) {
         let (program, version) = CALLBACK;
         let mut call = Vec::with_capacity(64);
@@ -186,7 +189,7 @@ impl<S> Connection<S> {
         self.send(&[&call, arguments]);
     }
 
-    /// Sends what waits; whether so much still does that no further call is taken.
+    /// Sends queued replies. Returns whether the backlog is still too large to accept further calls.
     pub(super) fn flush(&self) -> bool {
         let mut outbox = held(&self.outbox);
         if outbox.flush(&self.socket).is_err() {
@@ -196,7 +199,7 @@ impl<S> Connection<S> {
         outbox.len() > OUTBOX_BYTES_BUSY
     }
 
-    /// Ends it: whoever waits for it next finds its end.
+    /// Shuts the socket down. The next thread that polls it sees end of file and cleans up.
     pub fn close(&self) {
         if !self.is_closed.swap(true, Ordering::AcqRel) {
             let _ = rustix::net::shutdown(&self.socket, Shutdown::Both);

@@ -1,7 +1,9 @@
-//! Serving ONC RPC: a few threads take turns at all connections.
+//! An ONC RPC server on a small thread pool, and a minimal blocking client.
 //!
-//! A thread waits for any connection, takes one record from it, and carries out the call; what comes meanwhile is another thread's.
-//! So the calls of one client run side by side, and a call costs no change of threads.
+//! A daemon implements [`Service`] and runs a [`Server`]. All threads wait on one epoll instance. A thread
+//! takes one record from a ready connection and executes the call itself, while other threads take the
+//! records that follow. The calls of one client therefore run concurrently, and no call is handed between
+//! threads.
 
 pub mod caller;
 mod connection;
@@ -20,18 +22,19 @@ pub use offer::Offer;
 pub use server::{Listener, Server};
 pub use stream::{Inbox, Outbox};
 
-/// What a server does with calls.
+/// The application behind a [`Server`]: it executes calls and tracks clients.
 pub trait Service: Send + Sync + 'static {
-    /// What it keeps of each client.
+    /// The service's state for one connection.
     type Session: Send + Sync;
 
-    /// The longest record that it takes from somebody whom it does not know yet (`Connection::is_known`).
+    /// The longest record accepted from a client that has not identified itself yet
+    /// (`Connection::is_identified`).
     const STRANGERS_BYTES_MAX: usize = RECORD_BYTES_MAX;
 
-    /// Somebody has connected.
+    /// Creates the state for a new connection, before its first call.
     fn connected(&self, connection: &Connection<Self::Session>) -> Self::Session;
 
-    /// Somebody calls. The answer may be given now, as `Outcome::Reply`, or later, through any connection.
+    /// Executes a call. The service either returns the reply or sends it later with [`Server::reply`].
     fn call(
         &self,
         connection: &Arc<Connection<Self::Session>>,
@@ -39,24 +42,24 @@ pub trait Service: Send + Sync + 'static {
         arguments: Reader<'_>,
     ) -> Outcome;
 
-    /// The connection is no more. No call of it runs any more, and none will.
+    /// Called once after a connection has closed and its last call has finished.
     fn disconnected(&self, connection: &Connection<Self::Session>);
 }
 
-/// What a call comes to.
+/// What the server should do after [`Service::call`] returns.
 #[derive(Debug)]
 pub enum Outcome {
-    /// The results, and what follows them.
+    /// Send these encoded results, followed by this payload.
     Reply(Vec<u8>, Vec<u8>),
-    /// The answer comes later.
+    /// Send nothing now: the service replies later.
     Later,
-    /// It is not carried out.
+    /// Reply with an RPC-level error.
     Unserved(Unserved),
-    /// The client did what none does: it loses its connection.
+    /// Log this reason and close the connection: no correct client sends such a call.
     Hostile(String),
 }
 
-/// The header of the reply to a call.
+/// Encodes the RPC reply header for the call `xid`.
 pub(crate) fn header(xid: u32, outcome: Result<(), Unserved>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(40);
     Reply { xid, outcome }.write(&mut bytes);

@@ -1,14 +1,14 @@
-//! What a server offers, and what it says to a call of something else.
+//! The table of RPC programs that a server offers.
 
 use gluster_format::handshake::{DumpReply, Program};
 use gluster_format::rpc::Unserved;
 use gluster_format::xdr::Xdr;
 
-/// Names of programs, with their numbers and versions.
+/// The RPC programs of a server, each as its name, number and version.
 pub struct Offer(pub &'static [(&'static str, (u32, u32))]);
 
 impl Offer {
-    /// The results of GF-DUMP's DUMP.
+    /// Encodes the reply to GF-DUMP's DUMP call, which lists these programs.
     pub fn dump(&self) -> Vec<u8> {
         let programs = self.0.iter().map(|&(name, (number, version))| Program {
             name: name.as_bytes().into(),
@@ -20,7 +20,7 @@ impl Offer {
         bytes
     }
 
-    /// Why a call that no procedure here takes is not carried out.
+    /// The RPC error for a call that no handler matched: unknown program, wrong version or unknown procedure.
     pub fn unserved(&self, program: u32, version: u32) -> Unserved {
         match self.0.iter().find(|(_, (number, _))| *number == program) {
             Some(&(_, (_, own))) if own != version => Unserved::Version(own, own),

@@ -1,4 +1,4 @@
-//! The threads, and what they wait for.
+//! The server's thread pool and epoll loop.
 
 use std::collections::HashMap;
 use std::io;
@@ -18,33 +18,31 @@ use rustix::io::Errno;
 use super::connection::{Connection, Received};
 use super::{Outcome, Service, header};
 
-/// Clients at a time. Their descriptors are few beside those of the files that they open.
+/// Limit on simultaneous clients. Their sockets use few descriptors compared with the files that they open.
 const CONNECTIONS_MAX: usize = 8 << 10;
 
-/// How long a client may be sent something without a sign that it came (`transport.tcp-user-timeout`): then it is dead, and its locks are
-/// free.
+/// How long sent data may stay unacknowledged before the connection is dropped and the client's locks are
+/// released (`transport.tcp-user-timeout`).
 const UNHEARD_MS: u32 = 42_000;
 
-/// Memory for records that a thread keeps between two calls.
+/// The largest receive buffer that a thread keeps for reuse between calls.
 const SPARE_BYTES_MAX: usize = 256 << 10;
 
-/// Numbers from here on are listeners.
+/// The epoll token of the first listener. Lower tokens are connection IDs.
 const LISTENERS: u64 = 1 << 63;
 
-/// The event that all threads are to end.
+/// The epoll token of the shutdown eventfd.
 const END: u64 = u64::MAX;
 
-/// An event tells that something has come, not that something is there: nobody has to ask for the next one, and a call costs no
-/// system call beside those that wait, receive and send.
+/// The epoll flags of a connection. Edge triggering needs no re-arming, so a call costs only the system calls
+/// that wait, receive and send.
 const ARRIVALS: EventFlags =
     EventFlags::IN.union(EventFlags::OUT).union(EventFlags::RDHUP).union(EventFlags::ET);
 
-/// Where clients come from.
+/// A listening socket that a [`Server`] accepts clients from.
 #[derive(Debug)]
 pub enum Listener {
-    /// A port.
     Tcp(TcpListener),
-    /// A path.
     Unix(UnixListener),
 }
 
@@ -69,7 +67,8 @@ impl Listener {
                     .with_interval(Duration::from_secs(2))
                     .with_retries(9);
                 socket.set_tcp_keepalive(&keepalive)?;
-                // Nobody is asked whether he is alive while something that he was sent is on its way.
+                // TCP sends no keepalive probes while data is unacknowledged, so that case needs its own
+                // timeout.
                 rustix::net::sockopt::set_tcp_user_timeout(&stream, UNHEARD_MS)?;
                 Ok((stream.into(), Some(peer)))
             }
@@ -78,24 +77,23 @@ impl Listener {
     }
 }
 
-/// Serves clients until it is told to end.
+/// An RPC server for one [`Service`]. [`Self::run`] serves clients until [`Self::shutdown`] is called.
 pub struct Server<S: Service> {
-    /// What the calls are for.
     pub service: S,
     epoll: OwnedFd,
     listeners: Vec<Listener>,
     connections: Mutex<HashMap<u64, Arc<Connection<S::Session>>>>,
     next: AtomicU64,
     ends: AtomicBool,
-    /// Tells threads that wait that they are to end.
+    /// An eventfd that wakes the waiting threads for shutdown.
     end: OwnedFd,
 }
 
 impl<S: Service> Server<S> {
-    /// A server with these ways in.
+    /// Creates a server on `listeners`. It accepts no clients until [`Self::run`].
     ///
     /// # Errors
-    /// If the kernel has no room for it.
+    /// If epoll or the eventfd cannot be set up.
     pub fn new(service: S, listeners: Vec<Listener>) -> io::Result<Self> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         for (number, listener) in listeners.iter().enumerate() {
@@ -117,7 +115,7 @@ impl<S: Service> Server<S> {
         })
     }
 
-    /// All clients, in the order in which they came.
+    /// All open connections, oldest first.
     pub fn connections(&self) -> Vec<Arc<Connection<S::Session>>> {
         let mut all: Vec<_> = self.table().values().cloned().collect();
         all.sort_by_key(|connection| connection.id);
@@ -128,19 +126,20 @@ impl<S: Service> Server<S> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client that is still there.
+    /// The connection with this ID, if it is still open.
     pub fn connection(&self, id: u64) -> Option<Arc<Connection<S::Session>>> {
         self.table().get(&id).cloned()
     }
 
-    /// Answers a call that had to wait.
+    /// Sends the reply to a call that returned [`Outcome::Later`]. Does nothing if the client has
+    /// disconnected.
     pub fn reply(&self, connection: u64, xid: u32, results: &[u8]) {
         if let Some(connection) = self.connection(connection) {
             connection.send(&[&header(xid, Ok(())), results]);
         }
     }
 
-    /// Serves with so many threads, this one among them, until `end`.
+    /// Serves clients on `threads` threads, including the calling one, until [`Self::shutdown`].
     pub fn run(&self, threads: usize) {
         std::thread::scope(|scope| {
             for _ in 1..threads {
@@ -150,14 +149,14 @@ impl<S: Service> Server<S> {
         });
     }
 
-    /// All threads end when they have done what they are at.
+    /// Makes every thread exit after its current call. Does not wait for them.
     pub fn end(&self) {
         self.ends.store(true, Ordering::Release);
-        // Nobody reads it, so that it wakes one thread after the other.
+        // The eventfd is never read, so it stays ready and wakes every thread in turn.
         let _ = rustix::io::write(&self.end, &1u64.to_ne_bytes());
     }
 
-    /// Whether it was told to end.
+    /// Whether [`Self::shutdown`] has been called.
     pub fn is_ending(&self) -> bool {
         self.ends.load(Ordering::Acquire)
     }
@@ -188,10 +187,10 @@ impl<S: Service> Server<S> {
         let (socket, peer) = match self.listeners[listener].accept() {
             Ok(accepted) => accepted,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-            Err(error) => return tracing::warn!("a client cannot be accepted: {error}"),
+            Err(error) => return tracing::warn!("cannot accept a client connection: {error}"),
         };
         if self.table().len() >= CONNECTIONS_MAX {
-            return tracing::warn!("{CONNECTIONS_MAX} clients are connected: another one is refused");
+            return tracing::warn!("{CONNECTIONS_MAX} clients are connected, which is the limit; refusing a new connection");
         }
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::new(Connection::new(id, peer, socket));
@@ -199,12 +198,12 @@ impl<S: Service> Server<S> {
         assert!(connection.session.set(session).is_ok(), "a new connection has no session");
         self.table().insert(id, Arc::clone(&connection));
         if let Err(error) = epoll::add(&self.epoll, &*connection, EventData::new_u64(id), ARRIVALS) {
-            tracing::warn!("a client cannot be served: {error}");
+            tracing::warn!("cannot add a client connection to epoll; closing it: {error}");
             self.let_go(&connection);
         }
     }
 
-    /// Something has come on a connection, or there is room for answers again.
+    /// Handles an epoll event on a connection: flushes queued replies, then executes at most one call.
     fn turn(&self, id: u64, flags: EventFlags, spare: &mut Vec<u8>) {
         let Some(connection) = self.connection(id) else { return };
         let has_ended = flags.intersects(EventFlags::HUP | EventFlags::ERR | EventFlags::RDHUP);
@@ -222,8 +221,8 @@ impl<S: Service> Server<S> {
             Received::Record(record, has_more) => {
                 connection.users.fetch_add(1, Ordering::AcqRel);
                 if has_more {
-                    // Asked again, the kernel tells another thread what is there: room for answers at least. The connection may
-                    // have been let go meanwhile.
+                    // Re-arming raises a new event, so another thread reads the next record while this one
+                    // executes the call. It fails harmlessly if the connection has been closed.
                     let _ = epoll::modify(&self.epoll, &*connection, EventData::new_u64(id), ARRIVALS);
                 }
                 self.carry_out(&connection, &record);
@@ -237,7 +236,7 @@ impl<S: Service> Server<S> {
         let mut arguments = Reader::new(record);
         let call = match Message::read(&mut arguments) {
             Ok(Message::Call(call)) => call,
-            // Upstream's clients answer some of what a server tells them.
+            // Upstream's clients reply to some callbacks.
             Ok(Message::Reply(_)) => return,
             Err(error) => {
                 tracing::warn!("client {} at {:?}: {error}", connection.id, connection.peer);
@@ -265,7 +264,7 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// The last one to leave turns off the light.
+    /// Drops one reference to the connection. The last one calls `Service::disconnected`.
     fn release(&self, connection: &Connection<S::Session>) {
         if connection.users.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.service.disconnected(connection);

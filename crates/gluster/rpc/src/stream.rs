@@ -1,4 +1,4 @@
-//! Records on a socket that is never waited for.
+//! Receive and send buffers for RPC records on a non-blocking socket.
 
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
@@ -8,27 +8,28 @@ use gluster_format::record::{self, MARK_BYTES};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags};
 
-/// Bytes that are read beyond the record that is being received: most calls come whole, with one system call.
+/// How far to read beyond the current fragment, so that most calls arrive with one system call.
 const AHEAD_BYTES: usize = 8 << 10;
 
-/// What has come: a record without its marks, and behind it whatever came with it.
+/// Reassembles records from a socket. Holds the current record without its marks, followed by any bytes read
+/// ahead.
 #[derive(Debug, Default)]
 pub struct Inbox {
     bytes: Vec<u8>,
-    /// Where the fragment that is being received ends.
+    /// Offset in `bytes` at which the current fragment ends.
     end: usize,
-    /// Whether the record ends with it; none if its mark is still to come.
+    /// Whether the current fragment is the record's last; `None` until its mark has arrived.
     is_last: Option<bool>,
 }
 
 impl Inbox {
-    /// Receives once, without waiting; whether that has drained the socket.
+    /// Does one non-blocking read. Returns whether it drained the socket.
     ///
     /// # Errors
-    /// From the socket; `UnexpectedEof` at its end.
+    /// Any socket error, or `UnexpectedEof` if the peer has closed the connection.
     pub fn receive(&mut self, socket: impl AsFd) -> io::Result<bool> {
         let Self { bytes, end, .. } = self;
-        // Memory grows with what has come, not with what is announced.
+        // Grow the buffer with the data received, not with the length that the peer announces.
         let room = end.saturating_sub(bytes.len()).min(1 << 20) + AHEAD_BYTES;
         bytes.reserve(room);
         match rustix::net::recv(socket, &mut bytes.spare_capacity_mut()[..room], RecvFlags::DONTWAIT) {
@@ -37,7 +38,7 @@ impl Inbox {
             }
             Ok(((read, _), _)) => {
                 let length = read.len();
-                // SAFETY: the kernel has written `length` bytes behind those that were there.
+                // SAFETY: the kernel has initialized `length` bytes of the spare capacity.
                 unsafe { bytes.set_len(bytes.len() + length) };
                 Ok(length < room)
             }
@@ -51,15 +52,16 @@ impl Inbox {
         self.bytes.len()
     }
 
-    /// Bytes of the record that is being received, as far as its marks have told.
+    /// The length of the current record, according to the marks received so far.
     pub(crate) fn announced(&self) -> usize {
         self.end
     }
 
-    /// The next record, if it is whole; what has come behind it goes to `spare`.
+    /// Removes the next record if it is complete. `spare` becomes the new buffer and receives the bytes read
+    /// ahead.
     ///
     /// # Errors
-    /// If a mark announces more than a record may have.
+    /// If a mark announces a record above the size limit.
     pub fn take_record(&mut self, spare: &mut Vec<u8>) -> Result<Option<Vec<u8>>, Malformed> {
         loop {
             let Some(is_last) = self.is_last else {
@@ -85,7 +87,7 @@ impl Inbox {
         }
     }
 
-    /// Whether another record may be taken without anything more to come.
+    /// Whether the buffer already holds another complete fragment, or an invalid mark.
     pub(crate) fn has_record(&self) -> bool {
         self.bytes.first_chunk().is_some_and(|mark| {
             record::unmark(*mark, 0).map_or(true, |(length, _)| self.bytes.len() >= MARK_BYTES + length)
@@ -93,7 +95,7 @@ impl Inbox {
     }
 }
 
-/// Bytes that have not gone out yet.
+/// Queues the bytes of records that a non-blocking socket could not take yet.
 #[derive(Debug, Default)]
 pub struct Outbox {
     bytes: Vec<u8>,
@@ -101,17 +103,16 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// Bytes that wait.
+    /// The number of unsent bytes.
     pub fn len(&self) -> usize {
         self.bytes.len() - self.sent
     }
 
-    /// Whether nothing waits.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Keeps a record of several parts for the next `flush`.
+    /// Queues one record, the concatenation of `parts`, for the next [`Self::flush`].
     pub fn queue(&mut self, parts: &[&[u8]]) {
         self.keep(parts, 0);
     }
@@ -126,10 +127,11 @@ impl Outbox {
         }
     }
 
-    /// Sends what waits and a record of at most three parts, and keeps what the socket has no room for.
+    /// Sends the queued bytes and then a record of at most three parts. Queues whatever the socket does not
+    /// take.
     ///
     /// # Errors
-    /// From the socket.
+    /// Any socket error other than `EAGAIN`.
     pub fn send(&mut self, socket: impl AsFd, parts: &[&[u8]]) -> Result<(), Errno> {
         let part = |at: usize| parts.get(at).copied().unwrap_or_default();
         let sent = send(socket, [&self.bytes[self.sent..], &mark(parts), part(0), part(1), part(2)])?;
@@ -139,10 +141,10 @@ impl Outbox {
         Ok(())
     }
 
-    /// Sends as much of what waits as the socket has room for.
+    /// Sends queued bytes until none are left or the socket is full.
     ///
     /// # Errors
-    /// From the socket.
+    /// Any socket error other than `EAGAIN`.
     pub fn flush(&mut self, socket: impl AsFd) -> Result<(), Errno> {
         while !self.is_empty() {
             match send(&socket, [&self.bytes[self.sent..]])? {
@@ -177,7 +179,7 @@ fn send<const N: usize>(socket: impl AsFd, parts: [&[u8]; N]) -> Result<usize, E
 mod tests {
     use super::Inbox;
 
-    /// Two fragments of one record, then another record, in pieces of every size.
+    /// Feeds a two-fragment record and a second record to the inbox, in chunks of every size.
     #[test]
     fn records_come_in_any_pieces() {
         let stream = [&[0, 0, 0, 3][..], b"abc", &[0x80, 0, 0, 2], b"de", &[0x80, 0, 0, 1], b"f"].concat();

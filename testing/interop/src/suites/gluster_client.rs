@@ -1,4 +1,4 @@
-//! Our client on real servers, on ours, on both at once, and beside the real client.
+//! Tests our client against upstream's servers, ours and mixed replicas, and alongside upstream's client.
 
 mod durability;
 mod healing;
@@ -57,7 +57,7 @@ const CLIENTS: &[Scenario<Ground>] = &[
     scenario("distributed-on-ours", true, |_| distributed(Maker::Ours)),
 ];
 
-/// What is done on a volume over several pairs of bricks.
+/// The shell scripts that run on a distributed-replicated volume, by name.
 const SCRIPTS: &[(&str, &str)] = &[
     ("rename", include_str!("gluster_servers/cases/rename.sh")),
     ("hard-links", include_str!("gluster_servers/cases/hard-links.sh")),
@@ -66,7 +66,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ("tar", include_str!("gluster_servers/cases/tar.sh")),
 ];
 
-/// The suite.
+/// Runs the selected scenarios of the `gluster-client` suite.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     servers::run_all(
         CLIENTS
@@ -94,7 +94,7 @@ fn our_healer() -> Setup {
     Setup { healer: Maker::Ours, ..ours() }
 }
 
-/// Our client and the real one change the same directory and append to the same file, under locks, and nothing is lost.
+/// Our client and upstream's change one directory and append to one file under locks. Nothing may be lost.
 fn both_at_once(makers: [Maker; 2]) -> anyhow::Result<()> {
     const LINES: usize = 300;
     let volume = Volume::start_with(&makers, ours())?;
@@ -134,7 +134,8 @@ for n in range(1, {LINES} + 1):
     worked.and_then(|()| volume.compare()).with_context(|| volume.client_log())
 }
 
-/// Appends lines as long as a file says that it may, until there is none.
+/// A Python program that appends lines under a lock while its control file is non-empty, and exits when that
+/// file is removed.
 const WRITER: &str = "import fcntl, os, sys, time
 log, count = open('log', 'a'), 0
 fcntl.lockf(log, fcntl.LOCK_EX, 10, 5)
@@ -144,7 +145,7 @@ while os.path.exists(sys.argv[1]):
     time.sleep(0.002)
 print(count)";
 
-/// A program writes through one open file, on which it has a lock, while one brick after the other ends and comes back.
+/// A program writes through one open, locked file while each brick in turn is restarted.
 fn outlive(makers: [Maker; 2]) -> anyhow::Result<()> {
     const RIVAL: &str = "import fcntl
 log = open('log', 'a')
@@ -178,10 +179,10 @@ except BlockingIOError: print('locked')";
     volume.compare()
 }
 
-/// How many files are made in each directory on a volume that grows.
+/// The number of files created in each new directory after `add-brick`.
 const FILES: u32 = 40;
 
-/// A volume gets two more bricks while it is mounted, and a program writes to an open file that it has locked.
+/// Adds two bricks to a mounted volume while a program writes to an open, locked file.
 fn grows(maker: Maker) -> anyhow::Result<Pool> {
     let pool = Pool::joined(&[maker, maker])?;
     pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} force", pair(0)))?;
@@ -222,21 +223,22 @@ fn add_bricks(pool: &Pool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the mount has noticed so many changes.
+/// A shell command that waits until the mount has logged `times` volfile changes.
 fn has_changed(times: u32) -> String {
     let noticed = format!("$(grep -c 'v has changed' /var/log/glusterfs/mnt-v.log) -ge {times}");
     format!("for try in $(seq 100); do [ {noticed} ] && break; sleep 0.1; done")
 }
 
-/// Then it loses the first two, from which the original has moved all files away. Somebody is reading a directory just then.
+/// Grows a volume, then removes its first pair with upstream's rebalance while a program is listing a
+/// directory.
 fn grows_and_shrinks() -> anyhow::Result<()> {
-    /// Begins to list a directory, goes on when a line succeeds, and reads all that is in it.
+    /// Starts listing a directory, waits for a shell command, then reads every file in the listing.
     const LISTER: &str = "import os, subprocess, sys
 names = os.scandir('/mnt/v/many')
 first = next(names).name
 subprocess.run(['bash', '-c', sys.argv[1]], check=True)
 print(sum(len(open(f'/mnt/v/many/{name}').read()) for name in [first] + [entry.name for entry in names]))";
-    /// With long names, so that they do not come all at once.
+    /// The number of files, enough with long names to need several READDIR requests.
     const MANY: u32 = 400;
     let pool = grows(Maker::Original)?;
     pool.run_at_client(&format!(
@@ -264,12 +266,13 @@ print(sum(len(open(f'/mnt/v/many/{name}').read()) for name in [first] + [entry.n
     Ok(())
 }
 
-/// The bricks of a number, on both servers.
+/// The `HOST:PATH` arguments of replica pair `number`, one brick on each server.
 fn pair(number: u32) -> String {
     format!("gluster-00-servers:/srv/b{number} gluster-01-servers:/srv/b{number}")
 }
 
-/// A volume over four bricks in pairs, as `glusterd` describes it; the real client finds the same in it.
+/// Runs the scripts on a 2 x 2 volume through our client, and checks that upstream's client then sees the
+/// same tree.
 fn distributed(maker: Maker) -> anyhow::Result<()> {
     let pool = Pool::joined(&[maker, maker])?;
     let bricks: String = (0..4).map(|n| format!(" gluster-0{}-servers:/srv/b{n}", n % 2)).collect();

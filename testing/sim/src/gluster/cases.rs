@@ -1,21 +1,21 @@
-//! What seeds have found, as scripts: a seed's course changes with the code, and a script's does not. Each runs with many timings, with
+//! Regression scripts for bugs that seeds have found. Unlike a seed, a script survives code changes. Each runs with many timings, with
 //! and without leases, under all checks of the simulation.
 //!
-//! Steps end with `;` or the line. Clients `c0` and `c1` are mounts, `c2` heals, `c3` moves. `a` to `c` are files, `d` and `e` directories.
+//! Steps end with `;` or the line. Clients `c0` and `c1` are mounts, `c2` heals, `c3` rebalances. `a` to `c` are files, `d` and `e` directories.
 //!
 //! | step | |
 //! |---|---|
 //! | `c0 Rename d/a b` | an [`Action`] on a path, which is created instead if it is missing; with a final `&` the next step does not wait, with `!` it has to succeed |
 //! | `c0 GetXattr #1` | an action on the inode that operation 1 has created, without a lookup |
 //! | `c0 Write a w0 t1 r s` | writes block 0, truncates to one block, reads, syncs |
-//! | `c2 heal b0`, `c2 heal b0 full` | a sweep |
-//! | `remount`, `c3 rebalance` | the volfile of the shape's rebalance, and the mover |
-//! | `cut b1`, `cut b1 c0`, `mend` | all clients lose a brick, or one does; until all is mended |
-//! | `kill c0`, `kill b1`, `power b1` | they start again at once |
+//! | `c2 heal b0`, `c2 heal b0 full` | an index or full crawl |
+//! | `remount`, `c3 rebalance` | switches to the volfile with the added or removed subvolume; runs the rebalance |
+//! | `cut b1`, `cut b1 c0`, `mend` | all clients lose a brick, or one does; `mend` restores all connections |
+//! | `kill c0`, `kill b1`, `power b1` | kills a client or brick, or cuts a brick's power; each restarts at once |
 //! | `sync`, `sync b1` | disks write back |
 //! | `on c2>b1 MkDir: kill c2, cut b1` | faults before the reply to the next call with this text in its line of the trace |
-//! | `until c3>b1 Fsync &` | steps that are running go on until such a call is served |
-//! | `within 9: kill c0` | the same for any of the next 9 calls that change a disk |
+//! | `until c3>b1 Fsync &` | running steps continue until such a call is served |
+//! | `within 9: kill c0` | faults at one of the next 9 calls that change a disk |
 
 mod distribution;
 mod migrating_xattrs;
@@ -34,7 +34,7 @@ use super::{MS, play};
 
 const TIMINGS: u64 = 120;
 
-/// A volume on which nothing happens by itself.
+/// A volume shape with no random workload, faults or background healing.
 fn volume(subvolumes: usize, replication: Replication) -> Shape {
     Shape {
         replication,
@@ -51,7 +51,7 @@ fn volume(subvolumes: usize, replication: Replication) -> Shape {
     }
 }
 
-/// Fails with the trace of the first timing in which a check fails.
+/// Runs a script with many timings. Panics, after printing the trace, at the first timing that fails a check.
 #[track_caller]
 fn check(shape: &Shape, script: &'static str) {
     let mut is_complete = false;
@@ -67,13 +67,14 @@ fn check(shape: &Shape, script: &'static str) {
     assert!(is_complete, "a fault of the script waits for a call that is never made");
 }
 
-/// The number in `b1` or `c0`.
+/// Parses the index in a name such as `b1` or `c0`.
 fn number(word: &str) -> usize {
     word[1..].parse().expect("a letter and a number")
 }
 
 impl Stage {
-    /// Tells whether a call with this text has come within five seconds.
+    /// Runs until a call whose trace line contains `text` is served. Returns false if none is within five
+    /// seconds.
     fn wait_for(&mut self, text: String) -> bool {
         self.world.lock().ambush = Some(Box::new(move |_, line, _, _| line.contains(&text)));
         let until = self.world.lock().now + 5000 * MS;
@@ -81,10 +82,10 @@ impl Stage {
         self.world.lock().ambush.take().is_none()
     }
 
-    /// Tells whether all faults have struck.
+    /// Executes a script. Returns whether all of its scripted faults were triggered.
     fn follow(&mut self, script: &'static str) -> bool {
         let mut is_complete = true;
-        self.on(0, "the first mount", Mount::root).expect("nothing is broken yet");
+        self.on(0, "the first mount", Mount::root).expect("no fault has been injected yet");
         self.wait(40 * MS);
         self.world.lock().befall("sync", None);
         self.world.lock().is_stormy = true;
@@ -115,7 +116,7 @@ impl Stage {
 }
 
 impl World {
-    /// Tells whether the ambush before has struck.
+    /// Arms a scripted fault. Returns whether the previous one had been triggered.
     fn lie_in_wait(&mut self, step: &'static str) -> bool {
         let (when, faults) = step.split_once(": ").expect("WHEN: FAULTS");
         let calls = when.strip_prefix("within ").map_or(1, |calls| calls.parse().expect("a number"));
@@ -131,7 +132,8 @@ impl World {
         self.ambush.replace(Box::new(ambush)).is_none()
     }
 
-    /// `call` is the one that is being served: its brick, and its changes.
+    /// Executes one fault or environment step. `call` is the call being served, as its brick and its range of
+    /// disk changes.
     fn befall(&mut self, step: &str, call: Option<(usize, Range<usize>)>) {
         self.had_fault |= !step.starts_with("sync") && step != "mend";
         match step.split(' ').collect::<Vec<_>>()[..] {

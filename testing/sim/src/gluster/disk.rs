@@ -19,18 +19,18 @@ use descriptor::Open;
 use image::Change;
 pub use image::{Image, Ino, Node, ROOT};
 
-/// A file system; clones are the same one.
+/// A simulated file system. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Disk(Arc<Mutex<Recording>>);
 
 #[derive(Debug, Default)]
 struct Recording {
-    /// An empty file system after all of `journal`.
+    /// The current state: the result of applying all of `journal` to an empty file system.
     image: Image,
     journal: Vec<Change>,
-    /// So many changes of `journal` survive a power cut, but for `unsynced`.
+    /// The length of the prefix of `journal` that survives a power cut, except for the writes in `unsynced`.
     committed: usize,
-    /// Writes in the page cache: their file, and their place in `journal`.
+    /// The writes that are only in the page cache, as file and index in `journal`.
     unsynced: Vec<(Ino, usize)>,
 }
 
@@ -43,7 +43,7 @@ impl Recording {
         self.journal.push(change);
     }
 
-    /// Commits the journal, and the contents of one file or of all.
+    /// Commits the journal, and flushes the data of the file `only`, or of all files.
     fn sync(&mut self, only: Option<Ino>) {
         self.committed = self.journal.len();
         self.unsynced.retain(|(file, _)| only.is_some_and(|only| only != *file));
@@ -60,22 +60,22 @@ impl Disk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens its root directory. No descriptor may be used after a crash.
+    /// Opens the root directory. Descriptors must not be used after a crash.
     pub fn mount(&self) -> Fd {
         Open::root(self.clone())
     }
 
-    /// Looks at what is on it.
+    /// Calls `look` with the current file system state.
     pub fn inspect<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
         look(&self.lock().image)
     }
 
-    /// How many system calls have changed it.
+    /// The number of system calls that have modified the disk.
     pub fn changes(&self) -> usize {
         self.lock().journal.len()
     }
 
-    /// The process was killed after so many changes: it never made the others.
+    /// Discards all but the first `changes` modifications, as if the process had been killed at that point.
     pub fn rewind(&self, changes: usize) {
         let mut disk = self.lock();
         disk.journal.truncate(changes);
@@ -84,12 +84,12 @@ impl Disk {
         disk.replay();
     }
 
-    /// The kernel has written everything back.
+    /// Makes everything durable, as the kernel's periodic writeback would.
     pub fn write_back(&self) {
         self.lock().sync(None);
     }
 
-    /// Loses some of what was not synced.
+    /// Simulates a power failure: loses a random part of what was not synced.
     pub fn cut_power(&self, rng: &mut Rng) {
         let disk = &mut *self.lock();
         let any = rng.within(disk.committed as u64, disk.journal.len() as u64 + 1) as usize;

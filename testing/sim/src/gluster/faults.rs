@@ -1,4 +1,5 @@
-//! What breaks. A fault strikes when a brick has served a call and not yet answered it, most often one that has changed its disk.
+//! Fault injection. A fault occurs after a brick has executed a call and before it replies, most often for a
+//! call that changed its disk.
 
 use std::ops::Range;
 
@@ -6,17 +7,17 @@ use super::history::{Id, Key, View};
 use super::mount::DIRECTORIES;
 use super::world::{Connection, Effect, Event, TO_BRICK, TO_CLIENT, World};
 
-/// Calls that change nothing are hit so many times less often.
+/// Read-only calls are hit by faults this many times less often than modifying ones.
 const READ_PERIODS: u64 = 8;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
-    /// One client loses one brick.
+    /// One client loses its connection to one brick.
     Disconnect,
     KillClient,
-    /// Between any two of its system calls.
+    /// A brick process is killed, between any two of its system calls.
     KillBrick,
-    /// Of one brick, or of all at once.
+    /// One brick loses power, or all do at once.
     PowerCut,
 }
 
@@ -24,11 +25,13 @@ impl Fault {
     pub const ALL: [Self; 4] = [Self::Disconnect, Self::KillClient, Self::KillBrick, Self::PowerCut];
 }
 
-/// A scripted fault. It is given each call's line of the trace, its brick and its changes to the disk, and tells when it has struck.
+/// A scripted fault. It is called with each call's trace line, brick and range of disk changes, and returns
+/// true once it has fired.
 pub type Ambush = Box<dyn FnMut(&mut World, &str, usize, Range<usize>) -> bool + Send>;
 
 impl World {
-    /// Perhaps breaks something. The call that came by `connection` has made `changes` to its brick's disk.
+    /// Injects a random fault with the shape's probability. The call on `connection` has just made `changes`
+    /// to its brick's disk.
     pub fn strike(&mut self, connection: usize, changes: Range<usize>) {
         let period = self.shape.fault_period * if changes.is_empty() { READ_PERIODS } else { 1 };
         if !self.is_stormy || self.shape.faults.is_empty() || self.rng.below(period) != 0 {
@@ -54,7 +57,7 @@ impl World {
         }
     }
 
-    /// Whether an inode may have lost its good copies to a removal while a stale one was left.
+    /// Whether a partial removal may have deleted an inode's good copies and left a stale one.
     pub fn is_remnant(&self, inode: Id) -> bool {
         self.had_fault
             && self.shape.replicas() > 1
@@ -62,7 +65,8 @@ impl World {
             && self.has_lost_copy(inode)
     }
 
-    /// Whether a register may have an outdated value for that reason. The victim of an interrupted rename may get a former name.
+    /// Whether a register may show an outdated value because a stale copy outlived the good ones. The victim
+    /// of an interrupted rename may also regain a former name.
     pub fn may_come_back(&self, key: Key, value: Id) -> bool {
         self.is_remnant(key.inode())
             || matches!(key, Key::Name(..)) && self.is_remnant(value) && self.history.is_half_replaced(value)
@@ -76,7 +80,8 @@ impl World {
                 && self.history.is_creation_exposed(inode)
     }
 
-    /// Whether a brick may lack a name that is one of several directories': a healer replaces one by another in two steps.
+    /// Whether a brick may temporarily lack a name that several directories have had, because self-heal
+    /// replaces a directory in two steps.
     pub fn may_be_half_healed(&self, key: Key, view: View) -> bool {
         self.had_fault
             && self.shape.replicas() > 1
@@ -87,7 +92,7 @@ impl World {
     pub fn disconnect(&mut self, client: usize, brick: usize) {
         let Some(connection) = self.links[client].to[brick] else { return };
         self.end_at_client(connection);
-        // What is on its way is lost, or still served.
+        // Calls in flight are either lost or still executed.
         if self.rng.chance(50) {
             self.end_at_brick(connection);
         } else {
@@ -126,7 +131,7 @@ impl World {
         self.plan(delay.max(known_at - self.now), Event::Boot { brick });
     }
 
-    /// A killed brick has made only some of the `changes` of its last call.
+    /// Undoes a random suffix of the `changes` of a killed brick's last call.
     pub fn interrupt(&mut self, brick: usize, changes: Range<usize>) {
         if !changes.is_empty() {
             let made = self.rng.below(changes.len() as u64 + 1) as usize;

@@ -13,17 +13,17 @@ use super::xattrs::Attribute;
 /// An operation's number, from 1. It also stands for the inode that the operation creates (the root is 0) and for the data that it writes.
 pub type Id = u32;
 
-/// What every register holds at first: no such name, zeroes, the initial mode.
+/// The initial value of every register: no such name, zeros, or the initial mode.
 pub const NOTHING: Id = 0;
 
-/// Where a gfid has the number of the operation that made it.
+/// The bytes of a gfid that hold the number of the operation that created the inode.
 pub const ID_BYTES: Range<usize> = 8..12;
 
 pub fn id(gfid: &Gfid) -> Id {
     Id::from_be_bytes(gfid[ID_BYTES].try_into().expect("4 bytes"))
 }
 
-/// A register of an inode.
+/// Identifies a register: one independently checked property of an inode.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Key {
     /// Which inode has this name in the directory.
@@ -55,7 +55,7 @@ pub enum Value {
     Is(Id),
     /// The operation's own number.
     Own,
-    /// The new name of a rename gets what this old one had.
+    /// The new name of a rename gets the value that this old name had.
     MovedFrom(Key),
     /// The old name of a rename is removed, unless this new one is a name of the same file.
     MovedTo(Key),
@@ -65,13 +65,13 @@ pub enum Value {
 struct Operation {
     id: Id,
     client: usize,
-    /// It takes effect within this time, if at all.
+    /// The period in which the operation takes effect, if it does.
     span: Range<u64>,
     writes: Vec<(Key, Value)>,
     is_acknowledged: bool,
-    /// An fsync has covered it.
+    /// An fsync has made the operation durable.
     is_durable: bool,
-    /// A power cut came first.
+    /// A power cut occurred before the operation was durable.
     is_exposed: bool,
 }
 
@@ -84,9 +84,9 @@ impl Operation {
 /// Which acknowledged writes a read has to see.
 #[derive(Clone, Copy, Debug)]
 pub struct View {
-    /// All before this instant.
+    /// The read must see all writes acknowledged before this time.
     pub since: u64,
-    /// And those of this client before this one.
+    /// A client and a time: the read must also see that client's writes acknowledged before then.
     pub own: Option<(usize, u64)>,
 }
 
@@ -101,15 +101,16 @@ impl View {
     }
 }
 
-/// What operations have found in registers, as far as it is worked out. Concurrent renames can depend on each other.
+/// Memoizes the values that operations may have found in registers. Concurrent renames can depend on each
+/// other, so it is iterated to a fixed point.
 #[derive(Default)]
 struct Memo {
     found: BTreeMap<(Id, Key), Vec<Id>>,
-    /// In this round.
+    /// The entries computed in the current iteration.
     visited: BTreeSet<(Id, Key)>,
 }
 
-/// Repeats a search until it learns nothing new.
+/// Repeats `search` until the memo stops changing.
 fn fixed_point(search: impl Fn(&mut Memo) -> Vec<Id>) -> Vec<Id> {
     let mut memo = Memo::default();
     loop {
@@ -122,6 +123,7 @@ fn fixed_point(search: impl Fn(&mut Memo) -> Vec<Id>) -> Vec<Id> {
     }
 }
 
+/// The log of all operations, from which the oracle computes the values that a read may return.
 #[derive(Debug)]
 pub struct History {
     operations: Vec<Operation>,
@@ -133,8 +135,8 @@ impl History {
         Self { operations: Vec::new(), is_distributed }
     }
 
-    /// Whether a change of a name may have been made on one subvolume and not on another. That can leave two files under the name, of which
-    /// the hidden one shows when the other one is gone.
+    /// Whether a name change may have reached only some subvolumes. That can leave two files under the name,
+    /// and the hidden one appears when the other is removed.
     fn is_half_done(&self, operation: &Operation, key: Key, value: Value) -> bool {
         let has_failed = !operation.is_acknowledged && operation.span.end != u64::MAX;
         self.is_distributed
@@ -142,7 +144,7 @@ impl History {
             && (operation.is_exposed || has_failed && matches!(value, Value::MovedFrom(_)))
     }
 
-    /// Whether that has happened to any name.
+    /// Whether an interrupted operation may have left two files under any name.
     pub fn may_have_doubles(&self) -> bool {
         self.operations.iter().any(|operation| {
             operation.writes.iter().any(|&(key, value)| self.is_half_done(operation, key, value))
@@ -168,19 +170,20 @@ impl History {
         (operation.span.end, operation.is_acknowledged) = (end, is_acknowledged);
     }
 
-    /// The operation is known to have had no effect.
+    /// Records that an operation is known to have had no effect.
     pub fn retract(&mut self, id: Id) {
         self.operations[id as usize - 1].writes.clear();
     }
 
-    /// A client has died; its last call arrives at `end`.
+    /// Ends the open operations of a killed client at `end`, when its last call arrives.
     pub fn abandon(&mut self, client: usize, end: u64) {
         for operation in self.operations.iter_mut().filter(|operation| operation.client == client) {
             operation.span.end = operation.span.end.min(end);
         }
     }
 
-    /// An fsync that began at `begun` has succeeded: it covers the file's contents, and its creation.
+    /// Records a successful fsync that started at `begun`. It makes the file's earlier writes and its
+    /// creation durable.
     pub fn synced(&mut self, file: Id, begun: u64) {
         for operation in self
             .operations
@@ -192,7 +195,7 @@ impl History {
         }
     }
 
-    /// All disks have written everything back.
+    /// Records that all disks have flushed everything, which makes all acknowledged operations durable.
     pub fn written_back(&mut self) {
         self.operations.iter_mut().for_each(|operation| operation.is_durable = operation.is_certain());
     }
@@ -215,17 +218,17 @@ impl History {
         self.writes(key).any(|(operation, _)| !operation.is_acknowledged)
     }
 
-    /// Whether a power cut has met an unsynced write to a register.
+    /// Whether a power cut has occurred while a write to the register was not durable.
     pub fn is_exposed(&self, key: Key) -> bool {
         self.writes(key).any(|(operation, _)| operation.is_exposed)
     }
 
-    /// What a read that ends now may return.
+    /// The values that a read of `key` that ends now may return.
     pub fn possible(&self, key: Key, view: View) -> Vec<Id> {
         fixed_point(|known| self.values(key, view, None, known))
     }
 
-    /// What an operation may have found in a register.
+    /// The values that `operation` may have found in the register `key`.
     fn found_by(&self, operation: &Operation, key: Key, known: &mut Memo) -> Vec<Id> {
         let memo = (operation.id, key);
         if known.visited.insert(memo) {
@@ -240,7 +243,7 @@ impl History {
             self.writes(key).filter(|(operation, _)| operation.is_certain() && view.includes(operation));
         let floor = seen.map(|(operation, _)| operation.span.start).max();
         let mut values = Vec::from_iter(floor.is_none().then_some(NOTHING));
-        // An fsync vouches for a name only while the file has it.
+        // An fsync guarantees a name only while the file has it.
         let is_unvouched = matches!(key, Key::Name(..))
             && self
                 .writes(key)
@@ -282,7 +285,8 @@ impl History {
         values
     }
 
-    /// Inodes whose creation was acknowledged and that no operation can have removed or replaced: they must have a name, whichever.
+    /// The inodes that must still have some name: their creation was acknowledged, and no operation can have
+    /// removed or replaced them.
     pub fn survivors(&self) -> Vec<Id> {
         let creates = |operation: &&Operation| matches!(operation.writes[..], [(Key::Name(..), Value::Own)]);
         let made = self.operations.iter().filter(creates).filter(|operation| operation.is_certain());
@@ -292,7 +296,7 @@ impl History {
         survivors
     }
 
-    /// The inodes from which an operation may have taken a name for good.
+    /// The inodes from which `operation` may have permanently removed a name.
     fn victims(&self, operation: &Operation) -> Vec<Id> {
         let removals = operation.writes.iter().filter(|write| match write {
             (Key::Name(..), Value::Is(NOTHING) | Value::MovedFrom(_)) => true,
@@ -326,7 +330,7 @@ impl History {
         self.operations.iter().any(|operation| operation.id == inode && operation.is_exposed)
     }
 
-    /// Whether all that has taken a name from an inode are renames over it that were not acknowledged.
+    /// Whether an inode has lost names only to unacknowledged renames over it.
     pub fn is_half_replaced(&self, inode: Id) -> bool {
         let mut removals =
             self.operations.iter().filter(|operation| self.victims(operation).contains(&inode));
@@ -334,7 +338,8 @@ impl History {
             && removals.all(|removal| !removal.is_acknowledged && removal.writes.len() == 2)
     }
 
-    /// Whether a program has asked for the removal of an inode. If only a part of that is done, it may have hit just the good copies.
+    /// Whether any operation may have tried to remove the inode. A partial removal may have hit only the good
+    /// copies.
     pub fn is_condemned(&self, inode: Id) -> bool {
         self.operations.iter().any(|operation| self.victims(operation).contains(&inode))
     }

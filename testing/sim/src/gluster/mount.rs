@@ -1,4 +1,4 @@
-//! A client's process. Whatever it changes is recorded in the history, and whatever it reads is checked against that.
+//! A simulated client process. Its changes are recorded in the history, and its reads are checked against it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use super::history::{Id, Key, NOTHING, Value, View, id};
 use super::port::Line;
 use super::world::World;
 
-/// A block holds the number of the operation that wrote it.
+/// The size of a simulated block, which holds the number of the operation that wrote it.
 pub const BLOCK_BYTES: u32 = size_of::<Id>() as u32;
 pub const BLOCKS: u32 = 3;
 
@@ -25,7 +25,7 @@ pub const DIRECTORIES: [char; 2] = ['d', 'e'];
 /// The permissions of a new inode. chmod flips the bits of its operation's number.
 pub const MODE: u32 = 0o700;
 
-/// Errors that programs cause each other, without any fault.
+/// The errors that concurrent applications can cause each other without any fault.
 const REFUSALS: [Errno; 6] =
     [Errno::NOENT, Errno::STALE, Errno::EXIST, Errno::NOTEMPTY, Errno::NODATA, Errno::INVAL];
 
@@ -34,7 +34,7 @@ pub fn block(contents: &[u8], at: u32) -> Id {
     bytes.map_or(NOTHING, |bytes| Id::from_be_bytes(*bytes))
 }
 
-/// An inode, and when the lookup began that found it.
+/// An inode, and the start time of the lookup that found it.
 #[derive(Clone)]
 pub struct Found {
     pub inode: Arc<Inode>,
@@ -51,9 +51,9 @@ pub struct Mount {
     line: Line,
     pub volume: Arc<Volume>,
     pub caller: Caller<'static>,
-    /// As the kernel would, it keeps inodes alive, and with them what the client has cached.
+    /// Keeps inodes alive as the kernel would, and with them the client's cached state.
     inodes: RefCell<BTreeMap<Id, Arc<Inode>>>,
-    /// The latest value that it has read of each register.
+    /// The last value that this client has read from each register.
     pub seen: RefCell<BTreeMap<Key, Id>>,
 }
 
@@ -84,8 +84,8 @@ impl Mount {
         self.line.sleep(Duration::from_nanos(time)).await.expect("timers fire");
     }
 
-    /// What a read that begins now has to see. AFR learns by a lookup that another client has left a brick behind; before the first fault
-    /// none has, and without replicas none can.
+    /// The writes that a read starting now must see. AFR learns only at a lookup that another client has left
+    /// a brick stale; that cannot happen before the first fault, or without replicas.
     pub fn view(&self, found: &Found) -> impl Fn() -> View {
         let now = self.now();
         let is_replicated: bool = self.world().shape.replicas() > 1;
@@ -105,14 +105,14 @@ impl Mount {
         self.seen.borrow_mut().insert(key, value);
     }
 
-    /// Checks that an error has a cause.
+    /// Asserts that an error is explained by a fault or by a concurrent operation.
     pub fn excuse(&self, errno: Errno) {
         let world = self.world();
         world.note(|| format!("-- c{} gets {errno:?}", self.line.client));
         assert!(world.had_fault || REFUSALS.contains(&errno), "{errno:?} without a fault");
     }
 
-    /// Runs an operation that writes to registers.
+    /// Runs an operation that writes to registers, and records it in the history.
     pub async fn record<T>(
         &self,
         writes: Vec<(Key, Value)>,
@@ -136,7 +136,7 @@ impl Mount {
         Ok((id, done))
     }
 
-    /// An operation ends unacknowledged. Before the first fault it must have had no effect.
+    /// Ends an operation as unacknowledged. Before the first fault it must have had no effect.
     pub fn fail(&self, id: Id) {
         let mut world = self.world();
         let end = world.horizon(self.line.client);
@@ -151,7 +151,7 @@ impl Mount {
         Found { inode, at }
     }
 
-    /// An inode that the kernel still knows, and uses without another lookup.
+    /// An inode that the kernel still has cached, and would use without another lookup.
     pub fn kept(&self, id: Id) -> Option<Found> {
         self.inodes.borrow().get(&id).map(|inode| Found { inode: Arc::clone(inode), at: 0 })
     }
@@ -161,7 +161,7 @@ impl Mount {
         Ok(self.keep(self.volume.root(&self.caller).await?.0, at))
     }
 
-    /// The root, which the kernel does not look up for every path.
+    /// The root directory, which is looked up only once, as the kernel does.
     pub async fn root(&self) -> Result<Found, Errno> {
         match self.kept(0) {
             Some(root) => Ok(root),
@@ -189,7 +189,8 @@ impl Mount {
         }
     }
 
-    /// One subvolume has a directory's permissions and extended attributes. While it is away, any other one answers.
+    /// Whether the inode's mode and xattrs must be current. A directory's need not be during faults, because
+    /// any subvolume answers while its MDS is down.
     pub fn has_current_metadata(&self, inode: &Inode) -> bool {
         let world = self.world();
         !(inode.is_directory() && world.shape.subvolumes > 1 && world.had_fault && world.is_stormy)
@@ -233,7 +234,8 @@ impl Mount {
         read
     }
 
-    /// The names in a directory, with the inodes that the kernel would be given along with them.
+    /// Lists a directory and checks the result. Returns each name with the inode that READDIRPLUS would
+    /// supply.
     pub async fn list(&self, directory: &Found) -> Result<Vec<(char, Option<Id>)>, Errno> {
         let (view, epoch) = (self.view(directory), self.line.epoch());
         let listing = self.volume.list(Arc::clone(&directory.inode))?;
@@ -253,10 +255,10 @@ impl Mount {
         }
         self.volume.end_list(&listing).await;
         more?;
-        // As upstream's, a listing leaves out the subvolumes that it cannot reach.
+        // Like upstream's, a listing omits unreachable subvolumes.
         let is_whole =
             self.line.epoch() == epoch && self.world().links[self.line.client].to.iter().all(Option::is_some);
-        // It comes from one brick, and nothing marks a brick that has lost names with its power.
+        // A listing comes from one brick, and nothing marks a brick that has lost names in a power cut.
         if self.world().had_power_cut && self.world().is_stormy {
             return Ok(names);
         }

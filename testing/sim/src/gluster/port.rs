@@ -1,4 +1,5 @@
-//! The clients' ends of the connections, which treat sessions as `gluster-mount` does.
+//! The simulated transport: the clients' ends of the connections, which drive lease sessions as
+//! `gluster-mount` does.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use super::mount::{BLOCK_BYTES, BLOCKS};
 use super::world::{Connection, Effect, Event, Message, Shared, TO_BRICK, World};
 use super::{MS, S, story};
 
-/// A seed that makes more requests is in a loop.
+/// A run that makes more requests than this is stuck in a loop.
 const SERIAL_MAX: u32 = 100_000;
 
 impl World {
@@ -75,7 +76,8 @@ impl World {
         receiver
     }
 
-    /// A lookup that gives a gfid to what an interrupted mkdir has left finishes that mkdir, under a new number.
+    /// Records a lookup that assigns a gfid to the remains of an interrupted mkdir. It completes that mkdir
+    /// under a new operation number.
     fn record_adoption(&mut self, client: usize, request: &Request<'_>) {
         if let Request::Lookup(lookup) = request
             && let [name] = *lookup.name
@@ -111,7 +113,7 @@ impl World {
         }
     }
 
-    /// Makes a call without a request, if the connection has a session for which one `is_due`.
+    /// Sends a lease renewal if the connection has a session for which one `is_due`.
     pub fn renew(&mut self, connection: usize, is_due: impl FnOnce(&mut Session) -> bool) {
         if self.connections[connection].session.as_mut().is_some_and(is_due) {
             drop(self.call(connection, &Caller::default(), Errand::Renewal, &[]));
@@ -119,7 +121,7 @@ impl World {
     }
 }
 
-/// One client's.
+/// One client's [`Transport`] into the simulated world.
 #[derive(Clone)]
 pub struct Line {
     pub world: Shared,
@@ -167,7 +169,7 @@ impl Port for Line {
         self.world.lock().links[self.client].to[brick].map(|connection| connection as u32)
     }
 
-    /// The longest files are healed in two steps, beside their writers.
+    /// Small enough that the longest files are healed in two steps, concurrently with their writers.
     fn heal_unit_bytes(&self) -> u64 {
         ((BLOCKS - 1) * BLOCK_BYTES).into()
     }
@@ -198,7 +200,7 @@ impl Port for Line {
     fn new_gfid(&self) -> Gfid {
         let (mut world, mut gfid) = (self.world.lock(), [0; 16]);
         world.rng.fill(&mut gfid[1..]);
-        // Few folders of handles are quicker to make and to search.
+        // Few handle directories are quicker to create and to search.
         gfid[1] &= 1;
         let creator = world.creator.unwrap_or_else(|| world.history.begin(self.client, 0, Vec::new()));
         gfid[ID_BYTES].copy_from_slice(&creator.to_be_bytes());

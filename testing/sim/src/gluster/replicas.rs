@@ -1,4 +1,4 @@
-//! What is on the bricks' disks, read without any client.
+//! Inspects the bricks' disks directly, without a client.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,11 @@ use super::shape::VOLUME_ID;
 use super::world::World;
 use super::xattrs::Attribute;
 
-/// One brick's inodes that have a name.
+/// The registers of all inodes that are reachable by name on one brick.
 #[derive(Default)]
 struct Replica {
     registers: BTreeMap<Key, Id>,
-    /// Those whose changelogs are not zero.
+    /// The inodes with a non-zero changelog.
     marked: Vec<Id>,
 }
 
@@ -40,7 +40,7 @@ impl Replica {
         {
             self.marked.push(own);
         }
-        // A link-to file only says where the file is.
+        // A link file has no registers of its own.
         if node.mode & 0o7777 == 0o1000 {
             return;
         }
@@ -69,7 +69,7 @@ impl Replica {
 }
 
 impl World {
-    /// Registers in which the bricks of a subvolume differ, with their values.
+    /// The registers whose values differ between the bricks of a subvolume, with those values.
     pub fn differences(&self) -> Vec<(Key, BTreeSet<Id>)> {
         let mut all: BTreeMap<(usize, Key), BTreeSet<Id>> = BTreeMap::new();
         for brick in 0..self.shape.bricks() {
@@ -83,7 +83,7 @@ impl World {
             .collect()
     }
 
-    /// The names under which bricks have a file's contents.
+    /// The names under which any brick has the data of `file`.
     pub fn file_names(&self, file: Id) -> Vec<Key> {
         let all = (0..self.shape.bricks()).map(|brick| Replica::of(self, brick).registers);
         let registers = all.filter(|registers| registers.contains_key(&Key::Block(file, 0))).flatten();
@@ -99,7 +99,7 @@ impl World {
         replicas.all(|replica| !replica.registers.keys().any(|key| matches!(key, Key::Block(..))))
     }
 
-    /// Whether a brick keeps an inode, with its contents, in the folder for those that have lost their names.
+    /// Whether a data brick has parked the inode in its anonymous inode directory.
     pub fn is_rescued(&self, inode: Id) -> bool {
         let name = format!("{}{VOLUME_ID}", brick::RESCUED);
         let keeps = |image: &Image| {
@@ -111,32 +111,32 @@ impl World {
             .any(|brick| !self.shape.is_arbiter(brick) && self.servers[brick].disk.inspect(keeps).is_some())
     }
 
-    /// Inodes of which a brick has a copy.
+    /// The inodes of which `brick` has a copy.
     pub fn inodes(&self, brick: usize) -> Vec<Id> {
         let linked =
             |image: &Image| image.nodes.iter().filter(|node| node.names > 0).filter_map(id_of).collect();
         self.servers[brick].disk.inspect(linked)
     }
 
-    /// Inodes of which a brick has removed the last link to its copy.
+    /// The inodes whose last link `brick` has removed.
     pub fn removed(&self, brick: usize) -> Vec<Id> {
         let nameless =
             |image: &Image| image.nodes.iter().filter(|node| node.names == 0).filter_map(id_of).collect();
         self.servers[brick].disk.inspect(nameless)
     }
 
-    /// Whether any brick has done that to an inode, even if a power cut has undone it.
+    /// Whether any brick has removed its copy of the inode, even if a power cut has undone that.
     pub fn has_lost_copy(&self, inode: Id) -> bool {
         self.once_removed.contains(&inode)
             || (0..self.servers.len()).any(|brick| self.removed(brick).contains(&inode))
     }
 
-    /// Inodes that are marked on any brick.
+    /// The inodes that have a non-zero changelog on any brick.
     pub fn unhealed(&self) -> Vec<Id> {
         (0..self.shape.bricks()).flat_map(|brick| self.marked(brick)).collect()
     }
 
-    /// Inodes that a brick's changelogs call dirty or pending.
+    /// The inodes that have a dirty mark or pending count on `brick`.
     pub fn marked(&self, brick: usize) -> Vec<Id> {
         Replica::of(self, brick).marked
     }

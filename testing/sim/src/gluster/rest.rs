@@ -1,4 +1,4 @@
-//! What has to hold once nothing breaks and nothing is changed any more.
+//! The checks that must pass once faults and workload have stopped.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::mount::{DIRECTORIES, FILES, Mount};
 use super::shape::{Phase, Rebalance};
 use super::stage::{Stage, rebalance};
 
-/// Rounds of the self-heal daemon that must be enough. A directory is healed in one round, and what is in it in the next.
+/// The most crawls that self-heal may need. A directory is healed in one round, and its contents in the next.
 const ROUNDS_MAX: u32 = 8;
 
 impl Stage {
@@ -20,7 +20,8 @@ impl Stage {
         if self.shape.rebalance.is_some() {
             self.finish_rebalance();
         }
-        // One reader has taken part and has its caches; the other one has never looked at a name.
+        // One reader has taken part in the workload and has warm caches; the other has never looked up a
+        // name.
         let [first, second] = [0, self.shape.healer()].map(|client| {
             let walked = self.on(client, "reading everything", Mount::walk);
             walked.unwrap_or_else(|errno| panic!("c{client} gets {errno:?} at rest"))
@@ -48,14 +49,15 @@ impl Stage {
         }
     }
 
-    /// The mover continues and succeeds. Then a subvolume that was to be removed is: nothing may be missing without it.
+    /// Resumes the rebalance, which must succeed. A decommissioned subvolume is then removed, and nothing may
+    /// be missing without it.
     fn finish_rebalance(&mut self) {
         let world = self.world.lock();
         let may_commit: bool = self.shape.rebalance == Some(Rebalance::RemoveBrick)
             && world.is_rebalanced
             && world.is_drained(self.shape.subvolumes - 1);
         drop(world);
-        // An administrator commits then, and another run would hide what the first one has missed.
+        // An administrator would commit now. Another run would hide what the first one missed.
         if may_commit {
             return self.remount(Phase::After);
         }
@@ -63,7 +65,7 @@ impl Stage {
         if failures == Ok(0) {
             return self.remount(Phase::After);
         }
-        // It leaves two files of one name, and split brains, to the administrator.
+        // Rebalance leaves duplicate names and split-brains to the administrator.
         let world = self.world.lock();
         assert!(
             failures.is_ok() && (world.history.may_have_doubles() || !world.unhealed().is_empty()),
@@ -80,7 +82,8 @@ impl Stage {
         self.wait(20 * MS);
     }
 
-    /// The bricks' indices lead the daemon to everything that a changelog tells of, and none of it is in split brain.
+    /// Runs index crawls until no changelog is set. The indices must lead to every marked inode, and none may
+    /// be in split-brain.
     fn heal_marked(&mut self) {
         for round in 0.. {
             let mut is_clean = true;
@@ -95,7 +98,7 @@ impl Stage {
                         );
                         continue;
                     }
-                    // An inode can wait for a name that no changelog tells of.
+                    // An inode may be waiting for a name that no changelog records.
                     let is_full = round == ROUNDS_MAX / 2
                         && world.differences().iter().any(|(key, _)| matches!(key, Key::Name(..)));
                     drop(world);
@@ -109,8 +112,9 @@ impl Stage {
         }
     }
 
-    /// Names and attributes are changed without a mark while all bricks are there, so an operation that was not acknowledged can leave
-    /// replicas different; so can a power cut. `heal full` ends that, but for unsynced blocks: it does not read files that look the same.
+    /// Runs full crawls until the replicas agree. Entry and metadata transactions set no mark while all
+    /// bricks are up, so an unacknowledged one can leave replicas different, as can a power cut. Unsynced
+    /// blocks are exempt, because a full crawl does not read files that look equal.
     fn heal_unmarked(&mut self) {
         for round in 0.. {
             let world = self.world.lock();
@@ -122,7 +126,7 @@ impl Stage {
                     !is_data || world.history.is_exposed(*key),
                     "replicas differ unmarked: {key:?} is {values:?}"
                 );
-                // What one of several subvolumes has is not what the volume has.
+                // One subvolume's value of a register need not be the volume's.
                 let mut possible = world.history.possible(*key, View::since(world.now));
                 possible.extend(world.may_be_half_healed(*key, View::since(world.now)).then_some(NOTHING));
                 // A file's changelog leads the healer to one of its names only.

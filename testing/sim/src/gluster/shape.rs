@@ -1,4 +1,5 @@
-//! What a seed makes of the volume, the workload and the faults. Each seed leaves most kinds out, so that the rest meet often (swarm testing).
+//! Derives the volume, workload and faults from a seed. Each seed omits most kinds of action and fault, so
+//! that the remaining ones interact often (swarm testing).
 
 use std::fmt;
 use std::ops::Range;
@@ -10,7 +11,8 @@ use crate::rng::Rng;
 
 pub const VOLUME_ID: uuid::Uuid = uuid::uuid!("6d3f7d05-9d2c-4c1e-8c2b-1f2e3d4c5b6a");
 
-/// How a subvolume is replicated. Any two quorums of each have a brick in common; without that AFR promises nothing.
+/// The replica count and quorum of a subvolume. In each variant any two quorums intersect; without that AFR
+/// guarantees nothing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Replication {
     Single,
@@ -27,7 +29,7 @@ pub enum Rebalance {
     RemoveBrick,
 }
 
-/// Which volfile clients have.
+/// Selects the volfile from before, during or after the `add-brick` or `remove-brick`.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub enum Phase {
     Before,
@@ -35,32 +37,34 @@ pub enum Phase {
     After,
 }
 
+/// The configuration of one simulation run.
 #[derive(Clone, Debug)]
 pub struct Shape {
     pub replication: Replication,
     pub subvolumes: usize,
     pub rebalance: Option<Rebalance>,
-    /// By brick, as bits: it offers leases and compound calls.
+    /// A bit mask of the bricks that offer leases and compound calls.
     pub leasing: u64,
-    /// `data-self-heal`, `metadata-self-heal` and `entry-self-heal`.
+    /// Mounts heal too: `data-self-heal`, `metadata-self-heal` and `entry-self-heal` are on.
     pub mounts_heal: bool,
-    /// `granular-entry-heal`.
+    /// `granular-entry-heal` is on.
     pub is_granular: bool,
-    /// Clients that run programs. The self-heal daemon and the mover come after them.
+    /// The number of clients that run applications. The self-heal daemon and the rebalance process get the
+    /// next client numbers.
     pub mounts: usize,
-    /// Programs on each mount.
+    /// The number of concurrent applications on each mount.
     pub programs: usize,
-    /// Of all programs together.
+    /// The total number of actions, over all applications.
     pub steps: u64,
     pub actions: Vec<Action>,
-    /// Names of files in each directory.
+    /// The number of distinct file names in each directory.
     pub names: usize,
     pub faults: Vec<Fault>,
-    /// One in so many changes to a brick meets a fault.
+    /// On average, one in this many modifying calls triggers a fault.
     pub fault_period: u64,
-    /// How long a brick or a connection is away at most.
+    /// The longest time for which a brick or connection is down, in nanoseconds.
     pub outage: u64,
-    /// Whether the self-heal daemon works while the programs do.
+    /// Whether the self-heal daemon runs during the workload.
     pub heals_early: bool,
 }
 
@@ -135,7 +139,7 @@ impl Shape {
         client < self.mounts && self.leasing >> brick & 1 == 1
     }
 
-    /// As `glusterd` gives it to clients.
+    /// The client volfile for `phase`, as `glusterd` would generate it.
     pub fn volfile(&self, phase: Phase) -> String {
         let is_short = matches!(
             (self.rebalance, phase),

@@ -1,4 +1,4 @@
-//! The course of a seed, and the processes of its clients.
+//! Drives a simulation run, and schedules the clients' tasks.
 
 use std::rc::Rc;
 
@@ -14,14 +14,14 @@ use super::workload::Action;
 use super::world::{Effect, Shared};
 use super::{MS, S};
 
-/// Whatever takes longer is stuck.
+/// A job that takes longer than this in simulated time is considered stuck.
 const PATIENCE: u64 = 120 * S;
 
-/// All tasks of a client, which end with it.
+/// A client process: its tasks, which are dropped when it is killed.
 struct Process {
     pool: LocalPool,
     mount: Rc<Mount>,
-    /// Each job that the stage waits for has a clone.
+    /// Each running job holds a clone, so the reference count shows whether the process is idle.
     jobs: Rc<()>,
 }
 
@@ -39,6 +39,7 @@ impl Process {
     }
 }
 
+/// Runs the client processes against the simulated world.
 pub struct Stage {
     pub world: Shared,
     pub shape: Shape,
@@ -71,7 +72,7 @@ impl Stage {
         self.check_at_rest();
     }
 
-    /// Random programs under random faults.
+    /// Runs the random workload under random faults.
     pub fn storm(&mut self) {
         self.prepare();
         self.world.lock().is_stormy = true;
@@ -79,16 +80,16 @@ impl Stage {
         self.finish("the workload");
     }
 
-    /// A volume with a few files, all of it on stable storage.
+    /// Creates a few files and makes them durable, before any fault.
     fn prepare(&mut self) {
         let least = if self.shape.rebalance.is_some() { 2 } else { 0 };
         self.on(0, "the first mount", async move |mount| {
-            mount.root().await.expect("nothing is broken yet");
+            mount.root().await.expect("no fault has been injected yet");
             for _ in 0..least + mount.random(3) {
                 if mount.world().shape.actions.contains(&Action::Mkdir) && mount.random(2) == 0 {
-                    mount.act(Action::Mkdir).await.expect("nothing is broken yet");
+                    mount.act(Action::Mkdir).await.expect("no fault has been injected yet");
                 }
-                mount.act(Action::Read).await.expect("nothing is broken yet");
+                mount.act(Action::Read).await.expect("no fault has been injected yet");
             }
         });
         self.wait(40 * MS);
@@ -101,7 +102,7 @@ impl Stage {
         world.note(|| "== prepared".into());
     }
 
-    /// All clients, which are idle, get another volfile. Their connections and leases stay.
+    /// Gives all clients, which must be idle, the volfile of `phase`. Their connections and leases are kept.
     pub fn remount(&mut self, phase: Phase) {
         self.graph = Graph::read(&self.shape.volfile(phase)).expect("a volfile");
         for (client, process) in self.processes.iter_mut().flatten().enumerate() {
@@ -121,7 +122,7 @@ impl Stage {
         self.poll(client);
     }
 
-    /// Runs a client until all its tasks wait.
+    /// Polls a client's tasks until all are blocked.
     fn poll(&mut self, client: usize) {
         let Some(process) = &mut self.processes[client] else { return };
         loop {
@@ -130,7 +131,7 @@ impl Stage {
             if spawned.is_empty() {
                 return;
             }
-            // Others were spawned by a dying client's destructors.
+            // Tasks of other owners were spawned by a killed client's destructors, and are dropped.
             spawned
                 .into_iter()
                 .filter(|(owner, _)| *owner == client)
@@ -165,7 +166,7 @@ impl Stage {
         while self.step(until) {}
     }
 
-    /// Goes on until all clients are alive and have done their jobs.
+    /// Runs until all clients are alive and have finished their jobs.
     pub fn finish(&mut self, what: &str) {
         let until = self.world.lock().now + PATIENCE;
         let is_idle = |process: &Process| Rc::strong_count(&process.jobs) == 1;
@@ -174,7 +175,7 @@ impl Stage {
         }
     }
 
-    /// Gives a client a job, unless it is dead.
+    /// Starts a job on a client, unless that client is dead.
     pub fn start(&mut self, client: usize, job: impl AsyncFnOnce(&Mount) + 'static) {
         if let Some(process) = &self.processes[client] {
             process.start(job);
@@ -182,7 +183,7 @@ impl Stage {
         }
     }
 
-    /// Has a client do something while no faults strike.
+    /// Runs a job on a client to completion and returns its result. No faults may be injected meanwhile.
     pub fn on<T: 'static>(
         &mut self,
         client: usize,
@@ -205,12 +206,12 @@ async fn heal_now_and_then(mount: &Mount) {
         }
         let subvolume = mount.random(shape.subvolumes as u64) as usize;
         let member = mount.random(shape.replicas() as u64) as usize;
-        // What fails is found again at rest.
+        // Failures are found again by the final checks.
         let _ = mount.volume.heal(BrickPlace { subvolume, member }, mount.random(10) == 0).await;
     }
 }
 
-/// Runs the mover to its end; gives the number of its failures.
+/// Runs a rebalance to completion, and returns its failure count.
 pub async fn rebalance(mount: &Mount) -> Result<u64, Errno> {
     let (subvolumes, parallelism) = (0..mount.world().shape.subvolumes, 2);
     let plan = RebalancePlan {

@@ -1,4 +1,4 @@
-//! Calls in a line each, for the trace of a seed.
+//! Formats each call as one line of a run's trace.
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
@@ -10,7 +10,7 @@ use super::history::id;
 use super::mount::block;
 use super::world::Message;
 
-/// A call and its reply; of a compound call also the deferred changelog updates.
+/// Formats a call and its reply. For a compound call, includes the deferred changelog updates.
 pub fn tell(message: &Message, mut reply: Option<&[u8]>) -> String {
     let (mut from, mut procedure, mut text) =
         (Reader::new(&message.arguments), message.procedure, String::new());
@@ -30,9 +30,9 @@ pub fn tell(message: &Message, mut reply: Option<&[u8]>) -> String {
     text + &show(&request, from.rest(), reply)
 }
 
-/// What was asked, and what came of it.
+/// Formats a request and its outcome.
 pub fn show(request: &Request<'_>, payload: &[u8], reply: Option<&[u8]>) -> String {
-    // READ's has another form, and says enough by itself.
+    // A READ reply has another format, and is not decoded here.
     let told = reply.map(|reply| Reply::<()>::read(&mut Reader::new(reply)));
     let outcome = match told {
         None => "waits".to_owned(),
@@ -86,7 +86,8 @@ pub fn show(request: &Request<'_>, payload: &[u8], reply: Option<&[u8]>) -> Stri
     format!("{:?} {text}: {outcome}", request.procedure())
 }
 
-/// Bricks draw the gfids of their indices at random: those are left out, so that a seed always prints the same.
+/// Abbreviates a gfid to its operation number. Index gfids are random and are hidden, so that a seed always
+/// prints the same trace.
 fn short(gfid: &Gfid) -> String {
     if id(gfid) < 1000 { format!("#{}", id(gfid)) } else { "internal".to_owned() }
 }
@@ -105,7 +106,7 @@ fn word(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Counters that are not 0.
+/// Formats the non-zero changelogs in a dictionary.
 fn changelogs(values: &Dict<'_>) -> String {
     let counts = values.pairs.iter().filter_map(|(key, value)| {
         let name = key.strip_prefix(b"trusted.afr.")?;

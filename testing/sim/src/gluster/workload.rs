@@ -1,4 +1,4 @@
-//! What programs do: the calls that the kernel would make for them, on a few names that all of them share.
+//! The simulated applications: the calls that the kernel would make for them, on a few shared names.
 
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ impl Action {
     }
 }
 
-/// A name in a directory, just looked up.
+/// A directory entry that was just looked up, and its inode if it exists.
 pub struct Entry {
     parent: Found,
     name: [u8; 1],
@@ -66,7 +66,7 @@ pub struct Entry {
     pub found: Option<Found>,
 }
 
-/// What is done with an open file, and at which block.
+/// An operation on an open file. Numbers are block indices.
 #[derive(Clone, Copy)]
 pub enum Use {
     Read,
@@ -75,7 +75,7 @@ pub enum Use {
     Sync {
         data_only: bool,
     },
-    /// An action on its attributes, long after the lookup.
+    /// An action on the file's attributes, long after the lookup.
     Metadata(Action),
 }
 
@@ -85,7 +85,7 @@ fn truncation(file: &Found, blocks: u32) -> Vec<(Key, Value)> {
 }
 
 impl Mount {
-    /// One program, which ends when all steps are taken.
+    /// Runs one application until the workload's steps are used up.
     pub async fn work(&self) {
         loop {
             self.pause_for_mover(6 * MS).await;
@@ -102,7 +102,7 @@ impl Mount {
         }
     }
 
-    /// A pause that also outlasts the mover's: steps are few, and are to meet it at work.
+    /// Pauses, and also waits out the rebalance's own pause, so that the few steps overlap with its work.
     pub async fn pause_for_mover(&self, longest: u64) {
         let longest = longest + if self.world().shape.rebalance.is_some() { 20 * MS } else { 0 };
         self.pause(longest).await;
@@ -112,7 +112,7 @@ impl Mount {
         }
     }
 
-    /// The root, or a directory below it.
+    /// Picks a random existing directory, starting at the root.
     async fn directory(&self) -> Result<Found, Errno> {
         let mut directory = self.root().await?;
         while self.world().shape.actions.contains(&Action::Mkdir) && self.random(2) == 0 {
@@ -135,7 +135,7 @@ impl Mount {
         Ok(Entry { key: Key::Name(parent.id(), name), parent, name: [name as u8], found })
     }
 
-    /// What an action needs and does not find is created instead.
+    /// Performs an action on a random name. If the name does not exist, it is created instead.
     pub async fn act(&self, action: Action) -> Result<(), Errno> {
         let is_directory = match action {
             Action::List if self.random(2) == 0 => {
@@ -149,7 +149,8 @@ impl Mount {
         self.act_on(action, &self.entry(is_directory).await?, None, None).await
     }
 
-    /// The `second` name of a link or a rename, and the `uses` of a file that is opened, are random unless they are given.
+    /// Performs an action on `entry`. The `second` name of a link or rename, and the `uses` of an opened
+    /// file, are random unless given.
     pub async fn act_on(
         &self,
         action: Action,
@@ -195,7 +196,7 @@ impl Mount {
         }
     }
 
-    /// An action that needs no name; any other one is a stat.
+    /// Performs an action that needs no name. Any other action becomes a stat.
     pub async fn act_on_inode(&self, action: Action, found: &Found) -> Result<(), Errno> {
         match action {
             Action::Chmod => self.chmod(found).await,
@@ -288,7 +289,7 @@ impl Mount {
             if let Err(errno) = self.use_once(file, handle, how).await {
                 self.excuse(errno);
             }
-            // Now and then for longer than a client keeps an idle lock.
+            // Occasionally pause for longer than a client keeps an idle eager lock.
             self.pause(if self.random(30) == 0 { 3 * S } else { 3 * MS }).await;
         }
         let flushed = self.volume.flush(&self.caller, handle).await;

@@ -1,6 +1,7 @@
-//! Bricks, connections and time.
+//! The simulated bricks, network and clock.
 //!
-//! A connection delivers in order. Its two ends learn of its end at different moments, and what was sent before may still arrive.
+//! A connection delivers in order. Its two ends notice a disconnect at different times, and messages sent
+//! before it may still arrive.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,26 +24,26 @@ use super::{MS, story};
 use crate::queue::Queue;
 use crate::rng::Rng;
 
-/// A call on its way to a brick.
+/// An RPC call in flight to a brick.
 pub struct Message {
     pub xid: u32,
-    /// None for a compound call.
+    /// The file operation; `None` for a compound call.
     pub procedure: Option<Fop>,
-    /// With the payload behind them.
+    /// The encoded arguments, followed by the payload.
     pub arguments: Vec<u8>,
     pub caller: Caller<'static>,
 }
 
-/// Unnamed numbers are those of connections.
+/// A scheduled event. An unnamed `usize` is a connection number.
 pub enum Event {
     Call(usize, Message),
     Reply(usize, u32, Vec<u8>),
     Notice(usize, Notice),
     /// The client returns a recalled lease.
     GiveBack(usize, Gfid),
-    /// It sends what is still deferred.
+    /// The client sends the requests that are still deferred.
     Linger(usize),
-    /// The clock of leases, and how often it has struck.
+    /// A tick of the lease timer, with its sequence number.
     Tick(u32),
     EndAtBrick(usize),
     EndAtClient(usize),
@@ -62,9 +63,9 @@ pub enum Event {
     },
 }
 
-/// What an event means to a client's process.
+/// The effect of an event on a client process.
 pub enum Effect {
-    /// A task may go on.
+    /// One of the client's tasks can continue.
     Woken,
     Connected,
     Killed,
@@ -74,13 +75,13 @@ pub enum Effect {
 pub struct Connection {
     pub client: usize,
     pub brick: usize,
-    /// The brick's end, until the brick has closed it.
+    /// The brick's end of the connection; `None` once the brick has closed it.
     pub peer: Option<Client>,
     pub waiting: Vec<(u32, oneshot::Sender<Answer>, Option<Sent>)>,
-    /// The client's leases, if they are agreed.
+    /// The client's lease session, if leases were negotiated.
     pub session: Option<Session>,
     pub is_lingering: bool,
-    /// When the latest message arrives at the brick, and at the client.
+    /// The arrival time of the last message in each direction, indexed by `TO_BRICK` and `TO_CLIENT`.
     pub arrivals: [u64; 2],
 }
 
@@ -93,15 +94,16 @@ pub struct Server {
     pub brick: Option<Brick>,
 }
 
-/// What a client believes of its connections.
+/// A client's view of its connections.
 #[derive(Clone)]
 pub struct Links {
-    /// By brick.
+    /// The current connection number for each brick.
     pub to: Vec<Option<usize>>,
     pub epoch: u64,
     pub is_alive: bool,
 }
 
+/// The whole simulated state except the clients' tasks: clock, event queue, bricks, connections and history.
 pub struct World {
     pub shape: Shape,
     pub now: u64,
@@ -110,30 +112,30 @@ pub struct World {
     pub servers: Vec<Server>,
     pub connections: Vec<Connection>,
     pub links: Vec<Links>,
-    /// By client, for the stage to carry out.
+    /// Effects on clients, for the runner to apply.
     pub effects: Vec<(usize, Effect)>,
     pub spawned: Vec<(usize, Task)>,
     pub history: History,
-    /// The operation that is being polled, after which new inodes are named.
+    /// The operation being polled, whose number goes into new gfids.
     pub creator: Option<Id>,
-    /// The end of the mover's latest pause.
+    /// When the rebalance's latest sleep ends.
     pub mover_wakes: u64,
-    /// The mover's latest run has ended without failures.
+    /// The latest rebalance finished without failures.
     pub is_rebalanced: bool,
-    /// The source of xids and lock owners.
+    /// The counter from which xids and lock owners are taken.
     pub serial: u32,
-    /// Steps that programs have yet to begin.
+    /// The number of workload steps that have not started yet.
     pub steps_left: u64,
-    /// Faults may strike.
+    /// Faults may currently be injected.
     pub is_stormy: bool,
-    /// One has.
+    /// At least one fault has been injected.
     pub had_fault: bool,
     pub had_power_cut: bool,
-    /// Inodes that a brick had removed when it lost power.
+    /// The inodes that a brick had removed before it lost power.
     pub once_removed: Vec<Id>,
-    /// Inodes that a brick has lost with its power.
+    /// The inodes that a brick has lost in a power cut.
     pub uncreated: Vec<Id>,
-    /// Clients and the bricks to which they cannot connect.
+    /// Pairs of client and brick that a script has partitioned.
     pub cuts: Vec<(usize, usize)>,
     pub ambush: Option<Ambush>,
     is_traced: bool,
@@ -142,7 +144,7 @@ pub struct World {
     pub calls: u64,
 }
 
-/// The world, for the stage and all ports. No client code runs while it is locked.
+/// The world, shared by the runner and all transports. No client code runs while it is locked.
 #[derive(Clone)]
 pub struct Shared(Arc<Mutex<World>>);
 
@@ -192,7 +194,7 @@ impl World {
         }
     }
 
-    /// An instant that no other caller gets.
+    /// Advances the clock by 1 ns, and returns a time that no other caller gets.
     pub const fn tick(&mut self) -> u64 {
         self.now += 1;
         self.now
@@ -209,7 +211,7 @@ impl World {
         self.queue.add(*arrival, event);
     }
 
-    /// When all that a client has sent has arrived.
+    /// The time by which all of a client's calls will have arrived.
     pub fn horizon(&mut self, client: usize) -> u64 {
         let now = self.tick();
         let own = self.connections.iter().filter(|connection| connection.client == client);
@@ -222,13 +224,13 @@ impl World {
         self.links[client].to[brick] == Some(connection)
     }
 
-    /// Handles the next event; false if there is none until then.
+    /// Handles the next event. Returns false, and advances the clock, if there is none up to `until`.
     pub fn step(&mut self, until: u64) -> bool {
         if self.queue.next_time().is_none_or(|time| time > until) {
             self.now = self.now.max(until);
             return false;
         }
-        let (time, event) = self.queue.take().expect("it has a time");
+        let (time, event) = self.queue.take().expect("the queue is not empty");
         self.now = self.now.max(time);
         self.events += 1;
         match event {
@@ -317,16 +319,16 @@ impl World {
         self.plan(TICK.as_nanos() as u64, Event::Tick(count + 1));
     }
 
-    /// A brick sends something, unless it has closed the connection or died.
+    /// Sends an event to a connection's client, unless the brick has closed the connection or died.
     fn tell(&mut self, connection: usize, event: Event) {
         if self.connections[connection].peer.is_some() {
             self.send(connection, TO_CLIENT, event);
         }
     }
 
-    /// Answers calls that have waited for locks.
+    /// Replies to blocked lock requests that have been granted.
     fn grant(&mut self, mut turns: Vec<Ticket>) {
-        // The brick keeps locks in hash tables.
+        // Sort for determinism: the brick keeps locks in hash tables.
         turns.sort_by_key(|ticket| ticket.xid);
         for Ticket { client, xid, answer } in turns {
             self.tell(client.0 as usize, Event::Reply(client.0 as usize, xid, answer));
@@ -377,7 +379,7 @@ impl World {
         self.note(|| format!("== c{client} has b{brick}"));
     }
 
-    /// The brick closes the client's files and frees its locks.
+    /// Closes the brick's end of a connection, which releases the client's files and locks.
     pub fn end_at_brick(&mut self, connection: usize) {
         let Connection { brick, peer, .. } = &mut self.connections[connection];
         if let (Some(peer), Some(served)) = (peer.take(), &self.servers[*brick].brick) {
@@ -385,7 +387,7 @@ impl World {
         }
     }
 
-    /// The client's calls fail, and it connects again later.
+    /// Closes the client's end of a connection: its calls fail, and it reconnects later.
     pub fn end_at_client(&mut self, connection: usize) {
         if !self.is_heard(connection) {
             return;

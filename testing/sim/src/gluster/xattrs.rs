@@ -1,15 +1,16 @@
-//! Extended attributes that programs set, remove and read.
+//! The workload's operations on extended attributes.
 
 use gluster_client::Errno;
 
 use super::history::{Id, Key, NOTHING, Value};
 use super::mount::{Found, Mount, block};
 
-/// An attribute holds the number of the operation that set it.
+/// The xattrs that the workload uses. Each holds the number of the operation that set it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Attribute {
     User,
-    /// Bricks refuse it to link files, so a migration copies it last. Simulated disks do not derive a mode from it.
+    /// The access ACL. Bricks refuse it on link files, so a migration copies it last. Simulated disks derive
+    /// no mode from it.
     Acl,
 }
 

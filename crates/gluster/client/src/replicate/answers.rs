@@ -1,4 +1,4 @@
-//! The answers of several bricks to one request.
+//! The replies of a replica set's bricks to one request.
 
 use gluster_format::Gfid;
 use gluster_format::fop::{Attributes, Reply};
@@ -8,13 +8,13 @@ use crate::connected::Connected;
 use crate::members::Members;
 use crate::port::Answer;
 
-/// What bricks have answered, by their places.
+/// Each brick's reply or error for one request, tagged with its replica index.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     pub(super) all: Vec<(usize, Result<Answer, Errno>)>,
-    /// The bricks that have made the new inode of a change.
+    /// The bricks on which the transaction created its new inode.
     pub created: Members,
-    /// The connections on which a change was made.
+    /// The connections on which the transaction ran.
     pub connected: Option<Connected>,
 }
 
@@ -27,7 +27,7 @@ impl Answers {
         self.all.iter().filter_map(|(_, answer)| answer.as_ref().err().copied())
     }
 
-    /// The bricks that have answered at all.
+    /// The bricks that replied, with success or any error but ENOTCONN.
     pub(super) fn heard(&self) -> Members {
         self.all
             .iter()
@@ -36,12 +36,12 @@ impl Answers {
             .collect()
     }
 
-    /// The bricks that were asked and have not.
+    /// The bricks that were called but did not reply (ENOTCONN).
     pub(super) fn unheard(&self) -> Members {
         self.all.iter().map(|(place, _)| *place).collect::<Members>().minus(self.heard())
     }
 
-    /// The bricks that do not have what was asked for.
+    /// The bricks that lack the name or inode (ENOENT or ESTALE).
     pub(super) fn absent(&self) -> Members {
         self.failed_with(Errno::NOENT).or(self.failed_with(Errno::STALE))
     }
@@ -54,14 +54,14 @@ impl Answers {
             .collect()
     }
 
-    /// Which inode each brick has acted on, for replies that begin with its attributes.
+    /// The gfid that each successful brick acted on. Only for replies that start with the inode's attributes.
     pub(super) fn inodes(&self) -> Vec<(usize, Gfid)> {
         let gfid =
             |answer: &Answer| Some(answer.read::<Reply<'_, Attributes>>().ok()?.0.body.attributes.gfid);
         self.each().map(|(place, answer)| (place, gfid(answer).unwrap_or_default())).collect()
     }
 
-    /// Counts the successes of these bricks as failures.
+    /// Replaces the results of `members` with EIO.
     pub(super) fn refuse(&mut self, members: Members) {
         self.all
             .iter_mut()
@@ -69,23 +69,24 @@ impl Answers {
             .for_each(|(_, answer)| *answer = Err(Errno::IO));
     }
 
-    /// Puts the answers of these bricks first.
+    /// Moves the replies of `members` to the front.
     pub(super) fn prefer(&mut self, members: Members) {
         self.all.sort_by_key(|(place, _)| !members.has(*place));
     }
 
-    /// Why it failed, where it did.
+    /// The most informative of the bricks' errors, or ENOTCONN if there is none.
     pub fn error(&self) -> Errno {
         self.errors().reduce(Errno::or).unwrap_or(Errno::NOTCONN)
     }
 
-    /// The error that all have given: then nobody has done anything. Whoever is not connected may have.
+    /// The error, if every brick failed with the same one, which proves that none applied the change. Never
+    /// ENOTCONN: a disconnected brick may have applied it.
     pub(super) fn common_error(&self) -> Option<Errno> {
         let first = self.errors().next().filter(|errno| *errno != Errno::NOTCONN)?;
         (self.succeeded().is_empty() && self.errors().all(|errno| errno == first)).then_some(first)
     }
 
-    /// One that succeeded, from whom something can be read if there is one.
+    /// Returns a successful reply, preferably from a `readable` brick, or the combined error.
     pub fn into_best(self, readable: Members) -> Result<Answer, Errno> {
         let error = self.error();
         let succeeded = self.all.into_iter().filter_map(|(place, answer)| Some((place, answer.ok()?)));
@@ -93,7 +94,7 @@ impl Answers {
         best.map(|(_, answer)| answer).ok_or(error)
     }
 
-    /// All that succeeded.
+    /// The successful replies, with their replica indices.
     pub fn each(&self) -> impl Iterator<Item = (usize, &Answer)> {
         self.all.iter().filter_map(|(place, answer)| Some((*place, answer.as_ref().ok()?)))
     }

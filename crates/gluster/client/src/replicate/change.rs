@@ -1,4 +1,5 @@
-//! Entry and metadata transactions. While all bricks are there, only what goes wrong is recorded (`optimistic-change-log`).
+//! Entry and metadata transactions. While all bricks are locked, the pre-op is skipped and only failures are
+//! recorded (`optimistic-change-log`).
 
 use std::collections::BTreeSet;
 
@@ -17,31 +18,33 @@ use crate::connected::Connected;
 use crate::inode::SYMBOLIC_LINK;
 use crate::members::Members;
 
-/// `GF_XATTROP_ENTRY_IN_KEY`, `GF_XATTROP_ENTRY_OUT_KEY`: a name that somebody misses, and one that nobody does.
+/// The xdata key that makes a brick add a name to its granular entry index (`GF_XATTROP_ENTRY_IN_KEY`).
 const NAME_MISSED: &str = "glusterfs.xattrop-entry-create";
 
-/// The domain in which a directory is locked to blame a brick for the first time. Clients that hold different names and reach different
-/// bricks could otherwise leave all bricks blamed. Upstream has no such lock.
+/// The domain in which a directory is locked before a brick is first blamed for it. Otherwise clients that
+/// lock different names and reach different bricks could leave all bricks blamed. Upstream has no such lock.
 const BLAMING: &str = "lockstep.afr.blame";
 
-/// A creation was undone: bricks check the directory's layout, which was on its way or has reached only some of them. No brick says this
-/// (`ERESTART`).
+/// Internal error (`ERESTART`, which no brick returns): a create was undone because some bricks rejected the
+/// parent's layout, which was being rewritten or had reached only some of them.
 const LAYOUTS_DIFFER: Errno = Errno(85);
 
-/// Something that is changed on all bricks.
+/// Describes an entry or metadata transaction: what to lock, and which changelogs to update.
 #[derive(Clone, Debug)]
 pub(crate) struct Change<'a> {
     pub counter: Counter,
-    /// Taken in this order.
+    /// The locks to take, in this order.
     pub locks: Vec<Lock<'a>>,
-    /// Whose changelogs tell of it, and of a directory which name.
+    /// The inodes whose changelogs record the change. For a directory, also the affected name.
     pub places: Vec<(Gfid, &'a [u8])>,
-    /// A new inode, of which whoever misses it misses everything; and its `S_IFMT`.
+    /// The gfid and file type of the inode that the transaction creates. A brick that misses the create is
+    /// blamed for the whole inode.
     pub creates: Option<(Gfid, u32)>,
 }
 
 impl Replicate {
-    /// Makes a change, and gives the answers of those who have made it.
+    /// Locks, runs the transaction on the bricks and unlocks. Returns the bricks' replies if a quorum
+    /// succeeded.
     pub async fn change<'r>(
         &self,
         caller: &Caller<'_>,
@@ -57,7 +60,8 @@ impl Replicate {
             let done = self.change_under(&held, caller, &change, &request).await;
             self.unlock(held);
             match done {
-                // Not under the lock: who writes a layout locks the metadata first, and then the names. If it fails, they refuse again.
+                // Heal after unlocking, because a layout writer locks metadata before entries. If the heal
+                // fails, so does the retry.
                 Err(LAYOUTS_DIFFER) if is_first => {
                     let _ = Box::pin(self.agree_on_metadata(change.places[0].0)).await;
                 }
@@ -82,7 +86,7 @@ impl Replicate {
         }
     }
 
-    /// The same for a caller that has taken the change's locks itself.
+    /// Runs a transaction whose locks the caller already holds.
     pub async fn change_under<'r>(
         &self,
         held: &Held<'_>,
@@ -93,7 +97,8 @@ impl Replicate {
         if self.bricks.len() == 1 {
             return self.change_single(held.connected.clone(), caller, request).await;
         }
-        // A brick that has just returned may have another inode under a name, and the only good copy of it.
+        // A brick that has just reconnected may hold a different inode under the name, and the only good copy
+        // of that inode.
         if held.members.iter().any(|brick| self.was_unheard(brick))
             && matches!(request(0), Request::Rename(_) | Request::Unlink(_))
         {
@@ -103,7 +108,7 @@ impl Replicate {
             if held.members == self.all() { None } else { Some(Box::pin(self.pre_op(held, change)).await?) };
         let whom = marked.map_or(held.members, |verdict| verdict.told);
         let mut answers = self.ask_on(&held.connected, whom, caller, &[], &request).await;
-        // A stale brick may have another inode under the name, and then moves that.
+        // On a stale brick the name may refer to a different inode, so check which inode each brick acted on.
         let names_inode = change.creates.is_some() || matches!(request(0), Request::Rename(_));
         let concluded = self.conclude(held, change, marked, &mut answers, names_inode).await;
         if concluded.is_err() {
@@ -119,8 +124,9 @@ impl Replicate {
         concluded.map(|()| Answers { connected: Some(held.connected.clone()), ..answers })
     }
 
-    /// rename(2) does nothing on a stale brick that has the file under both names. With the bricks that have missed the rename, that would
-    /// make a majority for the old name.
+    /// Unlinks the old name where a rename left it behind. rename(2) does nothing on a stale brick that has
+    /// the file under both names; with the bricks that missed the rename, it would form a majority for the
+    /// old name.
     async fn drop_old_name(
         &self,
         held: &Held<'_>,
@@ -138,8 +144,9 @@ impl Replicate {
         if self.has_quorum(removed.or(there.absent())) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
-    /// Removes a new name that has failed because bricks have decided a race differently, which no lock orders: with a new layout, or
-    /// with the removal of the linked file. Tells whether that has left it on no brick.
+    /// Rolls back a failed create or link on the bricks where it succeeded. Bricks can disagree when it races
+    /// with a layout change, or with the removal of the link's source, because no lock orders those. Returns
+    /// whether the name is now absent from all bricks.
     async fn undo(
         &self,
         held: &Held<'_>,
@@ -162,7 +169,7 @@ impl Replicate {
             Request::MkDir(_) => Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() }),
             _ => Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() }),
         };
-        // Where a quorum has it, another client may be using it.
+        // If a quorum may have the name, another client may already be using it.
         if made.is_empty() || self.has_quorum(made.or(answers.unheard())) {
             return false;
         }
@@ -183,7 +190,8 @@ impl Replicate {
         }
     }
 
-    /// Sets the dirty mark. Fails with IO if each of the bricks misses something: what they agreed on now would contradict the others.
+    /// Sets the dirty mark. Fails with EIO if every locked brick is blamed, because a change on them would
+    /// conflict with the good copy elsewhere.
     async fn pre_op(&self, held: &Held<'_>, change: &Change<'_>) -> Result<Verdict, Errno> {
         let verdict = self.count(held, held.members, change, 1, Members::NONE).await;
         if !self.has_quorum(verdict.told) || verdict.sources.is_empty() {
@@ -212,7 +220,7 @@ impl Replicate {
             inodes.iter().filter(|(_, other)| *other == gfid).map(|(at, _)| *at).collect()
         };
         if answers.succeeded() != self.all() || inodes.iter().any(|(_, gfid)| with(*gfid) != self.all()) {
-            // If this ends in an error the mark stays, and the healer decides.
+            // On an error the dirty mark stays, and self-heal resolves the inode.
             let verdict = match marked {
                 Some(verdict) => verdict,
                 None => Box::pin(self.count(held, held.members, change, 1, Members::NONE)).await,
@@ -230,7 +238,8 @@ impl Replicate {
         Ok(())
     }
 
-    /// Blames the bricks that have missed a change, and takes back the dirty mark, whose `verdict` is given.
+    /// Blames the bricks that missed the change, and clears the dirty mark. `verdict` is the result of the
+    /// pre-op.
     async fn post_op(
         &self,
         held: &Held<'_>,
@@ -254,11 +263,13 @@ impl Replicate {
             for (gfid, name) in &change.places {
                 let (gfid, name) = (Uuid::from_bytes(*gfid), String::from_utf8_lossy(name));
                 let (missed, why) = (self.keys(missed), answers.error());
-                tracing::warn!(%gfid, %name, missed, ?why, "a change is not on all bricks: it is to be healed");
+                tracing::warn!(%gfid, %name, missed, ?why, "an operation did not reach all bricks; the inode is marked for self-heal");
             }
-            // Whoever heals a symbolic link takes the name with all that there is to it, and would look for contents.
+            // A symbolic link is healed completely with its name. Blaming it would make the healer look for
+            // file data.
             if let Some((gfid, kind)) = change.creates.filter(|(_, kind)| *kind != SYMBOLIC_LINK) {
-                // A brick whose answer was lost, or that has the name, may have the inode, and other clients may have written to it there.
+                // A brick that did not reply, or that has the name, may have the inode, and other clients may
+                // have written to it there.
                 let lacking = missed.minus(answers.unheard()).minus(answers.failed_with(Errno::EXIST));
                 self.blame_for_all(&held.owner, done.and(held.connected.lasting()), lacking, gfid, kind)
                     .await;
@@ -270,8 +281,8 @@ impl Replicate {
         if self.has_quorum(recorded) { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
-    /// Adds to the changelogs on some members: `dirty` to the mark, and 1 for each that has `missed` the change. The verdict is what holds
-    /// for all of the change's places.
+    /// Updates the changelogs on the bricks `on`: adds `dirty` to the dirty mark, and 1 to the pending count
+    /// of each brick in `missed`. The verdict is the intersection over all of the transaction's inodes.
     async fn count(
         &self,
         held: &Held<'_>,
@@ -302,7 +313,7 @@ impl Replicate {
         all
     }
 
-    /// Members, for people.
+    /// The changelog keys of `members`, as a list for log messages.
     fn keys(&self, members: Members) -> String {
         members.iter().map(|place| self.bricks[place].key.as_str()).collect::<Vec<_>>().join(", ")
     }

@@ -12,7 +12,7 @@ use super::{Answers, DIRTY, Replicate};
 use crate::inode::{DIRECTORY, FILE};
 use crate::members::Members;
 
-/// Of what a changelog tells, in the order of its three numbers.
+/// The kind of an AFR transaction. The discriminant is the index of its counter in a changelog xattr.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Counter {
     Data = 0,
@@ -21,14 +21,14 @@ pub(crate) enum Counter {
 }
 
 impl Counter {
-    /// Whether a changelog says that something of this kind is missing.
+    /// Whether this kind's counter in the changelog xattr is non-zero.
     pub fn is_set(self, changelog: &[u8]) -> bool {
         let at = 4 * self as usize;
         changelog.get(at..at + 4).is_some_and(|number| number != [0; 4])
     }
 }
 
-/// A changelog's numbers, as they are added to those that are there.
+/// Encodes an XATTROP operand that adds `by` to the given counters.
 fn counts(counters: &[Counter], by: i32) -> Value<'static> {
     let mut bytes = vec![0; 12];
     for counter in counters {
@@ -37,19 +37,19 @@ fn counts(counters: &[Counter], by: i32) -> Value<'static> {
     Value::Binary(bytes.into())
 }
 
-/// What the changelogs of one inode say, for one counter.
+/// What the bricks' changelogs say about one inode, for one transaction type.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Verdict {
-    /// The bricks that have answered.
+    /// The bricks that returned their changelog.
     pub told: Members,
-    /// Those of them that none of them blames; for data, not an arbiter.
+    /// The bricks that replied and that no reply blames. For data, the arbiter is excluded.
     pub sources: Members,
-    /// The bricks that all of them blame.
+    /// The bricks that every reply blames.
     pub convicted: Members,
 }
 
 impl Replicate {
-    /// The bricks that one brick's changelog blames.
+    /// The bricks that one brick's changelog blames, for the given transaction type.
     pub(super) fn blamed_in(&self, changelog: &Dict<'_>, counter: Counter) -> Members {
         let counts = |place: usize| changelog.get(&self.bricks[place].key).and_then(Value::as_bytes);
         if self.size() < 2 {
@@ -58,7 +58,7 @@ impl Replicate {
         self.all().iter().filter(|place| counter.is_set(counts(*place).unwrap_or_default())).collect()
     }
 
-    /// Reads the answers to an XATTROP, which have the new counts.
+    /// Evaluates the replies to an XATTROP, which carry the updated changelogs.
     pub(super) fn verdict(&self, answers: &Answers, counter: Counter) -> Verdict {
         let told = answers.succeeded();
         let sources = if counter == Counter::Data { told.and(self.with_contents()) } else { told };
@@ -72,7 +72,8 @@ impl Replicate {
         verdict
     }
 
-    /// Whoever misses a new inode misses everything of it. Gives the bricks that have recorded that.
+    /// Blames `missed` for every aspect of a new inode that they lack. Returns the bricks that recorded the
+    /// blame.
     pub(super) async fn blame_for_all(
         &self,
         caller: &Caller<'_>,
@@ -86,10 +87,11 @@ impl Replicate {
         self.ask(on, caller, &[], request).await.succeeded()
     }
 
-    /// What there is to an inode of a kind (`afr_mark_pending_changelog`).
+    /// The transaction types that apply to a file type (`afr_mark_pending_changelog`).
     pub(super) const fn all_of(&self, kind: u32) -> &'static [Counter] {
         match kind {
-            // That data is missing says of a directory that no list of names is complete.
+            // On a directory, the data counter means that the granular index is incomplete and a full entry
+            // heal is needed.
             DIRECTORY if self.keeps_names => &[Counter::Data, Counter::Metadata, Counter::Entry],
             DIRECTORY => &[Counter::Metadata, Counter::Entry],
             FILE => &[Counter::Data, Counter::Metadata],
@@ -97,7 +99,8 @@ impl Replicate {
         }
     }
 
-    /// What XATTROP adds.
+    /// Builds the XATTROP dictionary that adds `dirty` to the dirty mark and `by` to the pending counts of
+    /// `missed`.
     pub(super) fn changelog(
         &self,
         counters: &[Counter],

@@ -1,4 +1,4 @@
-//! One data transaction: the lock on a file's contents, the dirty mark, and any number of changes under them.
+//! AFR data transactions: lock, pre-op, any number of writes, post-op and unlock.
 
 use futures_util::lock::Mutex;
 use gluster_format::Gfid;
@@ -12,48 +12,53 @@ use crate::connected::Connected;
 use crate::inode::Fds;
 use crate::members::Members;
 
-/// Marks an FSYNC that no program waits for (upstream sends it too). A session may defer it together with the post-op.
+/// The xdata key of the internal FSYNC that precedes a post-op (upstream sends it too). No application waits
+/// for that FSYNC, so a lease session may defer it along with the post-op.
 pub(crate) const BEFORE_POST_OP: &str = "batch-fsync";
 
-/// `O_DSYNC`, which `O_SYNC` includes.
+/// The open flag `O_DSYNC`, which `O_SYNC` includes.
 const SYNCS: u32 = 0o10_000;
 
+/// An open data transaction on one file. It holds the whole-file lock and has set the dirty mark; concurrent
+/// writes share it.
 #[derive(Debug)]
 pub(super) struct Grip {
     gfid: Gfid,
-    /// The open file through which it was taken, and is given back.
+    /// The descriptors through which the lock was taken and will be released.
     pub fds: Fds,
     pub connected: Connected,
     owner: Caller<'static>,
     locked: Members,
-    /// The bricks that have the dirty mark.
+    /// The bricks on which the pre-op set the dirty mark.
     pub marked: Members,
-    /// Those of them whose contents were complete.
+    /// The marked bricks that had good data at the pre-op.
     sources: Members,
     progress: Mutex<Progress>,
 }
 
+/// What has happened in a data transaction since its pre-op.
 #[derive(Debug, Default)]
 struct Progress {
-    /// The bricks that have made every change so far. All others are blamed.
+    /// The bricks that have applied every write so far. All others have been blamed.
     in_step: Members,
-    /// A change has failed and may have been made on some bricks: the mark stays for the healer.
+    /// A write failed but may have reached some bricks. The dirty mark must stay, for self-heal.
     is_torn: bool,
-    /// Counts changes. The latest that an fsync has covered, and the latest that wrote over existing bytes.
+    /// The number of writes so far. `synced` is the last one covered by an fsync, and `overwritten` the last
+    /// that was not an append.
     changes: u64,
     synced: u64,
     overwritten: u64,
 }
 
 impl Replicate {
-    /// Locks and marks a file. Fails with IO if no connected brick has its contents.
+    /// Locks the file and runs the pre-op. Fails with EIO if no connected brick has good data.
     pub(super) async fn grip(&self, gfid: Gfid, fds: &Fds) -> Result<Grip, Errno> {
         let Held { owner, members, connected, .. } = self.lock(vec![self.data_lock(gfid, fds)]).await?;
         let progress = Progress { in_step: self.all(), ..Progress::default() }.into();
         let (fds, none) = (fds.clone(), Members::NONE);
         let mut grip =
             Grip { gfid, fds, connected, owner, locked: members, marked: none, sources: none, progress };
-        // What a lookup has said before the lock was held may be outdated.
+        // Take the sources from the pre-op: a lookup from before the lock may be outdated.
         let answers = self.count_data(&grip, members, 1, none).await;
         let verdict = self.verdict(&answers, Counter::Data);
         (grip.marked, grip.sources) = (verdict.told, verdict.sources);
@@ -69,7 +74,9 @@ impl Replicate {
         Lock::Open { domain: &self.name, gfid, start: 0, fds: fds.clone() }
     }
 
-    /// Goes on with only these bricks, and blames the others. Fails if they are too few, or all of them stale.
+    /// Narrows the transaction to the bricks in `kept` and blames the others. Fails with ENOTCONN if the
+    /// remaining bricks, or those that recorded the blame, are not a quorum, and with EIO if none has good
+    /// data.
     async fn keep_in_step(&self, grip: &Grip, progress: &mut Progress, kept: Members) -> Result<(), Errno> {
         let (kept, missed) = (progress.in_step.and(kept), progress.in_step.minus(kept));
         if !self.has_quorum(kept) {
@@ -89,7 +96,8 @@ impl Replicate {
         Ok(())
     }
 
-    /// Makes one change; gives the answers of the bricks, those of the sources first.
+    /// Sends one operation within the transaction and blames the bricks that fail it. Replies from sources
+    /// come first.
     pub(super) async fn change_gripped<'r>(
         &self,
         grip: &Grip,
@@ -121,16 +129,18 @@ impl Replicate {
         Ok(answers)
     }
 
-    /// Ends a transaction in which no change is under way.
+    /// Ends a transaction that has no operation in flight.
     ///
-    /// A brick that lost power after the mark is gone would differ from the others unnoticed, so overwritten data is flushed first
-    /// (`ensure-durability`). A lost append shows in the size.
+    /// A brick that loses power after the dirty mark is cleared would differ from the others unnoticed, so
+    /// overwritten data is flushed first (`ensure-durability`). Appends need no flush, because a lost append
+    /// shows in the file size.
     pub(super) async fn release_grip(&self, grip: &Grip) {
         let progress = &mut *grip.progress.lock().await;
         if !progress.is_torn && progress.changes > progress.synced {
             let mut stable = grip.connected.lasting();
             if self.ensures_durability && progress.overwritten > progress.synced {
-                // All calls of a connection wait behind what is deferred.
+                // Only a single write's flush may be deferred, because later calls on the connection wait for
+                // deferred ones.
                 let is_brief = progress.changes - progress.synced == 1;
                 let request = |at: usize| {
                     Request::Fsync(Fsync {
@@ -154,12 +164,13 @@ impl Replicate {
 
     async fn end_grip(&self, grip: &Grip, clean: Members) {
         self.count_data(grip, clean, -1, Members::NONE).await;
-        // Bricks may close a file before they do what they were told to do through it earlier.
+        // Wait for the unlock: a brick may process a later close before earlier calls on that descriptor.
         let locked = grip.locked.and(grip.connected.lasting());
         self.unlock_one(&grip.owner, locked, &self.data_lock(grip.gfid, &grip.fds)).await;
     }
 
-    /// Adds to the changelogs on some bricks: `dirty` to the mark, and 1 for each brick that has `missed` something.
+    /// Updates the data changelogs on the bricks `on`: adds `dirty` to the dirty mark, and 1 to the pending
+    /// count of each brick in `missed`.
     async fn count_data(&self, grip: &Grip, on: Members, dirty: i32, missed: Members) -> Answers {
         let values = self.changelog(&[Counter::Data], dirty, 1, missed);
         let request = |at: usize| {
@@ -174,7 +185,7 @@ impl Replicate {
     }
 }
 
-/// Whether the file has grown by all that was written, according to the first answer.
+/// Whether the file grew by the full length of the write, according to the first reply.
 fn is_append(answers: &Answers, payload: &[u8]) -> bool {
     let reply = answers.each().next().and_then(|(_, answer)| answer.read::<Reply<'_, PrePost>>().ok());
     reply.is_some_and(|(reply, _)| {

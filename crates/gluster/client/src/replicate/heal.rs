@@ -1,7 +1,8 @@
-//! Brings bricks what they have missed (`afr-self-heal-*`).
+//! Self-heal: copies to stale bricks (sinks) the changes that they missed, from good bricks (sources).
+//! Upstream's `afr-self-heal-*`.
 //!
-//! Whoever heals an inode keeps others from healing it, too; programs go on using it. What was missed is forgotten only as far as it was written
-//! down before: what is missed meanwhile stays on the record.
+//! A healer locks out other healers, but applications keep using the inode. It subtracts only the pending
+//! counts that it read at the start, so a change that is missed during the heal stays recorded.
 
 mod access;
 mod background;
@@ -41,50 +42,53 @@ pub(crate) use naming::{RESCUED, Rescue};
 pub use split_brain::{Resolution, Unresolved};
 pub use sweep::Sweep;
 
-/// Data, metadata and entries are all healed.
+/// Selects data, metadata and entry heal.
 const ALL_KINDS: [bool; 3] = [true; 3];
 
-/// `GF_CLIENT_PID_SELF_HEALD`. Upstream's bricks need it where a healer creates an inode: for their changelog, and to accept the gfid.
+/// The pid `GF_CLIENT_PID_SELF_HEALD`, for calls that create an inode. Upstream's bricks need it for their
+/// changelog, and to accept the requested gfid.
 const SELF_HEALD: i32 = -6;
 
-/// `GF_CLIENT_PID_NO_ROOT_SQUASH`, for all other calls. Upstream's bricks serve any other internal pid from one thread, and their idle
-/// threads spin while a second such call is queued (`iot_worker`). The throttle is what keeps bricks free for programs.
+/// The pid `GF_CLIENT_PID_NO_ROOT_SQUASH`, for a healer's other calls. Upstream's bricks serve any other
+/// internal pid from one thread, and their idle threads spin while a second such call is queued
+/// (`iot_worker`). Our throttle protects applications instead.
 const HEALER: i32 = -4;
 
-/// `GF_SET_ATTR_ATIME | GF_SET_ATTR_MTIME | GF_SET_ATTR_CTIME`
+/// The SETATTR mask for all three timestamps: `GF_SET_ATTR_ATIME | GF_SET_ATTR_MTIME | GF_SET_ATTR_CTIME`.
 const TIMES: i32 = 0x10 | 0x20 | 0x40;
 
-/// What became of an inode.
+/// The result of an attempt to heal one inode, unless it failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Healed {
-    /// Bricks have what they missed.
+    /// The sinks are up to date now.
     Done { copied_bytes: u64 },
-    /// It is marked, but there is nothing to do now: a change is in progress.
+    /// The inode is marked but has no sink, usually because a transaction is in progress.
     InUse,
-    /// Some bricks lack it: its name has to be healed first.
+    /// Some bricks lack the inode, so its name must be healed first.
     Unnamed,
-    /// Nothing was written down.
+    /// The copies agree and no changelog is set.
     Nothing,
 }
 
 impl Healed {
-    /// Healed without copying contents.
+    /// A successful heal that copied no file data.
     const DONE: Self = Self::Done { copied_bytes: 0 };
 }
 
-/// The settings and the state of healing in one replica set.
+/// The self-heal options and state of one replica set.
 pub(super) struct SelfHeal {
-    /// For heals that outlive the call that started them.
+    /// The replica set, for background heals that outlive the call that started them.
     owner: Weak<Replicate>,
-    /// The names of the bricks' `protocol/client` translators, by place.
+    /// The names of the bricks' `protocol/client` translators, by replica index.
     children: Vec<String>,
     options: options::Options,
     throttle: Mutex<throttle::Throttle>,
     background: Mutex<background::Background>,
     split_brains: Mutex<access::SplitBrains>,
-    /// Of the sweep that is running.
+    /// The counters of the running or most recent crawl.
     progress: Mutex<Sweep>,
-    /// Striped by gfid: two names of one inode, created at once, would become two inodes on the sink.
+    /// Locks, striped by gfid, that serialize linking an inode on a sink. Two names of one inode that were
+    /// created concurrently would become two inodes.
     linking: [futures_util::lock::Mutex<()>; 32],
 }
 
@@ -108,17 +112,18 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What a brick says of an inode.
+/// One brick's copy of an inode, as a healer's LOOKUP reports it.
 #[derive(Clone, Debug, Default)]
 struct Seen {
     attributes: Iatt,
-    /// For each brick what it misses, by [`Counter`].
+    /// This copy's changelog: the pending counts against each brick, indexed by [`TransactionType`].
     pending: Vec<[i32; 3]>,
-    /// Changes that were begun.
+    /// The dirty mark: transactions that started but have not finished, indexed by [`TransactionType`].
     dirty: [i32; 3],
-    /// Extended attributes that are the same on all bricks.
+    /// The xattrs that should be identical on all bricks.
     xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// It is locked in the domain of writers, and in that of healers. Only `heal … info` asks for these.
+    /// An INODELK is held in the writers' domain; `has_healer` covers the healers' domain. Only `heal info`
+    /// requests these.
     has_writer: bool,
     has_healer: bool,
 }
@@ -140,7 +145,7 @@ impl Seen {
         (self.attributes.mode, self.attributes.uid, self.attributes.gid)
     }
 
-    /// Its extended attributes but for the times, which every write changes.
+    /// The xattrs to compare between copies. Excludes the timestamps, which every write changes.
     fn shared_xattrs(&self) -> Vec<(&Vec<u8>, &Vec<u8>)> {
         self.xattrs.iter().filter(|(name, _)| *name != brick::MDATA.as_bytes()).collect()
     }
@@ -150,7 +155,7 @@ impl Seen {
     }
 }
 
-/// `GLUSTERFS_INODELK_DOM_PREFIX`: asks LOOKUP for the number of locks in a domain.
+/// The xdata key that makes LOOKUP report the number of locks in `domain` (`GLUSTERFS_INODELK_DOM_PREFIX`).
 fn lock_count_key(domain: &str) -> String {
     format!("glusterfs.inodelk-dom-prefix:{domain}")
 }
@@ -168,7 +173,7 @@ fn counts(changelog: Option<&Value<'_>>) -> [i32; 3] {
     })
 }
 
-/// Attributes that each brick has of its own (`afr_is_xattr_ignorable`).
+/// Whether an xattr is specific to each brick, and therefore never healed (`afr_is_xattr_ignorable`).
 fn is_own(name: &[u8]) -> bool {
     const OWN: [&[u8]; 3] = [b"trusted.afr.", b"security.selinux", b"trusted.glusterfs.quota.size"];
     OWN.iter().any(|own| name.starts_with(own))
@@ -183,13 +188,13 @@ impl Replicate {
         Caller { pid: HEALER, ..self.oneself() }
     }
 
-    /// The time since 1970.
+    /// The transport's wall-clock time since the Unix epoch.
     pub(super) fn clock(&self) -> Duration {
         let (s, nsec) = self.port.now();
         Duration::new(s, nsec)
     }
 
-    /// Calls one brick as the healer.
+    /// Calls one brick with the healer's credentials.
     async fn one(&self, member: usize, request: Request<'_>) -> Result<Answer, Errno> {
         let one = Members::one(member);
         let creates = matches!(request, Request::MkNod(_) | Request::MkDir(_));
@@ -197,17 +202,18 @@ impl Replicate {
         self.ask(one, &caller, &[], |_| request.clone()).await.into_best(one)
     }
 
-    /// Changes something on one brick, unless the job's locks may be lost.
+    /// Sends a modifying request to one brick, unless a reconnect may have dropped the job's locks.
     async fn mend(&self, job: &Job, member: usize, request: Request<'_>) -> Result<Answer, Errno> {
         self.check(job)?;
         self.one(member, request).await
     }
 
-    /// Heals an inode among the connected bricks. `kinds`, indexed by [`Counter`], says what may be healed.
+    /// Heals an inode on the connected bricks. `kinds`, indexed by [`TransactionType`], selects data,
+    /// metadata and entry heal.
     ///
     /// # Errors
-    /// IO in a split brain; NOTCONN if a brick that is needed is absent; AGAIN if another healer is at work; NOENT or STALE if no brick
-    /// has the inode.
+    /// EIO in split-brain; ENOTCONN if a required brick is down; EAGAIN if another healer has the inode;
+    /// ENOENT or ESTALE if no brick has it.
     async fn heal(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<Healed, Errno> {
         let job = self.job(gfid)?;
         let replies = self.look(Place::Inode(gfid)).await;
@@ -228,10 +234,11 @@ impl Replicate {
         if counters.is_empty() {
             return Ok(Healed::Nothing);
         }
-        // A crash can leave a brick with the handle of a file and without its name. Nothing would tell of that once the file is healed.
+        // A crash can leave a brick with a file's gfid handle but not its name. Heal the name now: no trace
+        // of that remains once the file is healed.
         let named: Members = job.members.iter().filter(|at| seen[*at].attributes.nlink > 0).collect();
         if let Some(member) = named.iter().next().filter(|_| named != job.members) {
-            // If that fails, `heal … full` is left.
+            // If this fails, only `heal full` repairs the name.
             let _ = Box::pin(self.heal_path(member, gfid)).await;
         }
         if job.is_partial() {
@@ -264,15 +271,16 @@ impl Replicate {
             Ok(_) => 3,
         };
         match outcomes.into_iter().min_by_key(rank) {
-            // One brick has lost it meanwhile. That does not make its index entry stale.
+            // Only one brick has lost the inode during the heal, so its index entry is still needed.
             Some(Err(Errno::NOENT | Errno::STALE)) => Ok(Healed::InUse),
             Some(outcome) => outcome,
-            // Only absent bricks miss something.
+            // All sinks are disconnected.
             None => Err(Errno::NOTCONN),
         }
     }
 
-    /// What is marked in the changelogs, or differs among the bricks `present` (`afr_selfheal_unlocked_inspect`).
+    /// The kinds of heal that an inode needs, because a changelog is set or the `present` copies differ
+    /// (`afr_selfheal_unlocked_inspect`).
     fn unhealed(&self, seen: &[Seen], present: Members) -> Vec<Counter> {
         let is = |kind| present.iter().any(|place| seen[place].kind() == kind);
         let needs = |counter: &Counter| {
@@ -293,8 +301,8 @@ impl Replicate {
         [Counter::Data, Counter::Metadata, Counter::Entry].into_iter().filter(needs).collect()
     }
 
-    /// Records on the other bricks that the one at `empty` misses everything (`afr_handle_empty_brick`). Fails with NOTCONN if none of
-    /// them is connected.
+    /// Blames a new or replaced brick for the whole root directory, so that self-heal fills it
+    /// (`afr_handle_empty_brick`). Fails with ENOTCONN if no other brick is connected.
     pub async fn mark_empty(&self, empty: usize) -> Result<(), Errno> {
         let empty = Members::one(empty);
         let mut outcome = Err(Errno::NOTCONN);
@@ -306,7 +314,8 @@ impl Replicate {
         outcome
     }
 
-    /// What all bricks say of something, by their places.
+    /// Looks up a name or gfid on every brick, with all xattrs. The results are indexed by replica. Also
+    /// feeds the round-trip time to the throttle.
     async fn look(&self, place: Place<'_>) -> Vec<Result<Seen, Errno>> {
         let mut xdata = self.wishes.clone();
         xdata.push(&b"list-xattr"[..], Value::Int(1));
@@ -349,7 +358,7 @@ impl Replicate {
         })
     }
 
-    /// An inode has the same times everywhere.
+    /// Sets an inode's three timestamps on the bricks `on` to those in `attributes`.
     async fn set_times(&self, on: Members, gfid: Gfid, attributes: &Iatt) -> Answers {
         let request = |_| {
             let attributes = attributes.clone();

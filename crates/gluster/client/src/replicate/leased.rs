@@ -1,4 +1,4 @@
-//! What replication asks of sessions beyond single requests: whole directories.
+//! Replica-set-wide use of the lease sessions: checking leases, and prefetching and listing directories.
 
 use std::time::Duration;
 
@@ -21,25 +21,27 @@ impl Replicate {
         seen
     }
 
-    /// Whether leases are agreed with all members that are connected.
+    /// Whether every connected brick has negotiated leases.
     pub fn has_leases(&self) -> bool {
         self.up().iter().all(|member| self.with_session(member, |_, _| Some(())).is_some())
     }
 
-    /// Whether each member that grants leases has leased an inode ever since a moment.
+    /// Whether every brick that grants leases has held one on `gfid` for this client without interruption
+    /// since `since`.
     pub(super) fn keeps_leases(&self, gfid: &Gfid, since: Moment) -> bool {
         let cover = |member| self.with_session(member, |session, _| Some(session.cover(gfid, since)));
         self.all().iter().filter_map(cover).all(|cover| matches!(cover, Cover::Until(_)))
     }
 
-    /// Has the sessions of all members learn what is in a directory, as far as they can.
+    /// Prefetches a directory's entries into each connected brick's session cache, as far as the bricks
+    /// allow.
     pub async fn survey(&self, caller: &Caller<'_>, directory: &Gfid) {
         let survey = async |member: usize| {
             let mut last = None;
             while let Some(page) =
                 self.with_session(member, |session, _| session.next_page(directory, last.is_none()))
             {
-                // The page before was refused, or a change has overtaken it.
+                // The previous page was refused, or a concurrent change invalidated it.
                 if last.replace(page.offset).is_some_and(|last| last == page.offset || page.offset == 0) {
                     return;
                 }
@@ -49,7 +51,8 @@ impl Replicate {
         join_all(self.up().iter().map(survey)).await;
     }
 
-    /// A directory as the session of a member knows it that misses no entry.
+    /// Lists a directory from the session cache of a brick with good entries. Returns `None` if no such cache
+    /// is complete.
     pub async fn listing(&self, caller: &Caller<'_>, directory: &Inode) -> Option<Vec<Listed>> {
         let members = self.readable(directory).await.ok()?.data;
         members.iter().find_map(|member| {

@@ -1,4 +1,4 @@
-//! Locks among clients, on bricks.
+//! INODELK and ENTRYLK locks across a replica set, by which clients exclude each other.
 
 use gluster_format::Gfid;
 use gluster_format::fop::{
@@ -12,23 +12,24 @@ use crate::connected::Connected;
 use crate::inode::Fds;
 use crate::members::Members;
 
-/// `ENTRYLK_WRLCK`: nobody reads names under a lock.
+/// `ENTRYLK_WRLCK`. This client takes no shared entry locks.
 const EXCLUSIVE: u32 = 1;
 
-/// Something that can be locked, in a domain of its own.
+/// A lock to take on the bricks. Locks conflict only within the same `domain`.
 #[derive(Clone, Debug)]
 pub(crate) enum Lock<'a> {
-    /// Bytes of an inode: the first one, and how many; 0 for all that follow.
+    /// An INODELK on a byte range, given as start and length. Length 0 extends to the end of the file.
     Inode { domain: &'a str, gfid: Gfid, range: (u64, u64), kind: LockKind },
-    /// The same through who has it open: it may have no name any more.
+    /// An exclusive FINODELK from `start` to the end of an open file, which may already be unlinked.
     Open { domain: &'a str, gfid: Gfid, start: u64, fds: Fds },
-    /// A name in a directory; all of them if it is empty.
+    /// An ENTRYLK on one name in a directory, or on all names if `name` is empty.
     Name { domain: &'a str, directory: Gfid, name: &'a [u8] },
 }
 
-/// `LLONG_MAX - 1`: where locks for metadata begin.
+/// The start of the lock range that stands for an inode's metadata (`LLONG_MAX - 1`).
 pub(crate) const METADATA_START: u64 = 0x7fff_ffff_ffff_fffe;
 
+/// The lock operation to request.
 enum Step {
     Try,
     Wait,
@@ -86,22 +87,23 @@ impl Lock<'_> {
     }
 }
 
-/// Locks that are held.
+/// Locks held on a replica set. They are not released on drop: pass them to [`Replicate::unlock`].
 #[derive(Debug)]
 pub(crate) struct Held<'a> {
-    /// By whom.
+    /// The credentials with the lock owner that holds the locks.
     pub owner: Caller<'static>,
-    /// Where all of them are.
+    /// The bricks on which all of the locks are held.
     pub members: Members,
-    /// They last as long as these connections.
+    /// The connections on which the locks were taken. A reconnect releases them.
     pub connected: Connected,
-    /// Each, and where it is.
+    /// Each lock, with the bricks that granted it.
     locks: Vec<(Lock<'a>, Members)>,
 }
 
 impl Replicate {
-    /// A new owner for a lock. Upstream's bricks hold back an UNLINK for any INODELK whose pid is not negative, and a healer keeps its own
-    /// lock while it waits for the writers': under that one the mover unlinks a file.
+    /// Creates a lock owner. Upstream's bricks delay an UNLINK for any INODELK with a non-negative pid. A
+    /// healer holds its self-heal lock while it waits for the writers' lock, under which rebalance unlinks
+    /// files, so it needs a negative pid to avoid a deadlock.
     fn owner_for(&self, lock: Option<&Lock<'_>>) -> Caller<'static> {
         match lock {
             Some(Lock::Inode { domain, .. }) if *domain == self.healing => self.healer(),
@@ -109,7 +111,8 @@ impl Replicate {
         }
     }
 
-    /// Locks something for one's own doings, on all that are connected. Fails unless those are a quorum: fewer exclude nobody.
+    /// Takes `locks` in order on all connected bricks, under a new lock owner. Fails unless a quorum grants
+    /// each, because fewer bricks exclude no other client.
     pub async fn lock<'a>(&self, locks: Vec<Lock<'a>>) -> Result<Held<'a>, Errno> {
         let (owner, connected) = (self.owner_for(locks.first()), self.connected());
         let mut held = Held { owner, members: connected.lasting(), connected, locks: Vec::new() };
@@ -131,8 +134,8 @@ impl Replicate {
         Ok(held)
     }
 
-    /// Locks something on all of `members`, unless somebody else has it on most of them (`afr_selfheal_tie_breaker_inodelk`): he does then what was to be
-    /// done.
+    /// Takes a lock on all of `members`, or fails with EAGAIN if another client holds it on most of them
+    /// (`afr_selfheal_tie_breaker_inodelk`). That client then does the work.
     pub async fn lock_if_free<'a>(&self, members: Members, lock: Lock<'a>) -> Result<Held<'a>, Errno> {
         let (owner, connected) = (self.owner_for(Some(&lock)), self.connected());
         let tried = self.ask(members, &owner, &[], |member| lock.request(&Step::Try, member)).await;
@@ -142,7 +145,7 @@ impl Replicate {
             return Ok(held);
         }
         let is_taken = tried.errors().any(|errno| errno == Errno::AGAIN);
-        // Of two healers with half each, the one with the first brick goes on.
+        // If two healers hold half each, the one with the first brick wins.
         let has_first = got.iter().next() == members.iter().next();
         let is_mine = 2 * got.len() + usize::from(has_first) > members.len();
         self.unlock_one(&held.owner, got, &lock).await;
@@ -153,7 +156,7 @@ impl Replicate {
         }
     }
 
-    /// Locks something on all of `members`.
+    /// Takes a lock, and fails with ENOTCONN unless exactly the bricks in `members` granted it.
     pub async fn lock_on<'a>(&self, members: Members, lock: Lock<'a>) -> Result<Held<'a>, Errno> {
         let held = self.lock(vec![lock]).await?;
         if held.members == members {
@@ -169,7 +172,8 @@ impl Replicate {
         };
         let mut answers = ask(held.members, Step::Try).await;
         if answers.errors().any(|errno| errno == Errno::AGAIN) {
-            // All clients wait for the bricks in the same order, so none waits for another that waits for it.
+            // Fall back to blocking locks, one brick at a time. All clients use the same order, so they
+            // cannot deadlock.
             ask(answers.succeeded(), Step::Unlock).await;
             answers.all.clear();
             for place in held.members.iter() {
@@ -184,12 +188,12 @@ impl Replicate {
         Err(answers.error())
     }
 
-    /// Gives a lock back, and waits until it is.
+    /// Releases one lock and waits for the bricks' replies.
     pub async fn unlock_one(&self, owner: &Caller<'_>, whom: Members, lock: &Lock<'_>) {
         self.ask(whom, owner, &[], |member| lock.request(&Step::Unlock, member)).await;
     }
 
-    /// Gives them back, and does not wait for it.
+    /// Releases the locks in reverse order, without waiting for replies.
     pub fn unlock(&self, held: Held<'_>) {
         for (lock, members) in held.locks.iter().rev() {
             for place in members.and(held.connected.lasting()).iter() {

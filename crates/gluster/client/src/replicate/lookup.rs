@@ -1,4 +1,4 @@
-//! LOOKUP on all bricks, and what follows when they disagree.
+//! LOOKUP on all bricks of a replica set, and the handling of replies that disagree.
 
 use std::sync::atomic::Ordering;
 
@@ -14,17 +14,18 @@ use crate::layout::{LAYOUT, LINK, METADATA, Part, RENAME, VOLUME_COMMIT};
 use crate::members::Members;
 use crate::{Errno, Moment};
 
-/// An operation acts on what it has looked up within this time, as a rule.
+/// An operation normally acts on the result of a lookup within this many seconds.
 const LOOKUP_AGE_S: u64 = 10;
 
-/// The replies of the bricks that have what was looked up, by their places.
+/// The successful LOOKUP replies, with their replica indices.
 type Replies<'a> = Vec<(usize, Reply<'a, PrePost>)>;
 
-/// Why a first look is not enough.
+/// A disagreement between the bricks that one round of LOOKUP cannot settle.
 enum Doubt {
-    /// The bricks disagree on which inode has the name.
+    /// The bricks disagree on whether the name exists, or on its gfid.
     Name,
-    /// Bricks that nobody blames differ. A heal may have begun after the sink's reply and ended before the source's.
+    /// Unblamed bricks have different attributes. A heal may have started after the sink's reply and finished
+    /// before the source's.
     Attributes,
 }
 
@@ -38,7 +39,7 @@ fn differ<K: PartialEq>(replies: &Replies<'_>, among: Members, key: impl Fn(&Iat
 }
 
 impl Replicate {
-    /// Looks something up on all that are connected. A name that they do not have in common is healed first.
+    /// Looks up a name or gfid on all connected bricks. A name on which they disagree is healed first.
     pub async fn lookup(&self, caller: &Caller<'_>, place: Place<'_>) -> Result<Found, Errno> {
         let found = self.look_up(caller, place).await?;
         if matches!(place, Place::Inode(_)) || !found.readable.is_split() {
@@ -47,7 +48,7 @@ impl Replicate {
         if Box::pin(self.meet_split_brain(&found)).await {
             return self.look_up(caller, place).await;
         }
-        // The good copy is on a brick that is away (`afr_attempt_readsubvol_set`).
+        // The good copy is on a disconnected brick (`afr_attempt_readsubvol_set`).
         if self.majority() > 0 && !found.is_from_all { Err(Errno::NOTCONN) } else { Ok(found) }
     }
 
@@ -75,12 +76,12 @@ impl Replicate {
         self.ask(whom, caller, &[], request).await
     }
 
-    /// Whether a recent lookup has not seen a brick's names.
+    /// Whether a recent lookup got no reply from this brick, so that its entries were not checked.
     pub(super) fn was_unheard(&self, brick: usize) -> bool {
         self.bricks[brick].unheard_at_s.load(Ordering::Relaxed) + LOOKUP_AGE_S > self.clock().as_secs()
     }
 
-    /// Fails with NOTCONN if too few have answered to know what the others have.
+    /// Decodes the successful replies. Fails with ENOTCONN unless a quorum has replied.
     fn replies<'a>(&self, answers: &'a Answers) -> Result<Replies<'a>, Errno> {
         if !self.has_quorum(answers.heard()) {
             return Err(Errno::NOTCONN);
@@ -102,10 +103,11 @@ impl Replicate {
             Ok(replies) => replies,
             Err(errno) => return (Err(errno), None),
         };
-        // A brick was killed before it gave a new name its gfid.
+        // A brick was killed after creating the name but before setting its gfid.
         let is_half_made = self.size() > 1 && answers.errors().any(|errno| errno == Errno::NODATA);
         if replies.is_empty() {
-            // A brick that was replaced is empty, whatever a quorum had before.
+            // A replaced brick is empty, so its ENOENT counts only if it is a source for the parent
+            // directory.
             if let Place::Name(parent, _) = place
                 && answers.heard() != self.all()
             {
@@ -131,7 +133,7 @@ impl Replicate {
             .then_some(Doubt::Attributes)
         };
         match found {
-            // An inode that is being removed, or that only a stale brick still has.
+            // The inode is being removed, or only a stale brick still has it.
             Err(_)
                 if self.has_quorum(answers.absent())
                     || answers.succeeded().or(answers.absent()) == self.all() =>
@@ -142,15 +144,16 @@ impl Replicate {
         }
     }
 
-    /// The bricks that miss no entry of a directory.
+    /// The bricks that have all entries of `directory`.
     async fn entry_readable(&self, caller: &Caller<'_>, directory: Gfid) -> Result<Members, Errno> {
         Ok(self.look_once(caller, Place::Inode(directory)).await.0?.readable.data)
     }
 
-    /// Looks up a name on which the bricks disagree. A client may be changing it, or may have died doing so without leaving a mark.
+    /// Resolves a name on which the bricks disagree, under an entry lock. A client may be changing the name,
+    /// or may have died doing so without setting a dirty mark.
     async fn settle_name(&self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> Result<Found, Errno> {
         if self.up() == self.all() {
-            // If that fails, the directory's changelog decides.
+            // If the heal fails, the directory's changelog decides below.
             let _ = Box::pin(self.heal_name(parent, name)).await;
         }
         let held = self.lock(vec![Lock::Name { domain: &self.name, directory: parent, name }]).await?;
@@ -166,14 +169,15 @@ impl Replicate {
             return Err(answers.error());
         }
         if knowing.is_empty() && !deniers.is_empty() && !self.outvote(places(&replies)) {
-            // A denier that has missed changes of the inode may have lost its name in a power cut.
+            // A source that lacks the name but is blamed for the inode's data may have lost the name in a
+            // power failure.
             let is_suspect = deniers.minus(self.accused(&replies, Counter::Data)).is_empty();
             let may_be_outvoted = self.outvote(self.all().minus(answers.absent()));
             return Err(if is_suspect && may_be_outvoted { Errno::NOTCONN } else { Errno::NOENT });
         }
         let deciding = if knowing.is_empty() { places(&replies) } else { knowing };
         if differ(&replies, deciding, |found| found.gfid) {
-            // Two files of one name, and neither is the older one.
+            // A gfid split-brain: the name refers to different inodes on equally good bricks.
             return Err(Errno::IO);
         }
         let gfid = replies.iter().find(|(at, _)| deciding.has(*at)).map(|(_, reply)| reply.body.pre.gfid);
@@ -188,14 +192,16 @@ impl Replicate {
             .fold(Members::NONE, Members::or)
     }
 
-    /// Whether a quorum blames a brick. If all are blamed, a heal will forgive the others.
+    /// Whether a quorum blames `brick`. If every brick is blamed, self-heal picks its sources among those
+    /// that no quorum blames.
     fn is_convicted(&self, replies: &Replies<'_>, counter: Counter, brick: usize) -> bool {
         let accusers = replies.iter().filter(|(_, reply)| self.blamed_in(&reply.xdata, counter).has(brick));
         self.has_quorum(accusers.map(|(by, _)| *by).collect())
     }
 
-    /// Appends are not flushed before the post-op, so a power cut can leave a short copy that no changelog accuses
-    /// (`afr_accuse_smallfiles`). The size of a dirty copy proves nothing: a write or a truncation may be under way.
+    /// Drops copies that are shorter than the longest clean one (`afr_accuse_smallfiles`). Appends are not
+    /// flushed before the post-op, so a power failure can leave a short copy that no changelog blames. A
+    /// dirty copy's size is ignored, because a write or truncation may be in progress.
     fn longest(replies: &Replies<'_>, among: Members) -> Members {
         let is_dirty = |reply: &Reply<'_, PrePost>| {
             reply.xdata.get(DIRTY).and_then(Value::as_bytes).is_some_and(|mark| Counter::Data.is_set(mark))
@@ -206,7 +212,8 @@ impl Replicate {
         copies.filter(|(_, reply)| Some(reply.body.pre.size) >= size).map(|(at, _)| *at).collect()
     }
 
-    /// What the replies about one inode come to. Fails with NOTCONN unless a quorum has it: fewer may not know that they are stale.
+    /// Combines the replies about one inode. Fails with ENOTCONN unless a quorum has the inode: fewer bricks
+    /// may not know that they are stale.
     fn found(&self, replies: &Replies<'_>, epoch: (u64, Moment)) -> Result<Found, Errno> {
         let there = places(replies);
         if !self.has_quorum(there) {
@@ -238,7 +245,7 @@ impl Replicate {
             let rank = |at: usize| (choice != Some(at), !first.has(at), is_convicted(at), !second.has(at));
             &replies.iter().min_by_key(|(at, _)| rank(*at)).expect("a quorum has it").1
         };
-        // One brick may have the contents and another one the permissions.
+        // One brick may have the good data and another the good metadata.
         let (contents, reply) = (
             best(Counter::Data, readable.data, readable.metadata),
             best(Counter::Metadata, readable.metadata, readable.data),

@@ -1,4 +1,4 @@
-//! Which of the good copies is read (`afr_read_subvol_select_by_policy`).
+//! Selects the brick to read from among the good copies (`afr_read_subvol_select_by_policy`).
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,37 +11,39 @@ use crate::inode::Inode;
 use crate::members::Members;
 use crate::port::Port;
 
-/// `read-hash-mode`
+/// The values of `read-hash-mode`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Mode {
-    /// 0
+    /// Mode 0: the first readable brick.
     First,
-    /// 1 and 2: a hash of the gfid, mixed with these bytes. In mode 2 they differ from client to client.
+    /// Modes 1 and 2: a hash of the gfid XORed with this salt. In mode 2 each client has its own salt.
     Hash(Gfid),
-    /// 3
+    /// Mode 3: the brick with the fewest reads in flight.
     FewestReads,
-    /// 4
+    /// Mode 4: the brick with the lowest latency.
     LowestLatency,
-    /// 5
+    /// Mode 5: the brick with the lowest product of latency and reads in flight.
     LatencyTimesReads,
 }
 
+/// The read load that this client measures on one brick.
 #[derive(Debug, Default)]
 struct Load {
-    /// Reads in flight.
+    /// The number of reads in flight.
     reads: AtomicU64,
-    /// A moving average of their round trips.
+    /// A moving average of the reads' round-trip times.
     latency_ns: AtomicU64,
 }
 
+/// The options and load measurements that select a replica for reading.
 #[derive(Debug)]
 pub(super) struct ReadPolicy {
-    /// `read-subvolume-index` or `read-subvolume`.
+    /// The replica chosen with `read-subvolume-index` or `read-subvolume`.
     preferred: Option<usize>,
-    /// `choose-local`
+    /// `choose-local`: prefer a brick on this machine.
     prefers_local: bool,
     mode: Mode,
-    /// By place.
+    /// Each brick's load, by replica index.
     loads: Vec<Load>,
 }
 
@@ -83,14 +85,15 @@ impl ReadPolicy {
     fn record_latency(&self, place: usize, sample_ns: u64) {
         for (other, load) in self.loads.iter().enumerate() {
             let old = load.latency_ns.load(Relaxed);
-            // The others' estimates decay, so that a brick that was slow once is tried again.
+            // The other bricks' estimates decay, so that a brick that was slow once is tried again.
             let new = if other == place { old - old / 4 + sample_ns / 4 } else { old - old / 256 };
             load.latency_ns.store(new, Relaxed);
         }
     }
 }
 
-/// Paul Hsieh's hash, of 16 bytes. Upstream's clients choose by it too, so a file is in one brick's page cache only.
+/// Paul Hsieh's SuperFastHash, for 16 bytes. Upstream's clients use it too, so all clients read a file from
+/// the same brick's page cache.
 fn super_fast_hash(bytes: &Gfid) -> u32 {
     let mixed = bytes.as_chunks::<4>().0.iter().fold(bytes.len() as u32, |hash, word| {
         let word = u32::from_le_bytes(*word);
@@ -104,13 +107,13 @@ fn super_fast_hash(bytes: &Gfid) -> u32 {
     })
 }
 
-/// The `preferred` ones of `members`, or all if there are none.
+/// The `preferred` bricks among `members`, or all of `members` if none is preferred.
 const fn narrow(members: Members, preferred: Members) -> Members {
     if members.and(preferred).is_empty() { members } else { members.and(preferred) }
 }
 
 impl Replicate {
-    /// The bricks that may serve a read; none if it has to fail.
+    /// The bricks that may serve a read. Empty means that the read must fail.
     pub(super) fn read_candidates(&self, inode: &Inode, readable: Readable, counter: Counter) -> Members {
         let good = if counter == Counter::Metadata { readable.metadata } else { readable.data };
         if !good.is_empty() {
@@ -120,7 +123,7 @@ impl Replicate {
             && self.up() == self.all()
             && readable.epoch.0 == self.trust_epoch().0
         {
-            // Its entries are about to be merged. Until then upstream lists those of any brick, too.
+            // The directory's entries are about to be merged. Until then, list any brick's, as upstream does.
             self.all()
         } else {
             self.split_brain_choice(&inode.gfid).map_or(Members::NONE, Members::one)
@@ -135,17 +138,17 @@ impl Replicate {
         )
     }
 
-    /// The one of `candidates` to read from.
+    /// Picks the brick to read from among `candidates`, by the volume's read policy.
     pub(super) fn read_child(&self, gfid: &Gfid, candidates: Members, readable: Readable) -> Option<usize> {
         let policy = &self.read_policy;
         let among = narrow(candidates, self.with_contents());
-        // Replies carry attributes, so a brick that is good in both respects is better.
+        // Replies carry attributes, so prefer a brick with both good data and good metadata.
         let among = narrow(among, readable.data.and(readable.metadata));
         let among = narrow(among, policy.preferred.map_or(Members::NONE, Members::one));
         policy.by_mode(gfid, if policy.prefers_local { self.nearest(among) } else { among })
     }
 
-    /// Awaits a read from the brick at `place`, and records its load for the modes that go by that.
+    /// Awaits a read from one brick, and records its load and latency if the read policy uses them.
     pub(super) async fn measured<T>(&self, place: usize, read: impl Future<Output = T>) -> T {
         let policy = &self.read_policy;
         if matches!(policy.mode, Mode::First | Mode::Hash(_)) {

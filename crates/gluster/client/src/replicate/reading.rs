@@ -1,4 +1,4 @@
-//! Requests that one brick answers for all.
+//! Read transactions: requests that a single good brick answers.
 
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
@@ -10,7 +10,7 @@ use crate::members::Members;
 use crate::port::Answer;
 
 impl Replicate {
-    /// Asks one that misses nothing; another one, if that is lost.
+    /// Sends a request to one brick with a good copy, and fails over to another if it disconnects.
     pub async fn read<'r>(
         &self,
         inode: &Inode,
@@ -21,7 +21,7 @@ impl Replicate {
         self.read_from(inode, caller, counter, request).await.map(|(_, answer)| answer)
     }
 
-    /// The same, and which one it was.
+    /// Like [`Self::read`], and also returns the replica index of the brick that replied.
     pub async fn read_from<'r>(
         &self,
         inode: &Inode,
@@ -32,7 +32,7 @@ impl Replicate {
         loop {
             let epoch = self.port.epoch();
             match self.try_to_read(inode, caller, counter, &request).await {
-                // Others are there now.
+                // The set of connected bricks has changed, so a retry may succeed.
                 Err(Errno::IO | Errno::NOTCONN) if self.port.epoch() != epoch => {}
                 outcome => return outcome,
             }
@@ -49,7 +49,7 @@ impl Replicate {
         let readable = self.readable(inode).await?;
         let mut members = self.read_candidates(inode, readable, counter);
         if members.is_empty() {
-            // Each misses something that another one has.
+            // No brick has a good copy: split-brain.
             return Err(Errno::IO);
         }
         while let Some(place) = self.read_child(&inode.gfid, members, readable) {

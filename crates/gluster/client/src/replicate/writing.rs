@@ -1,5 +1,5 @@
-//! Changes to a file's contents. The lock for them, and the mark that they are going on, are kept for a moment: more of them follow as a rule
-//! (`cluster.eager-lock`, `cluster.post-op-delay-secs`).
+//! Eager locking. After a write, the client keeps the data transaction (lock and dirty mark) open briefly,
+//! because more writes usually follow (`cluster.eager-lock`, `cluster.post-op-delay-secs`).
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,27 +14,28 @@ use super::{Answers, Replicate};
 use crate::Errno;
 use crate::inode::{Fds, Inode};
 
-/// `post-op-delay-secs`
+/// How long an idle data transaction stays open (`post-op-delay-secs`).
 const KEPT: Duration = Duration::from_secs(1);
 
-/// Asked of WRITE and FSYNC: how many locks there are in this domain. More than one means that somebody waits.
+/// The xdata key that makes WRITE and FSYNC report the number of locks in a domain. More than one means that
+/// another client is waiting.
 pub(crate) const LOCKS_OF: &str = "glusterfs.inodelk-dom-count";
 const LOCKS: &str = "glusterfs.inodelk-count";
 
-/// What a client has locked to write to a file.
+/// Shares one data transaction among this client's writes to a file on one subvolume.
 #[derive(Debug, Default)]
 pub(crate) struct Writing(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     phase: Phase,
-    /// Changes that are being made.
+    /// The number of writes in flight.
     users: u32,
-    /// Changes so far: whoever looks again sees whether there was one.
+    /// The number of writes started so far. The idle timer compares it to detect activity.
     count: u64,
-    /// The lock is given back as soon as nobody makes a change.
+    /// Release the lock as soon as no write is in flight.
     ends: bool,
-    /// Somebody looks after a while whether the lock is still needed.
+    /// The idle timer task is running.
     is_watched: bool,
     waiting: Vec<oneshot::Sender<()>>,
 }
@@ -43,20 +44,20 @@ struct State {
 enum Phase {
     #[default]
     Free,
-    /// Somebody takes the lock through these, or gives it back.
+    /// A task is acquiring or releasing the lock through these descriptors.
     Changes(Fds),
     Held(Arc<Grip>),
 }
 
 impl State {
-    /// Until the phase is another one.
+    /// Returns a receiver that completes at the next phase change.
     fn wait(&mut self) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         self.waiting.push(sender);
         receiver
     }
 
-    /// The lock, if there is one, which is about to be given back.
+    /// Takes the held transaction, if any. The caller must then release it.
     fn take(&mut self) -> Option<Arc<Grip>> {
         match std::mem::take(&mut self.phase) {
             Phase::Held(grip) => {
@@ -77,19 +78,20 @@ impl Writing {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Enters another phase, and has all look again who wait for one.
+    /// Switches to `phase` and wakes all waiters.
     fn enter(&self, phase: Phase) {
         let mut state = self.state();
         state.phase = phase;
         for waiter in state.waiting.drain(..) {
-            // Whoever does not wait any more is gone.
+            // A send fails only if the waiter was cancelled.
             let _ = waiter.send(());
         }
     }
 }
 
 impl Replicate {
-    /// Changes a file's contents; gives the answers of those who have done so.
+    /// Runs an operation that changes a file's data within a data transaction, and returns the bricks'
+    /// replies.
     pub async fn write<'r>(
         self: &Arc<Self>,
         (inode, fds): (&Arc<Inode>, &Fds),
@@ -100,7 +102,8 @@ impl Replicate {
         loop {
             let epoch = self.port.epoch();
             match self.try_to_write((inode, fds), caller, payload, &request).await {
-                // Others are there now. What some have written already they write again.
+                // The set of connected bricks has changed, so retry. Bricks that have already applied the
+                // write apply it again.
                 Err(Errno::IO | Errno::NOTCONN) if self.port.epoch() != epoch => {}
                 outcome => return outcome,
             }
@@ -134,7 +137,8 @@ impl Replicate {
         outcome
     }
 
-    /// What was locked through an open file is given back before that is closed.
+    /// Releases the eager lock if it was taken through `fds`, so that they can be closed. Waits for writes in
+    /// flight.
     pub async fn let_go(self: &Arc<Self>, inode: &Inode, fds: &Fds) {
         let writing = inode.writing(self.at);
         loop {
@@ -148,13 +152,14 @@ impl Replicate {
                 }
                 state.wait()
             };
-            // Whatever it was, it is looked at again.
+            // Check the state again, whatever woke us.
             let _ = waits.await;
         }
         self.end_writing(inode).await;
     }
 
-    /// Whoever is told that a file is closed or stable finds no lock of this client on it.
+    /// Releases the eager lock, or marks it for release if writes are in flight. Called on flush and fsync,
+    /// so that the application then finds no lock of this client on the file.
     pub async fn end_writing(self: &Arc<Self>, inode: &Inode) {
         let writing = inode.writing(self.at);
         let grip = {
@@ -170,7 +175,7 @@ impl Replicate {
         }
     }
 
-    /// Joins the running transaction, or begins one.
+    /// Joins the file's open data transaction, or starts one.
     async fn begin(&self, inode: &Inode, fds: &Fds) -> Result<Arc<Grip>, Errno> {
         let writing = inode.writing(self.at);
         loop {
@@ -200,7 +205,7 @@ impl Replicate {
                 }
             };
             if let Some(waits) = waits {
-                // Whatever it was, it is looked at again.
+                // Check the state again, whatever woke us.
                 let _ = waits.await;
                 continue;
             }
@@ -239,7 +244,7 @@ impl Replicate {
         }
     }
 
-    /// Gives the lock back when nobody has used it for a while.
+    /// The idle timer: releases the lock after a whole [`POST_OP_DELAY`] without writes.
     async fn watch(&self, inode: &Inode) {
         let writing = inode.writing(self.at);
         let mut seen = writing.state().count;
@@ -267,7 +272,7 @@ impl Replicate {
         inode.writing(self.at).enter(Phase::Free);
     }
 
-    /// What WRITE and FSYNC are to tell of others who want the lock.
+    /// The xdata for WRITE and FSYNC, which asks whether other clients are waiting for the lock.
     pub fn wishes_of_write(&self) -> Dict<'static> {
         if self.bricks.len() == 1 {
             return Dict::default();

@@ -1,4 +1,4 @@
-//! The leases of one session, with what the brick has stated under them.
+//! A session's leases, and the attributes and directory entries cached under them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,33 +19,32 @@ use super::{Cover, Sent};
 use crate::layout::LINK;
 use crate::replicate::DIRTY;
 
-/// Memory for a lease beside its facts and names, and for the names of a directory beside each of them.
+/// Estimated memory overhead of a lease. `DIRECTORY_BYTES` is that of a directory's name table.
 const LEASE_BYTES: usize = 160;
 const DIRECTORY_BYTES: usize = 512;
 
-/// The lookup that is the so-manieth to miss in a directory brings its first names along.
+/// The lookup that misses for this many times in a directory also prefetches a first page of its entries.
 const MISSES_BEFORE_SURVEY: u32 = 4;
 const NAMES_UNASKED: u32 = 256;
 const NAMES_OF_A_PAGE: u32 = 2048;
 
-/// `NAME_MAX`
+/// The longest file name (`NAME_MAX`).
 const NAME_BYTES_MAX: usize = 255;
 
-/// An entry of a directory on one brick.
+/// A cached directory entry of one brick, with its inode's attributes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Listed {
-    /// Its name.
     pub name: Vec<u8>,
-    /// Its attributes.
     pub attributes: Iatt,
-    /// It names another subvolume (`trusted.glusterfs.dht.linkto`).
+    /// The inode has the xattr `trusted.glusterfs.dht.linkto`.
     pub has_link: bool,
 }
 
+/// What is cached under the lease on one inode.
 #[derive(Debug, Default)]
 struct Lease {
     is_delegated: bool,
-    /// As on the wire, which is their smallest form.
+    /// The inode's [`Facts`] in their XDR encoding, which is the most compact form.
     facts: Option<Box<[u8]>>,
     names: Option<Box<Names>>,
 }
@@ -71,15 +70,17 @@ fn packed(facts: &Facts<'_>) -> Box<[u8]> {
     bytes.as_slice().into()
 }
 
+/// An LRU cache of leases with a memory limit.
 #[derive(Debug)]
 pub(super) struct Cache {
     leases: LruCache<Gfid, Lease, FxBuildHasher>,
     bytes: usize,
     pub bytes_max: usize,
     traffic: Traffic,
-    /// Recalled and not yet returned.
+    /// Leases that the brick has recalled and that are not returned yet.
     recalled: BTreeSet<Gfid>,
-    /// Leases that the brick has granted and that are of no use, and since when.
+    /// Leases that were evicted or unusable but are not returned yet, with the time at which they were
+    /// dropped.
     dropped: BTreeMap<Gfid, Duration>,
 }
 
@@ -105,7 +106,8 @@ impl Cache {
         self.leases.peek(gfid).is_some_and(|lease| lease.is_delegated)
     }
 
-    /// A lease under which nothing is being changed: other clients may have seen such a change before its answer is here.
+    /// The inode's lease, unless a change is in flight. Other clients may see such a change before its reply
+    /// arrives here.
     fn settled(&mut self, gfid: &Gfid) -> Option<&Lease> {
         self.leases.get(gfid).filter(|_| self.traffic[gfid].changing == 0)
     }
@@ -114,12 +116,14 @@ impl Cache {
         self.settled(gfid)?.facts()
     }
 
-    /// The same, unless the brick may refuse this caller by an access list. The mount's kernel has checked the mode.
+    /// The cached facts, unless the brick might refuse this caller because of an ACL. The kernel has already
+    /// checked the mode bits.
     pub fn facts_for(&mut self, caller: &Caller<'_>, gfid: &Gfid) -> Option<Facts<'_>> {
         self.facts(gfid).filter(|facts| caller.uid == 0 || !facts.has_other_xattrs)
     }
 
-    /// The inode of a name, or that there is none; if either is known.
+    /// Resolves a name from the cache. `Some(None)` means that the name is known not to exist; `None` is a
+    /// cache miss.
     pub fn name(&mut self, caller: &Caller<'_>, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
         let is_refused =
             name.len() > NAME_BYTES_MAX || *directory == ROOT && name == brick::PRIVATE.as_bytes();
@@ -155,7 +159,7 @@ impl Cache {
         names.next_offset().map(page)
     }
 
-    /// A lookup in a directory goes to the brick; gives the survey that it is to take along.
+    /// Counts a cache miss in `directory`. Returns the prefetch that the lookup should carry, if one is due.
     pub fn missed_in(&mut self, directory: &Gfid) -> Option<Survey> {
         let names = self.leases.peek_mut(directory)?.names.as_mut()?;
         names.misses = names.misses.saturating_add(1);
@@ -163,9 +167,10 @@ impl Cache {
         Some(Survey { directory: *directory, offset, names_max: NAMES_UNASKED })
     }
 
-    /// Applies a pre-op or post-op that blames no brick to a delegated inode; gives the counters that the brick will then have.
+    /// Applies a pre-op or post-op locally, if the inode is delegated and no brick is blamed. Returns the
+    /// counters that the brick will have afterwards.
     pub fn add_to_dirty_mark(&mut self, mark: &FXattrOp<'_>) -> Option<Dict<'static>> {
-        /// `GF_XATTROP_ADD_ARRAY`
+        /// The XATTROP operation `GF_XATTROP_ADD_ARRAY`.
         const ADD: u32 = 0;
         let lease = self.settled(&mark.gfid).filter(|lease| lease.is_delegated)?;
         let mut facts = lease.facts().filter(|_| mark.flags == ADD && mark.xdata.pairs.is_empty())?;
@@ -197,7 +202,8 @@ impl Cache {
         }
     }
 
-    /// A call leaves.
+    /// Records that a call is being sent. The inodes that it changes are not served from the cache until it
+    /// completes.
     pub fn expect(&mut self, sent: &mut Sent) {
         let named =
             |(directory, name): &(Gfid, Vec<u8>)| self.leases.peek(directory)?.names.as_ref()?.get(name)?;
@@ -207,7 +213,7 @@ impl Cache {
         }
     }
 
-    /// Its answer has come.
+    /// Updates the cache from the statement in a call's reply.
     pub fn learn(&mut self, now: Duration, sent: &Sent, statement: &Statement<'_>) {
         let Statement { grants, names, page } = statement;
         let changed = || {
@@ -218,7 +224,8 @@ impl Cache {
             self.traffic[gfid].changing -= 1;
         }
         changed().for_each(|gfid| self.edit(gfid, |lease| lease.facts = None));
-        // Names are read through their directory: if that has changed meanwhile, facts may be another inode's.
+        // The brick reads a page's inodes by name. If the directory changed meanwhile, the facts may be
+        // another inode's.
         let is_steady =
             page.as_ref().is_none_or(|page| self.traffic[&page.directory].is_quiet_since(sent.moment));
         grants.0.iter().for_each(|grant| self.accept(now, sent.moment, grant, is_steady));
@@ -266,7 +273,8 @@ impl Cache {
         });
     }
 
-    /// Drops the leases on inodes that a call has removed, and the least recently used beyond the limit.
+    /// Drops the leases on inodes that the call has removed, and evicts the least recently used ones above
+    /// the memory limit.
     fn make_room(&mut self, now: Duration, sent: &Sent, statement: &Statement<'_>) {
         let is_named =
             |gfid| statement.names.0.iter().any(|name| name.directory == gfid || name.gfid == Some(gfid));
@@ -286,7 +294,7 @@ impl Cache {
         self.bytes -= self.leases.pop(gfid).map_or(0, |lease| lease.bytes());
     }
 
-    /// Dropped leases that nothing relies on any more.
+    /// Dropped leases that can be returned, because the kernel's cached results from them have expired.
     pub fn spent(&self, now: Duration, count_max: usize) -> Vec<Gfid> {
         let is_spent = |gfid, since| now > since + 2 * HANDED_ON_MAX && !self.recalled.contains(gfid);
         self.dropped

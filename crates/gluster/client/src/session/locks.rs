@@ -1,5 +1,6 @@
-//! This client's INODELKs and ENTRYLKs on one brick. On a delegated inode there are no others, so a lock that conflicts with none of
-//! these is granted here, and the brick hears of it only if the delegation ends first.
+//! This client's INODELKs and ENTRYLKs on one brick. No other client has locks on a delegated inode, so a
+//! lock that conflicts with none of ours is granted locally. The brick learns of it only if the delegation
+//! ends first.
 
 use gluster_format::Gfid;
 use gluster_format::fop::{EntryLockCommand, LockKind, LockRange, Request};
@@ -9,15 +10,16 @@ use rustc_hash::FxHashMap;
 
 use crate::replicate::METADATA_START;
 
+/// What a lock covers.
 #[derive(Clone, Debug, Eq, PartialEq)]
 enum Extent {
-    /// Start and length.
+    /// The start and length of an INODELK.
     Range(u64, u64),
-    /// Empty for all names.
+    /// The name of an ENTRYLK; empty for all names.
     Name(Vec<u8>),
 }
 
-/// What a lock request and its unlock have in common.
+/// The fields that match an unlock to its lock.
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Key {
     owner: Vec<u8>,
@@ -25,7 +27,7 @@ struct Key {
     extent: Extent,
 }
 
-/// A request for a lock or an unlock.
+/// A decoded lock or unlock request.
 #[derive(Clone, Debug)]
 pub(super) struct Asked {
     gfid: Gfid,
@@ -56,7 +58,7 @@ impl Asked {
         })
     }
 
-    /// Errs on the side of a conflict, which only leaves the decision to the brick.
+    /// Whether two locks may conflict. A false positive only leaves the decision to the brick.
     fn may_conflict(&self, other: &Self) -> bool {
         const METADATA: Extent = Extent::Range(METADATA_START, 0);
         let overlaps = match (&self.key.extent, &other.key.extent) {
@@ -73,16 +75,17 @@ impl Asked {
 #[derive(Debug)]
 struct Lock {
     asked: Asked,
-    /// The request, as long as the brick knows nothing of it.
+    /// The encoded request of a locally granted lock, until it is sent to the brick.
     unannounced: Option<Deferred<'static>>,
 }
 
-/// Every lock from when it is asked for until the brick has refused or released it.
+/// Tracks each lock from its request until the brick has refused or released it.
 #[derive(Debug, Default)]
 pub(super) struct Locks(FxHashMap<Gfid, Vec<Lock>>);
 
 impl Locks {
-    /// Grants a lock on a delegated inode, unless one of this client's may be in its way.
+    /// Grants a lock on a delegated inode locally. Returns false if it may conflict with another lock of this
+    /// client.
     pub fn take(&mut self, caller: &Caller<'_>, request: &Request<'_>) -> bool {
         let Some(asked) = Asked::of(caller, request) else { return false };
         let locks = self.0.entry(asked.gfid).or_default();
@@ -93,7 +96,7 @@ impl Locks {
         is_free
     }
 
-    /// Whether a request unlocks what the brick knows nothing of; that is done then.
+    /// Handles the unlock of a lock that the brick never saw. Returns false for any other request.
     pub fn release(&mut self, caller: &Caller<'_>, request: &Request<'_>) -> bool {
         Asked::of(caller, request)
             .is_some_and(|asked| asked.kind == LockKind::Unlock && self.remove(&asked, false))
@@ -111,7 +114,8 @@ impl Locks {
         true
     }
 
-    /// A request goes to the brick. If it is for a lock, the brick has to know the inode's other locks first.
+    /// Tracks a lock or unlock request that is sent to the brick. Before a lock request, the inode's locally
+    /// granted locks are added to `prelude`.
     pub fn ask(
         &mut self,
         caller: &Caller<'_>,
@@ -132,7 +136,7 @@ impl Locks {
         }
     }
 
-    /// Has the brick take the locks that were granted here.
+    /// Adds the inode's locally granted locks to `prelude`, so that the brick takes them.
     pub fn announce(&mut self, gfid: &Gfid, prelude: &mut Vec<Deferred<'static>>) {
         prelude.extend(self.0.get_mut(gfid).into_iter().flatten().filter_map(|lock| lock.unannounced.take()));
     }

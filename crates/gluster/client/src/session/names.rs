@@ -1,30 +1,31 @@
-//! What is known of the names in a leased directory on one brick.
+//! The cached entries of a leased directory on one brick.
 
 use std::collections::BTreeMap;
 
 use gluster_format::Gfid;
 use gluster_format::lease::Page;
 
-/// Memory for a name beside its bytes.
+/// Estimated memory overhead of a cached name, in addition to its bytes.
 const NAME_BYTES: usize = 96;
 
-/// A directory with more names on one brick is not surveyed to its end: its first name would be shown too late.
+/// Prefetching stops at this many entries, because it would delay the start of a listing too long.
 const SURVEYED_MAX: usize = 32 << 10;
 
+/// The positive and negative entries cached for one directory.
 #[derive(Debug, Default)]
 pub(super) struct Names {
     known: BTreeMap<Box<[u8]>, Option<Gfid>>,
-    /// Every name that the brick lists before this offset is known.
+    /// Every entry before this READDIR offset is cached.
     surveyed: u64,
-    /// A name that is not known is not there.
+    /// All entries are cached, so a name that is not cached does not exist.
     is_complete: bool,
-    /// Lookups that had to go to the brick.
+    /// The number of lookups that had to go to the brick.
     pub misses: u32,
     pub bytes: usize,
 }
 
 impl Names {
-    /// The inode of a name, or that there is none; if either is known.
+    /// Resolves a name. `Some(None)` means that the name is known not to exist; `None` is a cache miss.
     pub fn get(&self, name: &[u8]) -> Option<Option<Gfid>> {
         self.known.get(name).copied().or(self.is_complete.then_some(None))
     }
@@ -43,7 +44,7 @@ impl Names {
         }
     }
 
-    /// A name may have changed.
+    /// Forgets a name that may have changed. The cache is then no longer complete.
     pub fn doubt(&mut self, name: &[u8]) {
         self.remove(name);
         self.survey_anew();
@@ -62,12 +63,12 @@ impl Names {
         }
     }
 
-    /// Where the survey goes on, if it is to.
+    /// The offset at which prefetching continues; `None` if it is complete or has reached the limit.
     pub fn next_offset(&self) -> Option<u64> {
         (!self.is_complete && self.known.len() < SURVEYED_MAX).then_some(self.surveyed)
     }
 
-    /// All names in their order, if they are known and few enough to be listed at once.
+    /// All entries sorted by name, if the cache is complete and small enough to list at once.
     pub fn all(&self) -> Option<impl Iterator<Item = (&[u8], Gfid)>> {
         let all = self.known.iter().filter_map(|(name, gfid)| Some((&**name, (*gfid)?)));
         (self.is_complete && self.known.len() < 2 * SURVEYED_MAX).then_some(all)

@@ -1,4 +1,4 @@
-//! Answers that a session gives in the brick's place.
+//! Builds the replies that a session gives from its cache instead of calling the brick.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Attributes, Lookup, PrePost, Reply, Request, Values};
@@ -10,7 +10,7 @@ use super::cache::Cache;
 use crate::Errno;
 use crate::port::Answer;
 
-/// Extended attributes that programs ask for and that a brick never makes up.
+/// Prefixes of application xattrs, which a brick stores but never synthesizes.
 const PLAIN: [&[u8]; 3] = [b"user.", b"system.posix_acl_", b"security."];
 
 fn written<'a, B: Xdr<'a>>(reply: &Reply<'a, B>) -> Answer {
@@ -33,7 +33,7 @@ pub(super) fn from_cache(cache: &mut Cache, caller: &Caller<'_>, request: &Reque
         Request::Stat(request) if request.xdata.pairs.is_empty() => {
             Some(success(Attributes { attributes: cache.facts(&request.gfid)?.attributes }))
         }
-        // Programs see none of GlusterFS's own attributes, which are all that there are.
+        // The inode has only internal xattrs, which applications cannot see.
         Request::GetXattr(request) if caller.pid > 0 && !cache.facts(&request.gfid)?.has_other_xattrs => {
             if request.name.is_empty() {
                 return Some(success(Values::default()));

@@ -1,4 +1,5 @@
-//! Answers and recalls that overtake each other, which a brick with several threads makes and the simulation's does not.
+//! Tests of replies and recalls that overtake each other. A multi-threaded brick causes that; the simulated
+//! one does not.
 
 use gluster_format::ROOT;
 use gluster_format::fop::{EntryLk, EntryLockCommand, SetAttr, Stat};

@@ -1,35 +1,38 @@
-//! What has overtaken a call. A brick serves calls side by side, so its answers and recalls come in any order.
+//! Detects events that overtake a call. A brick executes calls concurrently, so its replies and recalls
+//! arrive in any order.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use gluster_format::Gfid;
 
-/// A place in the order of events of this process, the same for all sessions.
+/// A logical timestamp that orders events across all sessions of this process.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Moment(u64);
 
 impl Moment {
-    /// Later than all before.
+    /// Returns a timestamp later than every earlier one.
     pub fn now() -> Self {
         static COUNT: AtomicU64 = AtomicU64::new(1);
         Self(COUNT.fetch_add(1, Ordering::SeqCst))
     }
 }
 
-/// The latest events of all inodes whose gfids end in the same byte. A call does not know all inodes that it will touch, and a
-/// table by gfid could never forget one; sharing a slot only makes a good answer go unused now and then.
+/// The latest events on all inodes whose gfids share a last byte. A call does not know all the inodes that it
+/// will access, so a table by gfid could never drop an entry. A collision only causes an occasional valid
+/// reply not to be cached.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Slot {
-    /// Own changes on their way.
+    /// The number of this client's changes in flight.
     pub changing: u32,
-    /// An own change was answered or deferred.
+    /// When one of this client's changes last completed or was deferred.
     pub changed: Moment,
-    /// A lease was recalled or returned.
+    /// When a lease was last recalled or returned.
     pub ended: Moment,
-    /// An answer came without a lease, or its lease is not kept.
+    /// When a reply last came without a lease, or with one that was not kept.
     pub uncovered: Moment,
 }
 
+/// Recent activity on inodes, in 256 slots selected by gfid.
 #[derive(Debug)]
 pub(super) struct Traffic(Box<[Slot; 256]>);
 
@@ -54,7 +57,7 @@ impl std::ops::IndexMut<&Gfid> for Traffic {
 }
 
 impl Slot {
-    /// Whether what the brick has read for a call of this moment is still so.
+    /// Whether nothing has changed since `sent`, so that the reply to a call from then is still current.
     pub fn is_quiet_since(&self, sent: Moment) -> bool {
         self.changing == 0 && self.changed < sent && self.ended < sent
     }

@@ -1,4 +1,4 @@
-//! What stat(2) shows, what chmod(2) and its kin change, and room.
+//! Inode attributes: stat(2), chmod(2), chown(2), utimes(2) and truncate(2).
 
 use std::sync::Arc;
 
@@ -14,25 +14,22 @@ use crate::inode::Inode;
 use crate::members::Members;
 use crate::replicate::{Answers, Counter};
 
-/// `GF_SET_ATTR_*`
+/// The bits of SETATTR's `valid` mask (`GF_SET_ATTR_*`).
 const SET_MODE: i32 = 0x1;
 const SET_UID: i32 = 0x2;
 const SET_GID: i32 = 0x4;
 const SET_ATIME: i32 = 0x10;
 const SET_MTIME: i32 = 0x20;
 
-/// What is to change of an inode; times in seconds and nanoseconds.
+/// The attributes to change on an inode; `None` leaves one unchanged. Times are seconds and nanoseconds since
+/// the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct SetAttributes {
-    /// Permissions, without the type.
+    /// The permission bits, without the file type.
     pub mode: Option<u32>,
-    /// User.
     pub uid: Option<u32>,
-    /// Group.
     pub gid: Option<u32>,
-    /// Of the last read.
     pub atime: Option<(i64, u32)>,
-    /// Of the last write.
     pub mtime: Option<(i64, u32)>,
 }
 
@@ -60,7 +57,8 @@ impl SetAttributes {
 }
 
 impl Volume {
-    /// Does something with an inode on all its subvolumes; gives its attributes after that.
+    /// Runs `act` on every subvolume for a directory, or on the cached subvolume for a file. Returns the
+    /// resulting attributes.
     async fn everywhere(
         &self,
         inode: &Inode,
@@ -73,7 +71,7 @@ impl Volume {
         self.at_its_place(inode, act).await
     }
 
-    /// One directory's attributes of what its subvolumes say.
+    /// Merges the subvolumes' attributes of a directory. Owner and mode come from the MDS.
     fn merged(inode: &Inode, said: Vec<Result<Iatt, Errno>>) -> Result<Iatt, Errno> {
         let owner = inode.layout().and_then(|layout| layout.model());
         let mut error = Errno::NOTCONN;
@@ -99,10 +97,10 @@ impl Volume {
         Ok(as_directory(merged))
     }
 
-    /// An inode's attributes.
+    /// Reads an inode's attributes from bricks with good copies.
     ///
     /// # Errors
-    /// NOENT, STALE if it is gone; NOTCONN, IO.
+    /// ENOENT or ESTALE if the inode no longer exists; ENOTCONN without quorum; EIO without a good copy.
     pub async fn attributes(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Iatt, Errno> {
         let open = &inode.nameless_fds();
         let ask = async |at: usize| {
@@ -121,7 +119,7 @@ impl Volume {
             if inode.readable(at).is_none_or(|readable| readable.metadata.has(member)) {
                 return Ok(found);
             }
-            // That brick has the contents, and has missed a change of the permissions.
+            // That brick has good data but stale metadata, so read mode and owner from another.
             let answer = Box::pin(replicate.read(inode, caller, Counter::Metadata, request)).await?;
             let Iatt { mode, uid, gid, .. } = answer.read::<Reply<'_, Attributes>>()?.0.body.attributes;
             Ok(Iatt { mode, uid, gid, ..found })
@@ -129,10 +127,10 @@ impl Volume {
         self.everywhere(inode, ask).await
     }
 
-    /// Changes attributes.
+    /// Changes an inode's mode, owner or times, and returns the new attributes.
     ///
     /// # Errors
-    /// From the bricks.
+    /// The bricks' error, or ENOTCONN without quorum.
     pub async fn set_attributes(
         &self,
         caller: &Caller<'_>,
@@ -162,7 +160,8 @@ impl Volume {
             if changes.mode.is_none() || inode.is_directory() || !self.is_distributed() {
                 return body(replicate.change(caller, change, request).await?);
             }
-            // With another mode, what a migration has left behind would pass for the file. A mover switches under this lock.
+            // A chmod would make a migrated source look like the real file. The migration's switch takes this
+            // lock too, so check the location under it.
             let held = replicate.lock(std::mem::take(&mut change.locks)).await?;
             let done = match Box::pin(self.confirm_place(inode, at)).await {
                 Ok(()) => replicate.change_under(&held, caller, &change, request).await,
@@ -175,12 +174,12 @@ impl Volume {
             self.subvolumes[at].refuse_split_brain(inode).await?;
             let done = set(at, attributes).await?;
             if !inode.is_directory() && self.has_left(inode, at, &done.pre).await {
-                // With another mode it would pass for the file.
+                // Restore the mode, or the migrated source would look like the real file.
                 self.instance(at, inode.gfid).chmod(done.pre.mode).await?;
                 return Ok(done.pre);
             }
             if changes.mode.is_some() && self.is_copied_by_upstream(inode, at, &done.pre).await? {
-                // Whoever changes it has to go on seeing that it is copied.
+                // Keep the phase-1 bits, so that writers still see that the file is being migrated.
                 let marked = Iatt { mode: attributes.mode | COPIED, ..attributes.clone() };
                 return Ok(set(at, &marked).await?.post);
             }
@@ -188,7 +187,7 @@ impl Volume {
         };
         if inode.is_directory() && self.is_distributed() {
             let layout = inode.layout().filter(|_| has_owner);
-            // First on the subvolume whose owner and mode count, as `follow_model` needs it.
+            // Change the MDS first, which `replicate_from_mds` relies on.
             let first = match layout.as_ref().and_then(|layout| layout.model()) {
                 Some(model) => Some((model, Box::pin(set_all(model)).await)),
                 None => None,
@@ -198,8 +197,9 @@ impl Volume {
                 _ => set_all(at).await,
             };
             let said = join_all((0..self.subvolumes.len()).map(&set_once)).await;
-            // The metadata subvolume would undo what only the others have. If it is not known, it may be any that has failed. If it
-            // is being removed, it may have handed its attributes over already.
+            // A failure on the MDS fails the call, because a heal would undo the change on the others. If the
+            // MDS is unknown, any failed subvolume may be it. If it is being removed, it may have handed over
+            // its attributes already.
             let is_leaving: &[bool] = &self.distribution.is_decommissioned;
             let owner = layout.and_then(|layout| layout.metadata).filter(|owner| !is_leaving[*owner]);
             for (at, said) in
@@ -214,10 +214,10 @@ impl Volume {
         self.everywhere(inode, set_all).await
     }
 
-    /// Gives a file another length.
+    /// Sets the size of a file that need not be open, and returns the new attributes.
     ///
     /// # Errors
-    /// From the bricks.
+    /// The bricks' error, or ENOTCONN without quorum.
     pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
         let caller = &self.at_this_time(caller, CTIME | MTIME);
         let request =

@@ -1,4 +1,4 @@
-//! A volume that has changed: what programs use of the one before goes on in this one.
+//! Graph switch: carries inodes and open files over from the [`Volume`] of the previous volfile.
 
 use std::sync::Arc;
 
@@ -12,22 +12,23 @@ use crate::inode::{Fds, Handle, Inode};
 use crate::replicate::Place;
 
 impl Volume {
-    /// The subvolume that has bricks of one that the volume had before.
+    /// The subvolume that shares a brick with subvolume `at` of the previous graph.
     fn successor(&self, before: &Self, at: usize) -> Option<usize> {
         let old = before.subvolumes[at].numbers();
         self.subvolumes.iter().position(|now| now.numbers().iter().any(|brick| old.contains(brick)))
     }
 
-    /// An inode of the volume before. None if its subvolume is gone: it has to be looked up.
+    /// Carries an inode over from the previous graph. Returns `None` if its subvolume was removed; it must
+    /// then be looked up.
     pub fn adopt(&self, before: &Self, inode: &Inode) -> Option<Arc<Inode>> {
         let at = if inode.is_directory() { 0 } else { self.successor(before, inode.subvolume())? };
         Some(self.inodes.adopt(inode, at))
     }
 
-    /// A file that was opened in the volume before, with the locks of programs.
+    /// Carries an open file over from the previous graph, with its POSIX locks.
     ///
     /// # Errors
-    /// STALE if it is not there any more; from the bricks.
+    /// ESTALE if the file no longer exists, or the bricks' error.
     pub async fn adopt_open(&self, before: &Self, old: &Handle) -> Result<Arc<Handle>, Errno> {
         let Some(inode) = self.adopt(before, &old.inode) else { return self.open_moved(old).await };
         let at = inode.subvolume();
@@ -41,22 +42,23 @@ impl Volume {
         let fds = places.iter().map(|place| place.map_or(ANONYMOUS_FD, |place| (*fds)[place])).collect();
         let mut connected = self.subvolumes[at].connected();
         connected.to = places.iter().map(|place| place.and_then(|place| known.to[place])).collect();
-        // Bricks that are new are told of it as soon as it is used.
+        // Mark the snapshot stale, so that the next use opens the file on any new bricks.
         connected.epoch = 0;
         Ok(old.moved(inode, Fds::new(at, fds), connected))
     }
 
-    /// What this volume has locked to write to a file is everybody's as soon as nobody writes: another volume has the file open from now on.
+    /// Releases this graph's eager lock on an open file once its writes have finished, so that the next graph
+    /// can write to it.
     pub async fn end_writing(&self, handle: &Handle) {
         self.subvolumes[handle.fds().subvolume].end_writing(&handle.inode).await;
     }
 
-    /// A file whose subvolume is gone: it was moved to another one before.
+    /// Reopens a file whose subvolume was removed, on the subvolume that it was migrated to.
     async fn open_moved(&self, old: &Handle) -> Result<Arc<Handle>, Errno> {
         self.reclaim(self.resolve(old.inode.gfid).await?, old.flags, &old.locks()).await
     }
 
-    /// Has a directory on all subvolumes, with all that are above it.
+    /// Heals a directory and its ancestors, from the top down, so that they exist on all subvolumes.
     pub(super) async fn complete(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<(), Errno> {
         let mut path = Vec::new();
         let mut at = self.inodes.known(&gfid);
@@ -66,7 +68,7 @@ impl Volume {
             at = self.inodes.known(&parent);
         }
         for (parent, name, gfid) in path.into_iter().rev() {
-            // The name may be another directory's by now.
+            // The name may belong to another directory by now.
             self.find_directory(caller, Place::Name(parent, &name), gfid)
                 .await
                 .map_err(|errno| if errno == Errno::AGAIN { Errno::STALE } else { errno })?;

@@ -1,4 +1,4 @@
-//! What is in files.
+//! Operations on file data: open, read, write, fsync, fallocate and close.
 
 use std::sync::Arc;
 
@@ -16,11 +16,11 @@ use crate::members::Members;
 use crate::port::Answer;
 use crate::replicate::Counter;
 
-/// `O_ACCMODE`, and `O_TRUNC`.
+/// The mask of the access mode in open flags. Its bits are zero for a read-only open.
 const ACCESS: u32 = 3;
 pub(super) const TRUNCATES: u32 = 0o1000;
 
-/// What was read, where it came in.
+/// The data of a read, kept in the reply's buffer to avoid a copy.
 #[derive(Debug)]
 pub struct ReadBytes {
     answer: Answer,
@@ -29,34 +29,33 @@ pub struct ReadBytes {
 }
 
 impl ReadBytes {
-    /// The bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.answer.record[self.start..][..self.length]
     }
 }
 
-/// What fallocate(2) does with a range.
+/// The modes of fallocate(2).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Allocation {
-    /// Has room for it; the file gets longer if it has to, unless its size is kept.
+    /// Allocate disk space for the range.
     Room {
-        /// `FALLOC_FL_KEEP_SIZE`
+        /// `FALLOC_FL_KEEP_SIZE`: do not extend the file.
         keeps_size: bool,
     },
-    /// `FALLOC_FL_PUNCH_HOLE`
+    /// Deallocate the range (`FALLOC_FL_PUNCH_HOLE`).
     Hole,
-    /// `FALLOC_FL_ZERO_RANGE`
+    /// Fill the range with zeros (`FALLOC_FL_ZERO_RANGE`).
     Zeroes {
-        /// Nothing beyond the end.
+        /// `FALLOC_FL_KEEP_SIZE`: stop at the end of the file.
         keeps_size: bool,
     },
 }
 
 impl Volume {
-    /// Where a symbolic link leads.
+    /// Reads the target of a symbolic link.
     ///
     /// # Errors
-    /// INVAL if it is none; from the bricks.
+    /// EINVAL if the inode is not a symbolic link, or the bricks' error.
     pub async fn read_link(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>, Errno> {
         let request = |_| Request::ReadLink(ReadLink { gfid: inode.gfid, size: 4096, ..ReadLink::default() });
         let read = async |at: usize| {
@@ -66,10 +65,11 @@ impl Volume {
         self.at_its_place(inode, read).await
     }
 
-    /// Opens a file. Whoever only reads needs no brick for it.
+    /// Opens a file. A read-only open calls no brick: it uses anonymous descriptors, or a deferred OPEN if
+    /// there are leases.
     ///
     /// # Errors
-    /// From the bricks.
+    /// EIO in split-brain, or the bricks' error.
     pub async fn open(
         &self,
         caller: &Caller<'_>,
@@ -84,8 +84,9 @@ impl Volume {
             let fds = if flags & (ACCESS | TRUNCATES) != 0 {
                 self.open_on_all(caller, at, &inode, flags).await?
             } else if self.subvolumes[at].has_leases() {
-                // It costs no call, and the file stays readable when another client removes it. As root, as on an anonymous
-                // descriptor: the caller may only have the right to execute it.
+                // A deferred OPEN costs no call, and keeps the file readable if another client unlinks it.
+                // Open as root, like an anonymous descriptor, because the caller may have only execute
+                // permission.
                 self.open_on_all(&Caller::default(), at, &inode, flags).await?
             } else {
                 vec![ANONYMOUS_FD; self.subvolumes[at].size()]
@@ -118,10 +119,11 @@ impl Volume {
         Err(answers.error())
     }
 
-    /// A file may lose its last name now: whoever has it open here goes on with it.
+    /// Opens real descriptors for this client's handles that use anonymous ones, so that they survive the
+    /// file's unlink.
     pub(super) async fn keep_open(&self, caller: &Caller<'_>, inode: &Inode) -> Result<(), Errno> {
         for handle in inode.handles() {
-            // Where the file is now. Whoever has lost a lock is told when he uses it.
+            // Follow the file if it has migrated. A lost lock is reported at the handle's next use.
             let _ = self.fds(&handle).await;
             let _turn = handle.turn.lock().await;
             let known = handle.fds();
@@ -134,9 +136,9 @@ impl Volume {
         Ok(())
     }
 
-    /// Closes it.
+    /// Releases the eager lock taken through an open file, and closes its descriptors on the bricks.
     pub async fn release(&self, handle: &Handle) {
-        // A brick that has just returned must not get it opened again.
+        // Keep a concurrent reconnect from reopening the file.
         let _turn = handle.turn.lock().await;
         let fds = handle.fds();
         self.close_file(&handle.inode, &fds).await;
@@ -152,10 +154,10 @@ impl Volume {
         replicate.tell(members, &Caller::default(), request);
     }
 
-    /// Reads so many bytes, or fewer at the end of the file.
+    /// Reads `size` bytes at `offset`, or fewer at the end of the file.
     ///
     /// # Errors
-    /// From the bricks.
+    /// EIO in split-brain, EBADFD after a lost lock, or the brick's error.
     pub async fn read(
         &self,
         caller: &Caller<'_>,
@@ -190,10 +192,10 @@ impl Volume {
         self.change_contents(caller, (&handle.inode, Some(handle)), payload, request).await
     }
 
-    /// Writes bytes.
+    /// Writes `bytes` at `offset` on all replicas, and returns the file's new attributes.
     ///
     /// # Errors
-    /// From the bricks.
+    /// The bricks' error, or ENOTCONN without quorum.
     pub async fn write(
         &self,
         caller: &Caller<'_>,
@@ -209,10 +211,10 @@ impl Volume {
         self.change(caller, handle, bytes, request).await
     }
 
-    /// Gives an open file another length.
+    /// Sets the size of an open file, and returns the new attributes.
     ///
     /// # Errors
-    /// From the bricks.
+    /// The bricks' error, or ENOTCONN without quorum.
     pub async fn truncate_open(
         &self,
         caller: &Caller<'_>,
@@ -225,10 +227,10 @@ impl Volume {
         self.change(caller, handle, &[], request).await
     }
 
-    /// Has room for a range, or none.
+    /// Allocates, deallocates or zeroes a byte range, as fallocate(2) does.
     ///
     /// # Errors
-    /// From the bricks.
+    /// The bricks' error, or ENOTCONN without quorum.
     pub async fn allocate(
         &self,
         caller: &Caller<'_>,
@@ -257,10 +259,10 @@ impl Volume {
         self.change(caller, handle, &[], request).await.map(drop)
     }
 
-    /// Has everything on stable storage that was written.
+    /// Makes a file's completed writes durable, as fsync(2) or fdatasync(2) does.
     ///
     /// # Errors
-    /// From the bricks: what was written may be lost then.
+    /// The bricks' error. Earlier writes may then be lost.
     pub async fn sync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
         let request = |at: usize, fd| {
             let (gfid, xdata) = (handle.inode.gfid, self.subvolumes[at].wishes_of_write());
@@ -269,15 +271,15 @@ impl Volume {
         self.change_contents(caller, (&handle.inode, Some(handle)), &[], request).await.map(drop)
     }
 
-    /// A program closes a file: what this client has locked for writing to it is everybody's again, and so are the program's own locks.
+    /// Handles close(2): releases this client's eager lock on the file and the caller's POSIX locks.
     ///
     /// # Errors
-    /// From the bricks.
+    /// The bricks' error, or ENOTCONN without quorum.
     pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
         let (gfid, fds) = (handle.inode.gfid, handle.fds());
         let replicate = &self.subvolumes[fds.subvolume];
         replicate.end_writing(&handle.inode).await;
-        // Whoever closes a file loses all his locks on it, through whatever he took them.
+        // POSIX: closing any descriptor releases all of the owner's locks on the file.
         let forget = |handle: Arc<Handle>| handle.forget_locks(&caller.lock_owner);
         if handle.inode.handles().into_iter().map(forget).filter(|had_locks| *had_locks).count() == 0 {
             return Ok(());
@@ -286,10 +288,10 @@ impl Volume {
         replicate.ask_all(caller, request).await.map(drop)
     }
 
-    /// The next data, or the next hole.
+    /// Finds the next data or hole at or after `offset` (`SEEK_DATA`, `SEEK_HOLE`).
     ///
     /// # Errors
-    /// ENXIO (6) beyond the end; from the bricks.
+    /// ENXIO beyond the end of the file, or the brick's error.
     pub async fn seek(
         &self,
         caller: &Caller<'_>,

@@ -1,4 +1,5 @@
-//! Directories: each is on all subvolumes, and says on each which names that one has.
+//! Directory lookup, mkdir and layout locking. A directory exists on every subvolume, and each copy stores
+//! that subvolume's hash range.
 
 use std::sync::Arc;
 
@@ -19,14 +20,15 @@ use crate::layout::{LAYOUT, Layout, METADATA, UNCOMMITTED};
 use crate::members::Members;
 use crate::replicate::{Change, Counter, Found, Held, Lock, METADATA_START, Place, Replicate};
 
-/// `DHT_LAYOUT_HEAL_DOMAIN`: who changes a layout; readers make names by it.
+/// The lock domain for a directory's layout (`DHT_LAYOUT_HEAL_DOMAIN`). Layout changes lock it exclusively;
+/// operations that place a name take a shared lock.
 const LAYOUTS: &str = "dht.layout.heal";
-/// `DHT_ENTRY_SYNC_DOMAIN`: who makes, removes or renames what is on several subvolumes.
+/// The lock domain for entry operations that span subvolumes (`DHT_ENTRY_SYNC_DOMAIN`).
 pub(super) const NAMES: &str = "dht.entry.sync";
 
 impl Volume {
-    /// A directory as all subvolumes have it. One that is missing somewhere, or has no place for some names, is mended. Fails with
-    /// AGAIN if a subvolume has another inode under the name.
+    /// Looks up a directory on all subvolumes, and heals missing copies and layout holes. Fails with EAGAIN
+    /// if a subvolume has another inode under the name.
     pub(super) async fn find_directory(
         &self,
         caller: &Caller<'_>,
@@ -55,7 +57,7 @@ impl Volume {
             inode.set_name(parent, name);
         }
         if is_complete(&found) {
-            // If it is gone by now, a rename may have given its name to another one.
+            // If the directory is gone now, a rename may have given its name to another one.
             let replaced = |errno| {
                 if errno == Errno::NOENT && matches!(place, Place::Name(..)) { Errno::AGAIN } else { errno }
             };
@@ -66,7 +68,7 @@ impl Volume {
                 Box::pin(self.heal_directory((parent, name), &found, &mut layout)).await.map_err(replaced)?;
             }
             if !layout.is_whole() {
-                // Its creator holds the name until it has written the layout.
+                // Wait for a concurrent mkdir, which holds the name's lock until it has written the layout.
                 if let Place::Name(parent, name) = place
                     && let Some(first) = layout.metadata
                 {
@@ -87,7 +89,7 @@ impl Volume {
         join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(caller, place))).await
     }
 
-    /// What subvolumes say of a directory, taken together.
+    /// Combines the subvolumes' lookup results for a directory into its layout and attributes.
     pub(super) fn gather(&self, found: &[Result<Found, Errno>], gfid: Gfid) -> Result<(Layout, Iatt), Errno> {
         let mut layout = self.empty_layout();
         let mut merged: Option<Iatt> = None;
@@ -105,7 +107,8 @@ impl Volume {
                 None => merged = Some(found.attributes.clone()),
             }
         }
-        // A subvolume that cannot answer may be the only one that has it.
+        // Prefer an error other than ENOENT: an unreachable subvolume may be the only one that has the
+        // directory.
         let errors = found.iter().filter_map(|found| found.as_ref().err()).copied();
         let error = || errors.min_by_key(|errno| (*errno == Errno::STALE, *errno == Errno::NOENT));
         let mut merged = merged.ok_or_else(|| error().unwrap_or(Errno::NOTCONN))?;
@@ -116,10 +119,10 @@ impl Volume {
         Ok((layout, merged))
     }
 
-    /// Gives a directory that has no whole layout a new one.
+    /// Writes a new layout for a directory whose layout has holes or overlaps.
     async fn lay_out(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Layout, Iatt), Errno> {
         let held = self.lock_layout(gfid).await?;
-        // Somebody else may have done it meanwhile.
+        // Another client may have repaired the layout before we got the lock.
         let found = self.look_at_all(caller, Place::Inode(gfid)).await;
         let mut done = self.gather(&found, gfid);
         if let Ok((layout, _)) = &mut done
@@ -135,14 +138,15 @@ impl Volume {
         done
     }
 
-    /// By name, as renames and upstream lock them (`dht_lock_request_cmp`): number 10 comes before number 2.
+    /// The subvolumes in locking order: sorted by name, as upstream does (`dht_lock_request_cmp`), so number
+    /// 10 precedes number 2.
     fn in_lock_order(&self) -> Vec<&Arc<Replicate>> {
         let mut all: Vec<_> = self.subvolumes.iter().collect();
         all.sort_by_key(|subvolume| &subvolume.name);
         all
     }
 
-    /// Locks a directory's layout against everybody, on all subvolumes.
+    /// Locks a directory's layout exclusively on all subvolumes.
     pub(super) async fn lock_layout(&self, gfid: Gfid) -> Result<Vec<Held<'static>>, Errno> {
         let mut all = Vec::new();
         for subvolume in self.in_lock_order() {
@@ -175,7 +179,8 @@ impl Volume {
         join_all(written).await.into_iter().collect()
     }
 
-    /// In a directory that `is_in_use` no name is made meanwhile: some replicas would find its layout outdated, and others not.
+    /// Writes one subvolume's hash range. If the directory `is_in_use`, its entries are locked too, so that
+    /// the replicas cannot disagree on whether a create used an outdated layout.
     async fn write_part(
         &self,
         at: usize,
@@ -198,7 +203,8 @@ impl Volume {
         self.subvolumes[at].change(&caller, change, request).await.map(drop)
     }
 
-    /// A change of an inode's attributes, in the words of replication.
+    /// Describes an AFR metadata transaction on an inode. With `open`, the lock is taken through those
+    /// descriptors.
     pub(super) fn metadata_change(&self, at: usize, gfid: Gfid, open: Option<&Fds>) -> Change<'_> {
         let domain = &*self.subvolumes[at].name;
         Change {
@@ -212,7 +218,8 @@ impl Volume {
         }
     }
 
-    /// Nobody else makes, removes or renames this name, and the directory's layout stays (`dht_protect_namespace`).
+    /// Locks a name against concurrent create, remove and rename, and the parent's layout against change
+    /// (`dht_protect_namespace`).
     pub(super) async fn protect<'a>(
         &self,
         at: usize,
@@ -226,7 +233,7 @@ impl Volume {
         self.subvolumes[at].lock(locks).await
     }
 
-    /// Runs `work` under [`Self::protect`].
+    /// Runs `work` while holding the locks of [`Self::protect_namespace`].
     pub(super) async fn protected<T>(
         &self,
         at: usize,
@@ -258,10 +265,10 @@ impl Volume {
         Ok(answer.read::<Reply<'_, Linked>>()?.0.body.attributes)
     }
 
-    /// Makes a directory.
+    /// Creates a directory on all subvolumes and writes its layout. `mode` is the mode and the umask.
     ///
     /// # Errors
-    /// EXIST; from the bricks.
+    /// EEXIST if the name exists, or the bricks' error.
     pub async fn mkdir(
         &self,
         caller: &Caller<'_>,
@@ -273,7 +280,8 @@ impl Volume {
         self.mkdir_as(caller, parent, name, mode, self.port.new_gfid()).await
     }
 
-    /// Every attempt has the same gfid: a replica with an outdated layout may have accepted an earlier one.
+    /// Creates a directory with the given gfid. Retries keep the gfid, because a replica with an outdated
+    /// layout may have accepted an earlier attempt.
     async fn mkdir_as(
         &self,
         caller: &Caller<'_>,
@@ -285,12 +293,12 @@ impl Volume {
         let above = self.layout(caller, parent).await?;
         let first = above.subvolume(name).ok_or(Errno::IO)?;
         if above.parts.contains(&None) {
-            // A subvolume that came later has not got all directories yet.
+            // A newly added subvolume may not have the parent yet.
             Box::pin(self.complete(caller, parent.gfid)).await?;
         }
         let make = async {
             if above.is_migrating() {
-                // An interrupted mkdir may have left it where the name hashed to before.
+                // An interrupted mkdir may have left the directory on the name's previous hashed subvolume.
                 for found in self.look_at_all(caller, Place::Name(parent.gfid, name)).await {
                     if optional(found)?.is_some_and(|found| found.attributes.gfid != gfid) {
                         return Err(Errno::EXIST);
@@ -306,12 +314,12 @@ impl Volume {
             written.map(|()| (attributes, layout))
         };
         let (attributes, layout) = match self.protected(first, (parent.gfid, name), make).await {
-            // Not under the lock: the parent may need a new layout.
+            // Heal after unlocking, because the parent may need a new layout.
             Err(Errno::AGAIN) => {
                 Box::pin(self.complete(caller, parent.gfid)).await?;
                 return Box::pin(self.lookup(caller, parent, name)).await;
             }
-            // By an old layout it was sent to the wrong place.
+            // The brick rejected the request because our layout of the parent is outdated.
             Err(Errno::IO) => {
                 self.newer_layout(caller, parent, &above).await?;
                 return Box::pin(self.mkdir_as(caller, parent, name, mode, gfid)).await;
@@ -325,7 +333,8 @@ impl Volume {
         Ok((inode, as_directory(attributes)))
     }
 
-    /// First where the name belongs, whose owner and mode count; then on the others. Fails with AGAIN if one of those lacks the parent.
+    /// Creates the directory on the hashed subvolume, which becomes its MDS, and then on the others. Fails
+    /// with EAGAIN if one of those lacks the parent.
     async fn mkdir_everywhere(
         &self,
         caller: &Caller<'_>,
@@ -346,7 +355,7 @@ impl Volume {
         let mut is_above_missing = false;
         for made in join_all(made).await {
             match made {
-                // Whoever has looked it up meanwhile may have made it there.
+                // Another client's lookup may have healed the directory onto this subvolume already.
                 Err(Errno::EXIST) => {}
                 Err(Errno::NOENT | Errno::STALE) => is_above_missing = true,
                 Err(errno) => return Err(errno),

@@ -1,7 +1,7 @@
 //! Renames a directory on all subvolumes, and completes a rename that has reached only some.
 //!
-//! Every copy of the directory records both names, on stable storage, before the first one is renamed. Whoever looks up either name and
-//! finds the record ends the rename: it counts if any subvolume has made it.
+//! Before the first copy is renamed, every copy durably records both names in an xattr. A client that looks
+//! up either name and finds the record finishes the rename: it rolls forward if any subvolume has applied it.
 
 use futures_util::future::{join, join_all};
 use gluster_format::fop::LockKind;
@@ -18,11 +18,12 @@ use crate::inode::Inode;
 use crate::layout::RENAME;
 use crate::replicate::{Found, Lock, Place};
 
-/// The domain in which one directory at a time gets another parent, as under Linux's `s_vfs_rename_mutex`. Of two that move into each
-/// other, each brick would otherwise refuse whichever reaches it second. Upstream has no such lock.
+/// The lock domain that serializes directory renames between different parents, like Linux's
+/// `s_vfs_rename_mutex`. Without it, if two directories moved into each other, each brick would refuse
+/// whichever rename arrived second. Upstream has no such lock.
 const TOPOLOGY: &str = "lockstep.dht.topology";
 
-/// The two names of a rename, each with its directory.
+/// The intent record of a directory rename: the old and new entry, each as parent gfid and name.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Intent<'a> {
     pub old: (Gfid, &'a [u8]),
@@ -30,7 +31,7 @@ pub(super) struct Intent<'a> {
 }
 
 impl<'a> Intent<'a> {
-    /// `GFID/OLD/GFID/NEW`
+    /// Encodes the xattr value `GFID/OLD/GFID/NEW`.
     fn encode(self) -> Vec<u8> {
         let path = |(parent, name)| [Uuid::from_bytes(parent).to_string().as_bytes(), name].join(&b'/');
         [path(self.old), path(self.new)].join(&b'/')
@@ -43,7 +44,7 @@ impl<'a> Intent<'a> {
     }
 }
 
-/// The renames that the answers to a lookup tell of, with their directories.
+/// The rename intents in the subvolumes' lookup results, each with its directory's gfid.
 fn intents(found: &[Result<Found, Errno>]) -> Vec<(Gfid, Intent<'_>)> {
     let mut all: Vec<_> = found
         .iter()
@@ -55,7 +56,7 @@ fn intents(found: &[Result<Found, Errno>]) -> Vec<(Gfid, Intent<'_>)> {
 }
 
 impl Volume {
-    /// The caller protects both names.
+    /// Renames a directory on all subvolumes. The caller holds the namespace locks of both names.
     pub(super) async fn rename_directory(
         &self,
         caller: &Caller<'_>,
@@ -72,7 +73,7 @@ impl Volume {
         renamed
     }
 
-    /// First where the new name hashes to, then on the other subvolumes.
+    /// Records the intent, then renames on the new name's hashed subvolume, and then on the others.
     async fn rename_copies(
         &self,
         caller: &Caller<'_>,
@@ -94,7 +95,8 @@ impl Volume {
         self.confirm(caller, new, target).await?;
         self.confirm_layout(old).await?;
         self.confirm_layout(new).await?;
-        // Any subvolume may find the target not empty, and none can bring it back once it is replaced.
+        // Remove the target from the other subvolumes first: any may find it not empty, and a replaced target
+        // cannot be restored.
         if let Some(target) = target {
             self.rmdir_but_one(caller, intent.new, target, new.belongs).await?;
         }
@@ -112,7 +114,8 @@ impl Volume {
         (0..self.subvolumes.len()).map(move |at| self.instance(at, gfid))
     }
 
-    /// Brings the subvolumes that are `behind` along. If one refuses, all go back to the old name.
+    /// Applies the rename on the subvolumes that are `behind`. If one refuses, all are rolled back to the old
+    /// name.
     async fn rename_on(
         &self,
         caller: &Caller<'_>,
@@ -121,7 +124,8 @@ impl Volume {
         Intent { old, new }: Intent<'_>,
     ) -> Result<(), Errno> {
         let rename = async |at: usize, old: (Gfid, &[u8]), new| {
-            // The locks may have gone with a connection, and another client may have done this and used the name again.
+            // A reconnect may have dropped our locks, and another client may have finished the rename and
+            // reused the name.
             if !self.instance(at, gfid).has_name(old.0, old.1).await? {
                 return Ok(());
             }
@@ -130,7 +134,7 @@ impl Volume {
         let epoch = self.port.epoch();
         let done: Result<(), Errno> =
             join_all(behind.iter().map(|at| rename(*at, old, new))).await.into_iter().collect();
-        // The refusal may be a stale replica's, while the answer that counts was lost.
+        // The refusal may come from a stale replica, while the good replica's reply was lost.
         if done.is_err() && self.port.epoch() != epoch {
             return Err(Errno::NOTCONN);
         }
@@ -142,7 +146,8 @@ impl Volume {
         done
     }
 
-    /// Flushes both names and removes the record. That stays if a brick may have lost power since `epoch`, and its part with it.
+    /// Flushes both parents and removes the intent record. The record stays if a brick has reconnected since
+    /// `epoch`, because it may have lost the rename in a power failure.
     async fn retire_intent(&self, gfid: Gfid, intent: Intent<'_>, epoch: u64) -> Result<(), Errno> {
         self.flush_directory(intent.new.0).await?;
         if intent.old.0 != intent.new.0 {
@@ -154,13 +159,13 @@ impl Volume {
             }
             Ok::<_, Errno>(())
         };
-        // The next lookup removes a record that is left.
+        // Failures are ignored: the next lookup removes a leftover record.
         join_all(self.instances(gfid).map(&retire)).await;
         Ok(())
     }
 
-    /// Looks up a name on all subvolumes, after the end of the renames that are recorded there. Fails with AGAIN if another one has
-    /// begun. The caller must not hold the lock of any name.
+    /// Looks up a name on all subvolumes, after finishing any rename recorded there. Fails with EAGAIN if
+    /// another rename has started. The caller must not hold any namespace lock.
     pub(super) async fn look_past_renames(
         &self,
         caller: &Caller<'_>,
@@ -182,7 +187,7 @@ impl Volume {
         }
     }
 
-    /// Waits for a rename of a directory, or ends an abandoned one.
+    /// Waits for a directory rename in progress, or finishes an abandoned one.
     pub(super) async fn end_rename(&self, gfid: Gfid, intent: Intent<'_>) -> Result<(), Errno> {
         let epoch = self.port.epoch();
         let (old, new) = join(self.lockable(intent.old), self.lockable(intent.new)).await;
@@ -204,7 +209,8 @@ impl Volume {
                     Ok(()) => {}
                 }
             }
-            // A brick that is away may be the only one that has made the rename, and a heal may spread that.
+            // Keep the record: a disconnected brick may be the only one that applied the rename, and
+            // self-heal may spread it.
             if self.subvolumes.iter().any(|subvolume| subvolume.connected().to.contains(&None)) {
                 return Ok(());
             }
@@ -215,7 +221,8 @@ impl Volume {
         ended
     }
 
-    /// Where a name is locked; nowhere if that copy of its directory has been removed.
+    /// Finds the hashed subvolume on which a name must be locked. Returns `None` if the parent, or its copy
+    /// with that hash range, has been removed.
     pub(super) async fn lockable<'a>(
         &self,
         (parent, name): (Gfid, &'a [u8]),
@@ -228,12 +235,12 @@ impl Volume {
         Ok(hashed.map(|belongs| Entry { parent, name, belongs }))
     }
 
-    /// The subvolumes that have a directory under this name.
+    /// The subvolumes on which the directory `gfid` has this name.
     async fn holders(&self, gfid: Gfid, (parent, name): (Gfid, &[u8])) -> Result<Vec<usize>, Errno> {
         let mut holders = Vec::new();
         let answers = join_all(self.instances(gfid).map(|copy| copy.has_name(parent, name))).await;
         for (at, has) in answers.into_iter().enumerate() {
-            // What has no gfid is another directory.
+            // An entry without a gfid (ENODATA) is a different directory.
             if has != Err(Errno::NODATA) && has? {
                 holders.push(at);
             }

@@ -1,4 +1,4 @@
-//! What a daemon on each server does: bricks get what they have missed.
+//! The volume's interface for the self-heal daemon and `glfsheal`.
 
 use std::time::Duration;
 
@@ -9,17 +9,17 @@ use super::Volume;
 use crate::Errno;
 use crate::replicate::{HealEntry, Sweep};
 
-/// A brick of a volume.
+/// The position of a brick in a volume.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct BrickPlace {
-    /// The subvolume, counted from 0.
+    /// The index of the brick's subvolume.
     pub subvolume: usize,
-    /// Its place there.
+    /// The brick's replica index within the subvolume.
     pub member: usize,
 }
 
 impl Volume {
-    /// Bricks that are connected: of this server, or of all.
+    /// The connected bricks on `server`, or on all servers if it is `None`.
     pub async fn bricks_of(&self, server: Option<Uuid>) -> Vec<BrickPlace> {
         let servers = join_all(self.subvolumes.iter().map(|subvolume| subvolume.servers())).await;
         let bricks = servers.into_iter().enumerate().flat_map(|(subvolume, servers)| {
@@ -29,20 +29,20 @@ impl Volume {
         bricks.collect()
     }
 
-    /// Which bricks are connected, as upstream's statedumps say it.
+    /// The connection state of all bricks, in the format of upstream's statedumps.
     pub fn statedump(&self) -> String {
         self.subvolumes.iter().map(|subvolume| subvolume.statedump() + "\n").collect()
     }
 
-    /// Heals what a brick has written down of others; or, if it `is_full`, all that is on it. One sweep at a time may run in a subvolume.
+    /// Runs an index crawl of a brick, or a full crawl if `is_full`. Only one crawl may run per subvolume.
     ///
     /// # Errors
-    /// NOTCONN if the brick is lost.
+    /// ENOTCONN if the brick disconnects or too few bricks are connected.
     pub async fn heal(&self, brick: BrickPlace, is_full: bool) -> Result<Sweep, Errno> {
         self.subvolumes[brick.subvolume].sweep(brick.member, is_full).await
     }
 
-    /// The counts so far of the sweep that is running in a brick's subvolume.
+    /// The counters of the crawl that is running in a brick's subvolume.
     pub fn heal_progress(&self, brick: BrickPlace) -> Sweep {
         self.subvolumes[brick.subvolume].sweep_progress()
     }
@@ -52,12 +52,12 @@ impl Volume {
         self.subvolumes[brick.subvolume].can_heal()
     }
 
-    /// `cluster.heal-timeout`: the longest pause between two sweeps.
+    /// The longest pause between two index crawls (`cluster.heal-timeout`).
     pub fn heal_timeout(&self) -> Duration {
         self.subvolumes[0].heal_timeout()
     }
 
-    /// The server that a brick is on, if the brick is connected and knows it.
+    /// The UUID of a brick's server, if the brick is connected and reports it.
     pub async fn server_of(&self, brick: BrickPlace) -> Option<Uuid> {
         let servers = self.subvolumes[brick.subvolume].servers().await;
         servers.into_iter().find(|(member, _)| *member == brick.member)?.1
@@ -66,15 +66,15 @@ impl Volume {
     /// Reports each inode in a brick's indices that needs healing.
     ///
     /// # Errors
-    /// NOTCONN if the brick is lost.
+    /// ENOTCONN if the brick disconnects.
     pub async fn heal_info(&self, brick: BrickPlace, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
         self.subvolumes[brick.subvolume].heal_info(brick.member, report).await
     }
 
-    /// Records on the other bricks of its subvolume that a new or replaced brick misses everything.
+    /// Makes the other replicas blame a new or replaced brick for everything, so that self-heal fills it.
     ///
     /// # Errors
-    /// NOTCONN if none of them is connected.
+    /// ENOTCONN if no other replica is connected.
     pub async fn mark_empty(&self, brick: BrickPlace) -> Result<(), Errno> {
         self.subvolumes[brick.subvolume].mark_empty(brick.member).await
     }

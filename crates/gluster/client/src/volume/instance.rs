@@ -1,4 +1,5 @@
-//! An inode on one subvolume, as distribution's own maintenance changes it: as root, and without touching times that programs see.
+//! DHT's internal operations on one subvolume's copy of an inode. They run as root and leave the visible
+//! timestamps unchanged.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +22,16 @@ use crate::layout::LINK;
 use crate::members::Members;
 use crate::replicate::{Answers, Change, Found, Place, Replicate};
 
-/// `GF_CLIENT_PID_DEFRAG`: exempt from root squashing, and shown the stored times.
+/// The pid `GF_CLIENT_PID_DEFRAG`. Bricks exempt it from root squashing, and show it the xattr with the
+/// stored timestamps.
 const REBALANCE_PID: i32 = -3;
 
-/// `DHT_SKIP_NON_LINKTO_UNLINK`, `DHT_SKIP_OPEN_FD_UNLINK`: conditions of an UNLINK, which fails with EBUSY otherwise.
+/// The xdata key that makes UNLINK fail with EBUSY unless the file is a link file
+/// (`DHT_SKIP_NON_LINKTO_UNLINK`). `ONLY_CLOSED` requires that it is not open (`DHT_SKIP_OPEN_FD_UNLINK`).
 pub(super) const ONLY_LINK_FILE: &str = "unlink-only-if-dht-linkto-file";
 pub(super) const ONLY_CLOSED: &str = "dont-unlink-for-open-fd";
 
-/// Where bricks store a client's SELinux label.
+/// The xattr in which bricks store a client's SELinux label.
 const LABEL: &str = "trusted.glusterfs.selinux";
 
 pub(super) type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -37,7 +40,7 @@ pub(super) fn maintainer() -> Caller<'static> {
     Caller { pid: REBALANCE_PID, ..Caller::default() }
 }
 
-/// Turns "does not exist" into `None`.
+/// Turns ENOENT and ESTALE into `Ok(None)`.
 pub(super) fn optional<T>(outcome: Result<T, Errno>) -> Result<Option<T>, Errno> {
     match outcome {
         Err(Errno::NOENT | Errno::STALE) => Ok(None),
@@ -45,14 +48,15 @@ pub(super) fn optional<T>(outcome: Result<T, Errno>) -> Result<Option<T>, Errno>
     }
 }
 
+/// The copy of inode `gfid` on subvolume `at`, as the target of internal operations.
 #[derive(Clone, Copy)]
 pub(super) struct Instance<'a> {
     pub volume: &'a Volume,
     pub at: usize,
     pub gfid: Gfid,
-    /// A change fails unless every brick has made it, not just a quorum.
+    /// A change fails unless every brick applies it, not just a quorum.
     pub is_strict: bool,
-    /// The caller holds replication's metadata lock.
+    /// The caller already holds AFR's metadata lock on the inode.
     pub is_locked: bool,
 }
 
@@ -75,7 +79,7 @@ impl<'a> Instance<'a> {
         Members::first(self.subvolume().size())
     }
 
-    /// Calls these bricks, without replication's locks; fails unless all succeed.
+    /// Calls `members` directly, outside any AFR transaction. Fails unless all succeed.
     pub async fn ask<'r>(
         self,
         members: Members,
@@ -107,18 +111,19 @@ impl<'a> Instance<'a> {
         self.subvolume().lookup(&maintainer(), Place::Inode(self.gfid)).await
     }
 
-    /// Whether this name leads to it.
+    /// Whether `name` in `parent` refers to this inode on this subvolume.
     pub async fn has_name(self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
         let found = optional(self.subvolume().lookup(&maintainer(), Place::Name(parent, name)).await)?;
         Ok(found.is_some_and(|found| found.attributes.gfid == self.gfid))
     }
 
-    /// What each brick that has the inode says, with the extended attributes that match `patterns`. Every brick has to answer.
+    /// The attributes, and the xattrs that match `patterns`, from each brick that has the inode. Fails unless
+    /// every brick replies.
     pub async fn replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
         self.replicas_on(self.members(), patterns).await
     }
 
-    /// The same of the bricks that are connected, which have to be a quorum.
+    /// Like [`Self::replicas`], but queries only the connected bricks, which must be a quorum.
     pub async fn reachable_replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
         let members: Members = self.subvolume().connected().lasting();
         if !self.subvolume().has_quorum(members) {
@@ -149,7 +154,7 @@ impl<'a> Instance<'a> {
         self.set_on_each(changes).await.map(drop)
     }
 
-    /// A chmod that returns the attributes from before it, as a brick had them that has missed no change.
+    /// Changes the mode, and returns the previous attributes from a brick with good metadata.
     pub async fn replace_mode(self, mode: u32) -> Result<Iatt, Errno> {
         let current = self.lookup().await?.readable.metadata;
         let changes = SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() };
@@ -170,14 +175,15 @@ impl<'a> Instance<'a> {
         self.set(SetAttributes { atime, mtime, ..SetAttributes::default() }).await
     }
 
-    /// Sets those stored times that are later than its own (`CTIME_MDATA_XDATA_KEY`).
+    /// Raises each stored timestamp to the one in `times`, if that is later (`CTIME_MDATA_XDATA_KEY`).
     pub async fn advance_times(self, times: &Times) -> Result<(), Errno> {
         let values = Dict::from_iter([(&b"set-ctime-mdata"[..], Value::Times(times.clone().into()))]);
         let request = SetXattr { gfid: self.gfid, values, ..SetXattr::default() };
         self.change_metadata(Request::SetXattr(request)).await.map(drop)
     }
 
-    /// The extended attributes that belong to the file rather than to its place: those of programs, and the stored times.
+    /// The xattrs that must move with the file: applications' xattrs, the SELinux label and the stored
+    /// timestamps.
     pub async fn xattrs(self) -> Result<Xattrs, Errno> {
         self.xattrs_on(self.lookup().await?.readable.metadata.iter().next().ok_or(Errno::IO)?).await
     }
@@ -191,7 +197,8 @@ impl<'a> Instance<'a> {
         Ok(xattrs)
     }
 
-    /// Makes [`Self::xattrs`] equal to `wanted`. An earlier attempt may have reached only some bricks, which leaves no mark.
+    /// Makes [`Self::xattrs`] equal to `wanted`. Checks every good brick, because an earlier attempt may have
+    /// reached only some without leaving a mark.
     pub async fn replace_xattrs(self, wanted: &Xattrs) -> Result<(), Errno> {
         let current = self.lookup().await?.readable.metadata;
         if current.is_empty() {
@@ -215,19 +222,20 @@ impl<'a> Instance<'a> {
         self.change_metadata(Request::SetXattr(request)).await.map(drop)
     }
 
-    /// Points its link-to attribute at a subvolume.
+    /// Sets the inode's `linkto` xattr to the subvolume `to`.
     pub async fn point_at(self, to: usize) -> Result<(), Errno> {
         self.set_xattr(LINK, &[self.volume.subvolumes[to].name.as_bytes(), b"\0"].concat()).await
     }
 
-    /// Uses REMOVEXATTR's bulk form, for which an absent attribute is no error.
+    /// Removes xattrs with REMOVEXATTR's bulk form, which ignores missing ones.
     pub async fn remove_xattrs(self, keys: &[impl AsRef<[u8]>]) -> Result<(), Errno> {
         let xdata = keys.iter().map(|key| (key.as_ref(), Value::Uint(0))).collect();
         let request = RemoveXattr { gfid: self.gfid, xdata, ..RemoveXattr::default() };
         self.change_metadata(Request::RemoveXattr(request)).await.map(drop)
     }
 
-    /// Creates it as a link file that points at `to`; if the subvolume has the inode already, that gets another name.
+    /// Creates a link file with this gfid that points to subvolume `to`. If the inode exists already, it gets
+    /// another name.
     pub async fn create_link_file(self, parent: Gfid, name: &[u8], to: usize) -> Result<(), Errno> {
         let mut xdata = new_gfid(self.gfid);
         xdata.pairs.extend(internal().pairs);
@@ -248,7 +256,7 @@ impl<'a> Instance<'a> {
         self.change(change, request).await.map(drop)
     }
 
-    /// Removes a name if it still leads to this inode, and the brick finds the `conditions` met.
+    /// Removes a name if it still refers to this inode and the brick finds the `conditions` met.
     pub async fn unlink(self, parent: Gfid, name: &[u8], conditions: &[&'static str]) -> Result<(), Errno> {
         if !self.has_name(parent, name).await? {
             return Ok(());
@@ -259,12 +267,12 @@ impl<'a> Instance<'a> {
         optional(self.change(self.volume.entry_change(self.at, parent, name), request).await).map(drop)
     }
 
-    /// Flushes the entries of a directory of the same subvolume to stable storage, on every brick.
+    /// Fsyncs the directory `gfid` on every brick of this subvolume.
     pub async fn sync_directory(self, gfid: Gfid) -> Result<(), Errno> {
         self.sync_directory_on_each(gfid).await.into_iter().collect()
     }
 
-    /// The same, with each brick's outcome.
+    /// Fsyncs the directory `gfid` on every brick of this subvolume, and returns each brick's result.
     pub async fn sync_directory_on_each(self, gfid: Gfid) -> Vec<Result<(), Errno>> {
         let sync = async |member: usize| {
             let one = Members::one(member);

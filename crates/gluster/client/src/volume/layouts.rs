@@ -1,4 +1,4 @@
-//! New layouts, and directories that a subvolume lacks (`dht-selfheal.c`).
+//! Computes new layouts, and heals directories that are missing or differ on a subvolume (`dht-selfheal.c`).
 
 use std::sync::Arc;
 
@@ -19,11 +19,12 @@ use crate::inode::DIRECTORY;
 use crate::layout::{LAYOUT, Layout, Part, UNCOMMITTED};
 use crate::replicate::Found;
 
-/// Remembered names can form a cycle after renames by other clients.
+/// Limit on the depth of a reconstructed path. Cached names can form a cycle after other clients' renames.
 const DEPTH_MAX: usize = 2048;
 
 impl Volume {
-    /// A directory's path as far as this client knows it; an unknown ancestor is written as upstream does, `<gfid:…>`.
+    /// A directory's path from the cached names, with `child` appended. An unknown ancestor is written as
+    /// `<gfid:…>`, as upstream does.
     pub(super) fn path(&self, mut gfid: Gfid, child: Option<&[u8]>) -> Vec<u8> {
         let mut names: Vec<Vec<u8>> = child.into_iter().map(<[u8]>::to_vec).collect();
         while gfid != ROOT && names.len() < DEPTH_MAX {
@@ -43,8 +44,8 @@ impl Volume {
         names.join(&b'/')
     }
 
-    /// The subvolumes that get a hash range of a directory, in the order of the ranges, with their weights. For a directory
-    /// that `is_new`, full subvolumes are left out.
+    /// The subvolumes that get a hash range in a directory, in range order, with their weights. If the
+    /// directory `is_new`, full subvolumes are left out.
     pub(super) async fn shares(&self, gfid: Gfid, path: &[u8], is_new: bool) -> Vec<(usize, u64)> {
         let options = &self.distribution;
         let mut order: Vec<usize> = (0..self.subvolumes.len()).collect();
@@ -73,7 +74,7 @@ impl Volume {
         order.into_iter().map(|at| (at, 1)).collect()
     }
 
-    /// The layout that upstream would give a directory whose own is damaged.
+    /// The layout that upstream would assign to a directory whose layout is damaged.
     pub(super) async fn new_layout(&self, gfid: Gfid, path: &[u8], commit: u32) -> Layout {
         self.empty_layout().divided(&self.shares(gfid, path, false).await, commit)
     }
@@ -98,7 +99,7 @@ impl Volume {
         }
     }
 
-    /// Gives the metadata subvolume's owner and mode to subvolumes that have missed a change of them (`dht_dir_attr_heal`).
+    /// Copies the MDS's owner and mode to subvolumes that differ (`dht_dir_attr_heal`).
     pub(super) async fn heal_owner(&self, found: &[Result<Found, Errno>], layout: &Layout) {
         let Some((model, Ok(Found { attributes, .. }))) = layout.metadata.map(|at| (at, &found[at])) else {
             return;
@@ -112,8 +113,8 @@ impl Volume {
         }
     }
 
-    /// Creates a directory on the subvolumes that lack it, with the owner, mode, times and extended attributes that it has elsewhere. The
-    /// caller must not hold the name's lock.
+    /// Creates a directory on the subvolumes that lack it, with its owner, mode, times and xattrs. The caller
+    /// must not hold the name's namespace lock.
     pub(super) async fn heal_directory(
         &self,
         (parent, name): (Gfid, &[u8]),
@@ -125,7 +126,7 @@ impl Volume {
         let (Ok(model), false) = (&found[at], missing.is_empty()) else { return Ok(()) };
         let record = &model.rename;
         let (mode, model) = (model.attributes.mode & 0o7777, self.instance(at, model.attributes.gfid));
-        // Without the lock, a directory that is half removed or renamed would come back.
+        // Without the lock, this would resurrect a directory that is being removed or renamed.
         let hashed = self.lockable((parent, name)).await?.map_or(model.at, |entry| entry.belongs);
         let guard = self.protect(hashed, parent, name).await?;
         let healed = async {
@@ -135,7 +136,7 @@ impl Volume {
             for at in &missing {
                 let copy = self.instance(*at, model.gfid);
                 if let Some(found) = optional(copy.lookup().await)? {
-                    // Its creator has finished meanwhile.
+                    // A concurrent mkdir has finished meanwhile.
                     if copy.has_name(parent, name).await? {
                         continue;
                     }
@@ -159,7 +160,8 @@ impl Volume {
         let healed = healed.await;
         self.subvolumes[hashed].unlock(guard);
         let Some((other_parent, other_name)) = healed? else { return Ok(()) };
-        // Upstream's renames leave no record. A second directory of this gfid would hide the files of the first.
+        // The subvolume has the directory under another name: upstream's renames leave no record. A second
+        // directory with this gfid would hide the first one's files, so finish the rename.
         let intent = Intent { old: (other_parent, &other_name), new: (parent, name) };
         if intent.old != intent.new {
             self.end_rename(model.gfid, intent).await?;
@@ -168,8 +170,9 @@ impl Volume {
     }
 }
 
-/// Has `apply` give a directory's attributes on the `model` to other subvolumes. That may overwrite a client's change there. Clients change
-/// the model first, so it is repeated until the model has stayed the same. Returns whether it has.
+/// Calls `apply` to copy a directory's attributes from `model` to other subvolumes, until the model stays
+/// unchanged. Repeating is needed because `apply` may overwrite a client's change, which always reaches the
+/// model first. Returns false if the model kept changing.
 pub(super) async fn follow_model(
     model: Instance<'_>,
     apply: impl AsyncFn(&Iatt, &Xattrs) -> Result<(), Errno>,
@@ -189,13 +192,14 @@ pub(super) async fn follow_model(
     Ok(false)
 }
 
-/// The change that gives an inode this owner and mode.
+/// The SETATTR that sets the owner and mode of `like`.
 pub(super) fn ownership(like: &Iatt) -> SetAttributes {
     let (mode, uid, gid) = (Some(like.mode & 0o7777), Some(like.uid), Some(like.gid));
     SetAttributes { mode, uid, gid, ..SetAttributes::default() }
 }
 
-/// If clients keep changing the directory, their changes reach the copy too.
+/// Copies a directory's owner, mode, xattrs and times to another subvolume. Gives up if clients keep changing
+/// them, since those changes reach the copy too.
 pub(super) async fn copy_directory_metadata(model: Instance<'_>, copy: Instance<'_>) -> Result<(), Errno> {
     let apply = async |attributes: &Iatt, xattrs: &Xattrs| {
         copy.chown(attributes).await?;

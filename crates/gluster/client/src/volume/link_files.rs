@@ -1,5 +1,5 @@
-//! Names whose contents are not on their hashed subvolume. A link file there (mode `---------T`, with a link-to attribute) says where they
-//! are; a committed layout promises that no such link file is missing.
+//! DHT link files. If a file's data is not on its hashed subvolume, a link file there (mode `---------T`,
+//! with a `linkto` xattr) points to it. A committed layout asserts that no link file is missing.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,20 +18,23 @@ use crate::layout::Layout;
 use crate::replicate::{Found, Place};
 
 impl Volume {
-    /// The volume's commit hash as it was last read.
+    /// The volume's commit hash, as last read from the root directory.
     pub(super) fn known_commit(&self) -> u32 {
         self.commit.load(Relaxed)
     }
 
-    /// Takes the commit hash from lookups of the root. Every rebalance replaces it before it changes a layout; it is 0 until the first.
+    /// Updates the commit hash from lookups of the root. Every rebalance replaces it before changing a
+    /// layout; before the first it is 0.
     pub(super) fn learn_commit(&self, root: &[Result<Found, Errno>]) {
         self.commit.store(root.iter().flatten().find_map(|found| found.commit).unwrap_or(0), Relaxed);
     }
 
-    /// Continues a lookup after the hashed subvolume had nothing, or a link file that leads nowhere (`has_link`).
+    /// Continues a lookup on all subvolumes after the hashed one had nothing, or a stale link file
+    /// (`has_link`).
     ///
-    /// Upstream stops here in a committed layout (`lookup-optimize`). But a power cut can take a link file or a directory from the hashed
-    /// subvolume alone, and leaves the layout committed: a synced file would be out of reach.
+    /// Upstream skips this for a committed layout (`lookup-optimize`). But a power failure can remove a link
+    /// file or directory from the hashed subvolume alone and leave the layout committed, which would make an
+    /// fsynced file unreachable.
     pub(super) async fn look_elsewhere(
         &self,
         caller: &Caller<'_>,
@@ -46,18 +49,19 @@ impl Volume {
         };
         if needs_repair {
             match Box::pin(self.repair_link_file(parent, name)).await {
-                // A rename has replaced the file between the answers of two subvolumes.
+                // A rename replaced the file between the replies of two subvolumes.
                 Ok(true) if found.is_err() => return Err(Errno::AGAIN),
                 Ok(_) => {}
                 Err(errno) => {
-                    tracing::debug!(name = %name.escape_ascii(), ?errno, "a link file was not repaired")
+                    tracing::debug!(name = %name.escape_ascii(), ?errno, "cannot repair a link file; the next lookup retries")
                 }
             }
         }
         found
     }
 
-    /// Creates, redirects or removes the link file of a name, so that its hashed subvolume tells the truth. Returns whether the name exists.
+    /// Creates, redirects or removes a name's link file so that it matches the file's location. Returns
+    /// whether the name exists.
     pub(super) async fn repair_link_file(&self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
         let (directory, _) = self.find_directory(&maintainer(), Place::Inode(parent), parent).await?;
         let hashed = self.layout(&maintainer(), &directory).await?.subvolume(name).ok_or(Errno::IO)?;
@@ -85,10 +89,11 @@ impl Volume {
                         instance.point_at(has).await?;
                     }
                 }
-                // Part of a migration.
+                // The link file is the destination of a migration.
                 Some((_, data)) if data.link.is_some() => {}
                 _ => match instance.unlink(parent, name, &[ONLY_LINK_FILE, ONLY_CLOSED]).await {
-                    // A client has it open since before the file moved. No lookup starts there.
+                    // A client opened it before the file migrated. It is harmless, because no lookup starts
+                    // on that subvolume.
                     Err(Errno::BUSY) if at != hashed => {}
                     removed => removed?,
                 },
@@ -104,8 +109,9 @@ impl Volume {
         }
     }
 
-    /// Runs `create`, which makes a name on the subvolume `at`. If that is not the hashed one, a link file claims the name there first.
-    /// Fails with AGAIN if the name hashes elsewhere by now, unless the brick has refused a `create` that `is_checked` for that reason.
+    /// Runs `create`, which creates a name on subvolume `at`. If that is not the hashed subvolume, a link
+    /// file claims the name there first. Fails with EAGAIN if the name now hashes elsewhere; if the request
+    /// `is_checked`, the brick may detect that instead.
     pub(super) async fn create_at<T>(
         &self,
         (parent, name): (Gfid, &[u8]),
@@ -118,12 +124,12 @@ impl Volume {
         if at == hashed && !layout.is_migrating() && (is_checked || !self.is_distributed()) {
             return create.await;
         }
-        // Keeps lookups from removing the link file as stale.
+        // The lock keeps lookups from removing the new link file as stale.
         let guard = self.protect(hashed, parent, name).await?;
         let link = self.instance(hashed, gfid);
         let created = async {
             self.confirm_layout(&Entry { parent, name, belongs: hashed }).await?;
-            // A client with the earlier layout may have made the name elsewhere.
+            // A client with the previous layout may have created the name on another subvolume.
             if layout.is_migrating() && !self.is_free(&maintainer(), parent, name).await? {
                 return Err(Errno::EXIST);
             }

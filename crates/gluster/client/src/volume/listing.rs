@@ -1,4 +1,4 @@
-//! What is in a directory, one subvolume after the other.
+//! Directory listing (readdir), one subvolume after the other.
 
 use std::sync::Arc;
 
@@ -23,66 +23,67 @@ use crate::members::Members;
 use crate::replicate::{Counter, Place, RESCUED, is_link};
 use crate::{Errno, Listed};
 
-/// Asked of a brick at once.
+/// The size of one READDIRP request.
 const BYTES: u32 = 128 << 10;
 
-/// `DT_DIR`
+/// The `d_type` of a directory (`DT_DIR`).
 const KIND_DIRECTORY: u32 = 4;
 
-/// Something in a directory.
+/// One entry of a directory listing.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Named {
-    /// Its name.
     pub name: Vec<u8>,
-    /// As `d_type` of readdir(3).
+    /// The file type, as `d_type` of readdir(3).
     pub kind: u32,
-    /// Those of a directory are on all subvolumes, and have to be looked up.
+    /// The attributes on one subvolume. For a directory they are incomplete, and need a lookup on all
+    /// subvolumes.
     pub attributes: Iatt,
-    /// It comes from a session, which can also look it up without a call.
+    /// The entry came from a lease cache, so a lookup of it needs no call.
     pub is_leased: bool,
-    /// Its name hashes to its subvolume. Otherwise it may be a copy that does not count, which only a lookup can tell.
+    /// The entry is on its hashed subvolume. Otherwise it may be a stale copy, which only a lookup can tell.
     is_hashed: bool,
     at: usize,
-    /// It only says where the contents are.
+    /// The entry is a DHT link file.
     pub(super) is_link: bool,
-    /// It is the source or the destination of a migration, perhaps an abandoned one.
+    /// The entry is the source or destination of a migration, which may be abandoned.
     pub(super) is_in_migration: bool,
 }
 
-/// A directory that is being read. What is in it has numbers from 0 on, without `.` and `..`.
+/// An open directory stream. Entries are numbered from 0, and exclude `.` and `..`.
 #[derive(Debug)]
 pub struct Listing {
     directory: Arc<Inode>,
     cursor: Mutex<Cursor>,
 }
 
+/// The position of a directory listing.
 #[derive(Debug, Default)]
 pub(super) struct Cursor {
     subvolume: usize,
-    /// The brick there that is read from, and its number for the directory.
+    /// The replica being read and its descriptor for the directory.
     open: Option<(usize, i64)>,
-    /// Where that brick goes on.
+    /// The READDIRP offset at which to continue on that replica.
     offset: u64,
-    /// The number of the first of `batch`.
+    /// The entry number of `batch[0]`.
     first: u64,
     batch: Vec<Named>,
     once: ListedOnce,
-    /// The last batch was all that its subvolume has.
+    /// The last batch came from a lease cache and held all of its subvolume's entries.
     was_whole: bool,
 }
 
 impl Cursor {
-    /// For [`Volume::fetch`]: at the beginning of a subvolume.
+    /// A cursor at the start of `subvolume`, for [`Volume::fetch`].
     pub fn on(subvolume: usize) -> Self {
         Self { subvolume, ..Self::default() }
     }
 }
 
 impl Volume {
-    /// Begins to read a directory.
+    /// Opens a directory stream. No brick is called until the first read.
     ///
     /// # Errors
-    /// NOTDIR.
+    /// ENOTDIR if the inode is not a directory.
     pub fn list(&self, directory: Arc<Inode>) -> Result<Listing, Errno> {
         if !directory.is_directory() {
             return Err(Errno::NOTDIR);
@@ -90,11 +91,11 @@ impl Volume {
         Ok(Listing { directory, cursor: Mutex::default() })
     }
 
-    /// Calls `take` for what is in it from this number on, until that returns false or a brick has to be asked again; whether there is
-    /// anything.
+    /// Passes entries to `take`, starting at entry `number`, until it returns false or the current batch
+    /// ends. Returns false at the end of the directory.
     ///
     /// # Errors
-    /// From the bricks.
+    /// The bricks' error.
     pub async fn read_list(
         &self,
         caller: &Caller<'_>,
@@ -122,10 +123,11 @@ impl Volume {
         Ok(true)
     }
 
-    /// Has a directory's names on stable storage, on all connected bricks that have it. GlusterFS's bricks only say so.
+    /// Makes a directory's entries durable on all connected bricks that have it. Upstream's bricks
+    /// acknowledge this without flushing.
     ///
     /// # Errors
-    /// NOTCONN if a subvolume has no quorum; from the bricks.
+    /// ENOTCONN if a subvolume has no quorum, or the bricks' error.
     pub async fn sync_directory(&self, directory: &Inode) -> Result<(), Errno> {
         self.flush_directory(directory.gfid).await
     }
@@ -144,7 +146,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Ends to read a directory.
+    /// Closes a directory stream's descriptor on the brick.
     pub async fn end_list(&self, listing: &Listing) {
         let mut cursor = listing.cursor.lock().await;
         self.close(&listing.directory, &mut cursor);
@@ -157,7 +159,7 @@ impl Volume {
         }
     }
 
-    /// The next batch of what is to be shown; false at the end.
+    /// Loads the next batch of visible entries. Returns false at the end of the directory.
     async fn advance(
         &self,
         caller: &Caller<'_>,
@@ -189,7 +191,7 @@ impl Volume {
                     }
                     continue;
                 }
-                // What the other subvolumes have is there all the same.
+                // If a subvolume is down, list the others anyway.
                 Ok(None) | Err(Errno::NOTCONN) => {}
                 // A new subvolume does not have every directory yet.
                 Err(Errno::NOENT | Errno::STALE) if layout.parts[cursor.subvolume].is_none() => {}
@@ -218,7 +220,7 @@ impl Volume {
         Ok(!cursor.batch.is_empty())
     }
 
-    /// As `fetch`, but from a session if that knows all of the subvolume's entries.
+    /// Like [`Self::fetch`], but uses the lease cache if that has all of the subvolume's entries.
     async fn next_batch(
         &self,
         caller: &Caller<'_>,
@@ -252,7 +254,7 @@ impl Volume {
         Ok(Some(all.into_iter().map(named).collect()))
     }
 
-    /// What comes next on the cursor's subvolume; none at its end.
+    /// Reads the next batch from the cursor's subvolume with READDIRP. Returns `None` at the subvolume's end.
     pub(super) async fn fetch(
         &self,
         caller: &Caller<'_>,
@@ -295,8 +297,9 @@ impl Volume {
         Ok(Some(entries.into_iter().map(named).collect()))
     }
 
-    /// A directory is shown where it is met first, since a new subvolume may lack it; beyond the names that are remembered, where its name
-    /// belongs. A link is not shown, for what it leads to is.
+    /// Whether an entry belongs in the listing. Link files do not. A directory is shown where it is first
+    /// seen, since a new subvolume may lack it; once names are no longer remembered, only on its hashed
+    /// subvolume.
     fn is_shown(&self, layout: &Layout, named: &Named, once: &ListedOnce) -> bool {
         if named.is_private() {
             return false;
@@ -308,7 +311,7 @@ impl Volume {
         !named.is_link
     }
 
-    /// The inode of something that was listed with its attributes.
+    /// The inode of a listed entry, if its attributes are reliable without a lookup.
     pub fn listed(&self, named: &Named) -> Option<Arc<Inode>> {
         let is_known =
             named.is_hashed && named.attributes.gfid != [0; 16] && !is_directory(&named.attributes);
@@ -327,10 +330,10 @@ impl Volume {
         Ok(true)
     }
 
-    /// Removes the links that are all that is left in a directory.
+    /// Removes stale link files from an otherwise empty directory.
     ///
     /// # Errors
-    /// NOTEMPTY if anything else is.
+    /// ENOTEMPTY if the directory has any other entry.
     pub(super) async fn clear_links(&self, caller: &Caller<'_>, directory: &Inode) -> Result<(), Errno> {
         let mut links = Vec::new();
         for subvolume in 0..self.subvolumes.len() {
@@ -348,7 +351,8 @@ impl Volume {
             return Err(Errno::NOTEMPTY);
         }
         for link in links {
-            // Under the lock of its name: its file may be about to be made, or may have replaced it.
+            // Repair under the name's lock: the data file may be about to be created, or may have replaced
+            // the link file.
             if Box::pin(self.repair_link_file(directory.gfid, &link.name)).await? {
                 return Err(Errno::NOTEMPTY);
             }
@@ -362,7 +366,7 @@ impl Named {
         self.kind == KIND_DIRECTORY || is_directory(&self.attributes)
     }
 
-    /// Not part of the volume's contents.
+    /// Whether the entry is `.`, `..` or the anonymous inode directory, which listings hide.
     pub(super) fn is_private(&self) -> bool {
         self.is_dot() || self.name.starts_with(RESCUED.as_bytes())
     }

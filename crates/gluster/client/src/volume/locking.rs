@@ -1,4 +1,4 @@
-//! Locks of programs (fcntl(2), flock(2)). They are held on every brick of the file's subvolume.
+//! Applications' locks (fcntl(2), flock(2)). Each is held on every brick of the file's subvolume.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use crate::port::Answer;
 const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Volume {
-    /// Takes, tests or releases a lock on a range; returns the conflicting lock, or this one.
+    /// Takes, tests or releases a POSIX lock. A test returns the conflicting lock, if any.
     ///
     /// # Errors
-    /// AGAIN if another owner holds it; NOTCONN without quorum.
+    /// EAGAIN if another owner holds a conflicting lock; ENOTCONN without quorum.
     pub async fn lock(
         &self,
         caller: &Caller<'_>,
@@ -31,7 +31,7 @@ impl Volume {
     ) -> Result<LockRange<'static>, Errno> {
         let is_unlock = range.kind == LockKind::Unlock as u32;
         if is_unlock {
-            // Whatever the bricks answer, a reconnect must not bring it back.
+            // Forget the lock first, so that a reconnect cannot reacquire it even if the unlock fails.
             record(handle, range);
         }
         let ask = async |_| {
@@ -51,8 +51,8 @@ impl Volume {
         Ok(LockRange { owner: found.owner.into_owned().into(), ..found })
     }
 
-    /// All clients lock the bricks in the same order, so they cannot deadlock; they unlock in reverse, so a client that gets the
-    /// first brick finds the others free.
+    /// Sends a lock request to one brick after the other. All clients use the same order, so they cannot
+    /// deadlock. Unlocks go in reverse, so a client that gets the first brick finds the others free.
     async fn lock_in_turn(
         &self,
         caller: &Caller<'_>,
@@ -101,10 +101,10 @@ impl Volume {
         }
     }
 
-    /// Waits for a lock until it is granted or `interrupt` completes.
+    /// Blocks until a lock is granted or `interrupt` completes.
     ///
     /// # Errors
-    /// INTR if it was interrupted first; as [`Self::lock`].
+    /// EINTR if interrupted before the grant; otherwise the errors of [`Self::lock`].
     pub async fn wait_for_lock(
         &self,
         caller: &Caller<'_>,
@@ -141,7 +141,7 @@ impl Volume {
     }
 }
 
-/// `range` replaces what its owner held there, through whichever open file.
+/// Updates the client's record of locks: `range` replaces what its owner held there through any open file.
 fn record(handle: &Handle, range: &LockRange<'static>) {
     for other in handle.inode.handles() {
         other.change_locks(|locks| {
@@ -158,7 +158,7 @@ fn end(range: &LockRange<'_>) -> u64 {
     if range.length == 0 { u64::MAX } else { range.start.saturating_add(range.length) }
 }
 
-/// The part of a lock from `from` up to `to`, if there is one.
+/// The part of `lock` within `from..to`, if any.
 fn clip(lock: &LockRange<'static>, from: u64, to: u64) -> Option<LockRange<'static>> {
     let (start, end) = (lock.start.max(from), end(lock).min(to));
     (start < end).then(|| LockRange {
@@ -168,7 +168,7 @@ fn clip(lock: &LockRange<'static>, from: u64, to: u64) -> Option<LockRange<'stat
     })
 }
 
-/// `locks` without what the owner of `range` holds inside it.
+/// Removes `range` from its owner's locks in `locks`, splitting them where necessary.
 fn subtract(locks: &[LockRange<'static>], range: &LockRange<'_>) -> Vec<LockRange<'static>> {
     let rest = |lock: &LockRange<'static>| match lock.owner == range.owner {
         true => [clip(lock, 0, range.start), clip(lock, end(range), u64::MAX)],

@@ -1,4 +1,4 @@
-//! Finds what has a name, on whichever subvolume it is.
+//! DHT lookup: finds the subvolume that holds a name.
 
 use std::sync::Arc;
 
@@ -15,28 +15,31 @@ use crate::Errno;
 use crate::inode::Inode;
 use crate::replicate::{Found, Place};
 
-/// How often an operation begins again because another client has changed its names under it. Then it fails with ESTALE.
+/// How often an operation restarts because another client changed its names concurrently, before it fails
+/// with ESTALE.
 pub(super) const ATTEMPTS_MAX: usize = 16;
 
-/// The subvolume whose file counts, of those that have answered a lookup of one name or gfid.
+/// Picks the authoritative data file, and its subvolume, from the subvolumes' lookups of one name or gfid.
 pub(super) fn file_among(found: &[Result<Found, Errno>], hashed: Option<usize>) -> Option<(usize, &Found)> {
     let there = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref().ok()?)));
     let named = there().find(|(at, _)| Some(*at) == hashed).map(|(_, found)| found.attributes.gfid);
-    // An interrupted rename can leave two files. A source in phase 1 is outdated as soon as its destination is no link file any more.
+    // An interrupted rename can leave two files. A phase-1 source is outdated as soon as its destination is
+    // no longer a link file.
     let rank = |found: &Found| (Some(found.attributes.gfid) != named, is_phase_one(&found.attributes));
     there().filter(|(_, found)| !found.is_link()).min_by_key(|(_, found)| rank(found))
 }
 
-/// Whether every subvolume has said what it has.
+/// Whether every subvolume gave a definite result, rather than ENOTCONN or EIO.
 pub(super) fn is_complete(found: &[Result<Found, Errno>]) -> bool {
     !found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO)))
 }
 
 impl Volume {
-    /// What has a name in a directory.
+    /// Resolves `name` in `parent`, following link files and healing what is inconsistent.
     ///
     /// # Errors
-    /// NOENT if nothing has; NOTCONN, IO, STALE.
+    /// ENOENT if the name does not exist; ENOTCONN without quorum; EIO in split-brain; ESTALE if the name
+    /// keeps changing.
     pub async fn lookup(
         &self,
         caller: &Caller<'_>,
@@ -46,7 +49,7 @@ impl Volume {
         for _ in 0..ATTEMPTS_MAX {
             match self.look_up_once(caller, parent, name).await {
                 Err(Errno::AGAIN | Errno::NODATA) => Box::pin(self.settle_name(parent, name)).await?,
-                // A power cut has undone its removal, unless this lookup has only overtaken that.
+                // Either a power failure has undone the unlink, or this lookup raced with it.
                 Ok((inode, attributes)) if inode.is_nameless() => {
                     if Box::pin(self.instance(inode.subvolume(), inode.gfid).has_name(parent.gfid, name))
                         .await?
@@ -61,7 +64,8 @@ impl Volume {
         Err(Errno::STALE)
     }
 
-    /// Fails with AGAIN if the subvolumes' answers do not fit together, and with NODATA if one has the name without a gfid.
+    /// One attempt at a lookup. Fails with EAGAIN if the subvolumes' replies are inconsistent, and with
+    /// ENODATA if one has the name without a gfid.
     async fn look_up_once(
         &self,
         caller: &Caller<'_>,
@@ -98,8 +102,9 @@ impl Volume {
         Ok((self.know(at, &found), found.attributes))
     }
 
-    /// Waits for a client that is changing a name. Gives a gfid to what has none, because it was put on a brick by hand or the brick
-    /// was killed while it made it. Fails with IO if the subvolumes have different directories, none of them empty.
+    /// Waits for a client that is changing the name, then repairs it. Assigns a gfid to an entry that was put
+    /// on a brick by hand or whose creation was interrupted. Fails with EIO if the subvolumes have different
+    /// directories and none is empty.
     async fn settle_name(&self, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         let hashed = self.layout(&maintainer(), parent).await?.subvolume(name).unwrap_or_default();
         let parent = parent.gfid;
@@ -123,7 +128,7 @@ impl Volume {
                         ..Lookup::default()
                     })
                 };
-                // A replica that is away may have given it a gfid already.
+                // A disconnected replica may have assigned a gfid already.
                 let replicate = &self.subvolumes[at];
                 if replicate.connected().to.contains(&None) {
                     return Err(Errno::NOTCONN);
@@ -135,7 +140,7 @@ impl Volume {
         .await
     }
 
-    /// Whether no subvolume has more than a link file under a name.
+    /// Whether a name is unused: no subvolume has anything but a link file under it.
     pub(super) async fn is_free(
         &self,
         caller: &Caller<'_>,
@@ -159,8 +164,9 @@ impl Volume {
         Err(Errno::NOTCONN)
     }
 
-    /// Blames the bricks that are away for a name, by a change that changes nothing. One of them may have accepted a create by the earlier
-    /// layout that the others have refused, and a heal would spread that file when the name is another subvolume's.
+    /// Blames disconnected bricks for a name, with an entry transaction that changes nothing. Such a brick
+    /// may have accepted a create under the previous layout that the others refused, and self-heal would
+    /// spread that file although the name now belongs to another subvolume.
     pub(super) async fn overrule_absent(&self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
         for (at, subvolume) in self.subvolumes.iter().enumerate() {
             if subvolume.connected().to.contains(&None) {
@@ -173,7 +179,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Looks on all subvolumes: what was moved may not be where its name belongs.
+    /// Looks for a name or gfid on all subvolumes, since a migrated file may not be on its hashed one.
     pub(super) async fn search(
         &self,
         caller: &Caller<'_>,
@@ -181,13 +187,14 @@ impl Volume {
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let mut found = self.look_at_all(caller, place).await;
         if found.iter().any(Result::is_ok) && found.iter().flatten().all(Found::is_link) {
-            // A migration may have switched between the answers of its destination and its source.
+            // A migration may have switched between the replies of its destination and its source.
             found = self.look_at_all(caller, place).await;
         }
         if let Some(directory) = found.iter().flatten().find(|found| is_directory(&found.attributes)) {
             return self.find_directory(caller, place, directory.attributes.gfid).await;
         }
-        // A subvolume that is not connected may have it. One that came later may not have the directory yet.
+        // A disconnected subvolume may have the file, which is an error. A new subvolume may lack the
+        // directory, which is not.
         let failure = |at: usize| {
             found[at].as_ref().err().copied().filter(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
         };

@@ -1,5 +1,7 @@
-//! Files that somebody moves to another subvolume just then (`dht_migrate_file`). As long as he copies one, all who change it do so in both
-//! places; when he has, a link is left in the old place, and then nothing.
+//! Operations on a file that a rebalance is migrating to another subvolume (`dht_migrate_file`).
+//!
+//! During the copy (phase 1), clients apply each change to both source and destination. Afterwards the source
+//! becomes a link file (phase 2) and is then removed.
 
 use std::sync::Arc;
 
@@ -18,22 +20,23 @@ use crate::inode::{FILE, Fds, Handle, Inode, kind};
 use crate::members::Members;
 use crate::replicate::{Answers, Held, Lock, Place, is_link};
 
-/// `IS_DHT_MIGRATION_PHASE1`: both bits on a file say that it is being copied.
+/// The set-group-ID and sticky bits, which together mark a file in phase 1 of a migration
+/// (`IS_DHT_MIGRATION_PHASE1`).
 pub(super) const COPIED: u32 = 0o3000;
 
-/// `DHT_IATT_IN_XDATA_KEY`: asks SETXATTR and REMOVEXATTR for the attributes, which show a migration.
+/// The xdata key that makes SETXATTR and REMOVEXATTR return the attributes, which reveal a migration
+/// (`DHT_IATT_IN_XDATA_KEY`).
 const WITH_ATTRIBUTES: &str = "dht-get-iatt-in-xattr";
-/// `O_WRONLY`, `O_APPEND`
 const WRITE_ONLY: u32 = 1;
 const APPEND: u32 = 0o2000;
-/// Migrations that [`Volume::pin`] waits for at most.
+/// The most migrations of one file that [`Volume::pin`] waits for.
 const PIN_ATTEMPTS: usize = 8;
 
 pub(super) const fn is_phase_one(attributes: &Iatt) -> bool {
     kind(attributes.mode) == FILE && attributes.mode & COPIED == COPIED
 }
 
-/// The answer to [`Volume::wish_for_attributes`].
+/// Extracts the attributes that [`Volume::attributes_xdata`] requested.
 pub(super) fn attributes_in(answers: &Answers) -> Option<Iatt> {
     answers.each().find_map(|(_, answer)| {
         match answer.read::<Reply<'_, ()>>().ok()?.0.xdata.get(WITH_ATTRIBUTES)? {
@@ -48,13 +51,13 @@ impl Volume {
         self.is_distributed().then_some((WITH_ATTRIBUTES.as_bytes(), Value::Int(1))).into_iter().collect()
     }
 
-    /// Keeps a file from being moved, so that its names can be changed. Waits for a running migration, and ends an abandoned one. Returns
-    /// the file's subvolume, and the lock there.
+    /// Locks a file against migration, so that its names can be changed. Waits for a running migration, and
+    /// recovers an abandoned one. Returns the file's subvolume and the lock.
     pub(super) async fn pin(&self, inode: &Inode) -> Result<(usize, Held<'static>), Errno> {
         self.pin_on(inode, None).await
     }
 
-    /// The same; fails with AGAIN if the file is not on the `expected` subvolume.
+    /// Like [`Self::pin`], but fails with EAGAIN if the file is not on the `expected` subvolume.
     pub(super) async fn pin_on(
         &self,
         inode: &Inode,
@@ -71,7 +74,7 @@ impl Volume {
                     return Ok((at, held));
                 }
                 let found = self.instance(at, inode.gfid).lookup().await;
-                // Marks that outlast every recovery are those of two diverged copies, which must stay removable.
+                // Marks that survive every recovery belong to two diverged copies, which must stay removable.
                 if found
                     .as_ref()
                     .is_ok_and(|found| found.link.is_none() || attempt == PIN_ATTEMPTS && !found.is_link())
@@ -91,7 +94,8 @@ impl Volume {
         Err(Errno::STALE)
     }
 
-    /// What a POSIX lock was just granted on, as far as [`Self::at_its_place`] cares: a lock on a moved file's source excludes no one.
+    /// The attributes of the copy on which a POSIX lock was just granted, for [`Self::on_cached_subvolume`].
+    /// A lock on a migrated source excludes no other client.
     pub(super) async fn locked_file(&self, inode: &Inode, at: usize) -> Option<Iatt> {
         if !self.is_distributed() {
             return None;
@@ -107,7 +111,8 @@ impl Volume {
         pinned.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
     }
 
-    /// Whether what was `seen` on a subvolume is only a link file, or the source of a migration that is committed.
+    /// Whether the attributes `seen` on subvolume `at` are those of a link file, or of the source of a
+    /// committed migration.
     pub(super) async fn has_left(&self, inode: &Inode, at: usize, seen: &Iatt) -> bool {
         if let Ok(Some(to)) = self.copied_to(inode, at, seen).await {
             return self.instance(to, inode.gfid).lookup().await.is_ok_and(|copy| !copy.is_link());
@@ -117,7 +122,8 @@ impl Volume {
             && !self.instance(at, inode.gfid).lookup().await.is_ok_and(|found| found.link.is_none())
     }
 
-    /// Upstream's mover does not notice when a chmod clears the phase-1 bits. Ours does, and begins again: writes may have been missed.
+    /// Whether upstream's rebalance process is migrating the file. It does not notice when a chmod clears the
+    /// phase-1 bits; ours does, and restarts because writes may have been missed.
     pub(super) async fn is_copied_by_upstream(
         &self,
         inode: &Inode,
@@ -132,8 +138,8 @@ impl Volume {
             .is_ok_and(|replicas| replicas.iter().all(|(_, xattrs)| !xattrs.contains_key(RECORD.as_bytes()))))
     }
 
-    /// Does something with an inode where it is, and again if it turns out to be elsewhere. `act` gets the subvolume, and tells which attributes
-    /// it has seen there last, if any.
+    /// Runs `act` on the inode's cached subvolume, and again on the new one if the file turns out to have
+    /// migrated. `act` returns the last attributes that it saw, if any, which reveal a migration.
     pub(super) async fn at_its_place<T>(
         &self,
         inode: &Inode,
@@ -149,7 +155,8 @@ impl Volume {
             if !may_be_elsewhere || !Box::pin(self.has_moved(inode, at)).await? {
                 let (done, seen) = outcome?;
                 if seen.as_ref().is_some_and(is_link) && self.is_distributed() && !inode.is_nameless() {
-                    // It may have been moved and then removed: what is still open here is the emptied source.
+                    // The file may have been migrated and then unlinked, so that our descriptor refers to the
+                    // emptied source.
                     optional(Box::pin(self.search(&Caller::default(), Place::Inode(inode.gfid))).await)?
                         .ok_or(Errno::STALE)?;
                 }
@@ -158,7 +165,7 @@ impl Volume {
         }
     }
 
-    /// Fails with STALE if the file has left this subvolume.
+    /// Fails with ESTALE if the file has migrated away from subvolume `at`.
     pub(super) async fn confirm_place(&self, inode: &Inode, at: usize) -> Result<(), Errno> {
         let is_plain =
             optional(self.instance(at, inode.gfid).lookup().await)?.is_some_and(|found| found.link.is_none());
@@ -169,14 +176,15 @@ impl Volume {
         self.is_distributed() && !inode.is_directory() && !inode.is_nameless()
     }
 
-    /// Fails if that cannot be known: what was done may have been done to a copy that does not count any more.
+    /// Whether the file is now on another subvolume than `from`. Fails if that cannot be determined, because
+    /// the operation may have gone to an obsolete copy.
     async fn has_moved(&self, inode: &Inode, from: usize) -> Result<bool, Errno> {
         Ok(self.can_move(inode)
             && optional(self.search(&Caller::default(), Place::Inode(inode.gfid)).await)?.is_some()
             && inode.subvolume() != from)
     }
 
-    /// Where a file is being copied to, of which this was seen last.
+    /// The destination subvolume, if the attributes `seen` on subvolume `at` show a migration in phase 1.
     pub(super) async fn copied_to(
         &self,
         inode: &Inode,
@@ -190,12 +198,13 @@ impl Volume {
         Ok(found.link.and_then(|link| self.linked(&link)).filter(|to| *to != at))
     }
 
-    /// What bricks of a subvolume know a file by that they do not have open.
+    /// Anonymous descriptors for every brick of subvolume `at`.
     fn unopened(&self, at: usize) -> Fds {
         Fds::new(at, vec![ANONYMOUS_FD; self.subvolumes[at].size()])
     }
 
-    /// Changes a file's contents, or has them on stable storage. `request` gets the subvolume, and the brick's number for the file.
+    /// Runs a write, truncate, fallocate or fsync, and mirrors it to the destination during a migration.
+    /// `request` gets the subvolume index and the brick's descriptor.
     pub(super) async fn change_contents<'r>(
         &self,
         caller: &Caller<'_>,
@@ -222,7 +231,7 @@ impl Volume {
                 self.mark_changed(inode, to).await;
             }
             let copy = if handle.is_some_and(|handle| handle.flags & APPEND != 0) {
-                // The source has ignored the offset, and so must the destination.
+                // The source has ignored the offset (`O_APPEND`), and so must the destination.
                 let append = async {
                     let connected = self.subvolumes[to].connected();
                     let fds = Fds::new(
@@ -237,12 +246,13 @@ impl Volume {
                 Box::pin(append).await
             } else {
                 let copy = change(&self.unopened(to)).await;
-                // The mover needs this lock for every block.
+                // Release at once, because the rebalance process needs this lock for every block.
                 self.subvolumes[to].end_writing(inode).await;
                 copy
             };
             let Err(errno) = copy else { return Ok((changed, None)) };
-            // Whoever copied it may have given up, or be ready.
+            // The failure on the destination does not matter if the migration has been aborted or has
+            // finished.
             let now = self.subvolumes[fds.subvolume].lookup(caller, Place::Inode(inode.gfid)).await?;
             if now.attributes.mode & COPIED == COPIED && now.link.is_some() {
                 return Err(errno);
@@ -252,13 +262,14 @@ impl Volume {
         self.at_its_place(inode, change_all).await
     }
 
-    /// Before a copy is changed: whoever copies has to see that before he writes what he read earlier.
+    /// Marks the destination as modified before a mirrored write, so that upstream's rebalance process does
+    /// not overwrite the write with older data.
     async fn mark_changed(&self, inode: &Inode, to: usize) {
         let request = |_| {
             let values = Dict::from_iter([(CHANGED.as_bytes(), Value::text("1"))]);
             Request::SetXattr(SetXattr { gfid: inode.gfid, values, ..SetXattr::default() })
         };
-        // If there is no copy any more, the change tells.
+        // If the destination is gone, the mirrored write reports that.
         let _ = self.subvolumes[to].ask_all(&Caller::default(), request).await;
     }
 }

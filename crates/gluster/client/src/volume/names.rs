@@ -1,4 +1,4 @@
-//! Names that are made and removed.
+//! Entry operations on non-directories: create, mknod, symlink, link and unlink.
 
 use std::sync::Arc;
 
@@ -23,24 +23,24 @@ use crate::layout::{LAYOUT, LINK, Layout};
 use crate::members::Members;
 use crate::replicate::{Answers, Change, Counter, Lock};
 
-/// The gfid that a new inode is to get.
+/// The xdata key that carries the gfid for a new inode.
 const NEW_GFID: &str = "gfid-req";
-/// An attribute of the directory which has to be as the request says: else the client does not know its layout any more.
+/// The xdata key that makes a brick compare the parent's layout with the one in the request, and refuse if
+/// they differ.
 const CHECKED: &str = "glusterfs.preop.parent.key";
-/// Not a program's doing.
+/// The xdata key that marks a request as internal rather than an application's.
 pub(super) const INTERNAL: &str = "glusterfs-internal-fop";
-/// A file without contents may be replaced.
+/// The xdata key that lets a brick replace an existing link file.
 pub(super) const REPLACES: &str = "force-replace";
 
-/// `O_EXCL`
 const EXCLUSIVE: u32 = 0o200;
 
-/// `S_IFREG | S_ISVTX`
+/// The mode of a link file: `S_IFREG | S_ISVTX`.
 pub(super) const LINK_MODE: u32 = 0o101_000;
 
 impl Volume {
-    /// What CREATE and MKDIR tell the brick: the new inode's gfid, and the layout by which they were sent there. Others only tell the gfid: the
-    /// brick would keep the layout as an attribute of what they make.
+    /// The xdata for CREATE and MKDIR: the new gfid, and the hash range that the brick should verify. Other
+    /// requests carry only the gfid, because the brick would store the range as an xattr of the new inode.
     pub(super) fn request_for(layout: &Layout, at: usize, gfid: Gfid) -> Dict<'static> {
         let mut xdata = new_gfid(gfid);
         if let Some(part) = layout.parts.get(at).copied().flatten() {
@@ -50,7 +50,7 @@ impl Volume {
         xdata
     }
 
-    /// A change of one name, in the words of replication.
+    /// Describes an AFR entry transaction on one name.
     pub(super) fn entry_change<'a>(&'a self, at: usize, parent: Gfid, name: &'a [u8]) -> Change<'a> {
         let domain = &*self.subvolumes[at].name;
         Change {
@@ -61,10 +61,11 @@ impl Volume {
         }
     }
 
-    /// Creates and opens a file.
+    /// Creates and opens a regular file. Without `O_EXCL`, opens an existing one. `mode` is the mode and the
+    /// umask.
     ///
     /// # Errors
-    /// EXIST; from the bricks.
+    /// EEXIST with `O_EXCL` if the name exists, or the bricks' error.
     pub async fn create(
         &self,
         caller: &Caller<'_>,
@@ -85,7 +86,7 @@ impl Volume {
         Err(Errno::STALE)
     }
 
-    /// Another client has made the name since the kernel looked it up.
+    /// Opens a file that another client created after the kernel's lookup.
     async fn open_existing(
         &self,
         caller: &Caller<'_>,
@@ -100,7 +101,8 @@ impl Volume {
         Ok((self.open(caller, inode, flags & !ONCE).await?, attributes))
     }
 
-    /// Bricks always get `O_EXCL`: they would open a link file or a stale copy, and truncate it outside any data transaction.
+    /// Creates a file, always with `O_EXCL`: otherwise a brick would open a link file or a stale copy, and
+    /// truncate it outside any data transaction.
     async fn create_new(
         &self,
         caller: &Caller<'_>,
@@ -134,10 +136,10 @@ impl Volume {
         Ok((Handle::new(inode, flags, Fds::new(at, fds), connected), attributes))
     }
 
-    /// Makes a pipe, a socket, a device, or a file that is not opened.
+    /// Creates a FIFO, socket, device or regular file without opening it.
     ///
     /// # Errors
-    /// EXIST; from the bricks.
+    /// EEXIST if the name exists, or the bricks' error.
     pub async fn mknod(
         &self,
         caller: &Caller<'_>,
@@ -155,10 +157,10 @@ impl Volume {
         self.made(made)
     }
 
-    /// Makes a symbolic link.
+    /// Creates a symbolic link to `target`.
     ///
     /// # Errors
-    /// EXIST; from the bricks.
+    /// EEXIST if the name exists, or the bricks' error.
     pub async fn symlink(
         &self,
         caller: &Caller<'_>,
@@ -183,8 +185,8 @@ impl Volume {
         Ok((self.know_new(at, &attributes, made), attributes))
     }
 
-    /// Makes a name where it belongs, of anything but a directory. If it `is_checked`, a brick refuses who goes by an old layout: then that is
-    /// read again.
+    /// Creates a non-directory on the subvolume that the layout and free space select. If the request
+    /// `is_checked`, the brick refuses an outdated layout; the layout is then reread and the create retried.
     async fn make<'r>(
         &self,
         caller: &Caller<'_>,
@@ -209,7 +211,7 @@ impl Volume {
         }
     }
 
-    /// Where a name belongs whose contents are elsewhere there is a file that says where.
+    /// Creates a link file on the first of the two subvolumes that points to the second.
     pub(super) async fn make_link(
         &self,
         caller: &Caller<'_>,
@@ -227,7 +229,7 @@ impl Volume {
             ]
             .map(|(key, value)| (key.as_bytes(), value)),
         );
-        // It becomes the caller's, who can then rename it in a sticky directory.
+        // The caller owns the link file, so that the caller can rename it in a sticky directory.
         let caller = self.at_this_time(caller, CTIME | MTIME | ATIME | PARENT);
         let request = |_| {
             let (name, xdata) = (name.into(), xdata.clone());
@@ -240,10 +242,10 @@ impl Volume {
         }
     }
 
-    /// Gives a file a further name.
+    /// Creates a hard link to `inode`, and a link file if the new name hashes to another subvolume.
     ///
     /// # Errors
-    /// EXIST; from the bricks.
+    /// EEXIST if the name exists, or the bricks' error.
     pub async fn link(
         &self,
         caller: &Caller<'_>,
@@ -287,10 +289,10 @@ impl Volume {
         Ok(answer.read::<Reply<'_, Linked>>()?.0.body.attributes)
     }
 
-    /// Removes a name that is no directory's.
+    /// Removes the name of a non-directory, and its link file if it has one.
     ///
     /// # Errors
-    /// NOENT; ISDIR; from the bricks.
+    /// ENOENT, EISDIR, or the bricks' error.
     pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         for _ in 0..ATTEMPTS_MAX {
             let (inode, found) = self.lookup(caller, parent, name).await?;
@@ -298,8 +300,9 @@ impl Volume {
                 return Err(Errno::ISDIR);
             }
             let layout = self.layout(caller, parent).await?;
-            // GlusterFS's bricks hold an UNLINK back while another client has the inode locked (`pl_inode_remove_prepare`). A rename
-            // locks the inode before the name, so this has to do the same.
+            // Upstream's bricks delay an UNLINK while another client has the inode locked
+            // (`pl_inode_remove_prepare`). A rename locks the inode before the name, so unlink must use the
+            // same order.
             let may_wait = self.is_distributed() && !self.subvolumes[inode.subvolume()].has_leases();
             let mut pinned = None;
             if may_wait || layout.is_migrating() {
@@ -321,8 +324,9 @@ impl Volume {
         Err(Errno::STALE)
     }
 
-    /// False if the name has become another file's. On several subvolumes a rename takes several steps, and this must not come in between.
-    /// Fails with AGAIN if the name hashes elsewhere by now.
+    /// Unlinks `inode` under the namespace lock, which keeps it from interleaving with a multi-step rename.
+    /// Returns false if the name now belongs to another file, and fails with EAGAIN if it now hashes
+    /// elsewhere.
     async fn unlink_found(
         &self,
         caller: &Caller<'_>,
@@ -369,7 +373,7 @@ impl Volume {
     }
 }
 
-/// The gfid that a new inode is to get.
+/// The xdata that asks a brick to give a new inode this gfid.
 pub(super) fn new_gfid(gfid: Gfid) -> Dict<'static> {
     Dict::from_iter([(NEW_GFID.as_bytes(), Value::Gfid(gfid))])
 }

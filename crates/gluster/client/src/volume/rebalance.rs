@@ -1,8 +1,10 @@
-//! Rebalance and `remove-brick`: new layouts for all directories, then every file to the subvolume that its name hashes to.
-//! docs/gluster-rebalance.md has the protocol.
+//! Rebalance and `remove-brick`: fixes the layouts of all directories, then migrates each file to its hashed
+//! subvolume. docs/gluster-rebalance.md describes the protocol.
 //!
-//! *Invariant:* a source loses its contents only after every brick of the destination has an equal copy on stable storage.
-//! *Invariant:* all state is on the bricks: running the same plan again continues an interrupted rebalance.
+//! *Invariant:* a source loses its data only after every brick of the destination has an identical, durable
+//! copy.
+//!
+//! *Invariant:* all state is on the bricks, so running the same plan again resumes an interrupted rebalance.
 
 mod copy;
 mod crawl;
@@ -18,50 +20,51 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 pub(super) use record::RECORD;
 
-/// One process's part in a rebalance.
+/// The parameters of one process's share of a rebalance.
 #[derive(Clone, Debug)]
 pub struct RebalancePlan {
     /// The volume's new commit hash: the same for all processes of a rebalance, different from earlier ones, and at least 8.
     pub commit_hash: u32,
-    /// False for `fix-layout`.
+    /// Migrate files as well as fixing layouts. False for `fix-layout`.
     pub moves_data: bool,
     /// `start force`: also move files to a subvolume that is fuller than their present one.
     pub is_forced: bool,
     /// The subvolumes whose files this process moves. Each subvolume belongs to one process.
     pub subvolumes: Vec<usize>,
-    /// Files that are moved at the same time.
+    /// The number of files to migrate concurrently.
     pub parallelism: usize,
 }
 
-/// The counters of a running rebalance, and the switch that stops it.
+/// The counters of a running rebalance, and the flag that stops it.
 #[derive(Debug, Default)]
 pub struct RebalanceProgress {
-    /// Files moved.
+    /// The number of files migrated.
     pub files: AtomicU64,
-    /// Their size.
+    /// The total size of the migrated files.
     pub bytes: AtomicU64,
-    /// Files examined.
+    /// The number of files examined.
     pub scanned: AtomicU64,
-    /// Files and directories that could not be handled.
+    /// The number of files and directories that failed.
     pub failures: AtomicU64,
-    /// Files left in place on purpose.
+    /// The number of files deliberately left in place.
     pub skipped: AtomicU64,
-    /// The work that the layout pass has found, in bytes, with an allowance per file; 0 until that pass has ended.
+    /// The work found by the layout pass, in bytes plus a fixed cost per file. 0 until that pass has
+    /// finished.
     pub work_total: AtomicU64,
-    /// How much of it is done.
+    /// The part of `work_total` that is done.
     pub work_done: AtomicU64,
-    /// Set it to end the rebalance: files being copied stay on their source.
+    /// Set this to stop the rebalance. Files that are being copied stay on their source.
     pub stop: AtomicBool,
 }
 
-/// What became of one file.
+/// The result of rebalancing one file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Outcome {
     Moved {
         bytes: u64,
     },
-    /// It is where it belongs, or is gone.
+    /// The file needs no migration, or no longer exists.
     Settled,
-    /// Left in place, for this reason.
+    /// The file was left in place, for this reason.
     Skipped(&'static str),
 }

@@ -1,4 +1,4 @@
-//! Other names for what there is.
+//! rename(2), and the locking that it shares with other multi-subvolume operations.
 
 use std::sync::Arc;
 
@@ -16,15 +16,14 @@ use crate::Errno;
 use crate::inode::Inode;
 use crate::replicate::{Change, Counter, Held, Lock, Place};
 
-/// `DHT_FILE_MIGRATE_DOMAIN`: who moves a file to another subvolume.
+/// The lock domain that excludes a file's migration (`DHT_FILE_MIGRATE_DOMAIN`).
 pub(super) const FILES: &str = "dht.file.migrate";
 
-/// A name in a directory.
+/// A directory entry together with its hashed subvolume.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Entry<'a> {
     pub parent: Gfid,
     pub name: &'a [u8],
-    /// The subvolume where it belongs.
     pub belongs: usize,
 }
 
@@ -35,10 +34,10 @@ impl<'a> Entry<'a> {
 }
 
 impl Volume {
-    /// Gives something another name, and replaces what has that name.
+    /// Renames `old` to `new`, each a parent and a name, replacing any existing target.
     ///
     /// # Errors
-    /// NOENT, NOTEMPTY, ISDIR, NOTDIR; from the bricks.
+    /// ENOENT, ENOTEMPTY, EISDIR, ENOTDIR, or the bricks' error.
     pub async fn rename(
         &self,
         caller: &Caller<'_>,
@@ -58,7 +57,7 @@ impl Volume {
         Err(Errno::STALE)
     }
 
-    /// Fails with AGAIN if one of the names has changed before it was locked.
+    /// One attempt at a rename. Fails with EAGAIN if either name changed before it was locked.
     async fn try_to_rename(
         &self,
         caller: &Caller<'_>,
@@ -85,7 +84,7 @@ impl Volume {
                 self.clear_links(caller, target).await?;
             }
             if to.layout().is_some_and(|layout| layout.parts.contains(&None)) {
-                // A subvolume that came later has not got all directories yet.
+                // A newly added subvolume may not have the new parent yet.
                 Box::pin(self.complete(caller, to.gfid)).await?;
             }
             let names = self.protect_both(&old, &new).await?;
@@ -94,7 +93,8 @@ impl Volume {
             if done.is_ok() {
                 source.set_name(new.parent, new.name);
             } else if target.is_some() {
-                // This lookup or a later one makes the target again where it is gone.
+                // This lookup, or a later one, recreates the target on the subvolumes where it was already
+                // removed.
                 let _ = Box::pin(self.lookup(caller, to, new.name)).await;
             }
             return done;
@@ -129,7 +129,7 @@ impl Volume {
         Ok(Entry { parent: parent.gfid, name, belongs })
     }
 
-    /// Nobody moves these files to other subvolumes meanwhile.
+    /// Locks the source and target of a rename against migration.
     async fn protect_files(
         &self,
         source: &Arc<Inode>,
@@ -137,13 +137,13 @@ impl Volume {
     ) -> Result<Vec<(usize, Held<'static>)>, Errno> {
         let mut files: Vec<_> =
             std::iter::once(source).chain(target).map(|file| (file.subvolume(), file)).collect();
-        // Everybody locks in this order, which changes when a file moves.
+        // All clients lock in this order, which changes when a file migrates.
         files.sort_by_key(|(at, file)| (&self.subvolumes[*at].name, file.gfid));
         let mut all = Vec::new();
         for (at, file) in files {
             match self.pin_on(file, Some(at)).await {
                 Ok(pinned) => all.push(pinned),
-                // Nothing has to be there to be replaced.
+                // The target has disappeared, which is no obstacle.
                 Err(Errno::NOENT | Errno::STALE) if file.gfid != source.gfid => {}
                 Err(errno) => {
                     all.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
@@ -154,7 +154,7 @@ impl Volume {
         Ok(all)
     }
 
-    /// Both names, in the order in which everybody locks two (`dht_order_rename_lock`).
+    /// Takes the namespace locks of two names, in the order that all clients use (`dht_order_rename_lock`).
     pub(super) async fn protect_both<'a>(
         &self,
         old: &Entry<'a>,
@@ -183,7 +183,8 @@ impl Volume {
         names.into_iter().rev().for_each(|(at, held)| self.subvolumes[at].unlock(held));
     }
 
-    /// Fails with AGAIN unless a name, which is locked by now, still is that of this inode or of none.
+    /// Fails with EAGAIN unless a locked name still refers to `expected`, or is still unused if that is
+    /// `None`.
     pub(super) async fn confirm(
         &self,
         caller: &Caller<'_>,
@@ -200,7 +201,8 @@ impl Volume {
         if is_so { Ok(()) } else { Err(Errno::AGAIN) }
     }
 
-    /// Fails with AGAIN if a name hashes elsewhere by now, where other clients lock and create it.
+    /// Fails with EAGAIN if the name now hashes to another subvolume, where other clients would lock and
+    /// create it.
     pub(super) async fn confirm_layout(&self, entry: &Entry<'_>) -> Result<(), Errno> {
         if !self.is_distributed() {
             return Ok(());
@@ -238,8 +240,8 @@ impl Volume {
         self.subvolumes[at].change(caller, change, request).await.map(drop)
     }
 
-    /// The contents stay where they are; where the new name belongs there is a link to them, if they are elsewhere. The new name is there
-    /// before the old one is gone.
+    /// Renames a non-directory. The data stays on its subvolume, and the new name's hashed subvolume gets a
+    /// link file if necessary. The new name appears before the old one disappears.
     async fn rename_file(
         &self,
         caller: &Caller<'_>,
@@ -252,8 +254,8 @@ impl Volume {
         self.confirm(caller, new, target).await?;
         self.confirm_layout(new).await?;
         let (has, had) = (source.subvolume(), target.map(Inode::subvolume));
-        // A rename needs no right to link the file (`protected_hardlinks`), and the sticky bit, which the mount's kernel has
-        // checked, is not about link files, which may be root's.
+        // Retry as root on EPERM: a rename needs no right to link the file (`protected_hardlinks`), and link
+        // files may belong to root. The kernel has already checked the sticky bit.
         let root = &Caller { time: caller.time, ..Caller::default() };
         let rename = async |at| match self.rename_at(caller, at, old.place(), new.place(), target).await {
             Err(Errno::PERM) if self.is_distributed() => {
@@ -267,13 +269,14 @@ impl Volume {
                 self.replace_link(caller, new, has, source.gfid).await?;
             }
         } else if target.is_none() {
-            // The link file claims the name: a create takes no lock, and would make a second file of it.
+            // The link file claims the name first, because a create takes no lock and would make a second
+            // file with that name.
             match self.replace_link(caller, new, has, source.gfid).await {
                 Err(Errno::BUSY | Errno::EXIST) => return Err(Errno::AGAIN),
                 claimed => claimed?,
             }
             let renamed = rename(has).await;
-            // Upstream's lookups remove a link file that leads nowhere, without a lock.
+            // Upstream's lookups remove a dangling link file without taking a lock.
             if renamed.is_err()
                 || self.instance(new.belongs, source.gfid).has_name(new.parent, new.name).await == Ok(false)
             {
@@ -282,7 +285,7 @@ impl Volume {
             }
             renamed?;
         } else {
-            // The rename of a link file replaces the target in one step.
+            // Renaming a link file replaces the target atomically.
             if new.belongs != old.belongs
                 || !self.instance(old.belongs, source.gfid).has_name(old.parent, old.name).await?
             {
@@ -325,7 +328,8 @@ impl Volume {
         Ok(())
     }
 
-    /// Makes the link file of a name in the place of its former file's. GlusterFS's bricks do not always honour `force-replace`.
+    /// Creates a name's link file, replacing that of the name's previous file. Upstream's bricks do not
+    /// always honour `force-replace`.
     pub(super) async fn replace_link(
         &self,
         caller: &Caller<'_>,

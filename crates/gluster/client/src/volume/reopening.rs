@@ -1,4 +1,5 @@
-//! Files that were open when a brick was lost, or were moved to others: whoever has them now opens them anew, and has programs' locks again.
+//! Reopens files, and reacquires their POSIX locks, on bricks that have reconnected or that a file has
+//! migrated to.
 
 use gluster_format::fop::{ANONYMOUS_FD, Lk, LockCommand, Open, OpenedFd, Reply, Request};
 use gluster_format::rpc::Caller;
@@ -8,22 +9,23 @@ use crate::Errno;
 use crate::inode::{Fds, Handle};
 use crate::members::Members;
 
-/// `O_CREAT`, `O_EXCL` and `O_TRUNC`: once is enough.
+/// `O_CREAT`, `O_EXCL` and `O_TRUNC`, which must not be repeated when a file is reopened.
 pub(super) const ONCE: u32 = 0o100 | 0o200 | 0o1000;
 
 impl Volume {
-    /// A brick is there again.
+    /// Reopens all open files on the bricks that have reconnected.
     pub async fn reopen(&self) {
         for handle in self.inodes.handles() {
-            // Whoever uses it next is told.
+            // An error is reported at the handle's next use.
             let _ = self.fds(&handle).await;
         }
     }
 
-    /// The numbers by which bricks know an open file now.
+    /// The current descriptors of an open file. Reopens it first if a brick has reconnected or the file has
+    /// migrated.
     ///
     /// # Errors
-    /// BADFD if a program has locked something through it, and lost the lock to somebody else.
+    /// EBADFD if a POSIX lock held through the handle has been lost.
     pub(super) async fn fds(&self, handle: &Handle) -> Result<Fds, Errno> {
         let is_elsewhere = || handle.fds().subvolume != handle.inode.subvolume();
         if handle.connected().epoch != self.port.epoch() || is_elsewhere() {
@@ -41,7 +43,7 @@ impl Volume {
         let (mut known, mut now) = (handle.connected(), replicate.connected());
         let (mut fds, has_moved) = (old.to_vec(), subvolume != old.subvolume);
         if has_moved {
-            // Nobody there knows it yet.
+            // No brick of the new subvolume has the file open yet.
             (fds, known.to) = (vec![ANONYMOUS_FD; replicate.size()], vec![None; replicate.size()]);
         } else if known.epoch == now.epoch {
             return;
@@ -74,7 +76,7 @@ impl Volume {
             }
         }
         for (now, known) in now.to.iter_mut().zip(known.to) {
-            // Whoever is away has known it by that one.
+            // For a disconnected brick, keep the connection on which its descriptor was obtained.
             *now = now.or(known);
         }
         if let Some(left) = handle.set_fds(subvolume, fds, now) {

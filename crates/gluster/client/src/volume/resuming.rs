@@ -1,4 +1,5 @@
-//! Taking over from a client process that died: its inodes and open files, and the operations that it left half done.
+//! Takes over from a client process that died: restores its inodes and open files, and completes its
+//! interrupted operations.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,19 +22,21 @@ use crate::inode::{Handle, Inode};
 use crate::members::Members;
 use crate::replicate::{Found, Lock, Place, Replicate};
 
-/// A brick may not have noticed yet that the previous lock holder's connection is closed: how often a lock is tried, and the pause.
+/// How often a lock is tried when reclaiming it. The brick may not have noticed yet that the previous
+/// process's connection is closed.
 const RECLAIM_ATTEMPTS: u32 = 10;
 const RECLAIM_PAUSE: Duration = Duration::from_millis(20);
 
-/// How much other clients may have appended ahead of a repeated append for it to be recognised.
+/// How far past the expected offset to search for an interrupted append, since other clients may have
+/// appended first.
 const APPENDED_BYTES_MAX: usize = 64 << 20;
 const SEARCH_READ_BYTES: u32 = 1 << 20;
 
 impl Volume {
-    /// Finds an inode by its gfid alone.
+    /// Finds an inode by gfid, on any subvolume.
     ///
     /// # Errors
-    /// STALE if it is gone; NOTCONN, IO.
+    /// ESTALE if it no longer exists; ENOTCONN without quorum; EIO in split-brain.
     pub async fn resolve(&self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
         let found = self.search(&Caller::default(), Place::Inode(gfid)).await;
         let (inode, attributes) =
@@ -44,10 +47,11 @@ impl Volume {
         Ok(inode)
     }
 
-    /// Opens a file again and reclaims its locks. If another client has taken one, the handle fails with BADFD from then on.
+    /// Reopens a file and reclaims its POSIX locks. If another client has taken one, the handle fails with
+    /// EBADFD from then on.
     ///
     /// # Errors
-    /// From the bricks.
+    /// The bricks' error.
     pub async fn reclaim(
         &self,
         inode: Arc<Inode>,
@@ -86,10 +90,11 @@ impl Volume {
         Err(Errno::AGAIN)
     }
 
-    /// Completes an append that reached some replicas; false if it reached none. `offset` is the file size that the writer saw.
+    /// Completes an append that reached only some replicas. Returns false if it reached none. `offset` is the
+    /// file size that the writer saw.
     ///
     /// # Errors
-    /// From the bricks.
+    /// The bricks' error.
     pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
         let fds = self.fds(handle).await?;
         let (gfid, replicate) = (handle.inode.gfid, &self.subvolumes[fds.subvolume]);
@@ -111,7 +116,7 @@ impl Volume {
         if answers.succeeded() == missed { Ok(true) } else { Err(answers.error()) }
     }
 
-    /// Whether one brick's copy has `bytes` at `start` or later.
+    /// Whether one brick's copy contains `bytes` at or after `start`.
     async fn has_appended(
         &self,
         (at, member): (usize, usize),
@@ -137,11 +142,12 @@ impl Volume {
         Ok(tail.windows(bytes.len().max(1)).any(|window| window == bytes))
     }
 
-    /// Completes a rename that has taken effect on some subvolume; false if it has on none. `is_known` says whether an inode can
-    /// be the source, as opposed to one that another client has put there since.
+    /// Completes a rename that has taken effect on some subvolume. Returns false if it has on none.
+    /// `is_known` says whether an inode may be the source, as opposed to one that another client has put
+    /// there since.
     ///
     /// # Errors
-    /// From the bricks.
+    /// The bricks' error.
     pub async fn finish_rename(
         &self,
         (from, old): (&Inode, &[u8]),
@@ -155,7 +161,8 @@ impl Volume {
         }
         let (olds, news) = (self.copies(&old).await?, self.copies(&new).await?);
         let is_source = |(_, found): &&(usize, Found)| !found.is_link() && is_known(&found.attributes.gfid);
-        // Once the old name is gone, the subvolume of the new name says which inode it has, unless its link file leads nowhere.
+        // Once the old name is gone, the new name's hashed subvolume identifies the inode, unless its link
+        // file is dangling.
         let named = news.iter().find(|(at, _)| *at == new.belongs).map(|(_, found)| found.attributes.gfid);
         let moved = || {
             news.iter()
@@ -184,7 +191,7 @@ impl Volume {
         Ok(true)
     }
 
-    /// What each subvolume has under a name. Unlike a lookup, this repairs nothing.
+    /// Looks up a name on each subvolume, without DHT's repairs.
     async fn copies(&self, entry: &Entry<'_>) -> Result<Vec<(usize, Found)>, Errno> {
         let (caller, place) = (Caller::default(), Place::Name(entry.parent, entry.name));
         let all = join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(&caller, place))).await;
@@ -196,7 +203,8 @@ impl Volume {
     }
 }
 
-/// Repeats a rename on the replicas that it has not reached. Healing would keep both names, or find a split brain at the new one.
+/// Repeats a rename on the replicas that it has not reached. Self-heal would keep both names, or find a
+/// split-brain at the new one.
 async fn rename_on_laggards(
     replicate: &Replicate,
     caller: &Caller<'_>,

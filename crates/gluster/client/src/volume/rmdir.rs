@@ -14,10 +14,10 @@ use crate::inode::Inode;
 use crate::replicate::{Found, Lock, Place};
 
 impl Volume {
-    /// Removes an empty directory.
+    /// Removes an empty directory from all subvolumes, the hashed one last.
     ///
     /// # Errors
-    /// NOTEMPTY, NOTDIR, NOENT; from the bricks.
+    /// ENOTEMPTY, ENOTDIR, ENOENT, or the bricks' error.
     pub async fn rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         for _ in 0..ATTEMPTS_MAX {
             match self.try_rmdir(caller, parent, name).await {
@@ -30,7 +30,7 @@ impl Volume {
         Err(Errno::STALE)
     }
 
-    /// Fails with AGAIN if the parent's layout has changed.
+    /// One attempt at an rmdir. Fails with EAGAIN if the parent's layout has changed.
     async fn try_rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
         let caller = &self.at_this_time(caller, CTIME | PARENT);
         let (directory, _) = self.lookup(caller, parent, name).await?;
@@ -47,13 +47,15 @@ impl Volume {
         };
         let removed = self.protected(hashed, (parent.gfid, name), remove).await;
         if removed.is_err() && self.is_distributed() {
-            // Something has been put into it. This lookup or a later one makes it again where it is gone.
+            // An entry was created meanwhile. This lookup, or a later one, recreates the directory where it
+            // was already removed.
             let _ = Box::pin(self.lookup(caller, parent, name)).await;
         }
         removed
     }
 
-    /// Removes a directory from all subvolumes but the `last`, where its name hashes to. The caller protects the name.
+    /// Removes a directory from every subvolume except `last`, its hashed one. The caller holds the namespace
+    /// lock.
     pub(super) async fn rmdir_but_one(
         &self,
         caller: &Caller<'_>,
@@ -67,14 +69,16 @@ impl Volume {
         if !self.instance(last, directory.gfid).has_name(parent, name).await? {
             return Err(Errno::STALE);
         }
-        // A power cut may bring back one copy when the name is another directory's. Only an empty one can give way.
+        // Flush first: a power failure may bring back one copy after the name has been reused, and only an
+        // empty copy can be discarded.
         Box::pin(self.flush_directory(directory.gfid)).await?;
         let others = (0..self.subvolumes.len()).filter(|at| *at != last);
         let remove = async |at| {
             if optional(self.rmdir_at(caller, at, parent, name, directory.gfid).await)?.is_some() {
                 return Ok(());
             }
-            // One replica's ENOENT hides that the others have refused, or are away with their copies.
+            // One replica's ENOENT can hide that the others refused, or are disconnected and still have the
+            // directory.
             let epoch = self.port.epoch();
             Box::pin(self.overrule_absent(parent, name)).await?;
             if self.instance(at, directory.gfid).has_name(parent, name).await? {
@@ -85,8 +89,9 @@ impl Volume {
         join_all(others.map(&remove)).await.into_iter().collect()
     }
 
-    /// Of different inodes that were `found` under a name, removes an empty directory: a power cut has undone its removal on some
-    /// subvolumes, or its creation has failed halfway. Fails with IO if there is none. The caller protects the name.
+    /// Resolves a name that has different inodes on different subvolumes, by removing an empty directory
+    /// among them. Such a directory is left when a power failure undoes its removal or a mkdir fails halfway.
+    /// Fails with EIO if there is none. The caller holds the namespace lock.
     pub(super) async fn remove_rival(
         &self,
         (parent, name): (Gfid, &[u8]),
@@ -97,7 +102,8 @@ impl Volume {
         }
         let copies = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref().ok()?)));
         let mut rivals: Vec<_> = copies().filter(|(_, found)| is_directory(&found.attributes)).collect();
-        // The end of a rename settles that one. Of the others, one without a layout was never used, and the older one was removed.
+        // Rename recovery handles a directory with an intent record. Of the others, try first one without a
+        // layout (never used), then the oldest.
         rivals.retain(|(_, found)| found.rename.is_none());
         rivals.sort_by_key(|(_, found)| {
             (found.part.is_some(), found.attributes.ctime, found.attributes.ctime_nsec)
@@ -131,7 +137,7 @@ impl Volume {
     ) -> Result<(), Errno> {
         let domain = &*self.subvolumes[at].name;
         let mut change = self.entry_change(at, parent, name);
-        // No name comes into it meanwhile. All lock in the order of the gfids.
+        // Also lock all entries of the directory itself. All clients lock in gfid order.
         let inside = Lock::Name { domain, directory: gfid, name: &[] };
         change.locks.insert(usize::from(gfid > parent), inside);
         let request = |_| Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() });

@@ -1,4 +1,5 @@
-//! Free space on subvolumes: it weights layouts, and diverts new files from a full subvolume (`dht-diskusage.c`).
+//! Free space on subvolumes, which weights layouts and diverts new files from a full subvolume
+//! (`dht-diskusage.c`).
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -10,18 +11,19 @@ use gluster_format::rpc::Caller;
 use super::Volume;
 use crate::layout::Layout;
 
-/// A measurement is kept until a subvolume that fills this fast would reach its reserve, within the limits below.
+/// The assumed worst-case fill rate. A measurement is cached until a subvolume that fills this fast would
+/// reach its reserve.
 const FILL_BYTES_PER_S: u64 = 256 << 20;
 const FILL_INODES_PER_S: u64 = 10_000;
 const KEPT_MIN_S: u64 = 1;
 const KEPT_MAX_S: u64 = 60;
 
-/// The fullest data brick of a subvolume.
+/// A subvolume's capacity and free space, taken from its fullest data brick.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Usage {
     pub total_bytes: u64,
     pub free_bytes: u64,
-    /// Free above `min-free-disk` and `min-free-inodes`.
+    /// Free space above `min-free-disk`. `spare_inodes` is the same for `min-free-inodes`.
     spare_bytes: u64,
     spare_inodes: u64,
 }
@@ -37,15 +39,15 @@ impl Usage {
     }
 }
 
-/// By subvolume; `None` where it did not answer.
+/// Each subvolume's usage; `None` for one that did not reply.
 pub(super) type Usages = Arc<[Option<Usage>]>;
 
-/// The last measurement, and the seconds since 1970 during which it is valid.
+/// The last measurement, and the period in which it is valid, in seconds since the Unix epoch.
 #[derive(Debug, Default)]
 pub(super) struct UsageCache(Mutex<(Usages, std::ops::Range<u64>)>);
 
 impl Volume {
-    /// The cached usage of all subvolumes; measured anew if it has expired.
+    /// The usage of all subvolumes, from the cache or measured again if that has expired.
     pub(super) async fn usages(&self) -> Usages {
         let cache = || self.usage.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.port.now().0;
@@ -78,8 +80,8 @@ impl Volume {
         bricks.min_by_key(|usage| usage.free_bytes)
     }
 
-    /// The subvolume for the contents of a file of this size whose name hashes to `hashed`: that one, unless it is full or being removed
-    /// and another one has room (`dht_free_disk_available_subvol`).
+    /// Chooses the subvolume for a file of `bytes` bytes (`dht_free_disk_available_subvol`). That is
+    /// `hashed`, unless it is full or decommissioned and another one has space.
     pub(super) async fn placement(&self, layout: &Layout, hashed: usize, bytes: u64) -> usize {
         if !self.is_distributed() {
             return hashed;

@@ -1,4 +1,4 @@
-//! Split brains by path, as `gluster volume heal … split-brain` names them, and the mount's `replica.*` attributes.
+//! The commands of `gluster volume heal VOLNAME split-brain`, and the mount's virtual xattrs `replica.*`.
 
 use std::time::Duration;
 
@@ -9,18 +9,19 @@ use crate::Errno;
 use crate::inode::{DIRECTORY, Inode};
 use crate::replicate::{Place, Replicate, Resolution, Unresolved};
 
-/// `GF_AFR_SBRAIN_STATUS`, `GF_AFR_SBRAIN_CHOICE`, `GF_AFR_SPB_CHOICE_TIMEOUT` (in minutes), `GF_AFR_SBRAIN_RESOLVE`
+/// The virtual xattrs `GF_AFR_SBRAIN_STATUS`, `GF_AFR_SBRAIN_CHOICE`, `GF_AFR_SPB_CHOICE_TIMEOUT` (in
+/// minutes) and `GF_AFR_SBRAIN_RESOLVE`.
 const STATUS: &[u8] = b"replica.split-brain-status";
 const CHOICE: &[u8] = b"replica.split-brain-choice";
 const CHOICE_TIMEOUT: &[u8] = b"replica.split-brain-choice-timeout";
 const FINALIZE: &[u8] = b"replica.split-brain-heal-finalize";
 
-/// How an administrator names a file.
+/// The file argument of a split-brain command.
 #[derive(Clone, Copy, Debug)]
 pub enum FileName<'a> {
-    /// From the root of the volume.
+    /// A path from the volume's root.
     Path(&'a [u8]),
-    /// `gfid:…`
+    /// A gfid, written as `gfid:…` on the command line.
     Gfid(Gfid),
 }
 
@@ -33,7 +34,8 @@ impl FileName<'_> {
     }
 }
 
-/// The outcome for a file of those on its subvolumes. A source brick is in one of them only.
+/// Combines the subvolumes' results for one file. A source brick is in only one of them, so "invalid brick"
+/// from the others is ignored.
 fn combined(outcomes: Vec<Result<(), Unresolved>>) -> Result<(), Unresolved> {
     let rank = |outcome: &Result<(), Unresolved>| match outcome {
         Err(Unresolved::NotSplit) => 0,
@@ -45,10 +47,10 @@ fn combined(outcomes: Vec<Result<(), Unresolved>>) -> Result<(), Unresolved> {
 }
 
 impl Volume {
-    /// Whether `file` is a directory. It heals nothing, and succeeds in a data or metadata split brain.
+    /// Whether `file` is a directory. Heals nothing, and works in a data or metadata split-brain.
     ///
     /// # Errors
-    /// IO if a name on the path is in gfid or type split brain; NOENT, STALE, NOTCONN.
+    /// EIO if a name on the path is in gfid or type split-brain; ENOENT, ESTALE or ENOTCONN.
     pub async fn names_directory(&self, file: FileName<'_>) -> Result<bool, Errno> {
         let mut outcome = Err(Errno::NOTCONN);
         for subvolume in &self.subvolumes {
@@ -61,10 +63,10 @@ impl Volume {
         outcome
     }
 
-    /// Resolves a data or metadata split brain, and heals the file.
+    /// Resolves a data or metadata split-brain, and heals the file.
     ///
     /// # Errors
-    /// See [`Unresolved`].
+    /// If the file is not in split-brain, `by` selects no copy, or a brick fails.
     pub async fn resolve_split_brain(
         &self,
         file: FileName<'_>,
@@ -79,10 +81,10 @@ impl Volume {
         combined(outcomes)
     }
 
-    /// Resolves the gfid or type split brain of a name in the directory at the path `parent`.
+    /// Resolves the gfid or type split-brain of `name` in the directory at path `parent`.
     ///
     /// # Errors
-    /// See [`Unresolved`].
+    /// If the name is not in split-brain, `by` selects no copy, or a brick fails.
     pub async fn resolve_name(
         &self,
         parent: &[u8],
@@ -107,7 +109,7 @@ impl Volume {
         holders.iter().map(|set| &**set).filter(|set| set.size() > 1).collect()
     }
 
-    /// The value of `replica.split-brain-status`; none for any other attribute.
+    /// The value of `replica.split-brain-status` if `name` asks for it; `None` for any other xattr.
     pub(super) async fn replica_xattr(&self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
         if name != STATUS || self.replica_sets(inode).is_empty() {
             return Ok(None);
@@ -120,12 +122,13 @@ impl Volume {
         Ok(Some(b"The file is not under data or metadata split-brain".to_vec()))
     }
 
-    /// Whether setting this attribute is a command about a split brain.
+    /// Whether setting the xattr `name` is a split-brain command.
     pub(super) fn is_split_brain_command(name: &[u8]) -> bool {
         [CHOICE, CHOICE_TIMEOUT, FINALIZE].contains(&name)
     }
 
-    /// Carries out such a command. For a directory it is enough that one replica set accepts it.
+    /// Executes a split-brain command that was given by setting an xattr. For a directory it is enough that
+    /// one replica set accepts it.
     pub(super) async fn split_brain_command(
         &self,
         inode: &Inode,

@@ -10,10 +10,11 @@ use crate::Errno;
 use crate::inode::Inode;
 use crate::replicate::Replicate;
 
-/// In the answer of a GlusterFS brick: the figures are those of a directory's quota, and cover the whole volume.
+/// The xdata key by which an upstream brick says that the figures are a directory's quota, and cover the
+/// whole volume.
 const OF_QUOTA: &str = "quota-deem-statfs";
 
-/// What one brick or subvolume says.
+/// The STATFS result of one brick or subvolume.
 #[derive(Clone, Debug)]
 struct Figures {
     statfs: StatFs,
@@ -27,10 +28,11 @@ impl Figures {
 }
 
 impl Volume {
-    /// The space of all subvolumes that answer. `inode` matters if it is a directory with a quota.
+    /// Sums the capacity and free space of all subvolumes that reply. `inode` matters only if it is a
+    /// directory with a quota.
     ///
     /// # Errors
-    /// From the bricks, if none gives figures.
+    /// The bricks' error, if none replies successfully.
     pub async fn room(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
         let directory: Gfid = if inode.is_directory() { inode.gfid } else { ROOT };
         let asked = self.subvolumes.iter().map(async |subvolume| {
@@ -47,7 +49,7 @@ impl Volume {
     }
 }
 
-/// The figures of a subvolume's data bricks, and the error of a connected one that gives none.
+/// Calls STATFS on a subvolume's data bricks. Returns their results, and the first error other than ENOTCONN.
 async fn ask(subvolume: &Replicate, caller: &Caller<'_>, gfid: Gfid) -> (Vec<Figures>, Option<Errno>) {
     let request = |_| Request::StatFs(StatFsOf { gfid, ..StatFsOf::default() });
     let answers = subvolume.ask(subvolume.with_contents(), caller, &[], request).await;
@@ -58,14 +60,14 @@ async fn ask(subvolume: &Replicate, caller: &Caller<'_>, gfid: Gfid) -> (Vec<Fig
     (figures.collect(), answers.errors().find(|errno| *errno != Errno::NOTCONN))
 }
 
-/// A replica set is full when one of its bricks is (`afr_statfs_cbk`).
+/// The result of the fullest brick, since a replica set is full when any brick is (`afr_statfs_cbk`).
 fn fullest(bricks: Vec<Figures>) -> Option<Figures> {
     bricks
         .into_iter()
         .min_by_key(|brick| (brick.bytes(brick.statfs.bavail), brick.bytes(brick.statfs.blocks)))
 }
 
-/// The sum, in the largest block size (`dht_statfs_cbk`).
+/// Sums the subvolumes' results in the largest block size, or returns a quota's figures (`dht_statfs_cbk`).
 fn total(subvolumes: Vec<Figures>) -> Option<StatFs> {
     let used = |it: &&Figures| it.bytes(it.statfs.blocks.saturating_sub(it.statfs.bfree));
     if let Some(quota) = subvolumes.iter().filter(|it| it.is_of_quota).max_by_key(used) {

@@ -9,7 +9,7 @@ use gluster_format::fop::Request;
 use super::*;
 use crate::port::{Answer, Task};
 
-/// Bricks that agree to everything, and the order in which they were called.
+/// A transport whose bricks accept every request. It records the order in which they were called.
 #[derive(Default)]
 struct Called(Mutex<Vec<usize>>);
 

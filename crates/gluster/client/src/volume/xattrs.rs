@@ -1,4 +1,4 @@
-//! Extended attributes that programs read, set and remove, also while files move and subvolumes leave.
+//! Applications' extended attributes, including while files migrate and subvolumes are removed.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,16 +21,17 @@ pub(super) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 
 const DISTRIBUTION: &str = "trusted.glusterfs.";
 
-/// Attributes that tell GlusterFS itself something: programs neither see nor set them.
+/// Prefixes of GlusterFS's internal xattrs, which applications can neither see nor set.
 const OWN: [&str; 5] = [DISTRIBUTION, "trusted.afr.", "trusted.gfid", "trusted.pgfid.", "trusted.ec."];
 
-/// A setxattr(2), or without a value a removexattr(2).
+/// A setxattr(2), or a removexattr(2) if `value` is `None`.
 #[derive(Clone, Copy)]
 struct XattrChange<'a> {
     name: &'a [u8],
     value: Option<&'a [u8]>,
     flags: u32,
-    /// Another copy of the inode has accepted it, so what this one had before is no reason to fail.
+    /// Another copy of the inode has accepted the change, so this copy's previous state must not make it
+    /// fail.
     is_repeated: bool,
 }
 
@@ -41,10 +42,10 @@ impl XattrChange<'_> {
 }
 
 impl Volume {
-    /// All extended attributes that programs may see, with their values; or one.
+    /// Reads the xattr `name`, or all visible xattrs if `name` is empty, as pairs of name and value.
     ///
     /// # Errors
-    /// NODATA if there is none of that name; from the bricks.
+    /// ENODATA if the xattr does not exist or is internal, or the bricks' error.
     pub async fn xattrs(
         &self,
         caller: &Caller<'_>,
@@ -84,7 +85,8 @@ impl Volume {
         self.subvolumes[at].read(inode, caller, Counter::Metadata, request).await
     }
 
-    /// `None` for NODATA. The reply to GETXATTR does not show that a file has moved, so its mode is read too.
+    /// Reads xattrs of a file that may be migrating; ENODATA becomes `None`. Also reads the attributes,
+    /// because a GETXATTR reply does not reveal a migration.
     async fn read_movable_xattrs(
         &self,
         caller: &Caller<'_>,
@@ -94,14 +96,14 @@ impl Volume {
     ) -> Result<(Option<Answer>, Option<Iatt>), Errno> {
         let read = self.read_xattrs(caller, inode, at, name);
         let (answer, seen) = if name.is_empty() || name == ACCESS_ACL {
-            // A destination gets its ACL after it has become the file.
+            // A destination gets its ACL only after it has become the file, so finish any switch first.
             let found = self.instance(at, inode.gfid).lookup().await?;
             if Box::pin(self.is_switching(inode, at, &found)).await? {
                 Box::pin(self.end_switch(inode, at)).await?;
             }
             (read.await, found.attributes)
         } else {
-            // Either order will do: a source keeps the attributes that it had when it was last the file.
+            // Either order will do: a source keeps the xattrs that it had when it was last the file.
             let request = |_| Request::Stat(Stat { gfid: inode.gfid, ..Stat::default() });
             let stat = self.subvolumes[at].read(inode, caller, Counter::Metadata, request);
             let (answer, stat) = join(read, stat).await;
@@ -113,10 +115,10 @@ impl Volume {
         }
     }
 
-    /// Sets an extended attribute, or removes it; `flags` as setxattr(2) has them.
+    /// Sets an xattr, or removes it if `value` is `None`. `flags` are those of setxattr(2).
     ///
     /// # Errors
-    /// PERM for one that is GlusterFS's own; EXIST, NODATA; from the bricks.
+    /// EPERM for an internal xattr; EEXIST, ENODATA, or the bricks' error.
     pub async fn set_xattr(
         &self,
         caller: &Caller<'_>,
@@ -143,7 +145,8 @@ impl Volume {
         self.change_xattr(caller, inode, inode.subvolume(), change, None).await.map(drop)
     }
 
-    /// First on the subvolume whose attributes count, as [`super::layouts::follow_model`] needs it.
+    /// Changes a directory's xattr on the MDS first, which [`super::layouts::replicate_from_mds`] relies on,
+    /// and then on the other subvolumes.
     async fn change_directory_xattr(
         &self,
         caller: &Caller<'_>,
@@ -154,7 +157,7 @@ impl Volume {
         self.change_xattr(caller, inode, model, change, None).await?;
         let others = (0..self.subvolumes.len()).filter(|at| *at != model);
         let done = join_all(others.map(|at| self.change_xattr(caller, inode, at, change.repeated(), None)));
-        // A subvolume that lacks the directory gets the attribute with it.
+        // A subvolume that lacks the directory gets the xattr when the directory is healed.
         done.await.into_iter().try_for_each(|done| optional(done).map(drop))
     }
 
@@ -173,7 +176,7 @@ impl Volume {
             self.subvolumes[at].unlock(held);
             let Some(seen) = done? else { return Ok(((), None)) };
             is_made.store(true, Relaxed);
-            // Upstream's mover takes no lock, and relies on clients to repeat changes on the destination.
+            // Upstream's rebalance takes no lock, and relies on clients to repeat changes on the destination.
             if let Some(copy) = optional(Box::pin(self.copied_to(inode, at, &seen)).await)?.flatten()
                 && let Err(Errno::NOTCONN) =
                     Box::pin(self.change_xattr(caller, inode, copy, change.repeated(), None)).await
@@ -185,7 +188,7 @@ impl Volume {
         self.at_its_place(inode, make).await
     }
 
-    /// Changes one subvolume's copy, and returns its attributes if the bricks tell them.
+    /// Changes an xattr on one subvolume's copy. Returns the inode's attributes if the bricks report them.
     async fn change_xattr(
         &self,
         caller: &Caller<'_>,

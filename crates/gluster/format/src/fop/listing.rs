@@ -1,4 +1,4 @@
-//! Entries of a directory.
+//! Directory entries in READDIR and READDIRP replies.
 
 use crate::Malformed;
 use crate::dict::Dict;
@@ -6,15 +6,17 @@ use crate::iatt::Iatt;
 use crate::xdr::{Bytes, Reader, Xdr, read_list, structures, write_list};
 
 structures! {
-    /// `gfx_dirlist`, without its link to the next. `offset` is where to go on after it, `kind` as `d_type`.
+    /// A READDIR entry (`gfx_dirlist`). `offset` is the cookie for resuming after this entry; `kind` is
+    /// `d_type`.
     Entry<'a> { ino: u64, offset: u64, length: u32, kind: u32, name: Bytes<'a>, }
-    /// `gfx_dirplist`: with attributes and what the request's xdata asked for.
+    /// A READDIRP entry (`gfx_dirplist`), which adds the inode's attributes and the xattrs requested in
+    /// xdata.
     EntryPlus<'a> {
         ino: u64, offset: u64, length: u32, kind: u32, name: Bytes<'a>, attributes: Iatt, values: Dict<'a>,
     }
 }
 
-/// The body of READDIR and READDIRP.
+/// A list encoded as an XDR linked list, as in the body of a READDIR or READDIRP reply.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Listing<E>(pub Vec<E>);
 

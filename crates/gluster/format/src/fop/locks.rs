@@ -1,27 +1,28 @@
-//! Ranges and commands of locks.
+//! Lock ranges, lock commands and lease descriptions on the wire.
 
 use crate::xdr::{Bytes, structures};
 
 structures! {
-    /// `gf_proto_flock`: a range of bytes and who wants it.
+    /// A byte-range lock and its owner (`gf_proto_flock`).
     LockRange<'a> {
-        /// `GF_LK_F_*`.
+        /// A [`LockKind`] as a number (`GF_LK_F_*`).
         kind: u32,
-        /// As `l_whence`: 0 from the beginning.
+        /// `l_whence`: 0 means that `start` counts from the beginning of the file.
         whence: u32,
         start: u64,
-        /// 0: to the end, however far that will be.
+        /// Length in bytes; 0 extends the lock to the end of the file, however it grows.
         length: u64,
         pid: u32,
         owner: Bytes<'a>,
     }
-    /// `gfs3_locklist`, without its link to the next: a lock that a program holds, and through which client.
+    /// A granted POSIX lock and the client that holds it (`gfs3_locklist`).
     ActiveLock<'a> { range: LockRange<'a>, client: Bytes<'a>, flags: u32, }
-    /// `gf_proto_lease`; `command` is `gf_lease_cmds_t`, `kind` `gf_lease_types_t`.
+    /// A lease in upstream's LEASE fop (`gf_proto_lease`). `command` is `gf_lease_cmds_t`, `kind` is
+    /// `gf_lease_types_t`.
     LeaseOf { command: u32, kind: u32, id: [u8; 16], flags: u32, }
 }
 
-/// Numbers of upstream's enums.
+/// Defines enums with upstream's discriminants, and a conversion from the number.
 macro_rules! numbered {
     ($($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $number:literal,)* })*) => {
         $(
@@ -31,7 +32,7 @@ macro_rules! numbered {
             pub enum $name { $($(#[$variant_doc])* $variant = $number,)* }
 
             impl $name {
-                /// The one of this number.
+                /// Converts a wire value. Returns `None` for an unknown one.
                 pub const fn of(number: u32) -> Option<Self> {
                     match number { $($number => Some(Self::$variant),)* _ => None }
                 }
@@ -41,31 +42,30 @@ macro_rules! numbered {
 }
 
 numbered! {
-    /// `glusterfs_lk_cmds_t`.
+    /// The command of an LK or INODELK request (`glusterfs_lk_cmds_t`).
     LockCommand {
-        /// Who is in the way.
+        /// `F_GETLK`: report a conflicting lock.
         Get = 0,
-        /// Now or not at all.
+        /// `F_SETLK`: fail if the lock conflicts.
         Set = 1,
-        /// Wait.
+        /// `F_SETLKW`: block until the lock is granted.
         SetWait = 2,
     }
-    /// `glusterfs_lk_types_t`.
+    /// The type of a byte-range lock (`glusterfs_lk_types_t`).
     LockKind {
-        /// Others may read.
+        /// A shared lock (`F_RDLCK`).
         Read = 0,
-        /// Nobody else.
+        /// An exclusive lock (`F_WRLCK`).
         Write = 1,
-        /// No lock any more.
+        /// Releases the range (`F_UNLCK`).
         Unlock = 2,
     }
-    /// `entrylk_cmd`.
+    /// The command of an ENTRYLK request (`entrylk_cmd`).
     EntryLockCommand {
-        /// Wait.
+        /// Block until the lock is granted.
         Lock = 0,
-        /// No lock any more.
         Unlock = 1,
-        /// Now or not at all.
+        /// Fail instead of blocking if the lock conflicts.
         TryLock = 2,
     }
 }

@@ -1,48 +1,49 @@
-//! Which inodes and names a request touches, and how. Both ends of a lease go by this one table.
+//! Classifies each request by the inodes and names that it accesses. Client and brick both use this table to
+//! decide which leases a request needs or breaks.
 
 use crate::Gfid;
 use crate::dict::Dict;
 use crate::fop::{EntryLockCommand, LockKind, Request};
 
-/// `O_TRUNC`
+/// `O_TRUNC` as it appears in the flags of an OPEN request.
 const TRUNCATES: u32 = 0o1000;
 
-/// What a request does to what it touches.
+/// How a request accesses its inodes and names.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Effect {
-    /// Reads contents, or opens.
+    /// Reads file data, or opens the file without truncating it.
     Reads,
-    /// Asks for names or attributes.
+    /// Looks up a name or reads attributes.
     Inspects,
-    /// Asks for an INODELK or ENTRYLK.
+    /// Requests an INODELK or ENTRYLK.
     Locks,
-    /// May alter what LOOKUP, STAT, GETXATTR or READ answer.
+    /// May change the result of a later LOOKUP, STAT, GETXATTR or READ.
     Changes,
 }
 
-/// What a request touches.
+/// The inodes and directory entries that a request accesses, and the kind of access.
 #[derive(Clone, Copy, Debug)]
 pub struct Reach<'r> {
-    /// How.
     pub effect: Effect,
     inode: Option<Gfid>,
     names: [Option<(Gfid, &'r [u8])>; 2],
 }
 
 impl<'r> Reach<'r> {
-    /// Directories and names in them. The inodes that have these names are touched too, and only the brick knows which they are.
+    /// The accessed entries, as parent gfid and name. The inodes behind them are accessed too, but only the
+    /// brick can resolve those.
     pub fn names(&self) -> impl Iterator<Item = (Gfid, &'r [u8])> + use<'r> {
         self.names.into_iter().flatten()
     }
 
-    /// The inodes that the request names by gfid, directories included; one may come twice.
+    /// The gfids in the request, including parent directories. May contain duplicates.
     pub fn inodes(&self) -> impl Iterator<Item = Gfid> + use<'r> {
         self.names().map(|(directory, _)| directory).chain(self.inode)
     }
 }
 
 impl Request<'_> {
-    /// What it touches; none if it neither needs nor disturbs a lease.
+    /// What the request accesses. Returns `None` if it neither needs nor breaks a lease.
     pub fn reach(&self) -> Option<Reach<'_>> {
         use Effect::{Changes, Inspects, Locks, Reads};
         let inode = |effect, gfid| Some(Reach { effect, inode: Some(gfid), names: [None; 2] });

@@ -1,4 +1,4 @@
-//! What clients ask of a brick.
+//! Requests for file operations. Each structure names its counterpart in upstream's XDR definition.
 
 use crate::dict::Dict;
 use crate::fop::listing::Listing;
@@ -9,157 +9,159 @@ use crate::xdr::{Bytes, Reader, Xdr, structures};
 use crate::{Gfid, Malformed};
 
 structures! {
-    /// `gfx_stat_req`.
+    /// Reads an inode's attributes (`gfx_stat_req`).
     Stat<'a> { gfid: Gfid, xdata: Dict<'a>, }
-    /// `gfx_readlink_req`.
+    /// Reads up to `size` bytes of a symbolic link's target (`gfx_readlink_req`).
     ReadLink<'a> { gfid: Gfid, size: u32, xdata: Dict<'a>, }
-    /// `gfx_mknod_req`.
+    /// Creates a special or empty regular file (`gfx_mknod_req`).
     MkNod<'a> { parent: Gfid, dev: u64, mode: u32, umask: u32, name: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_mkdir_req`.
+    /// Creates the directory `name` in `parent` (`gfx_mkdir_req`).
     MkDir<'a> { parent: Gfid, mode: u32, umask: u32, name: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_unlink_req`.
+    /// Removes `name` from `parent` (`gfx_unlink_req`).
     Unlink<'a> { parent: Gfid, name: Bytes<'a>, flags: u32, xdata: Dict<'a>, }
-    /// `gfx_rmdir_req`.
+    /// Removes the directory `name` from `parent` (`gfx_rmdir_req`).
     RmDir<'a> {
         parent: Gfid,
-        /// 1: with everything in it.
+        /// 1 removes the directory with all its contents.
         flags: i32,
         name: Bytes<'a>, xdata: Dict<'a>,
     }
-    /// `gfx_symlink_req`.
+    /// Creates a symbolic link to `target` (`gfx_symlink_req`).
     SymLink<'a> { parent: Gfid, name: Bytes<'a>, umask: u32, target: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_rename_req`.
+    /// Moves a directory entry, as rename(2) does (`gfx_rename_req`).
     Rename<'a> { old_parent: Gfid, new_parent: Gfid, old_name: Bytes<'a>, new_name: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_link_req`.
+    /// Creates a hard link to the inode `gfid` (`gfx_link_req`).
     Link<'a> { gfid: Gfid, new_parent: Gfid, new_name: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_truncate_req`.
+    /// Sets a file's size to `offset` (`gfx_truncate_req`).
     Truncate<'a> { gfid: Gfid, offset: u64, xdata: Dict<'a>, }
-    /// `gfx_open_req`; flags as open(2) has them on x86-64.
+    /// Opens a file (`gfx_open_req`). `flags` has the values of open(2) on x86-64.
     Open<'a> { gfid: Gfid, flags: u32, xdata: Dict<'a>, }
-    /// `gfx_read_req`.
+    /// Reads `size` bytes at `offset` (`gfx_read_req`).
     Read<'a> { gfid: Gfid, fd: i64, offset: u64, size: u32, flags: u32, xdata: Dict<'a>, }
-    /// `gfx_write_req`; the bytes to write follow it.
+    /// Writes `size` bytes at `offset` (`gfx_write_req`). The data follows the request in the record.
     Write<'a> { gfid: Gfid, fd: i64, offset: u64, size: u32, flags: u32, xdata: Dict<'a>, }
-    /// `gfx_statfs_req`.
+    /// Reads the usage of the brick's file system (`gfx_statfs_req`).
     StatFsOf<'a> { gfid: Gfid, xdata: Dict<'a>, }
-    /// `gfx_flush_req`.
+    /// Sent on close(2); releases the caller's POSIX locks (`gfx_flush_req`).
     Flush<'a> { gfid: Gfid, fd: i64, xdata: Dict<'a>, }
-    /// `gfx_fsync_req`, `gfx_fsyncdir_req`.
+    /// Makes a file or directory durable (`gfx_fsync_req`, `gfx_fsyncdir_req`).
     Fsync<'a> {
         gfid: Gfid, fd: i64,
-        /// Not 0: as fdatasync(2).
+        /// Non-zero selects the semantics of fdatasync(2).
         data_only: u32,
         xdata: Dict<'a>,
     }
-    /// `gfx_setxattr_req`.
+    /// Sets the xattrs in `values` (`gfx_setxattr_req`).
     SetXattr<'a> { gfid: Gfid, flags: u32, values: Dict<'a>, xdata: Dict<'a>, }
-    /// `gfx_fsetxattr_req`.
+    /// Sets xattrs through an open descriptor (`gfx_fsetxattr_req`).
     FSetXattr<'a> { gfid: Gfid, fd: i64, flags: u32, values: Dict<'a>, xdata: Dict<'a>, }
-    /// `gfx_getxattr_req`: all, if the name is empty.
+    /// Reads one xattr, or all of them if `name` is empty (`gfx_getxattr_req`).
     GetXattr<'a> { gfid: Gfid, name_bytes: u32, name: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_fgetxattr_req`.
+    /// Reads xattrs through an open descriptor (`gfx_fgetxattr_req`).
     FGetXattr<'a> { gfid: Gfid, fd: i64, name_bytes: u32, name: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_removexattr_req`.
+    /// Removes one xattr (`gfx_removexattr_req`).
     RemoveXattr<'a> { gfid: Gfid, name: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_fremovexattr_req`.
+    /// Removes one xattr through an open descriptor (`gfx_fremovexattr_req`).
     FRemoveXattr<'a> { gfid: Gfid, fd: i64, name: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_opendir_req`.
+    /// Opens a directory for READDIR (`gfx_opendir_req`).
     OpenDir<'a> { gfid: Gfid, xdata: Dict<'a>, }
-    /// `gfx_access_req`.
+    /// Checks permissions, as access(2) does (`gfx_access_req`).
     Access<'a> { gfid: Gfid, mask: u32, xdata: Dict<'a>, }
-    /// `gfx_create_req`.
+    /// Creates and opens a regular file (`gfx_create_req`).
     Create<'a> { parent: Gfid, flags: u32, mode: u32, umask: u32, name: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_ftruncate_req`.
+    /// Sets an open file's size to `offset` (`gfx_ftruncate_req`).
     FTruncate<'a> { gfid: Gfid, fd: i64, offset: u64, xdata: Dict<'a>, }
-    /// `gfx_fstat_req`.
+    /// Reads an open file's attributes (`gfx_fstat_req`).
     FStat<'a> { gfid: Gfid, fd: i64, xdata: Dict<'a>, }
-    /// `gfx_lk_req`: locks that programs take.
+    /// Tests, takes or releases an application's POSIX lock (`gfx_lk_req`).
     Lk<'a> { gfid: Gfid, fd: i64, command: u32, kind: u32, range: LockRange<'a>, xdata: Dict<'a>, }
-    /// `gfx_lookup_req`: an inode by its gfid if the name is empty, by parent and name otherwise.
+    /// Resolves `name` in `parent`, or the inode `gfid` if the name is empty (`gfx_lookup_req`).
     Lookup<'a> { gfid: Gfid, parent: Gfid, flags: u32, name: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_readdir_req`, `gfx_readdirp_req`: entries after an offset, `size` bytes at most.
+    /// Reads up to `size` bytes of directory entries after `offset` (`gfx_readdir_req`, `gfx_readdirp_req`).
     ReadDir<'a> { gfid: Gfid, fd: i64, offset: u64, size: u32, xdata: Dict<'a>, }
-    /// `gfx_inodelk_req`: locks that GlusterFS itself takes on ranges, in a domain.
+    /// An internal byte-range lock (`gfx_inodelk_req`). Locks conflict only within one `domain`.
     InodeLk<'a> { gfid: Gfid, command: u32, kind: u32, range: LockRange<'a>, domain: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_finodelk_req`.
+    /// An [`InodeLk`] through an open descriptor (`gfx_finodelk_req`).
     FInodeLk<'a> {
         gfid: Gfid, fd: i64, command: u32, kind: u32, range: LockRange<'a>, domain: Bytes<'a>, xdata: Dict<'a>,
     }
-    /// `gfx_entrylk_req`: locks that GlusterFS itself takes on names in a directory; on all of them if the name is empty.
+    /// An internal lock on one name in a directory, or on all names if `name` is empty (`gfx_entrylk_req`).
     EntryLk<'a> {
         gfid: Gfid, command: u32, kind: u32, name_bytes: u64, name: Bytes<'a>, domain: Bytes<'a>, xdata: Dict<'a>,
     }
-    /// `gfx_fentrylk_req`.
+    /// An [`EntryLk`] through an open descriptor (`gfx_fentrylk_req`).
     FEntryLk<'a> {
         gfid: Gfid, fd: i64, command: u32, kind: u32, name_bytes: u64, name: Bytes<'a>, domain: Bytes<'a>,
         xdata: Dict<'a>,
     }
-    /// `gfx_xattrop_req`: attributes that are added up; `flags` is `gf_xattrop_flags_t`.
+    /// Atomically updates counters stored in xattrs (`gfx_xattrop_req`). `flags` selects the operation
+    /// (`gf_xattrop_flags_t`).
     XattrOp<'a> { gfid: Gfid, flags: u32, values: Dict<'a>, xdata: Dict<'a>, }
-    /// `gfx_fxattrop_req`.
+    /// An [`XattrOp`] through an open descriptor (`gfx_fxattrop_req`).
     FXattrOp<'a> { gfid: Gfid, fd: i64, flags: u32, values: Dict<'a>, xdata: Dict<'a>, }
-    /// `gfx_rchecksum_req`.
+    /// Computes the checksums of a byte range, for self-heal (`gfx_rchecksum_req`).
     RChecksum<'a> { gfid: Gfid, fd: i64, offset: u64, size: u32, flags: u32, xdata: Dict<'a>, }
-    /// `gfx_setattr_req`; `valid` is `GF_SET_ATTR_*`.
+    /// Sets the attributes selected by `valid`, a mask of `GF_SET_ATTR_*` (`gfx_setattr_req`).
     SetAttr<'a> { gfid: Gfid, attributes: Iatt, valid: i32, xdata: Dict<'a>, }
-    /// `gfx_fsetattr_req`.
+    /// A [`SetAttr`] through an open descriptor (`gfx_fsetattr_req`).
     FSetAttr<'a> { gfid: Gfid, fd: i64, attributes: Iatt, valid: i32, xdata: Dict<'a>, }
-    /// `gfx_release_req`, `gfx_releasedir_req`: the client has closed it.
+    /// Closes a descriptor on the brick (`gfx_release_req`, `gfx_releasedir_req`).
     Release<'a> { gfid: Gfid, fd: i64, xdata: Dict<'a>, }
-    /// `gfx_fallocate_req`; flags as fallocate(2) has them.
+    /// Allocates disk space (`gfx_fallocate_req`). `flags` has the values of fallocate(2).
     Fallocate<'a> { gfid: Gfid, fd: i64, flags: u32, offset: u64, size: u64, xdata: Dict<'a>, }
-    /// `gfx_discard_req`.
+    /// Punches a hole in a file (`gfx_discard_req`).
     Discard<'a> { gfid: Gfid, fd: i64, offset: u64, size: u64, xdata: Dict<'a>, }
-    /// `gfx_zerofill_req`.
+    /// Fills a byte range with zeros (`gfx_zerofill_req`).
     ZeroFill<'a> { gfid: Gfid, fd: i64, offset: u64, size: u64, xdata: Dict<'a>, }
-    /// `gfx_ipc_req`.
+    /// A message to one of the brick's translators (`gfx_ipc_req`).
     Ipc<'a> { operation: i32, xdata: Dict<'a>, }
-    /// `gfx_seek_req`; `what` is 0 for data, 1 for a hole.
+    /// Finds the next data (`what` = 0) or hole (1) from `offset` (`gfx_seek_req`).
     Seek<'a> { gfid: Gfid, fd: i64, offset: u64, what: i32, xdata: Dict<'a>, }
-    /// `gfx_lease_req`: a client may keep what it knows of a file until it is asked for it.
+    /// Upstream's lease request (`gfx_lease_req`): lets a client cache a file until the brick recalls the
+    /// lease.
     Lease<'a> { gfid: Gfid, lease: LeaseOf, xdata: Dict<'a>, }
-    /// `gfx_getactivelk_req`: all locks of programs on an inode, for who moves the inode.
+    /// Lists an inode's POSIX locks so that rebalance can migrate them (`gfx_getactivelk_req`).
     GetActiveLk<'a> { gfid: Gfid, xdata: Dict<'a>, }
-    /// `gfx_setactivelk_req`: the same where it has moved to.
+    /// Installs migrated POSIX locks on the destination brick (`gfx_setactivelk_req`).
     SetActiveLk<'a> { gfid: Gfid, locks: Listing<ActiveLock<'a>>, xdata: Dict<'a>, }
-    /// `gfx_icreate_req`: an inode without a name.
+    /// Creates an inode that has no name yet (`gfx_icreate_req`).
     ICreate<'a> { gfid: Gfid, mode: u32, xdata: Dict<'a>, }
-    /// `gfx_namelink_req`: a name for it.
+    /// Gives a name to an inode made by [`ICreate`] (`gfx_namelink_req`).
     NameLink<'a> { parent: Gfid, name: Bytes<'a>, xdata: Dict<'a>, }
-    /// `gfx_put_req`: a whole file; its `size` bytes follow.
+    /// Creates a file with its contents in one call (`gfx_put_req`). `size` bytes of data follow the request.
     Put<'a> {
         parent: Gfid, name: Bytes<'a>, mode: u32, umask: u32, flags: u32, offset: u64, size: u32, values: Dict<'a>,
         xdata: Dict<'a>,
     }
-    /// `gfx_copy_file_range_req`.
+    /// Copies a byte range between two open files on the brick (`gfx_copy_file_range_req`).
     CopyFileRange<'a> {
         gfid: Gfid, to_gfid: Gfid, fd: i64, to_fd: i64, offset: u64, to_offset: u64, size: u32, flags: u32,
         xdata: Dict<'a>,
     }
 }
 
-/// Each procedure with its request.
+/// Defines [`Request`] from pairs of a procedure and its argument type.
 macro_rules! requests {
     ($($name:ident($body:ident),)*) => {
-        /// A request of any procedure.
+        /// The arguments of any file operation, tagged by procedure.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Request<'a> { $($name($body<'a>),)* }
 
         impl<'a> Request<'a> {
-            /// The request of a procedure; a payload is left to the reader.
+            /// Decodes the arguments of `procedure`. Any payload stays in the reader.
             ///
             /// # Errors
-            /// If the bytes are no such request.
+            /// If the arguments are truncated or invalid.
             pub fn read(procedure: Fop, from: &mut Reader<'a>) -> Result<Self, Malformed> {
                 Ok(match procedure { $(Fop::$name => Self::$name(Xdr::read(from)?),)* })
             }
 
-            /// Appends it; a payload is to follow.
+            /// Appends the encoded arguments. The caller appends any payload.
             pub fn write(&self, to: &mut Vec<u8>) {
                 match self { $(Self::$name(request) => request.write(to),)* }
             }
 
-            /// Its procedure.
+            /// The RPC procedure that carries this request.
             pub const fn procedure(&self) -> Fop {
                 match self { $(Self::$name(_) => Fop::$name,)* }
             }

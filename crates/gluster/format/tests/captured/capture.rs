@@ -1,4 +1,4 @@
-//! Reads the files of `tests/captures`; their README describes the form.
+//! Reads the traffic captures in `tests/captures`. The README there describes their format.
 
 use std::collections::HashMap;
 use std::io::Read;
@@ -7,15 +7,15 @@ use std::path::Path;
 use gluster_format::rpc::{Call, Message};
 use gluster_format::xdr::Reader;
 
-/// What one side sent, and to what it is an answer.
+/// One captured RPC call or reply.
 pub struct Record {
-    /// File and number, for messages.
+    /// The capture file and record number, for assertion messages.
     pub place: String,
     pub bytes: Vec<u8>,
-    /// Program, version and procedure of the call, or of the call that this answers.
+    /// Program, version and procedure. For a reply, those of the matching call.
     pub procedure: (u32, u32, u32),
     pub is_reply: bool,
-    /// Where the arguments or results begin.
+    /// Offset in `bytes` of the arguments or results.
     pub body: usize,
 }
 
@@ -26,7 +26,7 @@ fn uncompressed(path: &Path) -> Vec<u8> {
     bytes
 }
 
-/// All records of all files whose procedure is known: a reply to a call before the capture began is left out.
+/// The records of all captures, except replies whose call was sent before the capture began.
 pub fn records() -> Vec<Record> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/captures");
     let entries =

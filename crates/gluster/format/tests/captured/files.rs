@@ -1,4 +1,4 @@
-//! Volfiles, store files and attributes as the originals wrote them.
+//! Tests against volfiles, store files and xattrs that upstream GlusterFS wrote.
 
 use std::path::Path;
 
@@ -56,7 +56,7 @@ fn gfid(hex: &str) -> [u8; 16] {
     u128::from_str_radix(hex, 16).expect("hexadecimal").to_be_bytes()
 }
 
-/// From the listing of a real brick: `od/g1`.
+/// The expected values were taken from `od/g1` and its siblings on an upstream brick.
 #[test]
 fn attributes_are_those_of_a_real_brick() {
     let parent = gfid("1f71f380aba044df82bf70618d7451b6");

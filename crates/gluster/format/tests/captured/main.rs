@@ -1,4 +1,4 @@
-//! Formats against what GlusterFS 10.3 sent and wrote.
+//! Tests of the formats against traffic and files from GlusterFS 10.3.
 
 mod capture;
 mod files;

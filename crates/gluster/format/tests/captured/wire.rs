@@ -1,4 +1,4 @@
-//! Every captured record is read, and written again as it was.
+//! Every captured record must decode, and encode back to the same bytes.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use gluster_format::xdr::{Reader, Xdr};
 
 use crate::capture::{Record, records};
 
-/// What is written after something was read, and how much was left: the payload.
+/// Decodes and re-encodes a `T`. Returns the new encoding and the length of the payload that followed it.
 fn again<'a, T: Xdr<'a>>(bytes: &'a [u8]) -> Result<(Vec<u8>, usize), String> {
     let mut from = Reader::new(bytes);
     let value = T::read(&mut from).map_err(|e| e.to_string())?;

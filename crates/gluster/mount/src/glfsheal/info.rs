@@ -1,4 +1,4 @@
-//! `heal … info`, as text and as XML. Entries are printed as they are found.
+//! The output of `gluster volume heal VOLNAME info`, as text and XML. Entries are printed as they are found.
 
 use futures_executor::block_on;
 use gluster_client::{Errno, HealEntry, HealStatus, Volume};
@@ -11,9 +11,10 @@ const XML_START: &str =
 
 const INCOMPLETE: &str = "Failed to process entries completely.";
 
-/// In place of the numbers of a brick that is down.
+/// Printed instead of the counts of a brick that is down.
 const UNKNOWN: &str = "-";
 
+/// The variants of `heal info`: plain, `summary` and `split-brain`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Listing {
     All,
@@ -21,7 +22,8 @@ pub enum Listing {
     SplitBrain,
 }
 
-/// A number below a brick's entries: its label, its XML element, and the status that it counts; none for any.
+/// A count printed after a brick's entries: its label, its XML element, and the status that it counts (`None`
+/// for all).
 type Total = (&'static str, &'static str, Option<HealStatus>);
 
 impl Listing {
@@ -43,7 +45,8 @@ impl Listing {
         }
     }
 
-    /// Passes the entries to be shown to `show`. Returns the brick's status, and the values of [`Self::totals`].
+    /// Reads a brick's indices and passes the entries to print to `show`. Returns the brick's status and the
+    /// values for [`Self::totals`].
     fn scan(self, volume: &Volume, brick: &Brick, show: impl Fn(HealEntry)) -> (String, Vec<String>) {
         let mut counts = vec![0_u64; self.totals().len()];
         let outcome = block_on(volume.heal_info(brick.place, |entry| {
@@ -83,7 +86,7 @@ pub fn print(volume: &Volume, bricks: &[Brick], listing: Listing) {
     }
 }
 
-/// XML 1.0 cannot express most control characters at all.
+/// Escapes text for XML. Control characters that XML 1.0 cannot express become U+FFFD.
 fn escaped(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     text.replace(|c: char| c < ' ' && !matches!(c, '\t' | '\n'), "\u{fffd}")
@@ -111,7 +114,7 @@ pub fn print_xml(volume: &Volume, bricks: &[Brick], listing: Listing) {
             say(format!("        <file gfid=\"{}\">{path}</file>", Uuid::from_bytes(entry.gfid)));
         });
         if listing == Listing::Summary && values[0] == UNKNOWN {
-            // Odd, but what parsers of 10.3's output get for a brick that is down.
+            // This odd text is what GlusterFS 10.3 prints for a brick that is down, so parsers expect it.
             element("status", &format!("{INCOMPLETE} ({status})totalNumberOfEntries0"));
         } else {
             element("status", &status);
@@ -122,7 +125,8 @@ pub fn print_xml(volume: &Volume, bricks: &[Brick], listing: Listing) {
     say(format!("    </bricks>\n{}", xml_end(0, 0, "<opErrstr/>")));
 }
 
-/// Granular entry heal may be enabled only when nothing is pending: names that were missed before are not recorded.
+/// Fails unless all bricks are up and no heal is pending. Only then may granular entry heal be enabled,
+/// because names missed earlier are in no index.
 pub fn check_healed(volume: &Volume, bricks: &[Brick]) -> Result<(), Failure> {
     let outcome = bricks.iter().try_for_each(|brick| {
         let mut outcome = Ok(());

@@ -1,4 +1,4 @@
-//! `heal … split-brain`.
+//! The commands of `gluster volume heal VOLNAME split-brain`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -16,7 +16,7 @@ fn lookup_failed(shown: &str, errno: Errno) -> Failure {
     Failure(status, format!("Lookup failed on {shown}:{}.", strerror(errno)))
 }
 
-/// Resolves one file, given as a path or as `gfid:UUID`.
+/// Resolves the split-brain of one file, given as a path or as `gfid:UUID`.
 pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Failure> {
     let shown = String::from_utf8_lossy(typed);
     if let Some(gfid) = typed.strip_prefix(b"gfid:") {

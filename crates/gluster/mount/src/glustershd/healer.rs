@@ -1,4 +1,4 @@
-//! When the daemon sweeps its bricks, and how it answers `glusterd`.
+//! Schedules the self-heal daemon's crawls, and serves `glusterd`'s heal commands.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -20,22 +20,23 @@ use uuid::Uuid;
 
 use super::held;
 
-/// The first pause between two sweeps. It doubles, up to `heal-timeout`, whenever nothing was healed.
+/// The shortest pause between crawls. It doubles, up to `heal-timeout`, after each crawl that heals nothing.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 
-/// Between two attempts to reach a brick. A volume has few healers, and lacks redundancy until they are connected.
+/// The delay between attempts to reconnect to a brick. It is short because a volume has few healers, and
+/// lacks redundancy until they connect.
 pub const RECONNECT: Duration = Duration::from_millis(100);
 
-/// A brick that has connected is noticed within this time.
+/// How often a waiting healer checks whether a brick has connected.
 const CONNECTION_POLL: Duration = Duration::from_millis(25);
 
-/// An order waits so long for the connection to a brick that has just been started.
+/// How long a heal command waits for the connection to a brick that has just started.
 const CONNECTION_PATIENCE: Duration = Duration::from_secs(2);
 
-/// `AFR_STATISTICS_HISTORY_SIZE`: crawls that are remembered for each brick.
+/// The number of past crawls kept per brick (`AFR_STATISTICS_HISTORY_SIZE`).
 const CRAWLS_MAX: usize = 50;
 
-/// Why the next sweep starts.
+/// What triggers the next crawl. A later variant overrides an earlier one.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 enum Order {
     #[default]
@@ -44,28 +45,31 @@ enum Order {
     Full,
 }
 
+/// The self-heal daemon's crawl loop and statistics. [`Self::run`] crawls; the RPC server calls in to trigger
+/// crawls and read statistics.
 pub struct Healer {
     volume: Mutex<Arc<Volume>>,
-    /// Whose bricks it sweeps; none for all.
+    /// The server whose bricks are crawled; `None` for all bricks.
     server: Option<Uuid>,
     next: Mutex<Order>,
     ordered: Condvar,
     crawls: Mutex<BTreeMap<BrickPlace, History>>,
 }
 
+/// The crawl statistics of one brick.
 #[derive(Default)]
 struct History {
-    /// Files healed by all crawls that have ended.
+    /// The number of inodes healed by all finished crawls.
     healed: u64,
-    /// What those have copied.
+    /// The bytes copied by all finished crawls.
     copied_bytes: u64,
-    /// Oldest first.
+    /// The most recent finished crawls, oldest first.
     ended: Vec<Crawl>,
-    /// With the volume that knows its progress.
+    /// The running crawl, and the volume that holds its counters.
     running: Option<(Crawl, Arc<Volume>)>,
 }
 
-/// The local time as ctime(3) writes it.
+/// The current local time in ctime(3) format.
 fn ctime() -> String {
     jiff::Zoned::now().strftime("%a %b %e %T %Y\n").to_string()
 }
@@ -84,7 +88,8 @@ impl Healer {
         Arc::clone(&held(&self.volume))
     }
 
-    /// The volume has other bricks or options, such as a policy that resolves split brains.
+    /// Switches to a new graph and triggers an index crawl, since a new option such as
+    /// `favorite-child-policy` may allow more heals.
     pub fn change_volume(&self, volume: Arc<Volume>) {
         *held(&self.volume) = volume;
         self.order(Order::Index);
@@ -96,7 +101,7 @@ impl Healer {
         self.ordered.notify_all();
     }
 
-    /// Sweeps for ever.
+    /// Runs the crawl loop. Never returns.
     pub fn run(&self, port: &dyn Port) {
         let (mut pause, mut order) = (PAUSE_MIN, Order::Index);
         loop {
@@ -122,14 +127,14 @@ impl Healer {
         std::mem::take(&mut next)
     }
 
-    /// This server's bricks that can be swept now.
+    /// This server's bricks whose replica sets have enough bricks connected to heal.
     fn bricks(&self, volume: &Volume) -> Vec<BrickPlace> {
         let mut bricks = block_on(volume.bricks_of(self.server));
         bricks.retain(|brick| volume.can_heal(*brick));
         bricks
     }
 
-    /// Sweeps all replica sets side by side; returns whether anything was healed.
+    /// Crawls all replica sets in parallel. Returns whether anything was healed.
     fn sweep(&self, volume: &Arc<Volume>, is_full: bool) -> bool {
         let bricks = self.bricks(volume);
         let healed =
@@ -141,7 +146,7 @@ impl Healer {
         })
     }
 
-    /// Returns the number of healed inodes.
+    /// Crawls one brick, records the statistics, and returns the number of inodes healed.
     fn crawl(&self, volume: &Arc<Volume>, brick: BrickPlace, is_full: bool) -> u64 {
         let kind = if is_full { "FULL" } else { "INDEX" };
         let (start, crawl) =
@@ -177,7 +182,7 @@ impl Healer {
         healed
     }
 
-    /// What it adds to the volume in `lockstep status`.
+    /// The daemon's contribution to the volume's entry in `lockstep status`.
     pub fn report(&self, name: &str) -> Subject {
         let mut total = Sweep::default();
         // Replicas on one server find the same files.

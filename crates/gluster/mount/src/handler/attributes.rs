@@ -1,4 +1,4 @@
-//! Attributes and statfs(2).
+//! GETATTR, SETATTR and STATFS.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -44,7 +44,8 @@ impl Handler {
     }
 
     pub(super) fn attr(&self, found: &Iatt) -> Attr {
-        /// Both of these bits on a file say that it is being moved to another subvolume (`DHT_STRIP_PHASE1_FLAGS`).
+        /// The two mode bits that mark a file under migration, which applications must not see
+        /// (`DHT_STRIP_PHASE1_FLAGS`).
         const MOVES: u32 = 0o3000;
         let is_file = found.mode & 0o170_000 == 0o100_000;
         let is_moved = self.is_distributed.load(Relaxed) && is_file && found.mode & MOVES == MOVES;
@@ -54,7 +55,7 @@ impl Handler {
         }
     }
 
-    /// The inode number that programs see (`GF_FUSE_SQUASH_INO`).
+    /// The inode number that applications see, folded to 32 bits with `enable-ino32` (`GF_FUSE_SQUASH_INO`).
     pub(super) fn ino(&self, gfid: &Gfid) -> u64 {
         let whole: u64 = number(gfid);
         // readdir(3) skips an entry whose number is 0.
@@ -111,7 +112,8 @@ impl Handler {
         Ok(self.attributes(&found))
     }
 
-    /// Clears the set-ID bits of a file that has these attributes, which `HANDLE_KILLPRIV_V2` leaves to the daemon.
+    /// Clears a file's set-ID bits after a write or truncation, which `HANDLE_KILLPRIV_V2` leaves to the
+    /// daemon. Returns the resulting attributes.
     pub(super) async fn drop_privileges(
         &self,
         volume: &Volume,

@@ -15,7 +15,7 @@ use super::{Handler, Open, Outcome, done, refusal};
 use crate::kernel::Promise;
 use crate::nodes::held;
 
-/// linux/falloc.h, linux/fs.h and unistd.h.
+/// Flags of fallocate(2) and lseek(2), from linux/falloc.h and unistd.h.
 const FALLOC_KEEP_SIZE: u32 = 1;
 const FALLOC_PUNCH_HOLE: u32 = 2;
 const FALLOC_ZERO_RANGE: u32 = 16;
@@ -30,7 +30,7 @@ impl Handler {
         node: u64,
         what: Arc<Handle>,
     ) -> OpenOut {
-        // What a file in split brain reads as depends on `replica.split-brain-choice`.
+        // Bypass the page cache: the data of a file in split-brain depends on `replica.split-brain-choice`.
         let open_flags = if what.inode.is_in_split_brain() { FOPEN_DIRECT_IO } else { 0 };
         let fh = self.files.add(request, node, what.flags, Open { volume: Arc::clone(volume), what });
         OpenOut { fh, open_flags, ..OpenOut::default() }
@@ -68,14 +68,14 @@ impl Handler {
         };
         self.note_read(promise, call.request().node, read);
         match done {
-            // The hold has dropped the kernel's pages while this was under way.
+            // A hold began during the read and dropped the kernel's pages. Do not fill them again.
             _ if self.is_held() => call.answer(Err(Errno::IO)),
             Ok(read) => call.answer_bytes(&[IoSlice::new(read.bytes())]),
             Err(errno) => call.answer(Err(errno)),
         }
     }
 
-    /// What is asked of something open; none if it is something else.
+    /// Executes a request that addresses a file handle. Returns `None` for any other request.
     pub(super) async fn answer_open(
         &self,
         caller: &Caller<'_>,
@@ -93,7 +93,8 @@ impl Handler {
                 if write.write_flags & WRITE_KILL_SUIDGID != 0 {
                     let mode = found.mode;
                     if self.drop_privileges(&file.volume, &file.what.inode, found).await?.mode != mode {
-                        // After a write past its cache the kernel would still execute the file as set-ID.
+                        // After a direct write the kernel would still execute the file as set-ID, from its
+                        // cached mode.
                         self.kernel.forget_attributes(request.node);
                     }
                 }

@@ -1,7 +1,7 @@
-//! A mount whose volfile has changed to one that it cannot serve.
+//! Puts a mount on hold when its volfile changes to one that this client cannot serve.
 //!
-//! Other clients may then store data in a form that this one would misread, such as shards. So I/O fails until a volfile
-//! arrives that it can serve. Connections, open files and locks stay.
+//! Other clients may then store data in a form that this one would misread, such as shards. I/O therefore
+//! fails until a supported volfile arrives. Connections, open files and locks are kept.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -15,7 +15,7 @@ use crate::health;
 use crate::nodes::held;
 use crate::volfile::Findings;
 
-/// What the current volfile asks for in vain.
+/// The unsupported settings of the current volfile, and whether they have put the mount on hold.
 #[derive(Default)]
 pub(super) struct Hold {
     findings: Mutex<Findings>,
@@ -23,7 +23,7 @@ pub(super) struct Hold {
 }
 
 impl Handler {
-    /// Takes the findings of the current volfile, which begin or end a hold.
+    /// Records the current volfile's unsupported settings, which may start or end a hold.
     pub fn set_findings(&self, findings: Findings) {
         let holds: bool = findings.objection().is_some();
         *held(&self.hold.findings) = findings;
@@ -40,7 +40,8 @@ impl Handler {
         self.hold.is_held.load(Acquire)
     }
 
-    /// Whether a request fails because of a hold. What closes, unlocks, inspects or unmounts is still served.
+    /// Whether a request must fail because of a hold. Requests that close, unlock, report health or unmount
+    /// are still served.
     pub(super) fn is_barred(&self, request: &Request<'_>) -> bool {
         self.is_held()
             && match request.operation {
@@ -54,7 +55,7 @@ impl Handler {
                 | Operation::Statfs => false,
                 Operation::Setlk(asked) | Operation::Setlkw(asked) => asked.lk.kind != libc::F_UNLCK as u32,
                 Operation::Getxattr(_, name) if name == health::XATTR => false,
-                // umount(8) looks at the root, and `--upgrade` opens it.
+                // umount(8) stats the root, and `--upgrade` opens it.
                 Operation::Getattr(_) | Operation::Opendir(_) => request.node != ROOT_ID,
                 Operation::Getxattr(_, name) if name == "system.posix_acl_access" => request.node != ROOT_ID,
                 _ => true,

@@ -13,14 +13,14 @@ use super::{Handler, Open, Outcome, refusal};
 use crate::kernel::Promise;
 use crate::nodes::held;
 
-/// What every directory has, at the first offsets.
+/// The entries at the first two offsets of every directory.
 const DOTS: [&str; 2] = [".", ".."];
 
-/// Of a READDIRPLUS: its answer, and the directory's node id and inode.
+/// The extra context of a READDIRPLUS: the pending reply, and the directory's node ID and inode.
 type Plus<'a> = (&'a Promise, u64, &'a Inode);
 
 impl Handler {
-    /// An open directory, which is reopened first if it is a predecessor's.
+    /// The open directory `fh`. One inherited from a predecessor is reopened first.
     async fn directory(&self, volume: &Arc<Volume>, fh: u64) -> Result<Arc<Open<Listing>>, Errno> {
         if let Some((node, _)) = self.directories.inherited(fh) {
             let what = volume.list(self.inode(volume, node).await?).map_err(refusal)?;
@@ -36,7 +36,7 @@ impl Handler {
         }
     }
 
-    /// READDIR; READDIRPLUS with `plus`.
+    /// Serves READDIR, or READDIRPLUS if `plus` is given.
     pub(super) async fn list(
         &self,
         caller: &Caller<'_>,
@@ -85,7 +85,7 @@ impl Handler {
         Ok(Answer::Bytes(out.into_bytes()))
     }
 
-    /// The inode of a listed name, which counts as a lookup.
+    /// The READDIRPLUS attributes of an entry, if they are reliable. The kernel counts them as a lookup.
     async fn entry_of(
         &self,
         caller: &Caller<'_>,
@@ -94,7 +94,8 @@ impl Handler {
         named: &Named,
     ) -> Option<EntryOut> {
         let mut entry = if named.is_leased {
-            // The listing is as old as the directory's handle; sessions know the present.
+            // The listing may be as old as the directory handle, so look the name up in the current lease
+            // cache.
             let (inode, found) = volume.lookup(caller, directory, &named.name).await.ok()?;
             self.entry(inode, &found)
         } else if self.links.has_leases() {

@@ -1,4 +1,4 @@
-//! Locks of programs: waiting for them, interrupting the wait, and their records for a successor.
+//! Applications' file locks: blocking, interruption, and the records from which a successor reclaims them.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -16,15 +16,15 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::{Handler, Outcome, refusal};
 use crate::nodes::held;
 
-/// Interrupts that are remembered in case their request is about to wait.
+/// The number of unmatched INTERRUPTs to remember, in case their request is about to block.
 const EARLY_INTERRUPTS_MAX: usize = 4096;
 
-/// The requests that wait for a lock, by their numbers.
+/// The SETLKW requests that are blocked, by request number.
 #[derive(Default)]
 pub(super) struct Waiters {
     /// Dropping a sender interrupts the wait.
     waiting: FxHashMap<u64, oneshot::Sender<()>>,
-    /// An INTERRUPT may come while its request still tries to lock without waiting.
+    /// Requests whose INTERRUPT arrived while they were still trying to lock without blocking.
     early: VecDeque<u64>,
 }
 
@@ -49,7 +49,8 @@ impl Waiters {
     }
 }
 
-/// The granted locks. A record is the node id, file handle, owner, kind, start, length and pid.
+/// The granted locks, mirrored in shared memory. A record is the node ID, file handle, owner, kind, start,
+/// length and pid.
 pub(super) struct LockRecords {
     by_node: FxHashMap<u64, FxHashMap<[u64; 7], Slot>>,
     table: Table<7>,
@@ -81,10 +82,11 @@ impl LockRecords {
         self.of_node(node).filter(|record| record[1] == fh).map(range).collect()
     }
 
-    /// Adds before it removes: a death in between loses no lock, and the resent request settles the rest.
+    /// Replaces the records of a file handle. Adds before it removes, so that a crash in between loses no
+    /// lock; the resent request completes the change.
     pub fn set(&mut self, node: u64, fh: u64, locks: &[LockRange<'_>]) {
         let record = |lock: &LockRange<'_>| {
-            let owner = u64::from_be_bytes((*lock.owner).try_into().expect("made by `owner`"));
+            let owner = u64::from_be_bytes((*lock.owner).try_into().expect("lock owners are 8 bytes long"));
             [node, fh, owner, lock.kind.into(), lock.start, lock.length, lock.pid.into()]
         };
         let wanted: FxHashSet<_> = locks.iter().map(record).collect();
@@ -112,7 +114,7 @@ impl Handler {
         }
     }
 
-    /// GETLK and SETLK.
+    /// Serves GETLK and SETLK.
     pub(super) async fn lock(
         &self,
         caller: &Caller<'_>,
@@ -138,7 +140,8 @@ impl Handler {
         Ok(Answer::Lock(FileLock { start: found.start, end, kind: kind as u32, pid: found.pid }))
     }
 
-    /// SETLKW. A request that has to wait gives up `serving`: it holds up no upgrade, after which it is resent.
+    /// Serves SETLKW. A request that blocks releases `serving`, so that it does not delay an upgrade, after
+    /// which it is resent.
     pub(super) async fn lock_or_wait(
         &self,
         request: &Request<'_>,
@@ -166,7 +169,7 @@ impl Handler {
         held(&self.waiters).waiting.remove(&unique.number());
         outcome.map_err(refusal)?;
         if !Arc::ptr_eq(&file, &self.file(asked.fh).await?) {
-            // The volume has changed meanwhile, and the new handle does not know the lock.
+            // The graph was switched during the wait, and the new handle has no record of the lock.
             return self.lock(&caller, node, asked, LockCommand::Set).await;
         }
         self.record_locks(node, asked.fh);
@@ -180,7 +183,7 @@ fn range(asked: &LkIn) -> LockRange<'static> {
         libc::F_WRLCK => LockKind::Write,
         _ => LockKind::Unlock,
     } as u32;
-    // A lock of flock(2) belongs to the open file, not to a process.
+    // A flock(2) lock belongs to the open file, not to a process.
     let owner = owner(if asked.lk_flags & LK_FLOCK != 0 { asked.fh | 1 << 63 } else { asked.owner });
     let FileLock { start, end, pid, .. } = asked.lk;
     let length = if end >= i64::MAX as u64 { 0 } else { end - start + 1 };

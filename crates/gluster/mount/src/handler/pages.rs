@@ -13,12 +13,12 @@ use crate::kernel::Promise;
 use crate::nodes::held;
 
 impl Handler {
-    /// Whether what was learnt of a node for a request is under a lease; None if not all bricks grant leases.
+    /// Whether a request's results for `node` are covered by leases; `None` if not all bricks grant leases.
     fn is_leased(&self, promise: &Promise, node: u64) -> Option<bool> {
         self.kernel.lease_left(&self.links, promise, node).map(|left| !left.is_zero())
     }
 
-    /// To be called before a READ is answered.
+    /// Remembers a node whose pages are being filled without a lease. Call it before replying to a READ.
     pub(super) fn note_read(&self, promise: &Promise, node: u64, read: &ReadIn) {
         let fills_pages = read.read_flags & READ_LOCKOWNER == 0;
         if fills_pages && self.is_leased(promise, node) == Some(false) {
@@ -26,7 +26,8 @@ impl Handler {
         }
     }
 
-    /// How long the kernel may cache a node's attributes. While it has unleased pages it has to ask before each read.
+    /// How long the kernel may cache a node's attributes. Zero while the node has unleased pages, so that the
+    /// kernel asks before each read.
     pub(super) fn attribute_timeout(&self, promise: &Promise, node: u64) -> Duration {
         if held(&self.unleased_pages).contains_key(&node) {
             return Duration::ZERO;
@@ -34,7 +35,8 @@ impl Handler {
         self.kernel.timeout(&self.links, promise, node, None).unwrap_or(self.options.attributes)
     }
 
-    /// Chooses whether a file that is opened uses the page cache, and drops unleased pages before a read.
+    /// Sets the page-cache flags of an open reply, and drops unleased pages at the GETATTR that precedes a
+    /// read.
     pub(super) async fn check_pages(&self, promise: &Promise, request: &Request<'_>, outcome: &mut Outcome) {
         match (outcome, request.operation) {
             (Ok(Answer::Opened(open)), Operation::Open(asked)) => {
@@ -43,7 +45,7 @@ impl Handler {
             (Ok(Answer::Created(CreateOut { entry, open })), Operation::Create(asked, _)) => {
                 open.open_flags |= self.cache_mode(promise, entry.nodeid, asked.flags as i32);
             }
-            // read(2) asks with the file handle, stat(2) without.
+            // read(2) sends GETATTR with a file handle; stat(2) sends it without.
             (Ok(Answer::Attr(out)), Operation::Getattr(asked)) if asked.getattr_flags & GETATTR_FH != 0 => {
                 let (node, size) = (request.node, out.attr.size);
                 let before = match self.is_leased(promise, node) {
@@ -60,7 +62,8 @@ impl Handler {
     }
 
     fn cache_mode(&self, promise: &Promise, node: u64, flags: i32) -> u32 {
-        // A write through the cache shows there before the bricks have ordered it, and an append shows at the wrong offset.
+        // A cached write becomes visible before the bricks have ordered it, and a cached append at the wrong
+        // offset.
         let is_write_only = flags & libc::O_ACCMODE == libc::O_WRONLY;
         let is_shared = !self.is_leased(promise, node).unwrap_or(!self.options.attributes.is_zero());
         let is_unsafe = is_shared || flags & libc::O_APPEND != 0;
@@ -69,7 +72,7 @@ impl Handler {
         (if bypasses { FOPEN_DIRECT_IO } else { 0 }) | if keeps { FOPEN_KEEP_CACHE } else { 0 }
     }
 
-    /// The kernel gives back lookups of a node.
+    /// Handles FORGET: subtracts `times` from a node's lookup count.
     pub(super) fn forget(&self, node: u64, times: u64) {
         self.nodes.forget(node, times);
         if self.nodes.gfid(node).is_none() {

@@ -1,7 +1,7 @@
-//! Positions in directories that are being listed.
+//! Lets a directory listing continue across a restart of the daemon.
 //!
-//! A successor lists from the start, perhaps from another replica and after names have come and gone, so an offset alone would skip
-//! or repeat names. It leaves out the names that were delivered before the offset instead.
+//! A successor lists from the start, perhaps from another replica and after names have changed, so an offset
+//! alone would skip or repeat names. Instead it omits the names that were delivered before the offset.
 
 use std::sync::Arc;
 
@@ -24,9 +24,10 @@ impl Resumed {
     }
 }
 
+/// The listing state of one open directory.
 #[derive(Default)]
 struct Stream {
-    /// In the order of their positions.
+    /// The records of the delivered names, ordered by position.
     slots: Vec<Slot>,
     resumed: Option<Arc<Resumed>>,
 }
@@ -46,7 +47,7 @@ impl Positions {
         Self { streams, table }
     }
 
-    /// The kernel reads from this position on.
+    /// Prepares for a READDIR at `position`, and returns how the listing maps to the kernel's positions.
     pub fn seek(&mut self, fh: u64, position: u64) -> Arc<Resumed> {
         let (stream, table) = (self.streams.entry(fh).or_default(), &mut self.table);
         if let Some(resumed) = stream.resumed.as_ref().filter(|resumed| resumed.base < position) {
@@ -55,12 +56,12 @@ impl Positions {
         let before = stream.slots.partition_point(|slot| table.get(*slot)[1] < position);
         stream.slots.drain(before..).rev().for_each(|slot| table.remove(slot));
         let delivered: FxHashSet<_> = stream.slots.iter().map(|slot| table.get(*slot)[2]).collect();
-        // Without any, the position comes from another handle or from the kernel's cache.
+        // With no delivered names, the position comes from another handle or from the kernel's cache.
         let base = if delivered.is_empty() { 0 } else { position };
         Arc::clone(stream.resumed.insert(Arc::new(Resumed { base, delivered })))
     }
 
-    /// The kernel gets a name.
+    /// Records that `name` was returned to the kernel at `position`.
     pub fn deliver(&mut self, fh: u64, position: u64, name: &[u8]) {
         let slots = &mut self.streams.entry(fh).or_default().slots;
         if slots.last().is_none_or(|last| self.table.get(*last)[1] < position) {

@@ -1,8 +1,10 @@
-//! Requests that a dead daemon had read and not answered. It may have carried them out, wholly or in part.
+//! Requests that the kernel resends because a dead daemon had read but not answered them. They may have taken
+//! effect, wholly or in part.
 //!
-//! Nothing is journalled; the outcome is read from the bricks. A new inode carries its request in its gfid (`identity`). The victim
-//! of an unlink or rename is an inode that the kernel knows, while one that another client has put there since is not: the kernel
-//! holds the directory's lock until the request is answered.
+//! There is no journal; the outcome is read from the bricks. A new inode's gfid identifies the request that
+//! created it (`identity`). The victim of an unlink or rename is an inode that the kernel knows. One that
+//! another client has put there since is not, because the kernel holds the directory's lock until the request
+//! is answered.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -32,7 +34,7 @@ impl Handler {
         }
     }
 
-    /// The answer to a request that has taken effect and must not be repeated.
+    /// The reply to a resent request that has already taken effect; `None` if it must be executed.
     async fn earlier_answer(&self, request: &Request<'_>) -> Result<Option<Answer>, Errno> {
         match request.operation {
             Operation::Write(write, bytes) => {
@@ -42,7 +44,7 @@ impl Handler {
                 Ok(is_done.then_some(Answer::Written(write.size)))
             }
             Operation::Open(_) | Operation::Create(..) => {
-                // The kernel has never heard of this handle.
+                // Close any handle that the predecessor opened: the kernel never received it.
                 self.release(request.node, request.unique.number()).await;
                 self.earlier_change(&*self.volume().await, request).await
             }
@@ -95,7 +97,8 @@ impl Handler {
         })
     }
 
-    /// The lookup also heals a name that only some replicas or subvolumes have.
+    /// Looks up a name, and returns `None` if it does not exist. This also heals a name that only some
+    /// replicas or subvolumes have.
     async fn named(
         &self,
         volume: &Volume,

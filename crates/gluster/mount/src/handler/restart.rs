@@ -12,11 +12,12 @@ use crate::nodes::held;
 /// The ioctl(2) on a mount's directory that replaces its daemon. It returns when the successor serves requests.
 pub const UPGRADE: u32 = rustix::ioctl::opcode::none(b'L', 0xe0);
 
-/// Running requests get this long to finish before an upgrade; the rest is resent.
+/// How long running requests get to finish before an upgrade. The kernel resends the rest.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Handler {
-    /// An open file, which is reopened first if it is a predecessor's. The caller must not hold `volume()`.
+    /// The open file `fh`. One inherited from a predecessor is reopened first. The caller must not hold
+    /// `volume()`.
     pub(super) async fn file(&self, fh: u64) -> Result<Arc<Open<Arc<Handle>>>, Errno> {
         match self.files.get(fh) {
             Err(_) => Box::pin(self.reclaim(fh)).await,
@@ -35,17 +36,19 @@ impl Handler {
         self.files.get(fh)
     }
 
-    /// Takes over from a predecessor, before any request is served.
+    /// Invalidates the kernel's caches and reopens the predecessor's files. Runs before any request is
+    /// served.
     pub async fn take_over(&self) {
         self.kernel.forget_inodes();
         for fh in self.files.handles() {
             if let Err(why) = self.file(fh).await {
-                tracing::warn!(%why, "a file cannot be reopened; its next use tries again");
+                tracing::warn!(%why, "cannot reopen a file of the previous daemon; its next use retries");
             }
         }
     }
 
-    /// An unmount discards RELEASEs that are still queued, and bricks would keep those files' locks for a grace period.
+    /// Unlocks and closes all files. An unmount discards queued RELEASEs, and bricks would keep those files'
+    /// locks for a grace period.
     pub async fn close_all(&self) {
         for (_, file) in self.files.each() {
             file.volume.unlock_all(&file.what).await;
@@ -53,7 +56,8 @@ impl Handler {
         }
     }
 
-    /// Exits without answering: the successor gets the request again, and answers it.
+    /// Serves the upgrade ioctl: drains requests and exits without replying. The successor gets the request
+    /// resent, and replies.
     pub(super) async fn upgrade(&self, call: Call) {
         let request = call.request();
         if request.uid != 0 {
@@ -65,7 +69,7 @@ impl Handler {
         if !self.can_restart {
             return call.answer(Err(Errno::OPNOTSUPP));
         }
-        tracing::info!("making way for a new daemon");
+        tracing::info!("upgrade requested; exiting so that a new daemon takes over");
         std::thread::spawn(|| {
             std::thread::sleep(DRAIN_TIMEOUT);
             front::holder::restart()

@@ -1,4 +1,5 @@
-//! How long the kernel may believe an answer: as leases allow where all bricks grant them, otherwise as the mount's options say.
+//! How long the kernel may cache a reply: as leases allow if all bricks grant them, otherwise as the mount
+//! options say.
 
 use std::ffi::OsStr;
 
@@ -9,7 +10,7 @@ use super::{Handler, Outcome};
 use crate::kernel::Promise;
 
 impl Handler {
-    /// Gives an answer its timeouts, which are zero before.
+    /// Fills in a reply's entry and attribute timeouts, and turns a failed lookup into a negative entry.
     pub(super) fn with_timeouts(
         &self,
         promise: &Promise,

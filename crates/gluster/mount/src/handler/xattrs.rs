@@ -1,4 +1,4 @@
-//! Extended attributes.
+//! FUSE requests for extended attributes.
 
 use std::os::unix::ffi::OsStrExt;
 
@@ -9,17 +9,19 @@ use gluster_format::rpc::Caller;
 use super::{Handler, Outcome, done, refusal};
 use crate::nodes::held;
 
-/// Tells how many requests the kernel has made, and how many calls have gone over the present connections to bricks.
+/// A virtual xattr that reports the number of FUSE requests, of calls on the current brick connections, and
+/// of blocked lock requests.
 const COUNTS: &str = "lockstep.counts";
 
-/// Attributes that hold access lists.
+/// The prefix of the xattrs that hold POSIX ACLs.
 const ACCESS_LISTS: &[u8] = b"system.posix_acl_";
 
 const CAPABILITY: &[u8] = b"security.capability";
 const LABEL: &[u8] = b"security.selinux";
 
 impl Handler {
-    /// Whether the mount lacks the option for an attribute. It is then not listed, and cannot be read or set.
+    /// Whether an xattr needs a mount option that is not set. It is then not listed, and cannot be read or
+    /// set.
     fn hides(&self, name: &[u8]) -> bool {
         match name {
             CAPABILITY => !self.options.has_capabilities,
@@ -36,11 +38,11 @@ impl Handler {
         operation: Operation<'_>,
     ) -> Outcome {
         match operation {
-            // execve(2) asks for it.
+            // execve(2) asks for this xattr.
             Operation::Getxattr(_, name) if name.as_bytes() == CAPABILITY && self.hides(CAPABILITY) => {
                 Err(Errno::NODATA)
             }
-            // After this answer ls(1) does not ask for each file's label.
+            // After EOPNOTSUPP, ls(1) stops asking for each file's label.
             Operation::Getxattr(_, name) | Operation::Setxattr { name, .. }
                 if self.hides(name.as_bytes()) =>
             {
@@ -83,7 +85,8 @@ impl Handler {
     }
 }
 
-/// As getxattr(2) wants it: how much there is, or that.
+/// Builds a GETXATTR or LISTXATTR reply: the length if `size` is 0, the value if it fits, and otherwise
+/// ERANGE.
 fn sized(value: Vec<u8>, size: u32) -> Outcome {
     match size {
         0 => Ok(Answer::XattrSize(value.len() as u32)),

@@ -1,4 +1,5 @@
-//! One connection to a brick, from SETVOLUME to its end: calls out, answers and recalls in. Its socket never blocks.
+//! One connection to a brick, from SETVOLUME until it closes. It sends calls and receives replies and lease
+//! recalls, on a non-blocking socket.
 
 use std::io;
 use std::net::{Shutdown, TcpStream};
@@ -23,23 +24,25 @@ use super::liveness::Liveness;
 use crate::nodes::held;
 use crate::reactor::{Reactor, Source, Start};
 
-/// A brick that owes an answer and has been silent for this long is pinged.
+/// A brick is pinged when a reply is outstanding and it has been silent for this long.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// A call with a payload up to this is copied, to go out together with others.
+/// A payload up to this size is copied to the send queue, to be batched with other calls.
 const BATCHED_BYTES_MAX: usize = 16 << 10;
 
-/// The time of sessions.
+/// The clock for lease terms: monotonic, and running during suspend (`CLOCK_BOOTTIME`).
 pub fn uptime() -> Duration {
     clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
 }
 
+/// An established connection to a brick. The reactor does its I/O, and the brick's thread runs its timers in
+/// [`Self::run_timers`].
 pub struct Connection {
     socket: TcpStream,
     reactor: Arc<Reactor>,
     leasing: Option<Arc<Leasing>>,
     state: Mutex<State>,
-    /// Wakes `tend`.
+    /// Wakes the thread in [`Self::run_timers`].
     stirred: Condvar,
 }
 
@@ -48,14 +51,15 @@ struct State {
     session: Option<Session>,
     inbox: Inbox,
     outbox: Outbox,
-    /// The socket has no room.
+    /// The socket's send buffer is full, so the reactor watches it for writability.
     is_congested: bool,
     waiting: FxHashMap<u32, (oneshot::Sender<Answer>, Option<Sent>)>,
     xid: u32,
-    /// Calls that have carried a request, deferred or not.
+    /// The number of calls that have carried a request, deferred or not.
     calls: u64,
     has_heard: bool,
-    /// `tend` looks after deferred requests.
+    /// Deferred requests are waiting, and the timer thread will send them unless another call carries them
+    /// first.
     is_lingering: bool,
     failure: Option<io::Error>,
     has_ended: bool,
@@ -68,7 +72,7 @@ impl AsFd for Connection {
 }
 
 impl Connection {
-    /// With `leasing` if the brick has agreed to it.
+    /// Registers a connected socket with the reactor. Pass `leasing` only if the brick has negotiated leases.
     pub fn start(
         socket: TcpStream,
         reactor: &Arc<Reactor>,
@@ -86,17 +90,19 @@ impl Connection {
         self.leasing.is_some()
     }
 
-    /// Looks at its session; none if leases are not agreed, or it has ended.
+    /// Calls `look` with the lease session. Returns `None` if leases were not negotiated or the connection
+    /// has failed.
     pub fn with_session<T>(&self, look: impl FnOnce(&mut Session) -> T) -> Option<T> {
         held(&self.state).session.as_mut().map(look)
     }
 
-    /// How many calls it has made, pings and bare renewals aside.
+    /// The number of calls made, excluding pings and empty renewals.
     pub fn calls(&self) -> u64 {
         held(&self.state).calls
     }
 
-    /// Makes a call, unless the session knows the answer. That never comes if the connection ends first.
+    /// Sends a call, unless the lease session can answer it. The receiver is cancelled if the connection
+    /// closes first.
     pub fn call(
         self: &Arc<Self>,
         caller: &Caller<'_>,
@@ -169,7 +175,8 @@ impl Connection {
         }
     }
 
-    /// The brick may have forgotten the leases already. Callers are told by `end`, when the epoch is another.
+    /// Marks the connection as failed and drops its leases, which the brick may have revoked already. Waiting
+    /// calls are cancelled later by [`Self::close`], after the epoch has changed.
     fn fail(&self, state: &mut State, why: io::Error) {
         state.session = None;
         state.failure.get_or_insert(why);
@@ -178,7 +185,8 @@ impl Connection {
         self.stirred.notify_one();
     }
 
-    /// Hands answers to their callers, and collects the inodes whose leases are recalled.
+    /// Reads from the socket, delivers replies to their callers, and collects the inodes whose leases are
+    /// recalled.
     fn read(&self, state: &mut State, recalled: &mut Vec<Gfid>) -> io::Result<()> {
         state.inbox.receive(&self.socket)?;
         state.has_heard = true;
@@ -191,7 +199,7 @@ impl Connection {
                     if let Some((session, sent)) = session.as_mut().zip(sent) {
                         answer = session.receive(uptime(), sent, answer).map_err(broken)?;
                     }
-                    // Not served, it is as if there were no answer.
+                    // An RPC-level rejection cancels the call, like a lost reply.
                     if reply.outcome.is_ok() {
                         let _ = waiter.send(answer);
                     }
@@ -213,7 +221,8 @@ impl Connection {
         drop(self.call(&Caller::default(), Errand::Renewal, &[]));
     }
 
-    /// Until the connection fails: renews leases, sends what no call has come to take along, and pings a brick that is silent.
+    /// Until the connection fails, renews leases, sends deferred requests that no call has carried, and pings
+    /// a silent brick. Returns the failure.
     pub fn tend(self: &Arc<Self>, liveness: &Liveness) -> io::Error {
         let mut state = held(&self.state);
         let [mut renewed_at, mut heard_at] = [Instant::now(); 2];
@@ -253,7 +262,7 @@ impl Connection {
         }
     }
 
-    /// All that wait hear that there will be no answer.
+    /// Cancels all waiting calls, and invalidates what the kernel has cached under leases.
     pub fn end(&self) {
         let ended = std::mem::replace(&mut *held(&self.state), State { has_ended: true, ..State::default() });
         drop(ended);

@@ -1,4 +1,4 @@
-//! The leases of a mount, on all its bricks together.
+//! A mount's leases, combined across all its bricks.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -12,21 +12,21 @@ use super::Links;
 use crate::kernel::Kernel;
 use crate::nodes::held;
 
-/// How long a mount that ends waits for bricks to take its deferred requests.
+/// How long an exiting daemon waits for the bricks to accept its deferred requests.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
 
-/// What a mount's sessions have in common.
+/// The state that a mount's lease sessions share.
 pub struct Leasing {
-    /// For names and attributes of all bricks.
+    /// The memory limit for cached names and attributes, summed over all bricks.
     cache_bytes: usize,
-    /// Set before the first request is answered.
+    /// The kernel cache to invalidate on a recall. Set before the first request is served.
     kernel: OnceLock<Arc<Kernel>>,
-    /// When a brick was last connected or lost.
+    /// When a brick last connected or disconnected.
     changed: Mutex<Moment>,
 }
 
 impl Leasing {
-    /// As [`Kernel::forget`].
+    /// Calls [`KernelCache::invalidate`], or just `then` if the volume is not mounted yet.
     pub(super) fn forget(&self, gfid: Option<Gfid>, then: impl FnOnce() + Send + 'static) {
         match self.kernel.get() {
             Some(kernel) => kernel.forget(gfid, then),
@@ -36,7 +36,7 @@ impl Leasing {
 }
 
 impl Links {
-    /// Connections that are made from now on ask for leases.
+    /// Makes future connections negotiate leases, with a total cache of `cache_bytes`.
     pub fn ask_for_leases(&self, cache_bytes: usize) {
         let _ = self.leasing.set(Arc::new(Leasing {
             cache_bytes,
@@ -45,7 +45,7 @@ impl Links {
         }));
     }
 
-    /// This kernel is to forget what a lease covers before that is returned.
+    /// Sets the kernel cache that must be invalidated before a lease is returned.
     pub fn recall_through(&self, kernel: &Arc<Kernel>) {
         self.leasing.get().map(|leasing| leasing.kernel.set(Arc::clone(kernel)));
     }
@@ -55,7 +55,7 @@ impl Links {
         self.leased_until(&gluster_format::ROOT, Moment::default()).is_some()
     }
 
-    /// A brick is connected, or about to be taken away.
+    /// Divides the cache limit among the connections, after a brick has connected or disconnected.
     pub(super) fn share_out(&self) {
         let Some(leasing) = self.leasing.get() else { return };
         *held(&leasing.changed) = Moment::now();
@@ -65,8 +65,8 @@ impl Links {
         }
     }
 
-    /// Until which [`super::uptime`] everything holds that bricks and sessions have said of an inode since a moment, unless it is
-    /// recalled. None if a brick grants no leases.
+    /// The [`super::uptime`] until which leases guarantee all results about an inode obtained since `since`,
+    /// unless they are recalled. `None` if a brick grants no leases.
     pub fn leased_until(&self, gfid: &Gfid, since: Moment) -> Option<Duration> {
         let leasing = self.leasing.get()?;
         let mut earliest = None;
@@ -83,7 +83,8 @@ impl Links {
         Some(earliest.filter(|_| *held(&leasing.changed) < since).unwrap_or_default())
     }
 
-    /// Brings the bricks what is deferred: a post-op that never came would leave its file to be healed.
+    /// Sends all deferred requests and waits for the replies. A lost post-op would leave its file marked for
+    /// healing.
     pub async fn settle(&self) {
         let all = self.connections();
         let calls = all.iter().map(|connection| connection.call(&Caller::default(), Errand::Renewal, &[]));

@@ -18,13 +18,13 @@ use rustix::net::sockopt;
 
 use super::{Links, held};
 
-/// `network.ping-timeout`, unless the volfile has one.
+/// The default of `network.ping-timeout`, in seconds.
 const PING_TIMEOUT_S: u32 = 42;
 
-/// Between keepalive probes of an idle connection; the kernel's minimum.
+/// The interval between keepalive probes on an idle connection. This is the kernel's minimum.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 
-/// `MAX_TCP_KEEPCNT`.
+/// The kernel's limit on the number of keepalive probes (`MAX_TCP_KEEPCNT`).
 const PROBES_MAX: u32 = 127;
 
 /// Retransmissions or probes in a row after which a server is dead. Retransmissions back off from the round-trip time,
@@ -38,7 +38,7 @@ const SUSPECT_MS: u32 = 1250;
 /// Shorter than the time from suspect to dead.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What TCP knows about a brick's server.
+/// The state of a brick's server, judged from TCP's retransmission counters.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Peer {
     Responsive,
@@ -46,10 +46,10 @@ pub(super) enum Peer {
     Dead,
 }
 
-/// The timeouts of one link.
+/// Detects a dead server on one brick's connection.
 #[derive(Default)]
 pub(super) struct Liveness {
-    /// A duplicate of the link's socket.
+    /// A duplicate of the connection's socket.
     socket: Mutex<Option<TcpStream>>,
     ping_timeout_s: AtomicU32,
     /// The other replicas were unreachable too during this silence. When the network returns, connections recover one by
@@ -58,14 +58,15 @@ pub(super) struct Liveness {
 }
 
 impl Liveness {
-    /// Takes `ping-timeout` from a `protocol/client`, also for the current connection.
+    /// Reads `ping-timeout` from a `protocol/client` translator, and applies it to the current connection
+    /// too.
     pub fn configure(&self, brick: &Volume) -> io::Result<()> {
         let seconds = brick.get("ping-timeout").and_then(|seconds| seconds.parse().ok());
         self.ping_timeout_s.store(seconds.unwrap_or(PING_TIMEOUT_S), Relaxed);
         held(&self.socket).as_ref().map_or(Ok(()), |socket| self.set_timeouts(socket))
     }
 
-    /// None if it is 0: the brick is waited for without limit.
+    /// The `ping-timeout`; `None` if it is 0, which means waiting for the brick without limit.
     pub fn ping_timeout(&self) -> Option<Duration> {
         Some(Duration::from_secs(self.ping_timeout_s.load(Relaxed).into())).filter(|time| !time.is_zero())
     }
@@ -90,7 +91,7 @@ impl Liveness {
         Ok(sockopt::set_socket_keepalive(socket, seconds != 0)?)
     }
 
-    /// None without a connection.
+    /// The server's state according to TCP; `None` without a connection.
     pub fn peer(&self) -> Option<Peer> {
         let info = tcp_info(held(&self.socket).as_ref()?)?;
         let attempts = info.tcpi_retransmits.max(info.tcpi_probes);
@@ -140,7 +141,7 @@ fn fail_over(links: &Links) {
             && !liveness.shares_outage.load(Relaxed)
             && liveness.ping_timeout().is_some()
         {
-            tracing::warn!("the server of {} acknowledges nothing: failing over", link.volume.name);
+            tracing::warn!("the server of {} has stopped acknowledging TCP segments; failing over to the other replicas", link.volume.name);
             liveness.close();
         }
     }

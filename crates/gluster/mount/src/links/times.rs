@@ -1,7 +1,7 @@
-//! Which times a mount's calls carry (`features/utime`).
+//! The timestamps that a mount's calls carry (`features/utime`).
 //!
-//! Bricks store such times, and show them in place of their disk's. A file that has them keeps its mtime when a client that
-//! sends none writes to it, so all clients of a volume have to agree.
+//! Bricks store these timestamps, and report them instead of their file system's. A file that has them keeps
+//! its mtime when a client that sends none writes to it, so all clients of a volume must agree.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,15 +11,16 @@ use gluster_format::rpc::{CallTime, Caller};
 
 use super::Links;
 
-/// `MDATA_ATIME`
+/// The bit that makes a call update the inode's atime (`MDATA_ATIME`).
 const ATIME: u32 = 4;
 
+/// Which calls carry the client's timestamp.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Times {
-    /// `features.ctime` is off, or the pool's op-version is below 5.0.
+    /// No call does: `features.ctime` is off, or the pool's op-version is below 5.0.
     None,
     OfChanges,
-    /// `ctime.noatime` is off.
+    /// Changes and reads do: `ctime.noatime` is off.
     OfChangesAndReads,
 }
 
@@ -28,13 +29,13 @@ impl Links {
         self.times.store(times as u8, Relaxed);
     }
 
-    /// The caller to send instead of this one, which has the time of a change.
+    /// Adjusts a call's credentials to the timestamp mode. Returns `None` if they can be sent unchanged.
     pub(super) fn restamp<'a>(&self, caller: &Caller<'a>, errand: Errand<'_>) -> Option<Caller<'a>> {
         let sends = |times: Times| self.times.load(Relaxed) == times as u8;
         if sends(Times::None) {
             return Some(Caller { time: None, ..caller.clone() });
         }
-        // Negative pids are healers'.
+        // Self-heal's reads, which have negative pids, must not update the atime.
         let is_read: bool = matches!(errand, Errand::Request(Request::Read(_))) && caller.pid >= 0;
         (is_read && sends(Times::OfChangesAndReads)).then(|| {
             let (s, nsec) = self.now();

@@ -1,4 +1,4 @@
-//! What a program has flushed is on the disks of both replicas, with the original and with ours alike.
+//! Checks that flushed data is on the disks of both replicas, with upstream's client and ours.
 
 use anyhow::ensure;
 
@@ -13,10 +13,11 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("durable-on-ours", false, |_| flushed_is_on_disk(Ours, Ours)),
 ];
 
-/// The ways to flush, as words of dd(1).
+/// The dd(1) options for each way to flush.
 const FLUSHES: [&str; 4] = ["conv=fsync", "conv=fdatasync", "oflag=sync", "oflag=dsync"];
 
-/// The file behind a server's loop device has what a power cut would leave. This mounts a copy of it, and prints the brick's files.
+/// Mounts a copy of the file behind a server's loop device, which holds what a power cut would leave, and
+/// prints the brick's files.
 const AFTER_A_POWER_CUT: &str = "set -e
     disk=$(losetup -nO BACK-FILE $(findmnt -no SOURCE /srv))
     cp $disk $disk.cut; mount -o loop $disk.cut /mnt; cd /mnt/b0; grep -a . *";
@@ -40,7 +41,7 @@ fn flushed_is_on_disk(servers: Maker, client: Maker) -> anyhow::Result<()> {
         let has = |name: &str| left.contains(&format!("{name}:written\n"));
         let is_kept = |flush| has(&format!("old-{flush}")) && has(&format!("new-{flush}"));
         ensure!(FLUSHES.into_iter().all(is_kept), "the disk of server {server} has only:\n{left}");
-        // No failure: sync(2) by anybody on this machine writes it.
+        // Not a failure either way: a sync(2) by any process on this machine flushes it.
         println!(
             "    server {server} has {} the unflushed file",
             if has("unflushed") { "kept" } else { "lost" }

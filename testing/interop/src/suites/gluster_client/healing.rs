@@ -1,8 +1,9 @@
-//! Healing, split brain, quorum and the read child, compared with the original.
+//! Compares self-heal, split-brain handling, quorum and read-child selection with upstream.
 //!
-//! A story is a script in `healing/`, written with the functions of `stage.sh`. It runs three times: with the original alone, with our
-//! client, `glustershd` and `glfsheal` on the original's servers, and with ours throughout. All three must print the same. Lines on
-//! standard error that begin with `figure:` are measurements, and are shown.
+//! Each case is a script in `healing/` that uses the functions of `stage.sh`. It runs three times: with
+//! upstream alone; with our client, `glustershd` and `glfsheal` on upstream's servers; and with ours
+//! throughout. All three must print the same output. Lines on standard error that start with `figure:` are
+//! measurements, and are shown.
 
 use std::process::Command;
 use std::time::Duration;
@@ -14,15 +15,15 @@ use super::super::gluster_servers::{Ground, Pool, scenario};
 use crate::scenario::Scenario;
 use crate::{lockstep, program};
 
-/// Whose servers, and whose client and healers.
+/// The implementation of the servers, and that of the client and healers.
 type Cast = (Maker, Maker);
 
 const ALL: &[Cast] = &[(Original, Original), (Original, Ours), (Ours, Ours)];
 
-/// For what the original cannot do; such a story checks its own outcome.
+/// The combinations for behaviour that upstream lacks. Such a script checks its own outcome.
 const OUR_HEALERS: &[Cast] = &[(Original, Ours), (Ours, Ours)];
 
-/// The longest that one story may take on a busy machine.
+/// The time limit for one script, generous enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(600);
 
 macro_rules! story {
@@ -78,7 +79,8 @@ fn compare(story: &str, casts: &[Cast]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `choose-local`: a client on a server reads that server's brick. The copies are made to differ behind the volume's back.
+/// Checks `choose-local`: a client on a server reads that server's brick. The copies are modified directly on
+/// the bricks to tell them apart.
 fn reads_local_brick() -> anyhow::Result<()> {
     let pool = Pool::joined(&[Ours, Ours])?;
     pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} force", super::pair(0)))?;

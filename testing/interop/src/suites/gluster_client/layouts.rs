@@ -1,4 +1,4 @@
-//! Where directories and files are placed, compared with what the original's client and mover do.
+//! Compares the placement of directories and files with that of upstream's client and rebalance.
 
 use anyhow::ensure;
 
@@ -22,7 +22,8 @@ pub(super) const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("listed-once-while-files-move", false, |_| listed_once()),
 ];
 
-/// Every name on every brick, with link files' targets and directories' ranges; empty ranges and commit hashes are left out.
+/// A script that lists every name on every brick, with link files' targets and directories' hash ranges. It
+/// omits empty ranges and commit hashes.
 const PLACEMENT: &str = r"cd /srv; for f in $(find ?/b ! -path '*/.glusterfs*' | sort); do
     echo $(stat -c '%n %a %u:%g' $f) $(getfattr -d -m 'dht.linkto|^user' $f | sed 1d) \
         $(getfattr -e hex -n trusted.glusterfs.dht $f 2>/dev/null | sed -n '/0\{16\}$/d; s/.*=0x.\{8\}//p')
@@ -38,7 +39,7 @@ fn brick(number: usize) -> String {
     format!("gluster-00-servers:/srv/{number}/b")
 }
 
-/// One server with four disks of these sizes, and a volume on the first three.
+/// Starts one server with four disks of these sizes, and a volume on the first three.
 fn site(maker: Maker, sizes_mib: [u32; 4]) -> anyhow::Result<Site> {
     let site = Site(Pool::start(&[maker])?);
     for (n, size) in sizes_mib.iter().enumerate() {
@@ -49,12 +50,12 @@ fn site(maker: Maker, sizes_mib: [u32; 4]) -> anyhow::Result<Site> {
     Ok(site)
 }
 
-/// After `mkdir`, `fix-layout`, a rebalance, and `remove-brick`.
+/// Returns the placement after each of `mkdir`, `fix-layout`, a rebalance and `remove-brick`.
 fn layouts(maker: Maker, sizes_mib: [u32; 4]) -> anyhow::Result<String> {
     let site = site(maker, sizes_mib)?;
     site.0.mount("v", maker)?;
     site.0.run_at_client(&format!("{FILL}; cd /; umount /mnt/v"))?;
-    // The original lays the root out before it knows the sizes of all disks, and its mover leaves link files behind.
+    // Upstream lays out the root before it knows all disk sizes, and its rebalance leaves link files behind.
     let placement =
         |step: &str| site.0.run(0, &format!("{PLACEMENT} | grep -v 'linkto\\|^./b ' | sed 's|^|{step}: |'"));
     let mut seen = placement("mkdir")?;
@@ -70,13 +71,14 @@ fn layouts(maker: Maker, sizes_mib: [u32; 4]) -> anyhow::Result<String> {
     Ok(seen)
 }
 
-/// A range, a mode, link files and a file's contents are lost behind the client's back, and a new brick lacks all directories.
+/// Damages a hash range, a mode, link files and data files directly on the bricks, and adds an empty brick.
+/// Returns the placement after lookups have repaired them.
 fn repairs(maker: Maker) -> anyhow::Result<String> {
     let site = site(maker, [64; 4])?;
     site.judge(&format!("{}; chown 7:8 a/e; chmod 2750 a/e; setfattr -n user.k -v v a/e; for n in 1 2 3 4 5 6; do mv c/file$n c/new$n; mv d/file$n d/new$n; done", FILL.replace("/mnt/v", ".")))?;
     site.volume("set v cluster.lookup-optimize off")?;
     if maker == Maker::Ours {
-        // The original's first lookup can spread the wrong mode instead of the metadata subvolume's.
+        // Upstream's first lookup can spread the wrong mode instead of the MDS's.
         site.0.run(
             0,
             "for d in /srv/?/b/c; do getfattr -n trusted.glusterfs.dht.mds $d || chmod 700 $d; done",
@@ -101,7 +103,7 @@ fn regexes(maker: Maker) -> anyhow::Result<String> {
     site.0.run(0, PLACEMENT)
 }
 
-/// The first brick gets link files only, and no range of new directories.
+/// Fills the first brick, and checks that it then gets only link files and no range in new directories.
 fn full(maker: Maker, fill: &str) -> anyhow::Result<String> {
     let site = site(maker, [68; 4])?;
     site.0.run(0, fill)?;

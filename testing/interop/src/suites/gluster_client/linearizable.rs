@@ -1,4 +1,5 @@
-//! Four mounts of a 2 x 2 volume work on the same files, and `history` checks that there is one order that explains what they saw.
+//! Four mounts of a 2 x 2 volume work on the same files, and `history` checks that their results are
+//! linearizable.
 
 use anyhow::ensure;
 use history::{Event, check};
@@ -20,24 +21,24 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
 const MOUNTS: usize = 4;
 const THREADS: usize = 2;
 
-/// Ways to mount the volume, before the mount point.
+/// Mount commands, without the mount point.
 const DEFAULT: &str = "mount -t glusterfs gluster-00-servers:/v";
 const UNCACHED: &str = "mount -t glusterfs -o attribute-timeout=0,entry-timeout=0 gluster-00-servers:/v";
 const REAL: &str = "glusterfs -s gluster-00-servers --volfile-id v --attribute-timeout=0 --entry-timeout=0 --direct-io-mode=enable";
 
-/// The real client's translators that cache or delay.
+/// The translators of upstream's client that cache or delay operations.
 const REAL_CACHES: &str = "write-behind open-behind quick-read stat-prefetch";
 
-/// On the first server: one brick of each pair dies.
+/// Kills the first server's bricks, one of each pair.
 const KILL_BRICK: &str =
     "kill -9 $(gluster volume status v | awk '/^Brick gluster-00/ { print $NF }' | sort -u)";
 
-/// Each kind of work runs alone first, which gives the most contention, and then all together.
+/// The kinds of workload. Each runs alone first, which gives the most contention, and then all run together.
 const KINDS: &str = "data,log,replace,listing,locks,owner";
 const ALONE_MS: u32 = 3000;
 const TOGETHER_MS: u32 = 6000;
 
-/// Fewer operations prove nothing.
+/// A round with fewer completed operations proves nothing, and fails.
 const OPERATIONS_MIN: usize = 20;
 
 fn run(servers: Maker, mounts: [&str; MOUNTS], fault: Option<&str>) -> anyhow::Result<()> {

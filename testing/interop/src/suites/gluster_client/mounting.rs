@@ -60,7 +60,8 @@ const CHECKS: &str = concat!(
     "globals()[sys.argv[1]]()"
 );
 
-/// A pool with the 2 x 2 volume `v` on its first two servers, and a client whose mount(8) calls our helper.
+/// Starts a pool with the 2 x 2 volume `v` on its first two servers, and a client whose mount(8) calls our
+/// helper.
 pub fn stage(servers: &[Maker]) -> anyhow::Result<Pool> {
     let pool = Pool::joined(servers)?;
     pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} {} force", pair(0), pair(1)))?;
@@ -76,7 +77,7 @@ pub fn stage(servers: &[Maker]) -> anyhow::Result<Pool> {
     Ok(pool)
 }
 
-/// The last complaints in the mounts' logs.
+/// The last warnings and errors in the mounts' logs.
 pub fn logs(pool: &Pool) -> String {
     pool.run_at_client("grep -E ' (WARN|ERROR|E) ' /var/log/glusterfs/*.log | tail").unwrap_or_default()
 }
@@ -92,7 +93,7 @@ fn check(servers: Maker, function: &str) -> anyhow::Result<()> {
     call(&stage(&[servers; 2])?, function)
 }
 
-/// `auth.allow` gives the client one directory of the volume, and later takes it away.
+/// Checks that `auth.allow` can grant the client one subdirectory, and later revoke it.
 fn allowed_subdirectory(servers: Maker) -> anyhow::Result<()> {
     let pool = stage(&[servers; 2])?;
     let allow = |who: &str| {

@@ -1,4 +1,4 @@
-//! Somebody writes to files while the original moves them to other bricks.
+//! Our client writes to files while upstream's rebalance migrates them.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use super::super::gluster_servers::Pool;
 use super::super::gluster_servers::volume::Maker;
 use super::pair;
 
-/// Takes a file that is there as long as it is to go on.
+/// A Python program that keeps writing until the file named by its argument is removed.
 const WRITER: &str = include_str!("writer.py");
 
-/// So often the original may meet somebody who writes to a file, and leave that where it is.
+/// The most `remove-brick` runs. Upstream skips a file that is being written, so one run may not be enough.
 const ROUNDS: u32 = 10;
 
-/// Bricks are taken away while a program writes to files on them, and nothing that it wrote is missing.
+/// Drains a replica pair while a program writes to its files, and checks that no write is lost.
 pub(super) fn written_while_moved() -> anyhow::Result<()> {
     let pool = Pool::joined(&[Maker::Original; 2])?;
     pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} {} force", pair(0), pair(1)))?;
@@ -30,7 +30,7 @@ pub(super) fn written_while_moved() -> anyhow::Result<()> {
         told.close()?;
         moved.and(writer.join().expect("no panic"))
     })?;
-    // Now nobody writes.
+    // The writer has stopped, so every file must migrate now.
     ensure!(move_away(&pool)? == 0, "files are still on the bricks that are to be taken away");
     pool.run_at_client("umount /mnt/v")?;
     pool.mount("v", Maker::Original)?;
@@ -42,7 +42,7 @@ pub(super) fn written_while_moved() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Has all files moved to the second pair of bricks; how many have not been.
+/// Migrates the files to the second pair of bricks. Returns how many remain on the first.
 fn move_away(pool: &Pool) -> anyhow::Result<u32> {
     let remove = format!("gluster --mode=script volume remove-brick v {}", pair(0));
     let is_done = format!("{remove} status | grep -q completed && ! {remove} status | grep 'in progress'");

@@ -1,4 +1,4 @@
-//! Our mover: `gluster volume rebalance` and `remove-brick` on a pool of ours. The original's client judges what is left.
+//! Tests our rebalance and `remove-brick` on a pool of our servers. Upstream's client verifies the result.
 
 use anyhow::{Context, ensure};
 
@@ -23,7 +23,8 @@ pub(super) const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("remove-brick-refuses-to-lose-a-file", false, |_| refuses_to_lose_a_file()),
 ];
 
-/// All that programs can see of `tree`. The original's client reads nothing from a file of mode 1000 that it has not cached (`dht_readv2`).
+/// A script that prints everything that applications can see of `tree`. It skips the data of mode 1000 files,
+/// which upstream's client cannot read unless cached (`dht_readv2`).
 const DESCRIBE: &str = "find tree ! -type d | sort | xargs stat -c '%N %F %a %u:%g %s %h %i %t:%T %y'
     find tree -type d | sort | xargs stat -c '%n %a %u:%g %i %y'
     find tree -type f ! -perm 1000 | sort | xargs md5sum
@@ -62,7 +63,7 @@ impl Site {
         self.serve(number, bricks)
     }
 
-    /// Runs a script in a new mount of the original's, which has nothing cached.
+    /// Runs a script in a fresh mount of upstream's client, which has nothing cached.
     pub fn judge(&self, script: &str) -> anyhow::Result<String> {
         self.mount_real("judge")?;
         let said = self.0.run_at_client(&format!("set -e; cd /mnt/judge; {script}"));
@@ -75,7 +76,7 @@ impl Site {
         self.0.run_at_client(&mount).map(drop)
     }
 
-    /// Waits until the task has ended; returns the files moved, and the failures.
+    /// Waits until the task has completed. Returns the number of migrated files and of failures.
     pub fn finish(&self, task: &str) -> anyhow::Result<(u32, u32)> {
         let wait = "while gluster volume status v tasks | grep -q 'in progress'; do sleep 0.3; done";
         self.0.finish(0, &format!("timeout 120 sh -c \"{wait}\""))?;
@@ -105,7 +106,7 @@ impl Site {
         self.on_both("tail -n 20 /var/log/glusterfs/v-rebalance.log || true")
     }
 
-    /// The locks on all bricks, from their statedumps: who waits for whom if a task hangs.
+    /// The locks on all bricks, from their statedumps, to diagnose a task that hangs.
     fn locks(&self) -> anyhow::Result<String> {
         self.on_both(
             "kill -USR1 $(cat /run/gluster/vols/v/*-b?.pid); sleep 2
@@ -113,7 +114,7 @@ impl Site {
         )
     }
 
-    /// Spreads the files over all pairs, then empties the first.
+    /// Rebalances the files over all pairs, then drains the first.
     fn spread_and_drain(&self) -> anyhow::Result<()> {
         self.volume("rebalance v start force")?;
         self.succeed("rebalance v")?;
@@ -121,7 +122,7 @@ impl Site {
         self.succeed(&removal())
     }
 
-    /// Removes the first pair; no brick may have anything left of a migration.
+    /// Commits the removal of the first pair, and checks that no brick has leftovers of a migration.
     fn commit(&self) -> anyhow::Result<()> {
         self.volume(&format!("{} commit", removal()))?;
         let left = self.on_both(
@@ -131,7 +132,8 @@ impl Site {
         Ok(())
     }
 
-    /// Runs `work`, which empties the first pair, beside one `load.py` for each mount with its words; then commits and compares.
+    /// Runs `work`, which drains the first pair, while `load.py` runs on each given mount with its arguments.
+    /// Then commits and compares the files.
     fn under_load(
         &self,
         loads: &[(&str, &str)],
@@ -221,8 +223,9 @@ fn under_both_clients(replicas: &str, bricks: Maker) -> anyhow::Result<()> {
     })
 }
 
-/// A file that is being written is dirty, so a crawl that meets it queues behind the mover, which is about to unlink it. New bricks start
-/// such a crawl. Here one follows the other, and every file that is being copied is marked as a writer would.
+/// Checks that rebalance and self-heal do not deadlock. A file being written is dirty, so a crawl queues for
+/// its lock behind the rebalance, which is about to unlink it. The test runs crawls continuously, and marks
+/// every migrating file dirty.
 fn beside_a_healer() -> anyhow::Result<()> {
     const DISTURB: &str = "while sleep 0.02; do
         find /srv/b0/tree -type f -perm -3000 -exec setfattr -n trusted.afr.dirty -v 0x000000010000000000000000 {} +
@@ -237,7 +240,8 @@ fn beside_a_healer() -> anyhow::Result<()> {
     same(&site.judge(DESCRIBE)?, &before, "tree")
 }
 
-/// Files leave a brick and return while both clients keep them open without using them; what they write then is in the files.
+/// Migrates files away and back while both clients keep them open and idle. Writes after that must reach the
+/// files.
 fn there_and_back() -> anyhow::Result<()> {
     use std::io::Write;
     let site = Site::new("replica 2", Maker::Ours)?;
@@ -260,7 +264,8 @@ fn there_and_back() -> anyhow::Result<()> {
     site.judge("for n in $(seq 0 15); do grep -x $n $n; done").map(drop)
 }
 
-/// The original's client writes to sharded files, whose size is a counter in an attribute of their first piece.
+/// Drains a pair while upstream's client writes to sharded files, whose size is a counter in an xattr of the
+/// first shard.
 fn shards() -> anyhow::Result<()> {
     let site = Site::new("replica 2", Maker::Ours)?;
     site.volume("set v features.shard on")?;
@@ -272,7 +277,8 @@ fn shards() -> anyhow::Result<()> {
     })
 }
 
-/// Freezes the first server's mover while a file of the first pair is in phase 1, and sets `$mover`.
+/// A script that stops the first server's rebalance process while a file of the first pair is in phase 1, and
+/// sets `$mover` to its pid.
 const CATCH_MOVER: &str = "set -e
     is_copying() { find /srv/b0/* -type f -perm -3000 2>/dev/null | grep -q .; }
     while :; do
@@ -284,7 +290,8 @@ const CATCH_MOVER: &str = "set -e
         sleep 0.02
     done";
 
-/// The mover, `glusterd`, a source brick and a destination brick die in the middle of a file, while both clients write.
+/// Kills the rebalance process, `glusterd`, a source brick and a destination brick in the middle of a file,
+/// while both clients write.
 fn survives_kills() -> anyhow::Result<()> {
     let site = Site::new("replica 2", Maker::Ours)?;
     site.volume("set v cluster.rebal-throttle lazy")?;
@@ -329,7 +336,7 @@ fn stops_and_estimates() -> anyhow::Result<()> {
     same(&site.judge(DESCRIBE)?, &before, "after rebalance")
 }
 
-/// Locked files stay where their locks are, and `commit` is refused until they have moved.
+/// Checks that a locked file is not migrated, and that `commit` is refused until it has been.
 fn refuses_to_lose_a_file() -> anyhow::Result<()> {
     let site = Site::new("replica 2", Maker::Ours)?;
     site.0.mount("v", Maker::Ours)?;

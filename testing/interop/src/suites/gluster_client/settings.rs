@@ -1,4 +1,4 @@
-//! Volfiles and mount options that people really have, each beside the original's client.
+//! Tests volfiles and mount options found in real deployments, compared with upstream's client.
 
 use anyhow::{Context, ensure};
 
@@ -28,13 +28,13 @@ fn gluster(pool: &Pool, command: &str) -> anyhow::Result<String> {
     pool.run(0, &format!("gluster --mode=script volume {command}"))
 }
 
-/// Kills the first server's brick in this directory.
+/// Kills the first server's brick at `path`.
 fn kill_brick(pool: &Pool, path: &str) -> anyhow::Result<()> {
     let row = format!("gluster volume status v gluster-00-servers:{path} detail");
     pool.run(0, &format!("kill -9 $({row} | sed -n 's/^Pid *: //p')")).map(drop)
 }
 
-/// Sharding is switched on under a mount, and off again.
+/// Switches sharding on under a live mount, which must go on hold, and off again.
 fn unservable() -> anyhow::Result<()> {
     let pool = stage(&[Original; 2])?;
     let lockstep = lockstep::path();
@@ -52,7 +52,7 @@ fn unservable() -> anyhow::Result<()> {
     })
 }
 
-/// Translators that only tune or add a feature stand between and above those that store.
+/// Checks a volfile with performance and feature translators between and above the storage translators.
 fn tuning() -> anyhow::Result<()> {
     let pool = stage(&[Original; 2])?;
     pool.run_at_client(&format!("ln -s {} /run/bin/lockstep", lockstep::path().display()))?;
@@ -98,7 +98,8 @@ fn old_op_version() -> anyhow::Result<()> {
     pool.wait_for(0, "grep -x new /srv/a/f && grep -x new /srv/b/f")
 }
 
-/// A lock that was not held without a break is lost, even if no other client has taken it.
+/// With `strict-locks`, a lock that was interrupted by a brick restart is lost, even if no other client has
+/// taken it.
 fn strict_locks() -> anyhow::Result<()> {
     let pool = Pool::start(&[Original])?;
     gluster(&pool, "create v gluster-00-servers:/srv/a force")?;
@@ -149,7 +150,8 @@ fn mount_both(pool: &Pool, source: &str) -> anyhow::Result<()> {
     pool.run_at_client(&line).map(drop)
 }
 
-/// Two arbitrated sets. The first has bricks of 200 and 100 MiB, the second two that share a disk of 300 MiB.
+/// Compares df(1) on two arbiter replica sets. The first has data bricks of 200 and 100 MiB; those of the
+/// second share a disk of 300 MiB.
 fn df(servers: Maker) -> anyhow::Result<()> {
     let pool = Pool::start(&[servers])?;
     pool.run(
@@ -184,7 +186,7 @@ fn df(servers: Maker) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// GlusterFS's bricks report a directory's quota as its size.
+/// Checks that a directory's quota, which upstream's bricks report, appears as its size.
 fn df_with_quota() -> anyhow::Result<()> {
     let pool = Pool::joined(&[Original; 2])?;
     gluster(&pool, &format!("create v {} force", pair(0)))?;
@@ -201,7 +203,8 @@ fn df_with_quota() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Servers, backup servers and bricks that have only IPv6 addresses. Nothing listens at the client's own.
+/// Mounts from servers, backup servers and bricks that have only IPv6 addresses. The client's own address
+/// serves as a dead server.
 fn ipv6(servers: Maker) -> anyhow::Result<()> {
     let pool = Pool::start(&[servers])?;
     pool.stop_glusterd(0)?;

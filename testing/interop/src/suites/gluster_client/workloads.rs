@@ -1,4 +1,4 @@
-//! Foreign test suites and everyday programs on a distributed-replicated volume.
+//! Runs third-party test suites and everyday programs on a distributed-replicated volume.
 
 use anyhow::{Context, ensure};
 
@@ -26,7 +26,7 @@ pub const SCENARIOS: &[Scenario<Ground>] = workloads![
     "compile": include_str!("../gluster_servers/cases/compile.sh"), "650\n";
 ];
 
-/// The kernel's headers are unpacked, and compared through a second mount.
+/// Unpacks the kernel's headers, and compares them through a second mount.
 const UNTAR: &str = "set -e; tar -cf /run/linux.tar -C /usr/include linux; tar -xf /run/linux.tar
     mkdir /mnt/other; mount -t glusterfs gluster-01-servers:/v /mnt/other
     tar -df /run/linux.tar -C /mnt/other/work; diff -r /usr/include/linux /mnt/other/work/linux
@@ -36,7 +36,7 @@ fn output(servers: Maker, client: Maker, script: &str) -> anyhow::Result<String>
     let pool = stage(&[servers; 2])?;
     match client {
         Ours => pool.mount("v", Ours)?,
-        // On this stage mount(8) calls our helper.
+        // In this pool mount(8) calls our helper, so start upstream's client directly.
         Original => {
             drop(pool.run_at_client("mkdir /mnt/v; glusterfs -s gluster-00-servers --volfile-id v /mnt/v")?)
         }
@@ -54,7 +54,7 @@ fn run(servers: Maker, script: &str, expected: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Our client fails no test of pjdfstest that the original's passes on its own servers.
+/// Checks that our client fails no pjdfstest test that upstream's client passes on upstream's servers.
 fn posix(servers: Maker) -> anyhow::Result<()> {
     const SCRIPT: &str =
         concat!(include_str!("../gluster_servers/cases/pjdfstest.sh"), "grep -q ^Summary report");

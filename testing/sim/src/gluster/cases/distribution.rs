@@ -1,10 +1,10 @@
-//! Several subvolumes.
+//! Regression scripts for distribution and rebalance.
 
 use super::Replication::{self, Single, Three};
 use super::{Shape, check, volume};
 use crate::gluster::shape::Rebalance;
 
-/// A second subvolume is added, to which `a` moves.
+/// A shape in which `add-brick` adds a second subvolume, to which the file `a` migrates.
 pub fn growing(replication: Replication) -> Shape {
     Shape { rebalance: Some(Rebalance::AddBrick), ..volume(2, replication) }
 }

@@ -1,11 +1,11 @@
-//! Extended attributes and modes while files move and subvolumes leave.
+//! Regression scripts for xattrs and modes during migration and `remove-brick`.
 
 use super::Replication::{Single, Three};
 use super::distribution::growing;
 use super::{Shape, check, volume};
 use crate::gluster::shape::Rebalance;
 
-/// The second subvolume is removed, which is the metadata subvolume of `d`.
+/// A shape in which `remove-brick` drains the second subvolume, which is the MDS of the directory `d`.
 fn shrinking() -> Shape {
     Shape { rebalance: Some(Rebalance::RemoveBrick), ..volume(2, Single) }
 }

@@ -1,4 +1,4 @@
-//! One replica set.
+//! Regression scripts for replication and self-heal within one replica set.
 
 use super::Replication::{Arbiter, Three, TwoAuto, TwoFixed};
 use super::{check, volume};

@@ -16,7 +16,7 @@ use super::image::{Change, Image, Ino, Name, Node, ROOT};
 
 const BLOCK_BYTES: u64 = 4096;
 
-/// Blocks and inodes, which are always free.
+/// The number of blocks and of inodes that statvfs reports, all of them always free.
 const ROOM: u64 = 1 << 20;
 
 #[derive(Debug)]
@@ -68,7 +68,8 @@ fn fill(buffer: &mut [u8], bytes: &[u8]) -> Result<usize> {
     Ok(bytes.len())
 }
 
-/// Whether an inode may lose a name to rmdir(2) or unlink(2), or to rename(2) of a directory or of something else.
+/// Checks that `node` may be removed by rmdir(2) (`as_directory`) or unlink(2), or replaced by the
+/// corresponding rename(2).
 fn check_removal(node: &Node, as_directory: bool) -> Result<()> {
     match (as_directory, node.kind().is_dir()) {
         (true, false) => Err(Errno::NOTDIR),
@@ -78,7 +79,7 @@ fn check_removal(node: &Node, as_directory: bool) -> Result<()> {
     }
 }
 
-/// Only files and directories have attributes of users (xattr(7)).
+/// Refuses `user.*` xattrs on anything but files and directories (xattr(7)).
 fn check_namespace(node: &Node, name: &str) -> Result<()> {
     let is_allowed = node.kind().is_file() || node.kind().is_dir() || !name.starts_with("user.");
     if is_allowed { Ok(()) } else { Err(Errno::PERM) }
@@ -152,7 +153,7 @@ impl Descriptor for Open {
     fn chown(&self, uid: Option<u32>, gid: Option<u32>) -> Result<()> {
         self.change(|image| {
             let (inode, node) = (self.inode, &image.nodes[self.inode]);
-            // Set-user-ID goes, and set-group-ID if the group may execute the file.
+            // chown clears set-user-ID, and set-group-ID if the group may execute the file.
             let lost = if node.mode & 0o010 == 0 { 0o4000 } else { 0o6000 };
             let mode = if node.kind().is_dir() { node.mode } else { node.mode & !lost };
             Ok(Change::Own { inode, mode, uid: uid.unwrap_or(node.uid), gid: gid.unwrap_or(node.gid) })

@@ -3,18 +3,18 @@
 use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
 
-/// An inode's number; none is used twice.
+/// An inode number, which is never reused.
 pub type Ino = usize;
 
 pub const ROOT: Ino = 0;
 
-/// A name in a directory.
+/// A directory entry: the parent's inode number and the name.
 pub type Name = (Ino, Vec<u8>);
 
-/// What one system call does, once it is known to succeed.
+/// The effect of one successful system call.
 #[derive(Debug)]
 pub enum Change {
-    /// A new inode, with the next number; `data` is a symbolic link's target.
+    /// Creates an inode with the next number. `data` is a symbolic link's target.
     Make {
         name: Option<Name>,
         mode: u32,
@@ -39,7 +39,7 @@ pub enum Change {
         name: String,
         value: Option<Vec<u8>>,
     },
-    /// Extends the file to the end of `bytes`, also if there are none.
+    /// Writes `bytes` at `offset`, and extends the file to their end even if they are empty.
     Write {
         file: Ino,
         offset: usize,
@@ -55,22 +55,23 @@ pub enum Change {
 pub struct Entry {
     pub name: Vec<u8>,
     pub inode: Ino,
-    /// Grows from entry to entry, so that a listing continues rightly after a removal.
+    /// The READDIR offset. It increases from entry to entry, so that a listing continues correctly after a
+    /// removal.
     pub cookie: u64,
 }
 
-/// An inode.
+/// A simulated inode, with its data or directory entries.
 #[derive(Clone, Debug, Default)]
 pub struct Node {
     pub mode: u32,
     pub uid: u32,
     pub gid: u32,
     pub device: u64,
-    /// How many names it has.
+    /// The number of directory entries that refer to the inode.
     pub names: u32,
-    /// The directory of its latest name; none if it never had one.
+    /// The directory of the inode's most recent name; `None` if it never had one.
     pub parent: Option<Ino>,
-    /// Seconds and nanoseconds.
+    /// The modification time, as seconds and nanoseconds.
     pub mtime: (i64, i64),
     pub xattrs: Vec<(String, Vec<u8>)>,
     pub entries: Vec<Entry>,
@@ -94,7 +95,7 @@ impl Node {
 #[derive(Debug)]
 pub struct Image {
     pub nodes: Vec<Node>,
-    /// Counts changes: the source of times and cookies.
+    /// Counts changes, and supplies timestamps and READDIR cookies.
     clock: u64,
 }
 
@@ -107,7 +108,7 @@ impl Default for Image {
 }
 
 impl Image {
-    /// The inode at a path; `from` itself for an empty one.
+    /// Resolves `path` relative to the directory `from`. An empty path yields `from`.
     pub fn find(&self, from: Ino, path: &[u8]) -> Result<Ino> {
         path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).try_fold(from, |at, name| {
             let directory = self.directory(at)?;
@@ -119,7 +120,7 @@ impl Image {
         Some(&self.nodes[inode]).filter(|node| node.kind().is_dir()).ok_or(Errno::NOTDIR)
     }
 
-    /// The last name of a path, and the inode that has it.
+    /// Resolves `path` to its final directory entry, and the inode that has that name, if any.
     pub fn name(&self, from: Ino, path: &[u8]) -> Result<(Name, Option<Ino>)> {
         let (above, name) = path.split_at(path.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1));
         let parent = self.find(from, above)?;
@@ -130,7 +131,7 @@ impl Image {
         Ok(((parent, name.to_vec()), directory.entry(name)))
     }
 
-    /// The same, which must be unused.
+    /// Resolves `path` to a directory entry for a new name. Fails with EEXIST if it is in use.
     pub fn new_name(&self, from: Ino, path: &[u8]) -> Result<Name> {
         match self.name(from, path)? {
             (name, None) => Ok(name),
@@ -143,7 +144,7 @@ impl Image {
         directory == above || self.nodes[directory].parent.is_some_and(|parent| self.is_within(parent, above))
     }
 
-    /// `st_nlink`.
+    /// The node's `st_nlink`. For a directory it counts `.` and the subdirectories' `..`.
     pub fn links(&self, node: &Node) -> u32 {
         if !node.kind().is_dir() || node.names == 0 {
             return node.names;

@@ -1,4 +1,4 @@
-//! The recorded disk against a real file system, and what it loses.
+//! Compares the simulated disk with a real file system, and checks what a power cut loses.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ fn sorted<T: Ord>(mut all: Vec<T>) -> Vec<T> {
     all
 }
 
-/// Makes one random system call; gives its name and its result.
+/// Makes one random system call, and returns its name and result.
 fn call(rng: &mut Rng, root: &Fd, open: &mut Fd) -> (&'static str, Result<String>) {
     fn told<T: std::fmt::Debug>(name: &'static str, result: Result<T>) -> (&'static str, Result<String>) {
         (name, result.map(|value| format!("{value:?}")))

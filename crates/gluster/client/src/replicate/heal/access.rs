@@ -1,4 +1,4 @@
-//! What a mount does about stale copies and split brains, and its `replica.split-brain-*` attributes.
+//! How a mount reacts to stale copies and split-brain, and the virtual xattrs `replica.split-brain-*`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -14,27 +14,29 @@ use crate::inode::{DIRECTORY, FILE, Inode, kind};
 use crate::members::Members;
 use crate::replicate::{Counter, Found, Place, Readable, Replicate};
 
-/// `AFR_DEFAULT_SPB_CHOICE_TIMEOUT`
+/// How long a `replica.split-brain-choice` lasts by default (`AFR_DEFAULT_SPB_CHOICE_TIMEOUT`).
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A split brain is logged again after so long.
+/// The minimum time between two log messages about the same split-brain.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Lines about split brains in one interval.
+/// The maximum number of split-brain log messages per [`REPORT_INTERVAL`].
 const REPORTS_MAX: usize = 256;
 
+/// The administrator's split-brain choices, and the state that rate-limits split-brain log messages.
 #[derive(Debug, Default)]
 pub(super) struct SplitBrains {
-    /// `replica.split-brain-choice`: the brick to read from, and until when.
+    /// `replica.split-brain-choice`: for each inode, the replica to read from and when the choice expires.
     choices: BTreeMap<Gfid, (usize, Duration)>,
-    /// `replica.split-brain-choice-timeout`, once it is set.
+    /// `replica.split-brain-choice-timeout`, if it has been set.
     choice_timeout: Option<Duration>,
-    /// When an inode, or a name in it, was logged; oldest first.
+    /// Recently logged split-brains as time, gfid and entry name, oldest first.
     reported: VecDeque<(Duration, Gfid, Vec<u8>)>,
 }
 
 impl Readable {
-    /// Whether no copy can be trusted. Entries do not count: those of a directory are merged.
+    /// Whether the inode is in data or metadata split-brain. Conflicting entries do not count, because a
+    /// directory's entries are merged.
     pub const fn is_split(&self) -> bool {
         self.metadata.is_empty()
     }
@@ -48,8 +50,8 @@ impl Inode {
 }
 
 impl Replicate {
-    /// Acts on the changelogs that a LOOKUP has returned from the bricks `there`: starts a heal, and withholds all of a file whose data or
-    /// metadata has no good copy (`afr_inode_get_readable`).
+    /// Acts on the result of a LOOKUP: starts a background heal if a copy is stale, and makes a file
+    /// completely unreadable if its data or metadata has no good copy (`afr_inode_get_readable`).
     pub(in crate::replicate) fn review(
         &self,
         gfid: Gfid,
@@ -67,7 +69,8 @@ impl Replicate {
         }
     }
 
-    /// Applies `favorite-child-policy` to an inode without a good copy, or else logs it. Returns whether to look it up again.
+    /// Applies `favorite-child-policy` to an inode in split-brain, or else logs the split-brain. Returns
+    /// whether the lookup should be repeated.
     pub(in crate::replicate) async fn meet_split_brain(&self, found: &Found) -> bool {
         let gfid = found.attributes.gfid;
         if !found.readable.is_split() || self.up() != self.all() {
@@ -78,7 +81,8 @@ impl Replicate {
         {
             match Box::pin(self.elect(&job, None)).await {
                 Ok(()) => return true,
-                // Resolved meanwhile, or the copies are equal and a heal has only to clear the changelogs.
+                // The split-brain was resolved meanwhile, or the copies are equal and a heal only has to
+                // clear the changelogs.
                 Err(Unresolved::NotSplit) => {
                     return Box::pin(self.heal(gfid, [true, true, false])).await.is_ok();
                 }
@@ -89,7 +93,8 @@ impl Replicate {
         false
     }
 
-    /// Logs the path of an inode in split brain; with a `name`, of that entry of the directory.
+    /// Logs a split-brain with its path, subject to a rate limit. A non-empty `name` means a gfid or type
+    /// split-brain of that entry in the directory `gfid`.
     pub(super) async fn report_split_brain(&self, gfid: Gfid, name: &[u8]) {
         {
             let (now, reported) = (self.clock(), &mut locked(&self.self_heal.split_brains).reported);
@@ -111,26 +116,28 @@ impl Replicate {
         tracing::error!(%gfid, replica = %self.name, "{path:?} is in {what}: see `gluster volume heal VOLNAME split-brain`");
     }
 
-    /// Fails with IO if the inode was in split brain when it was last looked up, and still is.
+    /// Fails with EIO if the inode was in split-brain at its last lookup and still is.
     pub async fn refuse_split_brain(&self, inode: &Inode) -> Result<(), Errno> {
         let was_split = inode.readable(self.at).is_some_and(|known| known.is_split());
         if was_split && Box::pin(self.readable(inode)).await?.is_split() { Err(Errno::IO) } else { Ok(()) }
     }
 
-    /// The attributes of some copy of an inode in split brain; IO for any other inode. The kernel checks permissions against them before it
-    /// passes on a request for `replica.split-brain-status`.
+    /// The attributes of one copy of an inode in split-brain; EIO for any other inode. The kernel needs them
+    /// for its permission check before it passes on a request for `replica.split-brain-status`.
     pub async fn split_brain_attributes(&self, gfid: Gfid) -> Result<Iatt, Errno> {
         let found = self.lookup(&Caller::default(), Place::Inode(gfid)).await?;
         if found.readable.is_split() && found.is_from_all { Ok(found.attributes) } else { Err(Errno::IO) }
     }
 
-    /// The brick that an administrator has chosen to inspect an inode in split brain.
+    /// The replica that the administrator has selected with `replica.split-brain-choice`, unless the choice
+    /// has expired.
     pub fn split_brain_choice(&self, gfid: &Gfid) -> Option<usize> {
         let choice = locked(&self.self_heal.split_brains).choices.get(gfid).copied();
         choice.filter(|(_, until)| self.clock() < *until).map(|(member, _)| member)
     }
 
-    /// Whether data and metadata are in split brain. Fails with AGAIN unless all bricks answer.
+    /// Whether the data and the metadata are in split-brain, in that order. Fails with EAGAIN unless all
+    /// bricks reply.
     async fn split_brain_of(&self, gfid: Gfid) -> Result<[bool; 2], Errno> {
         let job = self.job(gfid).ok().filter(|job| !job.is_partial()).ok_or(Errno::AGAIN)?;
         let seen = self.inspect(&job).await.map_err(|_| Errno::AGAIN)?;
@@ -138,7 +145,7 @@ impl Replicate {
         Ok([seen[0].kind() == FILE && is_split(Counter::Data), is_split(Counter::Metadata)])
     }
 
-    /// The value of `replica.split-brain-status`; none if the inode is not in split brain.
+    /// The value of `replica.split-brain-status`; `None` if the inode is not in split-brain.
     pub async fn split_brain_status(&self, gfid: Gfid) -> Result<Option<String>, Errno> {
         let split = self.split_brain_of(gfid).await?;
         let [data, metadata] = split.map(|is_split| if is_split { "yes" } else { "no" });
@@ -148,7 +155,8 @@ impl Replicate {
         Ok(split.contains(&true).then_some(status))
     }
 
-    /// Sets `replica.split-brain-choice`. Fails with INVAL for an unknown brick, or an inode that is not in split brain.
+    /// Makes reads of an inode in split-brain use `brick`; `none` clears the choice. Fails with EINVAL for an
+    /// unknown brick or an inode that is not in split-brain.
     pub async fn set_split_brain_choice(&self, gfid: Gfid, brick: &[u8]) -> Result<(), Errno> {
         let member = self.member_named(brick);
         if member.is_none() && brick != b"none" || !self.split_brain_of(gfid).await?.contains(&true) {
@@ -161,12 +169,13 @@ impl Replicate {
         Ok(())
     }
 
-    /// Sets `replica.split-brain-choice-timeout`.
+    /// Sets how long later split-brain choices last (`replica.split-brain-choice-timeout`).
     pub fn set_split_brain_choice_timeout(&self, timeout: Duration) {
         locked(&self.self_heal.split_brains).choice_timeout = Some(timeout);
     }
 
-    /// Sets `replica.split-brain-heal-finalize`. Fails with INVAL for a brick that cannot be the source.
+    /// Resolves a split-brain with `brick` as the source (`replica.split-brain-heal-finalize`). Fails with
+    /// EINVAL if that brick cannot be the source.
     pub async fn finalize_split_brain(&self, gfid: Gfid, brick: &[u8]) -> Result<(), Errno> {
         let member = self.member_named(brick).ok_or(Errno::INVAL)?;
         locked(&self.self_heal.split_brains).choices.remove(&gfid);

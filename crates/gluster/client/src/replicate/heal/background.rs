@@ -1,4 +1,5 @@
-//! Heals that a mount starts when it meets a stale copy (`afr_throttled_selfheal`). The program does not wait for them.
+//! Background heals, which a mount starts when a lookup finds a stale copy (`afr_throttled_selfheal`). The
+//! application does not wait for them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use gluster_format::Gfid;
 use super::locked;
 use crate::replicate::Replicate;
 
+/// The inodes that a mount is healing or has queued for healing.
 #[derive(Debug, Default)]
 pub(super) struct Background {
     running: BTreeSet<Gfid>,
@@ -15,7 +17,8 @@ pub(super) struct Background {
 }
 
 impl Background {
-    /// Whether the caller is to start a heal of `gfid`. What neither runs nor fits the queue is left to the self-heal daemon.
+    /// Registers a heal of `gfid`, and returns whether the caller should start it now. If the queue is full
+    /// too, the heal is left to the self-heal daemon.
     fn admit(&mut self, gfid: Gfid, running_max: usize, queued_max: usize) -> bool {
         if self.running.len() < running_max {
             return self.running.insert(gfid);
@@ -27,7 +30,7 @@ impl Background {
         false
     }
 
-    /// The inode to heal after `done`.
+    /// Marks `done` as finished, and moves the next queued inode to the running set.
     fn next_after(&mut self, done: Gfid) -> Option<Gfid> {
         self.running.remove(&done);
         let next = self.queued.pop_front();
@@ -37,7 +40,7 @@ impl Background {
 }
 
 impl Replicate {
-    /// Heals those parts of an inode that the volume's options allow a mount to heal.
+    /// Starts or queues a heal of those kinds that the volume's options allow a mount to perform.
     pub(super) fn heal_in_background(&self, gfid: Gfid) {
         let options = &self.self_heal.options;
         if options.from_mount.contains(&true)
@@ -51,7 +54,7 @@ impl Replicate {
     async fn work_off_queue(self: Arc<Self>, first: Gfid) {
         let mut next = Some(first);
         while let Some(gfid) = next {
-            // After a failure it stays in the bricks' indices.
+            // After a failure the inode stays in the bricks' indices, for the self-heal daemon.
             let _ = self.heal(gfid, self.self_heal.options.from_mount).await;
             next = locked(&self.self_heal.background).next_after(gfid);
         }

@@ -12,18 +12,20 @@ use crate::Errno;
 use crate::members::Members;
 use crate::replicate::{Counter, METADATA_START, Replicate};
 
-/// Places of the throttle's window that one block takes.
+/// The number of slots in the throttle's window that copying one block takes.
 const BLOCK_WEIGHT: usize = 8;
 
-/// Sinks are flushed after so many blocks: a long queue of dirty pages would hold up the fsync(2) of programs.
+/// Sinks are flushed after this many blocks, because a backlog of dirty pages would delay applications'
+/// fsync(2).
 const BLOCKS_PER_FLUSH: usize = 16;
 
+/// The source and sinks that were chosen for a data heal.
 struct Plan {
-    /// The state at the start.
+    /// The copies as they were at the start of the heal.
     seen: Vec<Seen>,
     source: usize,
     sinks: Members,
-    /// Sinks that nobody had blamed, and that this heal has.
+    /// Sinks that were chosen only for their size, and that this heal has blamed itself.
     short: Members,
 }
 
@@ -33,12 +35,12 @@ impl Plan {
     }
 }
 
-/// The result of copying.
+/// The result of copying file data to the sinks.
 #[derive(Default)]
 struct Copied {
-    /// Written to all sinks together.
+    /// Bytes written, summed over all sinks.
     bytes: u64,
-    /// Sinks that refused a write or a flush.
+    /// The sinks on which a write or flush failed.
     failed: Members,
 }
 
@@ -53,7 +55,7 @@ impl Copied {
 }
 
 impl Replicate {
-    /// Heals a file's contents. Resets `needs_metadata` if it has healed the metadata on the way.
+    /// Heals a file's data. Clears `needs_metadata` if it healed the metadata under the same lock.
     pub(super) async fn heal_contents(&self, job: &Job, needs_metadata: &mut bool) -> Result<Healed, Errno> {
         let alone = self.lock_if_free(job.members, self.healers_lock(job.gfid)).await?;
         let (mut large, with_metadata) = (None, *needs_metadata);
@@ -82,22 +84,24 @@ impl Replicate {
         healed
     }
 
-    /// The bricks whose contents count; none in a split brain.
+    /// The bricks that are sources for a file's data; empty in split-brain.
     pub(super) fn data_sources(&self, job: &Job, seen: &[Seen]) -> Members {
         let direction = self.direction_of(job, seen, Counter::Data);
         let (mut sources, forgiven) = (direction.sources, direction.forgiven.and(self.with_contents()));
-        // Of two copies that blame each other both are good if the arbiter knows of no more. It may have been added to a split brain, though.
+        // Two data bricks that blame each other are both good if the arbiter shows an interrupted write. An
+        // arbiter that was added to an existing split-brain shows none.
         let is_interrupted = self.all().minus(self.with_contents()).iter().any(|arbiter| {
             direction.witness[arbiter] != 0 && !seen[arbiter].blames(arbiter, Counter::Data)
                 || direction.forgiven.has(arbiter) && direction.witness.iter().any(|count| *count != 0)
         });
-        // A clean arbiter must not keep them from being forgiven.
+        // A clean arbiter must not prevent the data bricks from being forgiven.
         if sources.and(self.with_contents()).is_empty() && (forgiven.len() == 1 || is_interrupted) {
             sources = forgiven;
         }
         let complete = sources.and(self.with_contents());
         if complete.is_empty() {
-            // Copies that are all empty cannot differ. Otherwise an arbiter knows of missed writes, but cannot supply them.
+            // Copies that are all empty cannot differ. Otherwise only the arbiter is unblamed, and it has no
+            // data.
             let is_empty = !job.is_partial() && seen.iter().all(|seen| seen.attributes.size == 0);
             return if is_empty { Members::one(0) } else { Members::NONE };
         }
@@ -105,7 +109,8 @@ impl Replicate {
         if sizes.len() == 1 && sources.iter().all(|place| direction.witness[place] == 0) {
             return sources;
         }
-        // A write was interrupted. As upstream: the largest copy, the one that saw most writes, the newest.
+        // A write was interrupted. Like upstream, prefer the largest copy, then the one that witnessed most
+        // writes, then the newest.
         let rank = |place: &usize| {
             let attributes = &seen[*place].attributes;
             (attributes.size, direction.witness[*place], attributes.ctime, attributes.ctime_nsec)
@@ -113,7 +118,8 @@ impl Replicate {
         complete.iter().max_by_key(rank).map_or(sources, Members::one)
     }
 
-    /// Finds the sinks and gives them the source's size; none if there are no sinks.
+    /// Chooses the source and sinks, and truncates or extends the sinks to the source's size. Returns `None`
+    /// if there are no sinks.
     async fn plan_contents(&self, job: &Job) -> Result<Option<Plan>, Errno> {
         let seen = self.inspect(job).await?;
         let sources = self.data_sources(job, &seen);
@@ -125,8 +131,9 @@ impl Replicate {
         let (gfid, offset) = (job.gfid, plan.size(source));
         let resized = plan.sinks.and(self.with_contents()).iter().filter(|sink| plan.size(*sink) != offset);
         let resized: Members = resized.collect();
-        // Once it is resized, a sink that was chosen for its size would pass for a source if this heal were interrupted. No other one is
-        // blamed: a client that reaches only that brick would blame the source in turn, and make a split brain.
+        // Blame a sink before resizing it, or it would look like a source if this heal were interrupted.
+        // Blame no other sink: a client that reaches only that brick would blame the source in turn and cause
+        // a split-brain.
         plan.short = resized.minus(blamed(&plan.seen, Counter::Data));
         self.blame_sinks(job, &mut plan.seen, Counter::Data, resized).await?;
         let request =
@@ -136,7 +143,7 @@ impl Replicate {
         if answers.succeeded() == resized { Ok(Some(plan)) } else { Err(answers.error()) }
     }
 
-    /// The caller holds the lock on the whole file.
+    /// Heals a small file in one step. The caller holds the lock on the whole file.
     async fn copy_small(&self, job: &Job, plan: &Plan, needs_metadata: &mut bool) -> Result<Healed, Errno> {
         let mut copied = self.copy_range(job, plan, 0, plan.size(plan.source)).await?;
         let mut counters = &[Counter::Data][..];
@@ -151,8 +158,8 @@ impl Replicate {
         copied.outcome()
     }
 
-    /// Copies the end that the `short` sinks lack and takes their blame back, before writers are let in again. The caller holds the lock
-    /// on the whole file.
+    /// Copies the missing tail to the `short` sinks and removes their blame, before writers are let in again.
+    /// The caller holds the lock on the whole file.
     async fn fill_short(&self, job: &Job, plan: &mut Plan) -> Result<(), Errno> {
         let Some(start) = plan.short.iter().map(|sink| plan.size(sink)).min() else { return Ok(()) };
         let (length, mut copied) = (self.self_heal.options.block_bytes, Copied::default());
@@ -205,7 +212,7 @@ impl Replicate {
         copied.failed = plan.sinks.minus(stable);
     }
 
-    /// Inspects the file again. Fails with AGAIN if the source has missed a write since the plan was made.
+    /// Looks up the copies again. Fails with EAGAIN if the source has missed a write since the plan was made.
     async fn confirm_source(&self, job: &Job, plan: &Plan) -> Result<Vec<Seen>, Errno> {
         let now = self.inspect(job).await?;
         let blames = |seen: &Seen| seen.pending(plan.source)[Counter::Data as usize];
@@ -221,11 +228,11 @@ impl Replicate {
         self.under(job, self.bytes(job.gfid, offset, length), copy).await
     }
 
-    /// The caller holds a lock on the range.
+    /// Copies one range to the sinks on which it differs. The caller holds a lock on the range.
     async fn copy_range(&self, job: &Job, plan: &Plan, offset: u64, length: u64) -> Result<Copied, Errno> {
         let (gfid, fd, size) = (job.gfid, ANONYMOUS_FD, length as u32);
         let mut sinks = if length == 0 { Members::NONE } else { plan.sinks.and(self.with_contents()) };
-        // These were extended by the plan, and have a hole here.
+        // The plan extended these sinks, so they have a hole at this offset.
         let extended: Members = sinks.iter().filter(|sink| offset >= plan.size(*sink)).collect();
         if sinks != extended && self.self_heal.options.compares_blocks {
             let request =
@@ -252,7 +259,7 @@ impl Replicate {
         let size = bytes.len() as u32;
         let request = |_| Request::Write(Write { gfid, fd, offset, size, ..Write::default() });
         let answers = self.ask(sinks, &self.healer(), bytes, request).await;
-        // A full disk may take only a part.
+        // A full disk may accept only part of the write.
         let whole =
             answers.each().filter(|(_, answer)| answer.read::<u32>().is_ok_and(|(count, _)| count == size));
         let written: Members = whole.map(|(member, _)| member).collect();

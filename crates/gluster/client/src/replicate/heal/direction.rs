@@ -1,32 +1,34 @@
-//! Who has what others miss (`afr_selfheal_find_direction`).
+//! Determines heal sources and sinks from the changelogs (`afr_selfheal_find_direction`).
 
 use crate::members::Members;
 
-/// What bricks have written down of each other, of one counter.
+/// All bricks' changelogs of one inode, for one transaction type.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Blames {
-    /// For each brick that says it: so many changes each brick has missed.
+    /// `pending[a][b]` is the number of changes that brick `a` records as missed by brick `b`.
     pub by: Vec<Vec<i32>>,
-    /// Changes that each has begun, and perhaps not finished.
+    /// Each brick's dirty count: transactions that started and may not have finished.
     pub dirty: Vec<i32>,
 }
 
-/// What follows from that.
+/// The sources and sinks that follow from a [`PendingMatrix`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Direction {
-    /// They miss nothing. None: each misses something that another one has.
+    /// The bricks to heal from. Empty means split-brain.
     pub sources: Members,
-    /// They have missed nothing that was acknowledged, though a client may have begun to blame them.
+    /// The bricks whose accusers are too few to have acknowledged a change without them, although a client
+    /// may have started to blame them.
     pub forgiven: Members,
-    /// Whom a source says to have missed something.
+    /// The bricks that a source blames.
     pub sinks: Members,
-    /// So many changes each brick knows of whose end it does not know.
+    /// For each brick, the number of transactions that it has seen start but not finish.
     pub witness: Vec<i64>,
 }
 
 impl Blames {
-    /// If all are blamed, a brick is forgiven whose accusers `are_too_few` to have acknowledged a change without it.
-    /// Only if that leaves none are the accusations of bricks that blame themselves ignored.
+    /// Computes sources and sinks. Sources are the unblamed bricks. If there are none, they are the bricks
+    /// whose accusers `are_too_few` to have acknowledged a change without them. As a last resort, blame from
+    /// bricks that blame themselves is ignored.
     pub fn direction(&self, are_too_few: impl Fn(Members) -> bool) -> Direction {
         let all = 0..self.by.len();
         let blames = |who: usize, whom: usize| self.by[who][whom] != 0;
@@ -44,7 +46,7 @@ impl Blames {
         sources = [clean, forgiven].into_iter().find(|some| !some.is_empty()).unwrap_or(sources);
         let nobody_blames_others = !all.clone().any(blames_others);
         let witness = all.clone().map(|who| {
-            // A source that is blamed was forgiven: some change has not come to its end.
+            // A source that is blamed was forgiven, which means that a transaction was interrupted.
             let is_doubted = sources.has(who) && !accusers(who).is_empty();
             let mut count = i64::from(self.dirty[who]) + i64::from(is_doubted);
             if is_fool(who) {
@@ -73,7 +75,7 @@ mod tests {
         (found.sources, found.sinks)
     }
 
-    /// Else all would be sources, and nobody would clear the changelogs.
+    /// Otherwise all bricks would be sources, and no heal would clear the changelogs.
     #[test]
     fn a_forgiven_brick_counts_as_interrupted() {
         let blames = Blames { by: vec![vec![0, 0, 0], vec![1, 0, 1], vec![0, 1, 0]], dirty: vec![0; 3] };
@@ -87,9 +89,9 @@ mod tests {
         assert_eq!(direction([[0, 0, 3], [0, 0, 3], [0; 3]]), (some(&[0, 1]), some(&[2])));
         // The first two blame each other, and the third one blames the first.
         assert_eq!(direction([[0, 1, 0], [1, 0, 0], [1, 0, 0]]).0, some(&[2]));
-        // All blame each other: everybody has missed something.
+        // All bricks blame each other: split-brain.
         assert_eq!(direction([[0, 1, 1], [1, 0, 1], [1, 1, 0]]).0, Members::NONE);
-        // One against another in a circle: the majority has each change.
+        // Each brick has a single accuser, so no quorum acknowledged a change without it.
         assert_eq!(direction([[0, 1, 0], [0, 0, 1], [1, 0, 0]]).0, some(&[0, 1, 2]));
         // A brick that blames itself is no source while there is a clean one.
         assert_eq!(direction([[1, 1, 0], [0; 3], [0; 3]]), (some(&[2]), Members::NONE));

@@ -1,4 +1,5 @@
-//! Entry heal: all names of a directory, or with `granular-entry-heal` those that the bricks have recorded.
+//! Entry heal: repairs all names of a directory or, with `granular-entry-heal`, only those in the bricks'
+//! indices.
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
@@ -11,7 +12,7 @@ use crate::Errno;
 use crate::members::Members;
 use crate::replicate::{Counter, Lock, Replicate};
 
-/// An attribute of a changelog: when it is 0 again, nobody misses any of these names.
+/// The XATTROP xdata key that makes a brick purge the directory's granular index once its changelog is zero.
 const FORGETS_NAMES: &str = "glusterfs.xattrop-purge-index";
 
 impl Replicate {
@@ -27,7 +28,8 @@ impl Replicate {
         Lock::Name { domain: &self.name, directory, name: b"" }
     }
 
-    /// The bricks whose entries count. If all are blamed, their entries are merged; that needs all of them, and fails with NOTCONN otherwise.
+    /// The bricks that are sources for a directory's entries. If all are blamed, all are sources and their
+    /// entries are merged; that fails with ENOTCONN unless every brick is connected.
     pub(super) fn entry_sources(&self, job: &Job, seen: &[Seen]) -> Result<Members, Errno> {
         let sources = self.direction_of(job, seen, Counter::Entry).sources;
         let sources = if sources.is_empty() { job.members } else { sources };
@@ -38,14 +40,17 @@ impl Replicate {
         let directory = job.gfid;
         let seen = self.under(job, self.names(directory), self.inspect(job)).await?;
         let sources = self.entry_sources(job, &seen)?;
-        // A data count on a directory says that not all missed names were recorded. An absent brick may be the one that recorded them.
+        // A data count on a directory means that the granular index is incomplete. So may be the connected
+        // bricks' indices while a brick is down.
         let is_whole = !self.keeps_names || job.is_partial() || !blamed(&seen, Counter::Data).is_empty();
         match self.heal_names(job, sources, is_whole).await {
-            // The new name of a renamed directory came before its old one.
+            // The new name of a renamed directory was visited before its old name. A second pass resolves
+            // that.
             Err(Errno::AGAIN) => self.heal_names(job, sources, is_whole).await?,
             outcome => outcome?,
         }
-        // A sink must not lose its new names in a power cut once it is not blamed any more. One that is lost meanwhile fails the job.
+        // Flush first: a sink must not lose its new entries in a power failure once it is unblamed. A sink
+        // that disconnects here fails the job later.
         let flush = |_| Request::FsyncDir(Fsync { gfid: directory, fd: ANONYMOUS_FD, ..Fsync::default() });
         self.ask(job.members.minus(sources), &self.healer(), &[], flush).await;
         let finish = async {
@@ -64,10 +69,11 @@ impl Replicate {
         self.under(job, self.names(directory), finish).await.map(|()| Healed::DONE)
     }
 
-    /// Heals the names that each brick has, or has recorded. A name that fails does not hold up the others.
+    /// Heals every name that any brick lists, or has in its granular index. A failure on one name does not
+    /// stop the others.
     async fn heal_names(&self, job: &Job, sources: Members, is_whole: bool) -> Result<(), Errno> {
         let mut outcome = Ok(());
-        // Sinks first: what they lose may have another name on the sources.
+        // Sinks first: an inode that they must unlink may have another name on the sources.
         for member in job.members.minus(sources).iter().chain(sources.iter()) {
             let index = if is_whole { None } else { self.missed_names(member, job.gfid).await? };
             if !is_whole && index.is_none() {
@@ -92,7 +98,7 @@ impl Replicate {
     ) -> Result<(), Errno> {
         let heal = async {
             self.heal_name_locked(job, &name, None).await.map_err(|why| why.errno())?;
-            // Under the lock: a later change of the name must stay recorded.
+            // Remove the index entry under the lock, so that a later change of the name stays recorded.
             if let Some(index) = index {
                 self.forget(member, index, &name, false).await;
             }
@@ -101,7 +107,7 @@ impl Replicate {
         self.under(job, self.name_lock(job, &name), heal).await
     }
 
-    /// The folder of names in a directory that this brick knows others to miss.
+    /// The gfid of a brick's granular index for `directory`, if the brick has one.
     async fn missed_names(&self, member: usize, directory: Gfid) -> Result<Option<Gfid>, Errno> {
         let parent = self.index(member, NAMES_INDEX).await?;
         let name = Uuid::from_bytes(directory).to_string();

@@ -1,4 +1,4 @@
-//! What `gluster volume heal … info` lists (`afr_get_heal_info`). It takes no locks.
+//! Produces the list for `gluster volume heal VOLNAME info` (`afr_get_heal_info`), without taking locks.
 
 use futures_util::{StreamExt, stream};
 use gluster_format::Gfid;
@@ -13,36 +13,36 @@ use crate::Errno;
 use crate::members::Members;
 use crate::replicate::{Counter, Place, Replicate};
 
-/// Inodes that are inspected at once.
+/// The number of inodes that are inspected concurrently.
 const CONCURRENT: usize = 16;
 
-/// `GFID_TO_PATH_KEY` is answered from upstream's inode table, and `GFID2PATH_VIRT_XATTR_KEY` from the disk.
+/// Virtual xattrs that return an inode's path. Upstream answers `GFID_TO_PATH_KEY` from its inode table, and
+/// `GFID2PATH_VIRT_XATTR_KEY` from disk.
 const PATH_KEYS: [&str; 2] = ["glusterfs.gfid2path", "glusterfs.gfidtopath"];
 
-/// Why an inode is listed.
+/// The state that `heal info` shows for an inode.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum HealStatus {
-    /// It waits for a healer.
+    /// The inode needs healing, and no heal is known to be running.
     Pending,
-    /// No brick can be the source.
+    /// No brick can be the heal source.
     SplitBrain,
-    /// A healer holds its lock.
+    /// A healer holds the inode's self-heal lock.
     PossiblyHealing,
 }
 
-/// An inode that needs healing.
+/// One line of `heal info`: an inode that needs healing.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct HealEntry {
-    /// Which one.
     pub gfid: Gfid,
-    /// From the root of the volume; `<gfid:…>` if the brick does not know it.
+    /// The path from the volume's root, or `<gfid:…>` if the brick cannot resolve it.
     pub path: Vec<u8>,
-    /// Its state.
     pub status: HealStatus,
 }
 
 impl Replicate {
-    /// Reports each inode in a brick's indices that needs healing. Fails with NOTCONN if the brick is lost.
+    /// Reports each inode in a brick's indices that needs healing. Fails with ENOTCONN if the brick
+    /// disconnects.
     pub async fn heal_info(&self, member: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
         for folder in [PENDING_INDEX, DIRTY_INDEX] {
             let mut list = match self.list(member, self.index(member, folder).await?).await {
@@ -74,7 +74,7 @@ impl Replicate {
         let seen: Vec<Seen> = replies.into_iter().map(Result::unwrap_or_default).collect();
         let counters = self.unhealed(&seen, present);
         let is_pending = counters.iter().any(|counter| !blamed(&seen, *counter).is_empty());
-        // With a pending count it is listed from the other index.
+        // An inode with a pending count is listed from the pending index instead.
         if is_pending && is_of_dirty_index {
             return None;
         }
@@ -103,13 +103,13 @@ impl Replicate {
         if is_pending && seen.iter().any(|seen| seen.has_healer) {
             return Some(HealStatus::PossiblyHealing);
         }
-        // One dirty mark under a lock is a write in progress.
+        // A single dirty mark under a lock is a write in progress.
         let is_being_written = seen.iter().any(|seen| seen.has_writer)
             && seen.iter().flat_map(|seen| seen.dirty).all(|count| count <= 1);
         (is_pending || !is_being_written).then_some(HealStatus::Pending)
     }
 
-    /// An inode's path according to a brick, or `<gfid:…>`.
+    /// An inode's path according to one brick, or `<gfid:…>` if the brick cannot resolve it.
     pub(super) async fn path(&self, member: usize, gfid: Gfid) -> Vec<u8> {
         for key in PATH_KEYS {
             let (name, name_bytes) = (key.as_bytes().into(), key.len() as u32);

@@ -1,4 +1,4 @@
-//! The steps that all kinds of heal share: lock, inspect, and settle the changelogs.
+//! The steps that all kinds of heal share: locking, inspecting the copies and clearing the changelogs.
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
@@ -10,14 +10,15 @@ use crate::Errno;
 use crate::members::Members;
 use crate::replicate::{Counter, DIRTY, Lock, Place, Replicate};
 
-/// One attempt to heal an inode.
+/// One attempt to heal an inode, on the bricks that were connected when it started.
 pub(super) struct Job {
     pub gfid: Gfid,
-    /// The bricks that take part: those that were connected at the start.
+    /// The bricks that were connected at the start.
     pub members: Members,
-    /// The others. Nothing that is recorded against them is cleared.
+    /// The bricks that were disconnected at the start. Their pending counts are never cleared.
     pub absent: Members,
-    /// A brick that reconnects has dropped the job's locks, and perhaps what it was given.
+    /// The connections at the start. A brick that reconnects has dropped the job's locks, and may have lost
+    /// the data written to it.
     connections: Vec<Option<u32>>,
 }
 
@@ -26,19 +27,20 @@ impl Job {
         !self.absent.is_empty()
     }
 
-    /// The error if no brick can be the source. It is a split brain only if all bricks were asked.
+    /// The error for a heal without a source: EIO (split-brain) if all bricks took part, otherwise ENOTCONN.
     pub const fn no_source(&self) -> Errno {
         if self.is_partial() { Errno::NOTCONN } else { Errno::IO }
     }
 }
 
-/// The bricks that any brick blames.
+/// The bricks that at least one copy's changelog blames.
 pub(super) fn blamed(seen: &[Seen], counter: Counter) -> Members {
     (0..seen.len()).filter(|place| seen.iter().any(|by| by.blames(*place, counter))).collect()
 }
 
 impl Replicate {
-    /// Whether enough bricks are connected to heal: two, and a quorum, so that one of them knows of every acknowledged change.
+    /// Whether enough bricks are connected to heal: at least two, and a quorum, so that one of them has every
+    /// acknowledged change.
     pub fn can_heal(&self) -> bool {
         self.suffice_to_heal(self.up())
     }
@@ -47,7 +49,7 @@ impl Replicate {
         members.len() >= 2 && self.has_quorum(members)
     }
 
-    /// Fails with NOTCONN if too few bricks are connected.
+    /// Starts a heal of `gfid` on the connected bricks. Fails with ENOTCONN if there are too few.
     pub(super) fn job(&self, gfid: Gfid) -> Result<Job, Errno> {
         let connections = self.connected().to;
         let members = self.all().iter().filter(|place| connections[*place].is_some()).collect();
@@ -55,17 +57,18 @@ impl Replicate {
         if self.suffice_to_heal(members) { Ok(job) } else { Err(Errno::NOTCONN) }
     }
 
-    /// Fails with NOTCONN if a brick has come or gone since the job began.
+    /// Fails with ENOTCONN if any brick has connected or disconnected since the job started.
     pub(super) fn check(&self, job: &Job) -> Result<(), Errno> {
         if self.connected().to == job.connections { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
-    /// A byte range in the domain of writers. Bricks keep the range that stands for metadata apart, even from the whole file, `(0, 0)`.
+    /// An exclusive range lock in the writers' domain. Bricks treat the metadata range as separate, even from
+    /// the whole-file range `(0, 0)`.
     pub(super) fn bytes(&self, gfid: Gfid, start: u64, length: u64) -> Lock<'_> {
         Lock::Inode { domain: &self.name, gfid, range: (start, length), kind: LockKind::Write }
     }
 
-    /// The lock that keeps other healers away from a file's contents.
+    /// The lock that keeps other healers from healing a file's data.
     pub(super) fn healers_lock(&self, gfid: Gfid) -> Lock<'_> {
         Lock::Inode { domain: &self.healing, gfid, range: (0, 0), kind: LockKind::Write }
     }
@@ -84,7 +87,8 @@ impl Replicate {
         outcome
     }
 
-    /// What each brick says of the inode, by place. An absent brick blames nobody.
+    /// Looks up each brick's copy of the job's inode, by replica index. A disconnected brick gets an empty
+    /// copy, which blames no brick.
     pub(super) async fn inspect(&self, job: &Job) -> Result<Vec<Seen>, Errno> {
         let replies = self.look(Place::Inode(job.gfid)).await;
         self.check(job)?;
@@ -92,7 +96,7 @@ impl Replicate {
         replies.into_iter().enumerate().map(reply).collect()
     }
 
-    /// The sources according to the changelogs of all bricks.
+    /// Determines sources and sinks from the changelogs of all bricks.
     pub(super) fn direction(&self, seen: &[Seen], counter: Counter) -> Direction {
         let row = |by: &Seen| (0..seen.len()).map(|place| by.pending(place)[counter as usize]).collect();
         let dirty = seen.iter().map(|seen| seen.dirty[counter as usize]).collect();
@@ -100,8 +104,8 @@ impl Replicate {
             .direction(|accusers| self.majority() > 0 && !self.has_quorum(accusers))
     }
 
-    /// The same among the job's bricks. While one is absent, only a brick that is not blamed at all is a source, and interrupted
-    /// changes wait for the absent one.
+    /// Determines sources and sinks among the job's bricks. While a brick is down, only unblamed bricks are
+    /// sources, and interrupted transactions are left until it returns.
     pub(super) fn direction_of(&self, job: &Job, seen: &[Seen], counter: Counter) -> Direction {
         if !job.is_partial() {
             return self.direction(seen, counter);
@@ -115,7 +119,7 @@ impl Replicate {
         }
     }
 
-    /// Adds `by` to what the brick `on` records against the bricks `whom`.
+    /// Adds `by` to the pending counts that the brick `on` holds against the bricks `whom`.
     pub(super) async fn add_blame(
         &self,
         on: usize,
@@ -128,7 +132,7 @@ impl Replicate {
         self.one(on, Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() })).await.map(drop)
     }
 
-    /// Has each of the other bricks blame the `sinks`, unless it does already, and updates `seen`.
+    /// Makes every other brick blame the `sinks`, unless it does already, and updates the copies to match.
     pub(super) async fn blame_sinks(
         &self,
         job: &Job,
@@ -148,8 +152,8 @@ impl Replicate {
         Ok(())
     }
 
-    /// Subtracts what was `seen` of `counters` from the changelogs. Bricks in `failed` stay blamed. So do absent ones, and the healed
-    /// bricks blame them too from now on, as they have what the absent ones miss.
+    /// Subtracts from the changelogs the counts that were read at the start (upstream's "undo pending").
+    /// Bricks in `failed` stay blamed. So do disconnected bricks, which the healed bricks now blame as well.
     pub(super) async fn settle(
         &self,
         job: &Job,
@@ -170,7 +174,7 @@ impl Replicate {
                 };
             }
             if job.absent.has(place) && self.keeps_names && by[Counter::Entry as usize] != 0 {
-                // This brick has no list of the names that the absent one misses.
+                // This brick has no granular index for the disconnected one, so force a full entry heal.
                 by[Counter::Data as usize] = 1;
             }
             changelog_value(by)

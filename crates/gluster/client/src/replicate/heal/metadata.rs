@@ -10,11 +10,11 @@ use crate::inode::DIRECTORY;
 use crate::members::Members;
 use crate::replicate::{Counter, METADATA_START, Replicate};
 
-/// `GF_SET_ATTR_MODE | GF_SET_ATTR_UID | GF_SET_ATTR_GID`
+/// The SETATTR mask for mode and ownership: `GF_SET_ATTR_MODE | GF_SET_ATTR_UID | GF_SET_ATTR_GID`.
 const OWNER: i32 = 0x1 | 0x2 | 0x4;
 
 impl Replicate {
-    /// Waits for a change of an inode's metadata that is under way, and heals one that was interrupted.
+    /// Waits for any metadata transaction on the inode, and heals one that was interrupted.
     pub(in crate::replicate) async fn agree_on_metadata(&self, gfid: Gfid) -> Result<Healed, Errno> {
         self.heal_metadata(&self.job(gfid)?).await
     }
@@ -37,7 +37,7 @@ impl Replicate {
         if failed.is_empty() { Ok(Healed::DONE) } else { Err(Errno::NOTCONN) }
     }
 
-    /// The bricks whose metadata counts, which is the same on all of them; none in a split brain.
+    /// The sources for an inode's metadata, which is identical on all of them; empty in split-brain.
     pub(super) fn metadata_sources(&self, job: &Job, seen: &[Seen]) -> Members {
         let direction = self.direction_of(job, seen, Counter::Metadata);
         let is_same =
@@ -46,7 +46,7 @@ impl Replicate {
             if job.is_partial() || !(1..seen.len()).all(|place| is_same(0, place)) {
                 return Members::NONE;
             }
-            // The bricks blame each other and yet agree, except perhaps on the times of a directory.
+            // The bricks blame each other but agree, except perhaps on a directory's timestamps.
             let newest = (0..seen.len()).max_by_key(|place| seen[*place].mtime());
             return Members::one(newest.filter(|_| seen[0].kind() == DIRECTORY).unwrap_or(0));
         };
@@ -56,7 +56,7 @@ impl Replicate {
         }
     }
 
-    /// Copies everything but the times; returns the sinks on which that failed.
+    /// Copies mode, ownership and xattrs, but not timestamps. Returns the sinks on which that failed.
     pub(super) async fn copy_metadata(
         &self,
         job: &Job,
@@ -94,7 +94,7 @@ impl Replicate {
                 Err(errno) => return Err(errno),
             }
         }
-        // All of them: a write or a change of owner drops `security.capability`.
+        // Set all xattrs, not only those that differ: a write or chown drops `security.capability`.
         let values: Dict<'_> =
             wanted.xattrs.iter().map(|(name, value)| (&**name, Value::Binary((&**value).into()))).collect();
         if !values.pairs.is_empty() {

@@ -1,4 +1,5 @@
-//! Inodes that some bricks have under another name, or not at all, because a rename or a creation was interrupted.
+//! Heals inodes that some bricks have under another name, or lack, because a rename or create was
+//! interrupted.
 
 use gluster_format::fop::{Lookup, Request};
 use gluster_format::{Gfid, ROOT};
@@ -8,16 +9,16 @@ use crate::Errno;
 use crate::members::Members;
 use crate::replicate::{Lock, Replicate};
 
-/// A directory, and a name in it.
+/// A directory entry: the parent's gfid and the name.
 pub(super) type Entry = (Gfid, Vec<u8>);
 
 impl Replicate {
-    /// Where a brick has an inode; one of the places, if it has several names, and if possible one that programs see.
+    /// Finds a name of the inode on one brick. Prefers a name outside the anonymous inode directory.
     pub async fn locate(&self, member: usize, gfid: Gfid) -> Option<Entry> {
         let path = self.path(member, gfid).await;
         let (mut entry, mut rescued, mut reached) = (None, None, ROOT);
         for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {
-            // Several paths are joined by colons.
+            // The paths of several hard links are joined by colons.
             for name in [Some(name), name.strip_suffix(b":")].into_iter().flatten() {
                 let request = Lookup { parent: reached, name: name.into(), ..Lookup::default() };
                 if let Ok(answer) = self.one(member, Request::Lookup(request)).await {
@@ -40,7 +41,8 @@ impl Replicate {
         self.rescue.as_ref().is_some_and(|rescue| rescue.gfid == directory)
     }
 
-    /// Heals the name under which `member` has an inode that other bricks lack, and those of its parents if they are lacking too.
+    /// Heals the name that an inode has on `member`, or that of a parent directory if other bricks lack the
+    /// parent too.
     pub(super) async fn heal_path(&self, member: usize, gfid: Gfid) -> Result<(), Errno> {
         let entry = self.locate(member, gfid).await.filter(|(parent, _)| !self.is_rescue(*parent));
         let (parent, name) = entry.ok_or(Errno::AGAIN)?;
@@ -52,7 +54,8 @@ impl Replicate {
         }
     }
 
-    /// Where a quorum of the `others` has a directory, which then cannot have been moved away from there by an acknowledged rename.
+    /// The name under which a quorum of `others` has a directory. No acknowledged rename can have moved it
+    /// away from there.
     pub(super) async fn place_by_quorum(&self, others: Members, gfid: Gfid) -> Option<Entry> {
         if !self.outvote(others) {
             return None;
@@ -68,7 +71,8 @@ impl Replicate {
         named.find(|place| self.outvote(holders(place))).cloned()
     }
 
-    /// Moves a directory on one brick from wherever it is to a name that the caller has locked. Fails with AGAIN if it cannot be done now.
+    /// Renames a directory on one sink from its current name to `name`, which the caller has locked. Fails
+    /// with EAGAIN if that is not possible now.
     pub(super) async fn fetch_directory(
         &self,
         job: &Job,
@@ -80,7 +84,8 @@ impl Replicate {
         self.move_name(job, sink, gfid, (old.0, &old.1), (job.gfid, name), &old).await
     }
 
-    /// Renames an inode on one brick. The caller has locked one of the names; to wait for the `other` one could deadlock.
+    /// Renames an inode on one brick. The caller has locked one of the two names. The `other` is only
+    /// try-locked, because waiting could deadlock.
     pub(super) async fn move_name(
         &self,
         job: &Job,

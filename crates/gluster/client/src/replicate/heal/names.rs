@@ -10,12 +10,12 @@ use crate::inode::{DIRECTORY, FILE};
 use crate::members::Members;
 use crate::replicate::{Counter, Lock, Place, Replicate};
 
-/// What a brick has under a name, unless it has died before it gave that a gfid.
+/// The copy in a lookup result, unless the brick crashed before it gave the name a gfid.
 fn identified(reply: &Result<Seen, Errno>) -> Option<&Seen> {
     reply.as_ref().ok().filter(|seen| seen.attributes.gfid != Gfid::default())
 }
 
-/// The bricks on which a name leads to this inode.
+/// The bricks on which the looked-up name refers to `inode`.
 pub(super) fn holders(there: &[Result<Seen, Errno>], inode: &Seen) -> Members {
     (0..there.len())
         .filter(|place| {
@@ -25,19 +25,20 @@ pub(super) fn holders(there: &[Result<Seen, Errno>], inode: &Seen) -> Members {
 }
 
 impl Replicate {
-    /// Makes the bricks agree on a name.
+    /// Makes the bricks agree on one directory entry.
     ///
     /// # Errors
-    /// IO in a gfid or type split brain; NOTCONN; AGAIN if another name has to be healed first.
+    /// EIO in a gfid or type split-brain; ENOTCONN if a required brick is down; EAGAIN if another name must
+    /// be healed first.
     pub(in crate::replicate) async fn heal_name(&self, directory: Gfid, name: &[u8]) -> Result<(), Errno> {
         self.heal_name_by(&self.job(directory)?, name, None).await.map_err(Unresolved::errno)
     }
 
-    /// Heals names that the caller has locked on these `members`, as far as it can.
+    /// Heals names that the caller has already locked on `members`. Failures are ignored.
     pub(in crate::replicate) async fn heal_held_names(&self, members: Members, names: &[(Gfid, &[u8])]) {
         for (directory, name) in names {
             if let Some(job) = self.job(*directory).ok().filter(|job| job.members == members) {
-                // If that fails, the directory's changelog decides.
+                // If the heal fails, the directory's changelog decides later.
                 let _ = self.heal_name_locked(&job, name, None).await;
             }
         }
@@ -47,7 +48,7 @@ impl Replicate {
         Lock::Name { domain: &self.name, directory: job.gfid, name }
     }
 
-    /// The same, with a `resolution` for the case of a split brain.
+    /// Locks and heals one name. A `resolution` decides a gfid split-brain.
     pub(super) async fn heal_name_by(
         &self,
         job: &Job,
@@ -92,7 +93,8 @@ impl Replicate {
         let wanted = source.and_then(found);
         let have = wanted.map_or(Members::NONE, |wanted| holders(&there, wanted));
         for sink in job.members.minus(have).iter() {
-            // It may have been put on the brick by hand: a client's lookup gives it a gfid. A healer's copy blames itself.
+            // A file without a gfid may have been put on the brick by hand; a client's lookup will assign
+            // one. A healer's half-made copy differs in that it blames itself.
             let old = there[sink].as_ref().ok();
             let is_foreign =
                 found(sink).is_none() && old.is_some_and(|old| !old.blames(sink, Counter::Metadata));
@@ -103,7 +105,7 @@ impl Replicate {
         Ok(())
     }
 
-    /// The copies that may keep a name: those of the directory's sources, as a rule.
+    /// The copies that may keep a name: normally those on the parent directory's sources.
     fn claims<'a>(
         &self,
         job: &Job,
@@ -114,9 +116,11 @@ impl Replicate {
         let sources = self.entry_sources(job, parent)?;
         let mut copies: Vec<_> =
             job.members.iter().filter_map(|place| Some((place, identified(&there[place])?))).collect();
-        // What a majority still has was never removed with an acknowledgement. The source has lost it to a power cut or an interrupted change.
+        // If a majority still has the name, no removal was acknowledged. The source lost it in a power
+        // failure or an interrupted transaction.
         let has_majority = |members: Members| self.outvote(members) && 2 * members.len() > self.size();
-        // An fsync would have left it so, while the sources were away and lost the name.
+        // A copy that blames all sources was changed while they were down, so they may have lost the name in
+        // a crash.
         let is_ahead = |copy: &Seen| {
             holders(there, copy).and(sources).is_empty()
                 && sources
@@ -133,7 +137,7 @@ impl Replicate {
         if copies.iter().any(may_have_majority) {
             return Err(Errno::NOTCONN);
         }
-        // An arbiter alone would bring back a file without its contents.
+        // A name that only the arbiter has would bring back a file without its data.
         let is_hollow =
             |copy: &Seen| copy.kind() == FILE && holders(there, copy).and(self.with_contents()).is_empty();
         let is_unmarked = !job.is_partial() && !sources.and(self.with_contents()).is_empty();
@@ -141,8 +145,8 @@ impl Replicate {
         Ok(copies)
     }
 
-    /// A directory cannot have two names. Moves back one that an interrupted rename has brought here on too few bricks, and tells whether
-    /// there was one. If its place is taken, it loses its claim.
+    /// Undoes an interrupted rename that moved a directory here on too few bricks, since a directory cannot
+    /// have two names. Returns whether it moved one back. If the old name is taken, the copy loses its claim.
     async fn return_strays(
         &self,
         job: &Job,
@@ -167,8 +171,9 @@ impl Replicate {
         Ok(false)
     }
 
-    /// After an interrupted rename two bricks can have an inode under different names, each of which would lose. Such a name stays. If
-    /// another inode claims it, its own gets the other name; tells whether that has happened.
+    /// Keeps an inode from losing all its names. After an interrupted rename, two bricks can have it under
+    /// different names, each of which a heal would remove. The name here is then kept. If another inode
+    /// claims it, the inode is renamed to its other name, and the result is true.
     async fn save_last_names<'a>(
         &self,
         job: &Job,
@@ -199,8 +204,9 @@ impl Replicate {
         Ok(false)
     }
 
-    /// Where the one of the `others` that has an inode has it, if a heal would remove it there. Among more than two bricks both may have
-    /// missed its removal, so one has to be a source, and no source may have removed it. `sources` are those of the first directory.
+    /// The name under which exactly one of `others` has the inode, if a heal would remove that name. With
+    /// more than two bricks both holders may have missed a real removal, so one of them must be a source and
+    /// no source may have removed it. `sources` are those of the directory being healed.
     async fn doomed_place(&self, others: Members, gfid: Gfid, sources: Members) -> Option<Entry> {
         let copies = self.look(Place::Inode(gfid)).await;
         let named: Members = others
@@ -214,7 +220,8 @@ impl Replicate {
         let (parent, there) = join(self.inspect(&job), self.look(Place::Name(directory, &name))).await;
         let parent = parent.ok()?;
         let sources_there = self.entry_sources(&job, &parent).ok()?;
-        // By a writer. A healer blames for everything, and then gives the brick a copy.
+        // Blame for data alone comes from a writer. A healer blames for everything, and then creates the
+        // copy.
         let has_missed_it = |brick| {
             copies
                 .iter()
@@ -229,7 +236,7 @@ impl Replicate {
         (is_alive && is_doomed && is_there).then_some((directory, name))
     }
 
-    /// Which of the sources' `copies` keeps the name; none if no source has it.
+    /// Chooses which of the sources' `copies` keeps the name. Returns `None` if no source has the name.
     fn name_source(
         &self,
         job: &Job,
@@ -244,7 +251,8 @@ impl Replicate {
         if job.is_partial() {
             return Err(Errno::NOTCONN.into());
         }
-        // Under a majority quorum every source has every acknowledged name. If they disagree, none of these was acknowledged.
+        // Under majority quorum every source has every acknowledged name. If sources disagree, none of these
+        // names was acknowledged.
         let is_unacknowledged =
             2 * self.majority() > self.size() && !self.direction(parent, Counter::Entry).sources.is_empty();
         if is_unacknowledged && resolution.is_none() {

@@ -1,4 +1,5 @@
-//! What a name heal does to a sink. An inode that may be needed under another name waits in a folder of the brick's root.
+//! The changes that a name heal makes on a sink. An inode that may be needed under another name is parked in
+//! the anonymous inode directory, in the brick's root.
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
@@ -16,7 +17,7 @@ use crate::replicate::{Counter, Place, Replicate, is_link};
 
 pub(crate) use gluster_format::brick::RESCUED;
 
-/// That folder: its name in the root, and its gfid.
+/// The name and gfid of the anonymous inode directory (`use-anonymous-inode`).
 #[derive(Clone, Debug)]
 pub(crate) struct Rescue {
     pub name: String,
@@ -24,7 +25,7 @@ pub(crate) struct Rescue {
 }
 
 impl Rescue {
-    /// Of a volume.
+    /// Derives the name and gfid from the volume's UUID, as upstream does.
     pub fn of(volume: Uuid) -> Self {
         let mut gfid = volume.into_bytes();
         gfid[0] ^= 1;
@@ -32,13 +33,14 @@ impl Rescue {
     }
 }
 
-/// What an inode is called there.
+/// The name of a parked inode in the anonymous inode directory: its gfid as text.
 fn rescued_name(inode: &Seen) -> Vec<u8> {
     Uuid::from_bytes(inode.attributes.gfid).to_string().into_bytes()
 }
 
 impl Replicate {
-    /// Takes a name from the `old` inode on a sink, and gives it to the `new` one, which a source has.
+    /// On a sink, removes the name from the `old` inode and gives it to the `new` one, which is given with
+    /// its source brick. Either may be absent.
     pub(super) async fn replace(
         &self,
         job: &Job,
@@ -47,7 +49,8 @@ impl Replicate {
         old: Option<&Seen>,
         new: Option<(usize, &Seen)>,
     ) -> Result<(), Errno> {
-        // In one step if possible: a sink that nobody blames would otherwise testify that the name was removed.
+        // Replace atomically if possible: an unblamed sink without the name would suggest that the name was
+        // removed.
         if let (Some(rescue), Some(old), Some((source, new))) = (&self.rescue, old, new)
             && old.kind() != DIRECTORY
             && new.kind() != DIRECTORY
@@ -82,13 +85,14 @@ impl Replicate {
         self.mend(job, member, Request::Rename(request)).await.map(drop)
     }
 
-    /// Waits until no other name of this inode is being created or removed by this healer.
+    /// Waits until this healer is not creating or removing another name of the inode.
     async fn linking(&self, inode: &Seen) -> futures_util::lock::MutexGuard<'_, ()> {
         let stripes = &self.self_heal.linking;
         stripes[usize::from(inode.attributes.gfid[15]) % stripes.len()].lock().await
     }
 
-    /// Keeps a file that is about to lose a name, if other bricks may have it.
+    /// Links a file into the anonymous inode directory before it loses a name, if other bricks may have the
+    /// file.
     async fn spare(&self, job: &Job, sink: usize, file: &Seen) -> Result<(), Errno> {
         let gfid = file.attributes.gfid;
         let Some(rescue) = self.rescue.as_ref().filter(|_| gfid != Gfid::default()) else { return Ok(()) };
@@ -97,7 +101,8 @@ impl Replicate {
             return Ok(());
         }
         self.make_rescue(sink, rescue).await?;
-        // It may be there already, and rename(2) does nothing with two names of one file.
+        // Use link, not rename: the file may be parked already, and rename(2) does nothing for two names of
+        // one file.
         let request =
             Link { gfid, new_parent: rescue.gfid, new_name: rescued_name(file).into(), ..Link::default() };
         match self.mend(job, sink, Request::Link(request)).await {
@@ -106,7 +111,7 @@ impl Replicate {
         }
     }
 
-    /// A brick does not have this name any more. What has other names stays.
+    /// Removes a name from a sink. The inode is parked if it may be needed under another name.
     async fn remove(&self, job: &Job, sink: usize, name: &[u8], found: &Seen) -> Result<(), Errno> {
         let (parent, gfid, is_directory) = (job.gfid, found.attributes.gfid, found.kind() == DIRECTORY);
         if !is_directory {
@@ -134,7 +139,7 @@ impl Replicate {
         let name = rescue.name.as_bytes().into();
         let request = MkDir { parent: ROOT, mode: 0o755, name, xdata: xdata.clone(), ..MkDir::default() };
         match self.one(member, Request::MkDir(request)).await {
-            // A crash may have left it without its gfid or its handle.
+            // A crash may have left the directory without its gfid or handle. A lookup repairs that.
             Err(Errno::EXIST) => {
                 let request =
                     Lookup { parent: ROOT, name: rescue.name.as_bytes().into(), xdata, ..Lookup::default() };
@@ -144,7 +149,8 @@ impl Replicate {
         }
     }
 
-    /// Before a sink gets an empty copy of an inode: the other `copies` blame it, and `xdata` gets the changelog that it starts with.
+    /// Prepares for creating an empty copy on a sink: the other `copies` blame the sink, and `xdata` gets the
+    /// new copy's initial changelog.
     async fn announce_copy(
         &self,
         job: &Job,
@@ -160,7 +166,7 @@ impl Replicate {
         {
             return Err(Errno::AGAIN);
         }
-        // The others may be away later, and be the only ones that know what it misses, and which other bricks do.
+        // The new copy inherits the others' blame, because they may be down when that knowledge is needed.
         for (place, brick) in self.bricks.iter().enumerate() {
             let is_blamed = |counter| {
                 place == sink && self.all_of(inode.kind()).contains(&counter)
@@ -175,7 +181,8 @@ impl Replicate {
         Ok(())
     }
 
-    /// A brick gets a name for what others have.
+    /// Creates a name on a sink for an inode of the source. Links or moves the inode if the sink already has
+    /// it.
     async fn make(
         &self,
         job: &Job,
@@ -200,7 +207,8 @@ impl Replicate {
         }
         let request = match kind(mode) {
             DIRECTORY => Request::MkDir(MkDir { parent, mode, name: name.into(), xdata, ..MkDir::default() }),
-            // MKNOD would make an empty file that nobody blames, if the inode has lost its other names meanwhile.
+            // Use LINK: if the inode has lost its other names meanwhile, MKNOD would create an empty,
+            // unblamed file.
             _ if is_known && !is_link(attributes) => {
                 Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), ..Link::default() })
             }
@@ -213,7 +221,8 @@ impl Replicate {
             _ => {
                 xdata.push(&b"glusterfs-internal-fop"[..], Value::Int(1));
                 if let Some(link) = wanted.xattrs.get(crate::layout::LINK.as_bytes()) {
-                    // Until its metadata is healed, a link file without this would pass for an empty data file.
+                    // Without this xattr a link file would look like an empty data file until its metadata is
+                    // healed.
                     xdata.push(crate::layout::LINK.as_bytes(), Value::Binary(link.clone().into()));
                 }
                 let dev = attributes.device_number().into();

@@ -9,23 +9,25 @@ use super::split_brain::FavoriteChild;
 /// A block is copied by one READ and one WRITE, so larger windows are capped.
 const WINDOW_UNITS_MAX: u64 = 8;
 
+/// The self-heal options of a replica set, with defaults applied.
 #[derive(Debug)]
 pub(super) struct Options {
-    /// `data-self-heal`, `metadata-self-heal`, `entry-self-heal`: what a mount heals, indexed by `Counter`.
+    /// `data-self-heal`, `metadata-self-heal`, `entry-self-heal`: the kinds of heal that a mount performs,
+    /// indexed by `TransactionType`.
     pub from_mount: [bool; 3],
-    /// `background-self-heal-count`: heals that a mount runs at once.
+    /// `background-self-heal-count`: the most heals that a mount runs at once.
     pub background_max: usize,
-    /// `heal-wait-queue-length`: heals that a mount queues.
+    /// `heal-wait-queue-length`: the most heals that a mount queues.
     pub queued_max: usize,
-    /// `shd-max-threads`: inodes or names that are healed at once.
+    /// `shd-max-threads`: the most inodes or names that are healed at once.
     pub concurrent_max: usize,
     /// `data-self-heal-window-size`: the range that is locked, compared and copied in one step.
     pub block_bytes: u64,
-    /// `data-self-heal-algorithm` is not `full`.
+    /// Checksums are compared before copying: `data-self-heal-algorithm` is not `full`.
     pub compares_blocks: bool,
-    /// `favorite-child-policy`
+    /// `favorite-child-policy`: how split-brains are resolved automatically, if at all.
     pub favorite_child: Option<FavoriteChild>,
-    /// `heal-timeout`: the longest pause between two index sweeps.
+    /// `heal-timeout`: the longest pause between two index crawls.
     pub timeout: Duration,
 }
 

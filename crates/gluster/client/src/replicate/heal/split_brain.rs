@@ -1,7 +1,7 @@
-//! Resolves split brains, by an administrator's command or by `favorite-child-policy`.
+//! Split-brain resolution, by an administrator's command or by `favorite-child-policy`.
 //!
-//! Resolving data or metadata only rewrites the changelogs, so that the chosen brick is the one source. An ordinary heal does the rest, and
-//! can be interrupted like any other.
+//! Resolving a data or metadata split-brain only rewrites the changelogs, so that the chosen brick is the
+//! sole source. An ordinary heal does the rest, and may be interrupted like any other.
 
 use std::time::Duration;
 
@@ -14,36 +14,36 @@ use crate::inode::{DIRECTORY, FILE};
 use crate::members::Members;
 use crate::replicate::{Counter, Place, Replicate};
 
-/// Between two attempts to get the healers' lock.
+/// The delay between attempts to take the self-heal lock.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// How an administrator chooses the copy to keep.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Resolution<'a> {
-    /// `bigger-file`
+    /// `bigger-file`: keep the largest copy.
     BiggerFile,
-    /// `latest-mtime`
+    /// `latest-mtime`: keep the most recently modified copy.
     LatestMtime,
-    /// `source-brick`, by the name of its `protocol/client`.
+    /// `source-brick`: keep the copy on the brick whose `protocol/client` has this name.
     SourceBrick(&'a str),
 }
 
-/// Why a split brain was not resolved. The messages are upstream's, which scripts match.
+/// Why a split-brain was not resolved. The messages are upstream's, which scripts match.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Unresolved {
-    /// There is nothing to resolve.
+    /// The inode is not in split-brain.
     #[error("File not in split-brain")]
     NotSplit,
-    /// The largest size occurs twice.
+    /// More than one copy has the largest size.
     #[error("No bigger file")]
     SameSize,
-    /// The latest time occurs twice.
+    /// More than one copy has the latest mtime.
     #[error("No difference in mtime")]
     SameMtime,
-    /// Sizes and times say nothing about metadata.
+    /// A metadata split-brain cannot be resolved by size or mtime.
     #[error("Use source-brick option to heal metadata split-brain")]
     Metadata,
-    /// The brick is in another replica set, or is an arbiter and has no contents.
+    /// The named brick is in another replica set, or is an arbiter and has no data.
     #[error("Invalid brick name")]
     Brick,
     /// A call to the bricks failed.
@@ -63,7 +63,7 @@ impl From<Errno> for Unresolved {
     }
 }
 
-/// `favorite-child-policy`
+/// The values of `favorite-child-policy`: the criterion that resolves a split-brain automatically.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum FavoriteChild {
     Size,
@@ -72,17 +72,17 @@ pub(super) enum FavoriteChild {
     Majority,
 }
 
-/// Copies that could be kept, with their places.
+/// The candidate copies in a split-brain, with their replica indices.
 type Copies<'a> = [(usize, &'a Seen)];
 
-/// The places of the copies with the greatest key.
+/// The bricks whose copies have the greatest `key`.
 fn greatest<K: Ord>(copies: &Copies<'_>, key: impl Fn(&Seen) -> K) -> Members {
     let most = copies.iter().map(|(_, copy)| key(copy)).max();
     copies.iter().filter(|(_, copy)| Some(key(copy)) == most).map(|(place, _)| *place).collect()
 }
 
-/// Whether a copy is the empty file that a healer has made on a new brick. One that a program has emptied blames the
-/// bricks that have missed that.
+/// Whether a copy is the empty file that a healer created on a new brick. A file that an application
+/// truncated differs in that it blames the bricks that missed the truncation.
 fn is_placeholder(seen: &[Seen], place: usize) -> bool {
     let mut others = (0..seen.len()).filter(|other| *other != place);
     seen[place].attributes.size == 0
@@ -105,7 +105,8 @@ impl FavoriteChild {
         all.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, policy)| policy)
     }
 
-    /// `afr_sh_get_fav_by_policy`, in a set of `replicas` bricks.
+    /// Picks the copy to keep in a set of `replicas` bricks, if the policy gives a result
+    /// (`afr_sh_get_fav_by_policy`).
     fn choose(self, copies: &Copies<'_>, replicas: usize) -> Option<usize> {
         match self {
             Self::Size if copies.iter().any(|(_, copy)| copy.kind() == DIRECTORY) => None,
@@ -124,12 +125,12 @@ impl FavoriteChild {
 }
 
 impl Replicate {
-    /// The place of the brick whose `protocol/client` has this name.
+    /// The replica index of the brick whose `protocol/client` has this name.
     pub fn member_named(&self, name: &[u8]) -> Option<usize> {
         self.self_heal.children.iter().position(|child| child.as_bytes() == name)
     }
 
-    /// The copy to keep: by `resolution`, or else by the volume's policy.
+    /// Chooses the copy to keep, by `resolution` if given, and otherwise by `favorite-child-policy`.
     pub(super) fn choose_copy(
         &self,
         copies: &Copies<'_>,
@@ -155,14 +156,14 @@ impl Replicate {
         }
     }
 
-    /// Which of data and metadata have no source.
+    /// Which of data and metadata are in split-brain.
     pub(super) fn split_counters(&self, job: &Job, seen: &[Seen]) -> Vec<Counter> {
         let data = seen[0].kind() == FILE && self.data_sources(job, seen).is_empty();
         let metadata = self.metadata_sources(job, seen).is_empty();
         [data.then_some(Counter::Data), metadata.then_some(Counter::Metadata)].into_iter().flatten().collect()
     }
 
-    /// Makes one brick the source of whatever is in split brain. All bricks must be connected.
+    /// Makes one brick the source for whatever is in split-brain. All bricks must be connected.
     pub(super) async fn elect(
         &self,
         job: &Job,
@@ -190,7 +191,8 @@ impl Replicate {
             let mut copies: Vec<(usize, &Seen)> = seen.iter().enumerate().collect();
             copies.retain(|(place, _)| counter != Counter::Data || !is_placeholder(&seen, *place));
             let source = self.choose_copy(&copies, resolution)?;
-            // In this order there is no moment at which another brick could pass for the source.
+            // Blame the sinks before clearing the source's blame, so that no other brick ever looks like the
+            // source.
             self.blame_sinks(job, &mut seen, counter, self.all().minus(Members::one(source))).await?;
             for (member, seen) in seen.iter().enumerate() {
                 let by = seen.pending(source)[counter as usize].wrapping_neg();
@@ -202,13 +204,14 @@ impl Replicate {
         Ok(())
     }
 
-    /// Resolves an inode's split brain, and heals it. The entries of a directory are merged.
+    /// Resolves an inode's split-brain and heals it. A directory's entries are merged.
     pub async fn resolve(&self, gfid: Gfid, resolution: Resolution<'_>) -> Result<(), Unresolved> {
         let elected = self.elect(&self.job(gfid)?, Some(resolution)).await;
         if !matches!(elected, Ok(()) | Err(Unresolved::NotSplit | Unresolved::Metadata)) {
             return elected;
         }
-        // Without a split brain the changelogs would decide, and "healed" would not mean what the administrator asked for.
+        // Without a split-brain the changelogs would pick the source, which may not be the one that the
+        // administrator chose.
         let was_split =
             elected != Err(Unresolved::NotSplit) || self.split_brain_status(gfid).await?.is_some();
         match (elected, self.heal_patiently(gfid, [was_split, was_split, true]).await) {
@@ -218,9 +221,10 @@ impl Replicate {
         }
     }
 
-    /// Heals an inode, after any other healer that is at work on it.
+    /// Heals an inode, waiting for any other healer that is working on it.
     async fn heal_patiently(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<Healed, Errno> {
-        // Data heal is the one that takes long. Entry heal may go on failing with AGAIN until another directory is healed.
+        // Retry only for files, whose heal takes long. Entry heal may keep failing with EAGAIN until another
+        // directory is healed.
         let mut outcome = self.heal(gfid, kinds).await;
         while outcome == Err(Errno::AGAIN) && self.identify(Place::Inode(gfid)).await?.1 == FILE {
             let _ = self.port.sleep(RETRY).await;
@@ -229,7 +233,7 @@ impl Replicate {
         outcome
     }
 
-    /// The gfid and `S_IFMT` of what is at `place`, whatever its changelogs say. Fails with IO if the bricks disagree.
+    /// The gfid and file type at a location, regardless of changelogs. Fails with EIO if the bricks disagree.
     pub async fn identify(&self, place: Place<'_>) -> Result<(Gfid, u32), Errno> {
         let replies = self.look(place).await;
         let mut found = replies.iter().flatten().map(|seen| (seen.attributes.gfid, seen.kind()));
@@ -240,7 +244,8 @@ impl Replicate {
         if found.all(|other| other == first) { Ok(first) } else { Err(Errno::IO) }
     }
 
-    /// The same of a path from the root of the volume.
+    /// The gfid and file type at a path from the volume's root. Fails with EIO if the bricks disagree on any
+    /// component.
     pub async fn identify_path(&self, path: &[u8]) -> Result<(Gfid, u32), Errno> {
         let mut found = (ROOT, DIRECTORY);
         for name in path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b".")) {
@@ -258,7 +263,7 @@ impl Replicate {
     ) -> Result<(), Unresolved> {
         self.heal_name_by(&self.job(directory)?, name, Some(resolution)).await?;
         let (gfid, _) = self.identify(Place::Name(directory, name)).await?;
-        // The changelogs name the source now: if this fails, the self-heal daemon finishes it.
+        // The changelogs now name the source, so if this heal fails the self-heal daemon finishes it.
         let _ = self.heal_patiently(gfid, ALL_KINDS).await;
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Looks for what is to be healed: where a brick has written it down, or everywhere.
+//! The self-heal daemon's crawls: the index crawl heals what a brick's indices list, and the full crawl
+//! visits every file.
 
 use std::time::Duration;
 
@@ -15,26 +16,28 @@ use crate::inode::{DIRECTORY, kind};
 use crate::members::Members;
 use crate::replicate::{Place, Replicate};
 
-/// Asked of a brick at once.
+/// The size of one READDIR request.
 const BYTES: u32 = 128 << 10;
 
-/// A brick's index of inodes with a pending count.
+/// The virtual xattr that returns the gfid of a brick's index of inodes with pending counts
+/// (`indices/xattrop`).
 pub(super) const PENDING_INDEX: &str = "glusterfs.xattrop_index_gfid";
-/// Its index of inodes with a dirty mark.
+/// The virtual xattr that returns the gfid of a brick's index of dirty inodes (`indices/dirty`).
 pub(super) const DIRTY_INDEX: &str = "glusterfs.xattrop_dirty_gfid";
-/// Its index of missed names, with a folder for each directory.
+/// The virtual xattr that returns the gfid of a brick's granular entry index, which has a subdirectory per
+/// directory (`indices/entry-changes`).
 pub(super) const NAMES_INDEX: &str = "glusterfs.xattrop_entry_changes_gfid";
 
-/// What became of the inodes that were looked at.
+/// The results of one self-heal crawl.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Sweep {
-    /// They are the same everywhere.
+    /// The number of inodes healed.
     pub healed: u64,
-    /// Each brick misses something that another one has.
+    /// The number of inodes or names found in split-brain.
     pub split: u64,
-    /// They could not be healed now.
+    /// The number of heals that failed for another reason.
     pub failed: u64,
-    /// Contents that were written to the sinks of the healed files.
+    /// Bytes of file data written to sinks.
     pub copied_bytes: u64,
 }
 
@@ -52,7 +55,7 @@ impl Sweep {
     }
 }
 
-/// A directory of a brick that is being read.
+/// An open directory on one brick, with the READDIR position.
 pub(super) struct List {
     member: usize,
     gfid: Gfid,
@@ -69,7 +72,7 @@ impl Replicate {
         Ok(List { member, gfid, fd, offset: 0 })
     }
 
-    /// Some more names; none at the end.
+    /// Reads the next batch of names. Returns `None` at the end, and closes the directory.
     pub(super) async fn next_names(&self, list: &mut List) -> Result<Option<Vec<Vec<u8>>>, Errno> {
         let &mut List { member, gfid, fd, offset } = list;
         let one = Members::one(member);
@@ -87,7 +90,7 @@ impl Replicate {
         Ok(Some(names.filter(|name| !matches!(&**name, b"." | b"..")).collect()))
     }
 
-    /// A folder of a brick's index.
+    /// The gfid of one of a brick's index directories.
     pub(super) async fn index(&self, member: usize, folder: &str) -> Result<Gfid, Errno> {
         let one = Members::one(member);
         let request = |_| {
@@ -100,17 +103,17 @@ impl Replicate {
         gfid.ok_or(Errno::IO)
     }
 
-    /// Takes something out of an index, or out of the folder of what was rescued.
+    /// Removes an entry from an index or from the anonymous inode directory.
     pub(super) async fn forget(&self, member: usize, parent: Gfid, name: &[u8], is_folder: bool) {
         let request = |_| match is_folder {
             true => Request::RmDir(RmDir { parent, flags: 1, name: name.into(), ..RmDir::default() }),
             false => Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() }),
         };
-        // Whoever finds it again tries again.
+        // If the removal fails, the next crawl retries it.
         self.ask(Members::one(member), &self.healer(), &[], request).await;
     }
 
-    /// Bricks that are connected, each with its server if it tells.
+    /// The connected bricks, each with its server's UUID if the brick reports one.
     pub async fn servers(&self) -> Vec<(usize, Option<Uuid>)> {
         const SERVER: &str = "trusted.glusterfs.node-uuid";
         let request = |_| {
@@ -128,12 +131,12 @@ impl Replicate {
         self.up().iter().map(|member| (member, told(member))).collect()
     }
 
-    /// Heals all that a brick has written down.
+    /// Heals every inode in a brick's indices.
     ///
     /// # Errors
-    /// NOTCONN if the brick is lost.
+    /// ENOTCONN if the brick disconnects.
     async fn heal_written_down(&self, member: usize) -> Result<(), Errno> {
-        // Directories first: a new file can be healed only when the sink has its name.
+        // Directories first: a new file can be healed only once the sink has its name.
         for folder in [NAMES_INDEX, PENDING_INDEX, DIRTY_INDEX] {
             let index = self.index(member, folder).await?;
             let mut list = match self.list(member, index).await {
@@ -151,7 +154,8 @@ impl Replicate {
     async fn heal_indexed(&self, member: usize, index: Gfid, name: Vec<u8>, is_folder: bool) {
         let Ok(gfid) = Uuid::try_parse_ascii(&name).map(Uuid::into_bytes) else { return };
         let mut outcome = self.heal(gfid, ALL_KINDS).await;
-        // As a rule its directory is marked too, and healed in this sweep. It is not if the inode's creator died.
+        // Normally the parent directory is marked too and healed in this crawl, but not if the client died
+        // while creating the inode.
         if outcome == Ok(Healed::Unnamed)
             && self.sweep_progress().healed == 0
             && Box::pin(self.heal_path(member, gfid)).await.is_ok()
@@ -160,9 +164,10 @@ impl Replicate {
         }
         match outcome {
             Err(Errno::NOENT | Errno::STALE) => self.forget(member, index, &name, is_folder).await,
-            // Adding zero makes the brick drop a stale index entry. If that fails, the next sweep finds it again.
+            // Adding zero makes the brick drop a stale index entry. If that fails, the next crawl finds it
+            // again.
             Ok(Healed::Nothing) => drop(self.add_blame(member, gfid, &[], 0, Members::NONE).await),
-            // It is met again in one of the other indices, and counted there.
+            // The directory is also in one of the other indices, and is counted there.
             Err(_) if is_folder => return,
             _ => {}
         }
@@ -173,17 +178,18 @@ impl Replicate {
         locked(&self.self_heal.progress).count(outcome);
     }
 
-    /// The counts of the running sweep, or of the last one.
+    /// The counters of the running crawl, or else of the last one.
     pub fn sweep_progress(&self) -> Sweep {
         *locked(&self.self_heal.progress)
     }
 
-    /// `heal-timeout`
+    /// The longest pause between two index crawls (`heal-timeout`).
     pub const fn heal_timeout(&self) -> Duration {
         self.self_heal.options.timeout
     }
 
-    /// Heals what is in a brick's indices, or if it `is_full` all that is on the brick. Fails with NOTCONN if too few bricks are connected.
+    /// Runs an index crawl of a brick, or a full crawl if `is_full`. Fails with ENOTCONN if too few bricks
+    /// are connected.
     pub async fn sweep(&self, member: usize, is_full: bool) -> Result<Sweep, Errno> {
         *locked(&self.self_heal.progress) = Sweep::default();
         if self.size() < 2 {
@@ -203,10 +209,10 @@ impl Replicate {
         Ok(self.sweep_progress())
     }
 
-    /// Heals everything that is on a brick.
+    /// Walks a brick's whole tree and heals every name and inode.
     ///
     /// # Errors
-    /// NOTCONN if the brick is lost.
+    /// ENOTCONN if the brick disconnects.
     async fn heal_all(&self, member: usize) -> Result<(), Errno> {
         let mut directories = vec![ROOT];
         self.tally(self.heal(ROOT, ALL_KINDS).await);
@@ -224,7 +230,7 @@ impl Replicate {
         Ok(())
     }
 
-    /// Heals a name and its inode; returns the gfid if that is a directory.
+    /// Heals a name and its inode. Returns the gfid if the inode is a directory.
     async fn heal_crawled(&self, member: usize, directory: Gfid, name: Vec<u8>) -> Option<Gfid> {
         if directory == ROOT && name.starts_with(RESCUED.as_bytes()) {
             return None;
@@ -237,10 +243,11 @@ impl Replicate {
         (found.kind() == DIRECTORY).then_some(found.attributes.gfid)
     }
 
-    /// Removes what a brick has rescued and nobody needs any more (`afr_shd_anon_inode_cleaner`).
+    /// Removes inodes that are no longer needed from a brick's anonymous inode directory
+    /// (`afr_shd_anon_inode_cleaner`).
     ///
     /// # Errors
-    /// NOTCONN if the brick is lost.
+    /// ENOTCONN if the brick disconnects.
     pub async fn clear_rescued(&self, member: usize) -> Result<(), Errno> {
         let Some(rescue) = &self.rescue else { return Ok(()) };
         let mut list = match self.list(member, rescue.gfid).await {
@@ -257,16 +264,18 @@ impl Replicate {
                 let (Ok(own), false) = (&there[member], there.iter().any(is_unsure)) else { continue };
                 let is_directory = kind(own.attributes.mode) == DIRECTORY;
                 let named = self.look(Place::Name(rescue.gfid, &name)).await;
-                // Nobody else has it, or only here; or it has another name on this brick.
+                // An inode can go if every brick that has it has parked it, or if it has another name on this
+                // brick.
                 let is_nowhere_else =
                     there.iter().zip(&named).all(|(inode, name)| inode.is_err() || name.is_ok());
                 let is_named = !is_directory && own.attributes.nlink > 1;
-                // Each brick has given it up for the sake of another's name, so perhaps no program has removed it.
+                // Several bricks parked it, each in favour of another's name, so it may never have been
+                // deleted by an application.
                 if is_nowhere_else && named.iter().flatten().count() > 1 && !is_named {
                     let (brick, folder) = (&self.self_heal.children[member], &rescue.name);
                     tracing::warn!(
                         brick,
-                        "{folder}/{gfid} has lost its names to an interrupted rename: copy it back, or remove it"
+                        "{folder}/{gfid} lost all its names in an interrupted rename; copy it back into the volume, or remove it"
                     );
                 } else if is_nowhere_else || is_named {
                     self.forget(member, rescue.gfid, &name, is_directory).await;

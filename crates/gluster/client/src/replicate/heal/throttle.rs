@@ -1,7 +1,8 @@
-//! Delay-based throttling, after LEDBAT (RFC 6817).
+//! Delay-based throttling of self-heal, modelled on LEDBAT (RFC 6817).
 //!
-//! Every step of a heal begins with a LOOKUP, which queues on the bricks like a program's call. While its round trip stays near the
-//! shortest one seen, more steps run at once. When it grows, fewer do, and at last the healer pauses between the blocks of large files.
+//! Every heal step starts with a LOOKUP, which queues on the bricks like an application's call. While its
+//! round-trip time stays near the minimum, more steps run concurrently. When it grows, fewer do, and finally
+//! the healer pauses between the blocks of large files.
 
 use std::time::Duration;
 
@@ -14,20 +15,22 @@ use crate::replicate::Replicate;
 /// Queueing delay above which healing backs off.
 const TARGET_DELAY: Duration = Duration::from_millis(5);
 
-/// Small steps that run at once even on busy bricks: they cost little, and until they are done the volume lacks redundancy.
+/// The number of small steps that may run even on busy bricks. They cost little, and the volume lacks
+/// redundancy until they finish.
 const WINDOW_MIN: usize = 8;
 
-/// Healing goes on however busy the bricks are.
+/// The longest pause before a block, so that healing progresses however busy the bricks are.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
+/// Adapts self-heal's concurrency to the bricks' queueing delay.
 #[derive(Debug)]
 pub(super) struct Throttle {
-    /// Steps that may run at once.
+    /// The total weight of the steps that may run concurrently.
     window: usize,
     window_max: usize,
-    /// The shortest round trip so far.
+    /// The shortest round-trip time so far, taken as the time without queueing.
     base: Duration,
-    /// Before each heavy step.
+    /// The delay to insert before each heavy step.
     pause: Duration,
 }
 
@@ -51,8 +54,8 @@ impl Throttle {
 }
 
 impl Replicate {
-    /// Runs `steps` as concurrently as the throttle allows; each takes `weight` places of the window. The results are in no particular
-    /// order. A step is never cancelled, since it may hold locks.
+    /// Runs `steps` as concurrently as the throttle allows; each takes `weight` slots of the window. The
+    /// results are unordered. A step is never cancelled, because it may hold locks.
     pub(super) async fn throttled<F: Future>(&self, steps: Vec<F>, weight: usize) -> Vec<F::Output> {
         let throttle = &self.self_heal.throttle;
         let mut results = Vec::with_capacity(steps.len());

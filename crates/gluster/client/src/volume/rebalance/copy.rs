@@ -1,7 +1,8 @@
-//! Copies and compares contents while clients write.
+//! Copies a migrating file's data while clients write to it.
 //!
-//! In phase 1 a client writes to the source, then to the destination. The mover can overwrite the second write with bytes that it read
-//! before the first. So it reads both sides again after each of its writes: a page that is equal then stays equal.
+//! In phase 1 a client writes to the source, then to the destination. The copy can overwrite the second write
+//! with data read before the first. It therefore rereads both sides after each of its own writes: a page that
+//! is equal then stays equal.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,12 +22,12 @@ use crate::volume::instance::{Instance, maintainer};
 
 const BLOCK_BYTES: u64 = 1 << 20;
 const PAGE_BYTES: usize = 4096;
-/// Rewrites of a block before the file counts as too busy.
+/// How often a block is rewritten before the file counts as too busy to migrate.
 const ROUNDS_MAX: usize = 32;
-/// `O_RDWR`
 const READ_WRITE: u32 = 2;
 
-/// A file that is open on every brick of a subvolume. That also keeps clients from removing it as a stale link file.
+/// A file that is open on every brick of a subvolume. Being open also keeps clients from removing it as a
+/// stale link file.
 pub(super) struct OpenFile<'a> {
     pub file: Instance<'a>,
     fds: Vec<i64>,
@@ -53,7 +54,7 @@ impl<'a> Instance<'a> {
         Err(answers.error())
     }
 
-    /// Runs `work` under a lock of the whole inode, on every brick.
+    /// Runs `work` while holding a whole-file lock in `domain` on every brick.
     pub(super) async fn locked<T>(
         self,
         domain: &str,
@@ -73,7 +74,8 @@ impl<'a> Instance<'a> {
         done
     }
 
-    /// Runs `work` while replication's clients and healers change neither contents nor metadata. On a single brick they take no locks.
+    /// Runs `work` under AFR's data and metadata locks, which keep clients and healers from changing the
+    /// file. Clients take no such locks on a subvolume with a single brick.
     pub(super) async fn frozen<T>(self, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
         self.locked(&self.subvolume().name, self.with_metadata_locked(work)).await
     }
@@ -101,14 +103,14 @@ impl<'a> Instance<'a> {
         self.change(change, Request::Truncate(request)).await.map(drop)
     }
 
-    /// A brick whose contents are up to date.
+    /// The first brick with good data.
     async fn good_member(self) -> Result<Members, Errno> {
         self.lookup().await?.readable.data.iter().next().map(Members::one).ok_or(Errno::IO)
     }
 }
 
 impl OpenFile<'_> {
-    /// The bricks that still know its descriptors.
+    /// The bricks on which the descriptors are still valid.
     fn connected(&self) -> Members {
         let now = self.file.subvolume().connected().to;
         (0..now.len())
@@ -116,7 +118,8 @@ impl OpenFile<'_> {
             .collect()
     }
 
-    /// Fails if a brick was lost since the file was opened, and with it locks and unflushed writes.
+    /// Fails if a brick has disconnected since the file was opened, because that loses locks and may lose
+    /// unflushed writes.
     pub fn check(&self) -> Result<(), Errno> {
         if self.connected() == self.file.members() { Ok(()) } else { Err(Errno::NOTCONN) }
     }
@@ -128,7 +131,8 @@ impl OpenFile<'_> {
         self.file.subvolume().tell(self.connected(), &maintainer(), request);
     }
 
-    /// A new connection may use the same descriptor number for another file.
+    /// Calls `members` through the open descriptors. Checks the connections first, because a new connection
+    /// may use the same descriptor number for another file.
     async fn ask<'r>(
         &self,
         members: Members,
@@ -144,13 +148,15 @@ impl OpenFile<'_> {
         self.ask(self.file.members(), &[], request).await.map(drop)
     }
 
-    /// Empties a removed source, which clients may keep open for long. If that fails, the space is free when they close it.
+    /// Truncates an unlinked source, which clients may keep open for a long time. If this fails, the space is
+    /// freed when they close it.
     pub async fn free_blocks(&self) {
         let request = |fd| Request::FTruncate(FTruncate { gfid: self.file.gfid, fd, ..FTruncate::default() });
         let _ = self.ask(self.file.members(), &[], request).await;
     }
 
-    /// Tests, takes or releases a POSIX lock on the whole file. AGAIN if a program holds one.
+    /// Tests, takes or releases a POSIX lock on the whole file. Fails with EAGAIN if an application holds
+    /// one.
     pub async fn posix_lock(&self, command: LockCommand, kind: LockKind) -> Result<(), Errno> {
         let (gfid, kind) = (self.file.gfid, kind as u32);
         let caller = Caller { lock_owner: gfid.to_vec().into(), ..maintainer() };
@@ -167,7 +173,7 @@ impl OpenFile<'_> {
         if answers.succeeded() == self.file.members() { Ok(()) } else { Err(answers.error()) }
     }
 
-    /// A block from each of these bricks. BUSY if the file has been truncated.
+    /// Reads a block from each of `members`. Fails with EBUSY if the file has been truncated.
     async fn read(&self, members: Members, block: &Range<u64>) -> Result<Vec<Vec<u8>>, Errno> {
         let (gfid, offset, size) = (self.file.gfid, block.start, (block.end - block.start) as u32);
         let answers = self
@@ -186,7 +192,7 @@ impl OpenFile<'_> {
         self.ask(self.file.subvolume().with_contents(), bytes, request).await.map(drop)
     }
 
-    /// Where data follows at or after `offset`.
+    /// The offset of the next data at or after `offset`; `u64::MAX` if there is none.
     async fn seek_data(&self, member: Members, offset: u64) -> Result<u64, Errno> {
         let request = |fd| Request::Seek(Seek { gfid: self.file.gfid, fd, offset, ..Seek::default() });
         match self.ask(member, &[], request).await {
@@ -194,13 +200,14 @@ impl OpenFile<'_> {
                 Ok(answers.into_best(member)?.read::<Reply<'_, SeekOffset>>()?.0.body.offset.max(offset))
             }
             Err(Errno::NXIO) => Ok(u64::MAX),
-            // Reading the hole is slower, and reports real errors.
+            // Fall back to reading the hole, which is slower but reports real errors.
             Err(_) => Ok(offset),
         }
     }
 }
 
-/// Copies the first `attributes.size` bytes into a destination of that size that is one hole; clients mirror everything beyond.
+/// Copies the first `attributes.size` bytes into a destination that is one hole of that size. Clients mirror
+/// any writes beyond it.
 pub(super) async fn copy(
     from: &OpenFile<'_>,
     to: &OpenFile<'_>,
@@ -222,7 +229,8 @@ pub(super) async fn copy(
         }
         let block = offset..attributes.size.min(offset + BLOCK_BYTES);
         to.file.locked(&to.file.subvolume().name, copy_block((from, member), to, &block, is_sparse)).await?;
-        // A client that cannot reach this brick writes to the others only.
+        // Abort if our source brick has become stale: a client that cannot reach it writes only to the
+        // others.
         if from.file.good_member().await? != member {
             return Err(Errno::BUSY);
         }
@@ -261,7 +269,7 @@ async fn copy_block(
     Err(Errno::BUSY)
 }
 
-/// Whether two files have the same contents.
+/// Compares the sizes and data of two files.
 pub(super) async fn is_equal(one: &OpenFile<'_>, other: &OpenFile<'_>) -> Result<bool, Errno> {
     let size = one.file.lookup().await?.attributes.size;
     if size != other.file.lookup().await?.attributes.size {

@@ -18,28 +18,32 @@ use crate::volume::instance::{maintainer, optional};
 use crate::volume::listing::{Cursor, Named};
 use crate::{Errno, Volume};
 
-/// Between a change of layouts and the first move: clients keep a layout for a second by default.
+/// The wait between changing layouts and the first migration. Clients cache a layout for one second by
+/// default.
 const LAYOUT_GRACE: Duration = Duration::from_secs(2);
-/// Passes that move files. Later ones retry failures, and catch files that were renamed into directories already visited.
+/// The most passes that migrate files. Later passes retry failures, and catch files that were renamed into
+/// directories already visited.
 const PASSES_MAX: u32 = 4;
-/// For the estimate, the fixed cost of a move counts as much as copying so many bytes.
+/// The fixed cost of migrating a file, as an equivalent number of bytes, for the time estimate.
 const FILE_WORK_BYTES: u64 = 1 << 20;
 
+/// What a pass over the tree does: fix layouts, or migrate files.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Pass {
     Layouts,
     Files { is_first: bool },
 }
 
-/// What a pass has met.
+/// The counters of one pass.
 #[derive(Default)]
 struct Tally {
     work: u64,
-    /// Files on decommissioned subvolumes.
+    /// The number of files found on decommissioned subvolumes.
     leaving: usize,
     failures: u64,
 }
 
+/// The state of one process's walk over the directory tree.
 struct Crawl<'a> {
     volume: &'a Volume,
     plan: &'a RebalancePlan,
@@ -49,17 +53,18 @@ struct Crawl<'a> {
 }
 
 impl Volume {
-    /// Runs a rebalance to its end. If the volfile has `decommissioned-bricks`, it empties those subvolumes. Files that
-    /// cannot be moved are logged, counted in `progress`, and stay usable.
+    /// Runs a rebalance to completion. If the volfile has `decommissioned-bricks`, it drains those
+    /// subvolumes. Files that cannot be migrated are logged, counted in `progress`, and stay usable.
     ///
     /// # Errors
-    /// NOTCONN if a brick is offline: call it again later. INTR if it was stopped.
+    /// ENOTCONN if a brick is offline; call it again later to resume. EINTR if it was stopped.
     pub async fn rebalance(&self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
         let mut crawl = Crawl { volume: self, plan, progress, pass: Pass::Layouts, tally: Tally::default() };
         crawl.check()?;
         self.subvolumes.iter().for_each(|subvolume| subvolume.lock_pid.store(maintainer().pid, Relaxed));
-        // A removal leaves layouts uncommitted. It renumbers subvolumes, so upstream's client then replaces link files, and in a committed
-        // layout a concurrent lookup would miss the file meanwhile: a shard would read as zeros.
+        // `remove-brick` leaves layouts uncommitted. It renumbers subvolumes, so upstream's client then
+        // replaces link files. With a committed layout a concurrent lookup would miss the file, and a shard
+        // would read as zeros.
         let is_removal = self.distribution.is_decommissioned.contains(&true);
         let commit = format!("{}\0", plan.commit_hash ^ u32::from(is_removal));
         for at in 0..self.subvolumes.len() {
@@ -74,7 +79,8 @@ impl Volume {
             if tally.failures == 0 && tally.leaving == 0 {
                 break;
             }
-            // A name that a heal has left in its rescue folder counts as a hard link, and keeps the file from moving.
+            // A name in the anonymous inode directory counts as a hard link, and prevents the file's
+            // migration.
             for subvolume in plan
                 .subvolumes
                 .iter()
@@ -107,7 +113,8 @@ impl Crawl<'_> {
         self.progress.failures.fetch_max(self.tally.failures, Relaxed);
     }
 
-    /// Depth first: memory grows with the subdirectories along one path, not with the files.
+    /// Runs one pass over the tree. It is depth first, so memory grows with the subdirectories along one
+    /// path, not with the number of files.
     async fn run(&mut self, pass: Pass) -> Result<Tally, Errno> {
         self.pass = pass;
         let (root, _) = self.volume.root(&maintainer()).await?;
@@ -121,7 +128,7 @@ impl Crawl<'_> {
             let visit = async {
                 let (directory, _) =
                     match self.volume.find_directory(&maintainer(), Place::Name(parent, &name), gfid).await {
-                        // It has been replaced, or lacks its gfid somewhere.
+                        // The directory has been replaced, or lacks its gfid on some subvolume.
                         Err(Errno::AGAIN | Errno::NODATA) => {
                             Box::pin(self.volume.lookup(&maintainer(), &above, &name)).await?
                         }
@@ -143,7 +150,7 @@ impl Crawl<'_> {
         Ok(std::mem::take(&mut self.tally))
     }
 
-    /// Handles a directory, and returns its subdirectories.
+    /// Fixes a directory's layout and processes its files. Returns its subdirectories.
     async fn visit(&mut self, directory: &Arc<Inode>) -> Result<BTreeSet<(Vec<u8>, Gfid)>, Errno> {
         let (volume, plan) = (self.volume, self.plan);
         let mark = if plan.moves_data { MIGRATING } else { UNCOMMITTED };
@@ -177,12 +184,14 @@ impl Crawl<'_> {
                 self.set_commit(directory.gfid, &layout, at, plan.commit_hash).await?;
             }
         }
-        // A brick at the root of an ext4 has this directory. Without a gfid it is no part of the volume.
+        // A brick at the root of an ext4 file system has this directory. Without a gfid it is not part of the
+        // volume.
         children.remove(&(b"lost+found".to_vec(), Gfid::default()));
         Ok(children)
     }
 
-    /// Sets one subvolume's commit hash, unless a client has repaired the layout since it was `crawled`.
+    /// Sets the commit hash of one subvolume's range. If a client has changed the ranges since they were
+    /// `crawled`, marks it uncommitted instead.
     async fn set_commit(&self, gfid: Gfid, crawled: &Layout, at: usize, commit: u32) -> Result<(), Errno> {
         let update = |old: &Layout| {
             let mut new = old.clone();

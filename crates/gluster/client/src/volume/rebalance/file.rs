@@ -1,4 +1,4 @@
-//! Decides what happens to one directory entry, and takes the locks for it.
+//! Decides whether and where to migrate one file, and takes the locks for it.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -18,10 +18,10 @@ use crate::volume::listing::Named;
 use crate::volume::renaming::FILES;
 use crate::{Errno, Volume};
 
-/// Attempts in a row to move a file that programs keep changing.
+/// Consecutive attempts to migrate a file that applications keep changing.
 const ATTEMPTS_MAX: usize = 3;
 
-/// An entry other than a directory, as it was listed on the subvolume `at`.
+/// A non-directory entry that the crawl found on subvolume `at`.
 pub(super) struct Candidate<'a> {
     pub volume: &'a Volume,
     pub plan: &'a RebalancePlan,
@@ -41,7 +41,7 @@ impl Candidate<'_> {
         (self.parent, self.entry.name.clone())
     }
 
-    /// Ends an abandoned migration, migrates the file if it `moves`, and leaves correct link files.
+    /// Recovers an abandoned migration, migrates the file if it `moves`, and repairs its link files.
     pub async fn handle(self, moves: bool) -> Result<Outcome, Errno> {
         let Self { volume, entry, at, .. } = self;
         if self.progress.stop.load(Relaxed) {
@@ -62,14 +62,14 @@ impl Candidate<'_> {
         Ok(outcome)
     }
 
-    /// Leaves in `names` those that may need a link file.
+    /// Migrates the file, with retries. Leaves in `names` the names that may need a link file.
     async fn migrate(&self, hashed: usize, names: &mut Vec<Name>) -> Result<Outcome, Errno> {
         let place = Place::Name(self.parent, &self.entry.name);
         for _ in 0..ATTEMPTS_MAX {
             let found = optional(self.volume.subvolumes[self.at].lookup(&maintainer(), place).await)?;
             let Some(found) = found.filter(|found| !found.is_link()) else { return Ok(Outcome::Settled) };
             let source = self.volume.instance(self.at, found.attributes.gfid).strict();
-            // Upstream's order, in which renames lock too: the file, then the name.
+            // Lock the file, then the name: the order that upstream and renames use.
             let attempt = async {
                 let lock = Lock::Name { domain: NAMES, directory: self.parent, name: &self.entry.name };
                 let held = self.volume.subvolumes[hashed].lock(vec![lock]).await?;
@@ -79,7 +79,7 @@ impl Candidate<'_> {
             };
             let outcome = source.locked(FILES, attempt).await;
             if outcome.is_err() {
-                // Under a new lock: the first may have gone with a connection.
+                // Take the lock again, because a reconnect may have dropped it.
                 optional(source.locked(FILES, recover(source, &[self.name()])).await)?;
             }
             match outcome {
@@ -128,7 +128,7 @@ impl Candidate<'_> {
         Ok(Outcome::Moved { bytes: attributes.size })
     }
 
-    /// The destination, or the reason to leave the file (`__dht_check_free_space`).
+    /// Chooses the destination subvolume, or gives the reason to skip the file (`__dht_check_free_space`).
     async fn choose(&self, hashed: usize, file: &Iatt) -> Result<Result<usize, &'static str>, Errno> {
         let (volume, bytes) = (self.volume, allocated_bytes(file));
         if volume.distribution.is_decommissioned[self.at] {

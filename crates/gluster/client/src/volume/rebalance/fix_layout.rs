@@ -1,4 +1,4 @@
-//! Gives a directory the layout that fits the volume's present subvolumes (`dht_fix_layout_of_directory`).
+//! Rewrites a directory's layout to match the volume's current subvolumes (`dht_fix_layout_of_directory`).
 
 use gluster_format::Gfid;
 use gluster_format::brick::{MDATA, decode_mdata};
@@ -11,14 +11,14 @@ use crate::volume::layouts::{copy_directory_metadata, follow_model, ownership};
 use crate::{Errno, Volume};
 
 impl Volume {
-    /// The layout on the bricks. Every subvolume has to have the directory.
+    /// Reads a directory's layout from the bricks. Fails with EBUSY unless every subvolume has the directory.
     async fn read_layout(&self, gfid: Gfid) -> Result<Layout, Errno> {
         let found = self.look_at_all(&maintainer(), Place::Inode(gfid)).await;
         let (layout, _) = self.gather(&found, gfid)?;
         if found.iter().all(Result::is_ok) { Ok(layout) } else { Err(Errno::BUSY) }
     }
 
-    /// Changes a directory's layout under its lock, and returns the result.
+    /// Applies `update` to a directory's layout under the layout lock, and returns the new layout.
     pub(super) async fn update_layout(
         &self,
         gfid: Gfid,
@@ -35,7 +35,8 @@ impl Volume {
             let mut changed = new.clone();
             for (at, part) in changed.parts.iter_mut().enumerate() {
                 let has_range = |part: Option<Part>| part.is_some_and(Part::has_range);
-                // Bricks check permissions, and pass on groups and default ACLs, by their own copy of the directory.
+                // Bricks check permissions, and inherit groups and default ACLs, from their own copy of the
+                // directory.
                 if let Some(model) =
                     old.model().filter(|model| *model != at && has_range(*part) && !has_range(old.parts[at]))
                 {
@@ -55,25 +56,26 @@ impl Volume {
         updated
     }
 
-    /// Files are about to be placed by these ranges, and a power cut must not bring back the old ones.
+    /// Writes and fsyncs a layout. Files are about to be placed by it, so a power failure must not bring back
+    /// the old one.
     async fn write_layout_durably(&self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {
         loop {
             let epoch = self.port.epoch();
             self.write_layout(gfid, layout).await?;
             let flush = (0..self.subvolumes.len()).map(|at| self.instance(at, gfid).sync_directory(gfid));
             let flushed = futures_util::future::join_all(flush).await.into_iter().collect();
-            // A brick that was lost before its flush gets them again, or is blamed.
+            // Repeat if a brick disconnected before its flush: it then gets the layout again, or is blamed.
             if self.port.epoch() == epoch {
                 return flushed;
             }
         }
     }
 
-    /// Saves what only a decommissioned subvolume may know of a directory: the time of its last change, and, if it is the metadata
-    /// subvolume, the owner, mode and extended attributes that were set while another one was offline.
+    /// Copies to the remaining subvolumes what only a decommissioned one may know about a directory: the
+    /// latest timestamps and, if it is the MDS, the owner, mode and xattrs.
     ///
     /// # Errors
-    /// BUSY if clients keep changing those.
+    /// EBUSY if clients keep changing those.
     pub(super) async fn hand_over(&self, gfid: Gfid, layout: &Layout, from: usize) -> Result<(), Errno> {
         let is_leaving = &self.distribution.is_decommissioned;
         if !is_leaving[from] {
@@ -99,7 +101,8 @@ impl Volume {
         if follow_model(self.instance(from, gfid), apply).await? { Ok(()) } else { Err(Errno::BUSY) }
     }
 
-    /// Fixes the ranges. Parts get the commit hash `mark`, except those that this rebalance has `committed` already.
+    /// Rebalances a directory's hash ranges. Each range gets the commit hash `mark`, unless it already has
+    /// this rebalance's (`committed`).
     pub(super) async fn fix_layout(&self, gfid: Gfid, mark: u32, committed: u32) -> Result<Layout, Errno> {
         let shares = self.shares(gfid, &self.path(gfid, None), false).await;
         let fix = |old: &Layout| {

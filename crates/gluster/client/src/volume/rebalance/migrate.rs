@@ -1,4 +1,4 @@
-//! Moves a regular file, through the states that upstream's clients expect of `dht_migrate_file`.
+//! Migrates a regular file, through the states that upstream's clients expect from `dht_migrate_file`.
 
 use std::time::Duration;
 
@@ -17,19 +17,22 @@ use crate::volume::moving::{COPIED, is_phase_one};
 use crate::volume::names::LINK_MODE;
 use crate::volume::xattrs::ACCESS_ACL;
 
-/// How long the switch waits for clients to repeat appends and truncations on the destination.
+/// The pause between checks while the switch waits for clients to mirror appends and truncations to the
+/// destination.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
 const CATCH_UP_ROUNDS: usize = 50;
 
-/// A file that is open on its source and its destination. The mover holds the source's `dht.file.migrate` lock.
+/// A file under migration, open on its source and destination. The rebalance process holds the source's
+/// `dht.file.migrate` lock.
 pub(super) struct Migration<'a> {
     pub source: OpenFile<'a>,
     pub destination: OpenFile<'a>,
     pub names: &'a [Name],
 }
 
-/// What clients change by relative amounts: the size by appends, and a sharded file's total size by XATTROP. It has to be equal on both
-/// sides when phase 1 begins, and cannot be corrected later: a change may be on its way.
+/// The values that clients change by relative amounts: the size by appends, and a sharded file's total size
+/// by XATTROP. They must be equal on both sides when phase 1 begins. They cannot be corrected later, because
+/// a change may be in flight.
 #[derive(PartialEq)]
 struct Extent {
     size: u64,
@@ -47,7 +50,8 @@ impl Extent {
     }
 }
 
-/// Creates link files under all names of a file, and returns them as the file's destination.
+/// Creates a link file on subvolume `to` for each of a file's names, and returns that inode as the
+/// migration's destination.
 pub(super) async fn create_destination<'a>(
     source: Instance<'a>,
     to: usize,
@@ -59,7 +63,8 @@ pub(super) async fn create_destination<'a>(
     }
     for (parent, name) in names {
         match optional(destination.subvolume().lookup(&maintainer(), Place::Name(*parent, name)).await)? {
-            // Reused, not replaced: a client may still have it open from an earlier attempt, and would mirror into the removed inode.
+            // Reuse the inode: a client may still have it open from an earlier attempt, and would mirror
+            // writes into a replaced one.
             Some(found) if found.attributes.gfid == source.gfid => continue,
             Some(found) if found.is_link() => {
                 let stale = Instance { gfid: found.attributes.gfid, ..destination };
@@ -93,20 +98,21 @@ impl<'a> Migration<'a> {
         self.source.check().and(self.destination.check())
     }
 
-    /// The source, for use inside [`Instance::frozen`].
+    /// The source, marked as already locked, for use inside [`SubvolumeInode::frozen`].
     const fn frozen_source(&self) -> Instance<'a> {
         Instance { is_locked: true, ..self.source.file }
     }
 
-    /// The whole migration. After an error the file is intact, and needs [`super::recover`].
+    /// Runs the migration. After an error the file is intact, but needs [`super::recover`].
     ///
     /// # Errors
-    /// AGAIN if a program holds a lock on the file; BUSY if it changed in a way that clients do not mirror; INTR if the rebalance stops.
+    /// EAGAIN if an application holds a lock on the file; EBUSY if the file changed in a way that clients do
+    /// not mirror; EINTR if the rebalance was stopped.
     pub async fn run(&self, progress: &RebalanceProgress) -> Result<(), Errno> {
         self.source.posix_lock(LockCommand::Get, LockKind::Write).await?;
         let attributes = self.source.file.frozen(self.begin()).await?;
         copy(&self.source, &self.destination, &attributes, progress).await?;
-        // The source too: clients would stop mirroring if a power cut took its phase-1 bits.
+        // Flush the source too: clients would stop mirroring if it lost its phase-1 bits in a power failure.
         let (source, destination) =
             futures_util::future::join(self.source.sync(), self.destination.sync()).await;
         source.and(destination)?;
@@ -118,12 +124,12 @@ impl<'a> Migration<'a> {
             self.retire().await
         };
         let switched = self.source.file.frozen(switch).await;
-        // A brick that cannot be told has dropped the lock with the connection.
+        // An unreachable brick has dropped the lock with the connection.
         let _ = self.source.posix_lock(LockCommand::Set, LockKind::Unlock).await;
         switched
     }
 
-    /// Enters phase 1, and returns the attributes from before it.
+    /// Enters phase 1, and returns the source's previous attributes.
     async fn begin(&self) -> Result<Iatt, Errno> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         let before = source.lookup().await?.attributes;
@@ -140,7 +146,7 @@ impl<'a> Migration<'a> {
             destination.set_xattr(key, value).await?;
         }
         self.check()?;
-        // The mode first: a file of mode 1000 with a link-to attribute would be a link file.
+        // Set the mode first: a file with mode 1000 and a `linkto` xattr would be a link file.
         let replaced = source.replace_mode(before.mode | COPIED).await?;
         if replaced.mode != before.mode {
             source.chmod(replaced.mode).await?;
@@ -150,7 +156,7 @@ impl<'a> Migration<'a> {
         if Extent::of(source).await? == extent { Ok(Iatt { size, ..before }) } else { Err(Errno::BUSY) }
     }
 
-    /// Records that the copy is complete, if it is.
+    /// Checks that the destination is complete, and records that. Fails with EBUSY if it is not.
     async fn verify(&self) -> Result<(), Errno> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         for _ in 0..CATCH_UP_ROUNDS {
@@ -172,7 +178,8 @@ impl<'a> Migration<'a> {
         Err(Errno::BUSY)
     }
 
-    /// Turns the destination into the file. `recorded_mode` tells which of the phase-1 bits are the file's own.
+    /// Copies the metadata and makes the destination the authoritative file. `recorded_mode` says which
+    /// phase-1 bits the file had originally.
     pub async fn commit(&self, recorded_mode: u32) -> Result<(), Errno> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         let present = destination.names(self.names).await?;
@@ -185,7 +192,7 @@ impl<'a> Migration<'a> {
         let mut attributes = source.lookup().await?.attributes;
         attributes.mode &= !COPIED | recorded_mode;
         let mut xattrs = source.xattrs().await?;
-        // It would set the mode, and so publish the destination early.
+        // Hold back the ACL: setting it changes the mode, which would publish the destination early.
         let acl = xattrs.remove(ACCESS_ACL);
         destination.chown(&attributes).await?;
         destination.replace_xattrs(&xattrs).await?;
@@ -194,7 +201,7 @@ impl<'a> Migration<'a> {
         publish(destination, &attributes, acl).await
     }
 
-    /// Repeats the last step of a commit that has reached a brick with these attributes.
+    /// Finishes an interrupted commit that has given these `attributes` to at least one brick.
     pub async fn complete_commit(&self, attributes: &Iatt) -> Result<(), Errno> {
         let locked = Instance { is_locked: true, ..self.destination.file };
         let complete = async {
@@ -207,13 +214,15 @@ impl<'a> Migration<'a> {
         self.destination.file.with_metadata_locked(complete).await
     }
 
-    /// Puts the source into the trash (phase 2: a link file that keeps its contents), checks the destination, and then removes the source.
+    /// Turns the source into a link file that still has its data (phase 2, the "trash"), checks the
+    /// destination, and then removes the source.
     pub async fn retire(&self) -> Result<(), Errno> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         self.destination.sync().await?;
         let names = source.names(self.names).await?;
         self.check()?;
-        // Unlink takes no lock, and a client with an old layout does not know of the destination.
+        // Repeat concurrent unlinks on the destination: unlink takes no migration lock, and a client with an
+        // old layout does not know the destination.
         for (parent, name) in self.names.iter().filter(|name| !names.contains(name)) {
             destination.unlink(*parent, name, &[]).await?;
         }
@@ -234,7 +243,7 @@ impl<'a> Migration<'a> {
     }
 }
 
-/// Gives the destination the file's mode: from now on lookups take it for the file.
+/// Gives the destination the file's real mode, after which lookups treat it as the file.
 async fn publish(destination: Instance<'_>, attributes: &Iatt, acl: Option<Vec<u8>>) -> Result<(), Errno> {
     if is_link(attributes) {
         destination.remove_xattrs(&[LINK]).await?;
@@ -248,7 +257,8 @@ async fn publish(destination: Instance<'_>, attributes: &Iatt, acl: Option<Vec<u
     Ok(())
 }
 
-/// Removes a retired source, if every brick of the destination has the file, or none (a program has removed it).
+/// Unlinks a retired source. Requires that every brick of the destination has the file, or that none has
+/// because an application removed it.
 pub(super) async fn empty_trash(
     source: Instance<'_>,
     destination: Instance<'_>,

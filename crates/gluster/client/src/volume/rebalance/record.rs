@@ -10,19 +10,21 @@ use crate::replicate::is_link;
 use crate::volume::instance::{Instance, Xattrs};
 use crate::volume::moving::is_phase_one;
 
-/// Upstream's clients hide it, and its healers copy it.
+/// The xattr that records a migration's state. Upstream's clients hide it, and upstream's self-heal copies
+/// it.
 pub(in crate::volume) const RECORD: &str = "trusted.glusterfs.dht.migration";
 
-/// A directory, and a name in it.
+/// A directory entry: the parent's gfid and the name.
 pub(super) type Name = (Gfid, Vec<u8>);
 
+/// The role and state of one side of a migration, as stored in the [`RECORD`] xattr.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Record {
-    /// The source, and its permissions before the phase-1 bits were added.
+    /// This is the source. `mode` is its mode before the phase-1 bits were added.
     Source { mode: u32 },
-    /// The destination, incomplete.
+    /// This is the destination, and the copy is incomplete.
     Partial,
-    /// The destination, equal to the source and on stable storage.
+    /// This is the destination, equal to the source and durable.
     Verified,
 }
 
@@ -45,13 +47,14 @@ impl Record {
     }
 }
 
-/// A file on one brick. The bricks of a subvolume differ if the mover died in the middle of a step.
+/// A file's migration state on one brick. A subvolume's bricks differ if the rebalance process died in the
+/// middle of a step.
 #[derive(Debug)]
 pub(super) struct Replica {
     pub attributes: Iatt,
     pub record: Option<Record>,
     pub has_link_to: bool,
-    /// The subvolume that the link-to attribute names.
+    /// The subvolume that the `linkto` xattr names.
     pub link_to: Option<usize>,
 }
 
@@ -60,7 +63,7 @@ impl Replica {
         self.has_link_to && is_link(&self.attributes)
     }
 
-    /// Whether clients repeat their changes on the destination.
+    /// Whether the file is in phase 1, so that clients repeat their changes on the destination.
     pub fn is_mirrored(&self) -> bool {
         self.has_link_to && is_phase_one(&self.attributes)
     }
@@ -71,7 +74,7 @@ impl Replica {
 }
 
 impl Instance<'_> {
-    /// Empty if the subvolume does not have the inode.
+    /// The migration state on each brick that has the inode.
     pub(super) async fn inspect(self) -> Result<Vec<Replica>, Errno> {
         let replicas = self.replicas(&[RECORD, LINK]).await?.into_iter().map(|(attributes, xattrs)| {
             let link = xattrs.get(LINK.as_bytes()).map(|name| String::from_utf8_lossy(name));
@@ -85,7 +88,7 @@ impl Instance<'_> {
         Ok(replicas.collect())
     }
 
-    /// Its names, sorted: those of `known` and of its `gfid2path` attributes that lead to it.
+    /// The inode's names, sorted: those from `known` and from its `gfid2path` xattrs that still refer to it.
     pub(super) async fn names(self, known: &[Name]) -> Result<Vec<Name>, Errno> {
         let replicas = self.replicas(&[&format!("{}*", brick::GFID2PATH)]).await?;
         let stored = replicas.iter().flat_map(|(_, xattrs)| xattrs.values()).filter_map(|value| {
@@ -101,7 +104,7 @@ impl Instance<'_> {
         Ok(names)
     }
 
-    /// Flushes the directories of these names, as far as they still exist.
+    /// Fsyncs the parent directories of `names`, skipping any that no longer exist.
     pub(super) async fn sync_names(self, names: &[Name]) -> Result<(), Errno> {
         for siblings in names.chunk_by(|a, b| a.0 == b.0) {
             crate::volume::instance::optional(self.sync_directory(siblings[0].0).await)?;

@@ -1,5 +1,5 @@
-//! Completes or undoes a migration whose mover has died or given up. The next mover does so, and so does a client that is about to change
-//! the file's names.
+//! Completes or rolls back a migration that was interrupted. The next rebalance does this, and so does a
+//! client that needs to change the file's names.
 
 use gluster_format::Gfid;
 use gluster_format::brick::CHANGED;
@@ -16,7 +16,8 @@ use crate::volume::renaming::FILES;
 use crate::{Errno, Volume};
 
 impl Volume {
-    /// Waits for a migration of this file to end, or ends an abandoned one. `at` is its source or its destination.
+    /// Waits for a running migration of the file, or recovers an abandoned one. `at` is its source or
+    /// destination.
     pub(in crate::volume) async fn end_migration(
         &self,
         at: usize,
@@ -33,10 +34,11 @@ impl Volume {
     }
 }
 
-/// Does nothing to a file without marks of a migration. The caller holds its `dht.file.migrate` lock.
+/// Rolls an interrupted migration forward or back; does nothing to an unmarked file. The caller holds the
+/// file's `dht.file.migrate` lock.
 ///
 /// # Errors
-/// EXIST if source and destination have both been changed, differently: both are kept.
+/// EEXIST if source and destination have diverged. Both are kept.
 pub(super) async fn recover(file: Instance<'_>, known: &[Name]) -> Result<(), Errno> {
     let replicas = file.inspect().await?;
     let other = replicas.iter().find_map(|replica| replica.link_to).filter(|at| *at != file.at);
@@ -53,7 +55,8 @@ pub(super) async fn recover(file: Instance<'_>, known: &[Name]) -> Result<(), Er
     Ok(())
 }
 
-/// Upstream's mover leaves no record.
+/// Whether these replicas are a migration's source. Upstream's rebalance leaves no record, so phase-1 bits
+/// count too.
 fn is_source(replicas: &[Replica]) -> bool {
     replicas.iter().any(|replica| replica.recorded_mode().is_some())
         || replicas.iter().all(|replica| replica.record.is_none())
@@ -76,8 +79,8 @@ async fn recover_source(
     let is_verified = copies.iter().any(|copy| copy.record == Some(Record::Verified));
     let is_partial = !is_verified && copies.iter().any(|copy| copy.record == Some(Record::Partial));
     let published = copies.iter().find(|copy| !copy.is_link_file() && !is_partial);
-    // Self-heal can revert a commit that reached only some bricks, after clients have seen it: a verified copy is never discarded while
-    // it has every write.
+    // Self-heal can revert a commit that reached only some bricks after clients have seen it. A verified copy
+    // is therefore never discarded while it has every write.
     if published.is_none() && !(is_verified && replicas.iter().all(Replica::is_mirrored)) {
         return roll_back(source, Some(destination).filter(|_| !copies.is_empty()), mode).await;
     }
@@ -86,7 +89,8 @@ async fn recover_source(
         if !is_verified && !is_equal(&migration.source, &migration.destination).await? {
             return Err(Errno::EXIST);
         }
-        // A power cut may have left that on one replica only. If a heal then spread `partial`, the file in use would be rolled back.
+        // A power failure may have left `verified` on one replica only. If self-heal then spread `partial`,
+        // the file in use would be rolled back.
         if copies.iter().any(|copy| copy.record == Some(Record::Partial)) {
             Record::Verified.write(destination).await?;
         }
@@ -103,18 +107,18 @@ async fn recover_source(
     if done? { Ok(()) } else { roll_back(source, Some(destination), mode).await }
 }
 
-/// The destination becomes an ordinary link file.
+/// Aborts a migration: the source leaves phase 1, and the destination becomes an ordinary link file.
 async fn roll_back(source: Instance<'_>, destination: Option<Instance<'_>>, mode: u32) -> Result<(), Errno> {
     let Some(destination) = destination else { return unmark(source, mode).await };
     Record::Partial.write(destination).await?;
-    // A client that took it for the file may have changed its mode.
+    // A client that took the destination for the file may have changed its mode.
     destination.chmod(LINK_MODE).await?;
     unmark(source, mode).await?;
     destination.truncate(0).await?;
     destination.remove_xattrs(&[CHANGED, RECORD]).await
 }
 
-/// Leaves phase 1.
+/// Takes the source out of phase 1, and removes its migration xattrs.
 async fn unmark(source: Instance<'_>, recorded_mode: u32) -> Result<(), Errno> {
     let locked = Instance { is_locked: true, ..source };
     let unmark = async {

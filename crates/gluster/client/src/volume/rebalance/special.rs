@@ -1,5 +1,6 @@
-//! Moves symbolic links, pipes, sockets and devices (`migrate_special_files`). They have no phases: each is created anew under its gfid,
-//! and then removed from the source. An interrupted move leaves two equal inodes, and is simply repeated.
+//! Migrates symbolic links, FIFOs, sockets and devices (`migrate_special_files`). There are no phases: the
+//! inode is recreated with its gfid and then removed from the source. An interrupted migration leaves two
+//! equal inodes, and is simply repeated.
 
 use gluster_format::fop::{Link, MkNod, ReadLink, Reply, Request, SymLink, Target};
 use gluster_format::iatt::Iatt;
@@ -37,7 +38,7 @@ pub(super) async fn migrate(source: Instance<'_>, to: usize, names: &[Name]) -> 
         return Err(Errno::BUSY);
     }
     for (parent, name) in names {
-        // A name that the source has lost was removed by a program.
+        // If the source has lost a name, an application removed it, so remove it from the destination.
         let loser = if source.has_name(*parent, name).await? { source } else { destination };
         if source.volume.port.epoch() != epoch {
             return Err(Errno::NOTCONN);
@@ -47,7 +48,7 @@ pub(super) async fn migrate(source: Instance<'_>, to: usize, names: &[Name]) -> 
     source.sync_names(names).await
 }
 
-/// Removes link files of these names, and returns the names that the destination lacks.
+/// Removes the destination's link files for `names`, and returns the names that it then lacks.
 async fn clear_the_way<'n>(destination: Instance<'_>, names: &'n [Name]) -> Result<Vec<&'n Name>, Errno> {
     let mut missing = Vec::new();
     for entry @ (parent, name) in names {
@@ -79,7 +80,7 @@ async fn create(file: Instance<'_>, (parent, name): &Name, like: &Iatt, target: 
     file.create(parent, name, kind(like.mode), request).await
 }
 
-/// Empty for anything but a symbolic link.
+/// The target of a symbolic link; empty for any other file type.
 async fn read_target(file: Instance<'_>, attributes: &Iatt) -> Result<Vec<u8>, Errno> {
     if kind(attributes.mode) != SYMBOLIC_LINK {
         return Ok(Vec::new());

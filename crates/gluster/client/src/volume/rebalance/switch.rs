@@ -1,7 +1,8 @@
-//! Keeps clients' changes of extended attributes out of a switch.
+//! Keeps clients from changing xattrs during a migration's switch from source to destination.
 //!
-//! The mover copies the attributes and publishes the destination under the source's metadata lock. If it dies in between, replicas disagree
-//! on which copy is the file, and a recovery could not tell which copy's attributes are the newer ones. So a client ends the switch first.
+//! The rebalance process copies the xattrs and publishes the destination under the source's metadata lock. If
+//! it dies in between, replicas disagree on which copy is the file, and recovery could not tell which copy
+//! has the newer xattrs. A client therefore finishes the switch first.
 
 use gluster_format::rpc::Caller;
 
@@ -11,11 +12,13 @@ use crate::replicate::{Found, Held, Place};
 use crate::volume::instance::optional;
 use crate::{Errno, Volume};
 
-/// Switches that one operation ends at most. Marks that outlast these are those of two diverged copies, which must stay usable.
+/// The most switches that one operation finishes. Marks that survive these belong to two diverged copies,
+/// which must stay usable.
 const ATTEMPTS_MAX: usize = 4;
 
 impl Volume {
-    /// Takes the metadata lock of a file that is not being switched, also on a single brick. Fails with STALE if it has left `at`.
+    /// Takes a file's metadata lock, even on a single brick, at a time when no switch is in progress. Fails
+    /// with ESTALE if the file has left subvolume `at`.
     pub(in crate::volume) async fn lock_outside_switch(
         &self,
         inode: &Inode,
@@ -42,8 +45,8 @@ impl Volume {
         }
     }
 
-    /// Whether what was `found` on a subvolume is either end of a migration whose copy is verified. A quorum decides: the mover records that
-    /// on every brick before it goes on.
+    /// Whether the file is the source or destination of a migration whose copy is verified. Asking a quorum
+    /// is enough, because the rebalance process records that on every brick before it continues.
     pub(in crate::volume) async fn is_switching(
         &self,
         inode: &Inode,
@@ -60,7 +63,8 @@ impl Volume {
         Ok(false)
     }
 
-    /// Waits for a switch, or ends an abandoned one. Fails with STALE if the file is elsewhere then.
+    /// Waits for a switch, or finishes an abandoned one. Fails with ESTALE if the file is then on another
+    /// subvolume.
     pub(in crate::volume) async fn end_switch(&self, inode: &Inode, at: usize) -> Result<(), Errno> {
         match self.end_migration(at, inode.gfid, &[]).await {
             Ok(()) | Err(Errno::EXIST) => {}
