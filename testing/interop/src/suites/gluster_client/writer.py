@@ -1,4 +1,4 @@
-"""Changes some files again and again, open and by name, until a file is gone; tells what has to be in them."""
+"""Keeps changing files, through descriptors and by name, until a flag file is removed. Prints their expected state."""
 import hashlib, os, random, sys, time
 
 FILES, BYTES, PIECE = 12, 8 << 20, 8192
@@ -10,14 +10,14 @@ def path(number):
 
 
 def check(number):
-    """What this client reads is what it has written."""
+    """Checks that this client reads back what it has written."""
     offset = rng.randrange(len(contents[number]))
     found = os.pread(files[number], PIECE, offset)
     assert found == contents[number][offset : offset + PIECE], f"{path(number)} has something else at {offset}"
 
 
 def change(number):
-    """One way or another."""
+    """Applies one randomly chosen kind of change."""
     kept, way = contents[number], rng.randrange(10)
     piece = rng.randbytes(PIECE)
     if way == 0:

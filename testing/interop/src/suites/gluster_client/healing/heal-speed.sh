@@ -1,4 +1,4 @@
-# How long 500 small files take from the command that starts their brick, and what a program feels of the heal of a large file.
+# How long 500 small files take from the command that starts their brick, and a writer's latency during the heal of a large file.
 patience_s=300
 create 2
 start_daemon

@@ -1,4 +1,4 @@
-# What programs are told of a split brain, and how it is inspected and resolved through attributes.
+# The errors that applications get in a split-brain, and how it is inspected and resolved through attributes.
 create 2
 write 'mkdir d; echo old | tee data mode fine >/dev/null'
 without 1 'echo first >data; chmod 700 mode; echo 1 | tee d/gfid d/type d/one >/dev/null'

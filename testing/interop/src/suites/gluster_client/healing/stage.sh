@@ -1,5 +1,5 @@
-# What stories are written with. They run on one server, which has all bricks of the volume v.
-# $1: the program `lockstep`. $2: whose servers. $3: whose client and healers. Both are Original or Ours.
+# Helpers for the healing scripts. They run on one server, which has all bricks of the volume v.
+# $1: the program `lockstep`. $2: the servers' implementation. $3: that of the client and healers. Both are Original or Ours.
 set -eEu
 trap 'echo "failed: $BASH_COMMAND" >&2; tail -n 12 /var/log/glusterfs/{glustershd,mnt-v}.log >&2' ERR
 lockstep=$1 servers=$2 client=$3 host=gluster-00-servers

@@ -11,7 +11,7 @@ def create(path): put(path, os.O_CREAT)
 def long_listing(path):
     assert len([entry.stat(follow_symlinks=False) for entry in os.scandir(path)]) == 20
 
-# What, the budgets of calls and of requests, what comes before, and the operation.
+# Each row: a name, the budgets of calls and of requests, the setup, and the operation.
 OPERATIONS = [
     ('stat', 0, 0, create, os.stat),
     ('missing name', 0, 0, os.path.exists, os.path.exists),
@@ -54,7 +54,7 @@ def worst_cost(place, count, prepare, operation, budget):
     return worst
 
 def twenty_files():
-    """Made through another mount, so that nothing of them is cached."""
+    """Creates the files through another mount, so that this one has nothing cached."""
     other = mount('other', 'cache-size=0')
     for name in 'abc':
         (other / name).mkdir()
@@ -84,7 +84,7 @@ def calls_beside_the_real_client():
     assert all(ours <= real + {'unlink': 20}.get(what, 4) for what, real, ours in rows)
 
 def leases_outlast_timeouts():
-    """Longer than a lease's term nothing is asked again, and then another client's changes show at once."""
+    """Cached results outlast a lease term without new calls, and another client's changes are still visible at once."""
     place, real = mount('v'), mount_real('real')
     # Its first look at the root comes after it has mounted, and would recall a lease that has just been used for a change.
     real.stat(), time.sleep(2)
@@ -121,7 +121,7 @@ def killed_in_a_recall():
     assert sorted(os.listdir(place / 'd')) == ['f', 'g']
 
 def set_id_bits():
-    """Each change of contents by another user clears them."""
+    """Every data change by another user clears the set-ID bits."""
     for place in mount('v'), mount('direct', 'direct-io-mode=yes'):
         for change in 'echo x >>', 'truncate -s 1', ': >', 'fallocate -l 8192':
             create(place / 'f')
@@ -130,7 +130,7 @@ def set_id_bits():
             assert os.stat(place / 'f').st_mode & 0o7777 == 0o777, (place, change)
 
 def small_caches():
-    """Far more files than sessions and the kernel may keep; what was evicted is not believed."""
+    """Far more files than sessions and the kernel may keep; evicted entries must not be served from a cache."""
     place, other = mount('v', 'cache-size=1,lru-limit=100'), mount('other')
     for number in range(3000): (place / str(number)).touch()
     for number in range(0, 3000, 100): os.truncate(other / str(number), 1)

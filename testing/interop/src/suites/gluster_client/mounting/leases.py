@@ -31,7 +31,7 @@ def open_reader():
 def unfinished_change():
     """Once another mount has seen a change, the mount that makes it shows it too, although the call has not returned."""
     a, b = mount('a'), mount('b')
-    # Whoever makes the change gets no processor when its answer comes.
+    # The process that makes the change gets no CPU time when its reply arrives.
     processor = {min(os.sched_getaffinity(0))}
     def crowd():
         os.sched_setaffinity(0, processor)

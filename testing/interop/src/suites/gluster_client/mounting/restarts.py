@@ -45,7 +45,7 @@ def upgraded():
         program.chmod(0o755)
         upgrade = lambda: sh(f'mount.glusterfs --upgrade {a}')
         state_survives(a, upgrade)
-        # More than the deaths that a holder puts up with.
+        # More restarts than the number of crashes that the supervisor tolerates.
         for _ in range(10): upgrade()
         assert Path('/run/new-version').read_text() == '\n' * 12
     assert 'no GlusterFS volume' in refused('mount.glusterfs --upgrade /mnt')[1]
@@ -55,7 +55,7 @@ def caches_are_dropped():
     for name in 'changed', 'removed': (a / name).write_text('old')
     look = lambda: ((a / 'changed').read_text(), (a / 'removed').exists(), (a / 'made').exists())
     assert look() == look() == ('old', True, False)
-    # No successor starts while the holder is stopped.
+    # No successor starts while the supervisor is stopped.
     os.kill(daemon(a, '--daemon'), signal.SIGSTOP)
     os.kill(daemon(a), signal.SIGKILL)
     (b / 'changed').write_text('new'), (b / 'removed').unlink(), (b / 'made').touch()
@@ -76,7 +76,7 @@ def grace_period():
     rivals = [spawn(lambda place: fcntl.lockf(open(place / 'locked', 'r+'), fcntl.LOCK_EX), place) for place in (a, b)]
     until(lambda: waiters(a) == waiters(b) == 1)
     kill(a), kill(a)
-    # Longer than bricks keep what a dead daemon had.
+    # Longer than the bricks' grace period for a dead daemon's locks and files.
     rivals[1].join(17)
     assert all(rival.is_alive() for rival in rivals), 'a rival has got the lock'
     unlinked.write(b' after'), locked.write(b'mine')
@@ -126,7 +126,7 @@ def resent():
             expected = step(rounds.value)
             assert os.listdir() == expected, (step.__name__, rounds.value, os.listdir())
             rounds.value += 1
-    # A holder waits longer after each death, so several mounts take turns.
+    # The supervisor waits longer after each crash, so several mounts take turns.
     for turn in range(6):
         a, stop = mount(f'a{turn}'), multiprocessing.Event()
         steps = [(step, multiprocessing.Value('i')) for step in [appends, files, directories, renames] * 2]
