@@ -1,4 +1,4 @@
-//! A server of its own on this kernel: host name, network, mounts and processes.
+//! Lightweight servers on the host's kernel, each with its own UTS, network, mount and pid namespaces.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -9,16 +9,18 @@ use anyhow::{Context, ensure};
 
 use crate::program::{self, Finished};
 
-/// Its namespaces. Dropping it ends all its processes, as a power cut would but for what disks' page caches hold.
+/// A set of namespaces. Dropping it kills all its processes, like a power cut except that the page cache
+/// survives.
 pub struct Container {
-    /// `unshare`, which takes the first process with it.
+    /// The `unshare` process. Killing it kills the container's init.
     holder: Child,
-    /// The first process.
+    /// The pid of the container's init, as seen from outside.
     init: u32,
 }
 
 impl Container {
-    /// Starts it. A script for sh furnishes it, with `$1` and so on; then its first process waits for orphans.
+    /// Starts a container. Its init runs the shell script `setup` with `arguments` as `$1` and so on, and
+    /// then reaps orphans.
     pub fn start(furnish: &str, arguments: &[&str]) -> anyhow::Result<Self> {
         let first =
             format!("set -e\n{furnish}\necho ready\nexec >&-\nwhile :; do sleep 86400 & wait $!; done");
@@ -36,21 +38,21 @@ impl Container {
         }
         let init = child_of(holder.id()).unwrap_or_default();
         let container = Self { holder, init };
-        ensure!(said.trim() == "ready" && init != 0, "the first process of {arguments:?} did not get ready");
+        ensure!(said.trim() == "ready" && init != 0, "the container {arguments:?} did not start");
         Ok(container)
     }
 
-    /// Its first process, as this process numbers it.
+    /// The pid of the container's init, as seen from outside.
     pub fn init(&self) -> u32 {
         self.init
     }
 
-    /// A path in it, as this process reaches it.
+    /// Translates a path inside the container to one that this process can open.
     pub fn path(&self, inside: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{inside}", self.init))
     }
 
-    /// Runs a script for sh in it, to its end. What is in /run/bin comes before the system's programs.
+    /// Runs a shell script in the container and waits for it. /run/bin comes first in its `PATH`.
     pub fn finish(
         &self,
         script: &str,
@@ -79,13 +81,13 @@ impl Container {
 
 impl Drop for Container {
     fn drop(&mut self) {
-        // With `unshare` goes the first process, and with that all others.
+        // Killing `unshare` kills init, and with it every process in the pid namespace.
         let _ = self.holder.kill();
         let _ = self.holder.wait();
     }
 }
 
-/// The one child of a process.
+/// The pid of a process's first child.
 fn child_of(pid: u32) -> Option<u32> {
     let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
     children.split_whitespace().next()?.parse().ok()

@@ -1,4 +1,4 @@
-//! The kernel's GFS2 on a node of User Mode Linux, which reads all of one disk after the other.
+//! Reads GFS2 disk images with the kernel's GFS2, on a User Mode Linux node.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -11,12 +11,12 @@ use crate::side::Side;
 use crate::tutorial::Seat;
 use crate::uml::{Node, Segment};
 
-/// How this program is started for that.
+/// The subcommand of this program that runs [`serve`].
 pub const COMMAND: &str = "kernel-reader";
 
 const DONE: &str = "read";
 
-/// A process that has the node, until this is dropped.
+/// A helper process that keeps a node running until dropped.
 pub struct KernelReader {
     process: Child,
     to: ChildStdin,
@@ -24,37 +24,38 @@ pub struct KernelReader {
 }
 
 impl KernelReader {
-    /// Boots the node.
+    /// Starts the helper process, which boots the node.
     pub fn start() -> anyhow::Result<Self> {
         let mut process = Command::new(std::env::current_exe()?)
             .arg(COMMAND)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let to = process.stdin.take().context("it is piped")?;
-        let from = BufReader::new(process.stdout.take().context("it is piped")?);
+        let to = process.stdin.take().context("the stream is piped")?;
+        let from = BufReader::new(process.stdout.take().context("the stream is piped")?);
         Ok(Self { process, to, from })
     }
 
-    /// Has it read every directory and every file. The disk must be below a directory that is the host's in the node, too.
+    /// Mounts the image and reads every directory and file. The image's path must also be visible inside the
+    /// node.
     pub fn read(&mut self, disk: &Path) -> anyhow::Result<()> {
         writeln!(self.to, "{}", disk.display())?;
         let mut said = String::new();
         self.from.read_line(&mut said)?;
-        ensure!(said.trim() == DONE, "the kernel's GFS2 does not read it: {said}");
+        ensure!(said.trim() == DONE, "the kernel's GFS2 cannot read the image: {said}");
         Ok(())
     }
 }
 
 impl Drop for KernelReader {
     fn drop(&mut self) {
-        // It ends the node, which is in its process namespace.
+        // This also kills the node, which runs in the helper's pid namespace.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// Is that process: takes paths of disks, and says what has come of each.
+/// The helper's main loop: reads one image path per line and prints the result for each.
 pub fn serve() -> anyhow::Result<()> {
     let segment = Segment::enter()?;
     let folder = tempfile::tempdir()?;

@@ -1,9 +1,10 @@
-//! Our side against the originals, which are the judges of every format and protocol.
+//! Tests Lockstep against the upstream implementations, which are the reference for every format and
+//! protocol.
 //!
-//! A suite is a table of scenarios. One line a scenario: `ok|FAIL|skip NAME seconds`, what went wrong indented below
-//! it; then the closing line alone.
+//! A suite is a table of scenarios. It prints one line per scenario, `ok|FAIL|skip NAME seconds`, with the
+//! details of a failure indented below, and ends with a summary line.
 
-//! Nodes, segments and seats serve others, too, who measure what is judged here.
+//! The benchmarks reuse this crate's nodes and network segments.
 
 mod container;
 pub mod kernel_locks;

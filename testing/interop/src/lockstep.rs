@@ -1,11 +1,11 @@
-//! The program that is tested.
+//! Locates and runs the `lockstep` executable under test.
 
 use std::path::PathBuf;
 use std::process::Command;
 
 use crate::program;
 
-/// Where it is: `LOCKSTEP` says so, or it lies beside this program.
+/// The path in the variable `LOCKSTEP`, or else `lockstep` beside this program.
 pub fn path() -> PathBuf {
     match std::env::var_os("LOCKSTEP") {
         Some(path) => path.into(),
@@ -13,14 +13,14 @@ pub fn path() -> PathBuf {
     }
 }
 
-/// `lockstep NAME`, ready to get arguments.
+/// A command for `lockstep NAME`, to which arguments can be added.
 pub fn personality(name: &str) -> Command {
     let mut command = Command::new(path());
     command.arg(name);
     command
 }
 
-/// Whether it has that name.
+/// Whether the executable has a program of this name.
 pub fn has(name: &str) -> bool {
     program::output(Command::new(path()).arg("--help"))
         .is_ok_and(|text| text.lines().any(|line| line.split_whitespace().next() == Some(name)))

@@ -1,4 +1,4 @@
-//! A file as a block device of this machine's.
+//! Loop devices, which present a file as a block device of the host.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -9,34 +9,34 @@ use anyhow::Context;
 
 use crate::program::output;
 
-/// A loop device, bound as long as somebody has it open: this until it is dropped or its process is killed.
+/// A loop device that detaches itself when its last user closes it, so it does not outlive a killed test.
 pub struct LoopDevice {
     path: String,
     held: File,
 }
 
-/// linux/loop.h; `lo_sizelimit` is the fifth number of 64 bits of `struct loop_info64`.
+/// From linux/loop.h. `lo_sizelimit` is the fifth 64-bit word of `struct loop_info64`.
 const LOOP_SET_STATUS64: libc::c_ulong = 0x4c04;
 const LOOP_GET_STATUS64: libc::c_ulong = 0x4c05;
 const INFO_NUMBERS: usize = 29;
 const SIZE_LIMIT: usize = 4;
 
 impl LoopDevice {
-    /// Binds a free one to the file.
+    /// Attaches `file` to a free loop device.
     pub fn bind(file: &Path) -> anyhow::Result<Self> {
         let path = output(Command::new("losetup").args(["--find", "--show"]).arg(file))?.trim().to_owned();
         let held = File::open(&path).with_context(|| path.clone())?;
-        // It is let go now, and goes with its last user.
+        // Detaching an open device only marks it to be cleared on its last close.
         output(Command::new("losetup").args(["--detach", &path]))?;
         Ok(Self { path, held })
     }
 
-    /// Its node.
+    /// The path of the device node.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// From now on it ends after so many bytes; 0: where its file does. Whoever uses it sees errors behind that.
+    /// Truncates the device to `bytes`, so that I/O beyond that fails. 0 restores the file's full size.
     pub fn limit(&self, bytes: u64) -> anyhow::Result<()> {
         let mut info = [0_u64; INFO_NUMBERS];
         self.status(LOOP_GET_STATUS64, &mut info)?;

@@ -1,4 +1,4 @@
-//! The suites, run by name.
+//! The `interop` program, which runs a suite by name.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -15,58 +15,58 @@ use interop::uml;
 struct Cli {
     #[command(subcommand)]
     program: Option<Program>,
-    /// Which suite; none lists them
+    /// The suite to run; without one, list the suites
     suite: Option<String>,
-    /// The selection that the tests run
+    /// Run only the scenarios that the tests run
     #[arg(long)]
     quick: bool,
-    /// Only list the scenarios
+    /// List the scenarios instead of running them
     #[arg(long)]
     list: bool,
-    /// Scenarios whose name contains this
+    /// Run only the scenarios whose name contains this
     #[arg(long, value_name = "PATTERN")]
     only: Option<String>,
-    /// The original's source tree, for `gluster-tests`
+    /// GlusterFS's source tree, for `gluster-tests`
     #[arg(long, value_name = "DIR")]
     source: Option<PathBuf>,
-    /// The program of an earlier release, for `release`
+    /// The executable of an earlier release, for `release`
     #[arg(long, value_name = "PROGRAM")]
     old: Option<PathBuf>,
-    /// Keep the state that it stores in this directory
+    /// Keep the state that the earlier release stores in this directory
     #[arg(long, value_name = "DIR", requires = "old")]
     write_fixtures: Option<PathBuf>,
-    /// Only this part of them: processes for 1/3, 2/3 and 3/3 may run side by side
+    /// Run only this share of the scenarios; 1/3, 2/3 and 3/3 can run in parallel
     #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
     partition: Partition,
 }
 
-/// What the suites themselves run elsewhere.
+/// Helper programs that the suites run on their nodes.
 #[derive(Subcommand)]
 enum Program {
     /// Fill, change and describe trees of files
     #[command(subcommand)]
     Tree(tree::Command),
-    /// Make files that several workers use at once
+    /// Create the files that several workers share
     Prepare {
-        /// Their directory
+        /// The directory for the files
         top: PathBuf,
     },
-    /// Work on them, and say what comes of it
+    /// Operate on the shared files and print each result
     Work(Work),
-    /// Read disks with the kernel's GFS2
+    /// Read disk images with the kernel's GFS2
     KernelReader,
-    /// Be a node of a lockspace of the kernel's
+    /// Act as a node of a lockspace of the kernel's DLM
     KernelLocks(interop::kernel_locks::Nodes),
 }
 
-/// Whole lines, one write each: threads do not mix, and what was said stays said.
+/// Prints an event with a single write, so that threads do not interleave and a killed worker loses no line.
 fn say(event: &Event) {
-    let line = serde_json::to_string(event).expect("it is plain data") + "\n";
+    let line = serde_json::to_string(event).expect("an event always serializes") + "\n";
     let _ = std::io::stdout().lock().write_all(line.as_bytes());
 }
 
 fn main() -> ExitCode {
-    // The first process of a User Mode Linux node is this program too.
+    // This program is also the init process of a User Mode Linux node.
     if let Some(name) = std::env::var_os(uml::GUEST_VARIABLE) {
         uml::guest_main(&name);
     }

@@ -1,4 +1,4 @@
-//! Our own node on a seat: a host name, a network card, a /dev and a /run of its own on this kernel.
+//! A DRBD node that runs Lockstep in a container, with its own host name, network interface, /dev and /run.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::side::Side;
 use crate::tutorial::Seat;
 use crate::uml::Segment;
 
-/// What the node finds. `$1` is the host name, `$2` the program.
+/// The container's setup script. `$1` is the host name and `$2` the `lockstep` executable.
 const FURNISH: &str = r#"hostname "$1"
 mount -t tmpfs -o mode=755 run /run
 mkdir -p /run/bin /run/dev /run/lock /run/etc/upper /run/etc/work
@@ -31,20 +31,20 @@ rm -f /etc/drbd.d/*
 printf 'include "drbd.d/global_common.conf";\ninclude "drbd.d/*.res";\n' >/etc/drbd.conf
 ip link set lo up"#;
 
-/// The node. Dropping it ends all its processes.
+/// A DRBD node that runs Lockstep. Dropping it kills all its processes.
 pub struct Ours {
     seat: Seat,
     container: Container,
-    /// The disk.
+    /// The backing disk.
     device: LoopDevice,
-    /// Its files.
+    /// The directory shared with the host.
     folder: PathBuf,
-    /// The highest version of the protocol that its daemon offers, if that is started from now on.
+    /// The highest protocol version that a daemon started from now on offers.
     protocol_max: Option<u32>,
 }
 
 impl Ours {
-    /// Sits down with this disk, and with a folder for files. Nothing is configured.
+    /// Starts an unconfigured node with this backing disk and shared directory.
     pub fn sit(segment: &Segment, seat: Seat, folder: &Path, disk: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(folder)?;
         let device = LoopDevice::bind(disk)?;
@@ -63,12 +63,12 @@ impl Ours {
         Ok(node)
     }
 
-    /// A path of the node's, as this process reaches it.
+    /// Translates a path inside the node to one that this process can open.
     pub fn path(&self, inside: &str) -> PathBuf {
         self.container.path(inside)
     }
 
-    /// The unix socket on which the daemon serves /dev/drbd0 over NBD while it is primary.
+    /// Finds the Unix socket on which the daemon serves /dev/drbd0 over NBD while it is Primary.
     pub fn nbd_socket(&mut self) -> anyhow::Result<String> {
         let found = self.run("find /run/lockstep -name drbd0.nbd -type s")?;
         let inside =
@@ -102,12 +102,12 @@ impl Side for Ours {
 
 impl Drop for Ours {
     fn drop(&mut self) {
-        // A namespace may outlive its processes for as long as a socket of theirs lingers.
+        // A lingering socket can keep the namespace, and so the interface, alive.
         Segment::unplug(&cable(self.seat));
     }
 }
 
-/// The bridge's end of a seat's cable.
+/// The name of the bridge's end of a node's veth pair.
 pub fn cable(seat: Seat) -> String {
     format!("o-{}", seat.name())
 }

@@ -1,4 +1,4 @@
-//! Programs of others, run with a limit on their time.
+//! Runs external programs with a timeout.
 
 use std::io::Read;
 use std::process::{Child, Command, Stdio};
@@ -6,25 +6,23 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-/// How a program ended, and what it said.
+/// The exit status and output of a program.
 #[derive(Debug)]
 pub struct Finished {
-    /// Exit status; none if a signal ended it.
+    /// The exit status, or `None` if a signal killed the program.
     pub status: Option<i32>,
-    /// Standard output.
     pub stdout: String,
-    /// Standard error.
     pub stderr: String,
 }
 
-/// Whether a program of that name can be found, root's places included.
+/// Whether the program is in `PATH`, /usr/sbin or /sbin.
 pub fn is_installed(name: &str) -> bool {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
         .chain(["/usr/sbin".into(), "/sbin".into()])
         .any(|folder| folder.join(name).is_file())
 }
 
-/// Runs it to its end; ends it after `limit`.
+/// Runs a command and captures its output. Kills it and fails after `limit`.
 pub fn finish(command: &mut Command, limit: Duration) -> anyhow::Result<Finished> {
     let mut child = command
         .stdin(Stdio::null())
@@ -39,22 +37,22 @@ pub fn finish(command: &mut Command, limit: Duration) -> anyhow::Result<Finished
         thread.join().map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     };
     let Some(status) = status else {
-        bail!("{command:?} did not end within {} s", limit.as_secs());
+        bail!("{command:?} did not exit within {} s", limit.as_secs());
     };
     Ok(Finished { status: status.code(), stdout: text(stdout), stderr: text(stderr) })
 }
 
-/// Its standard output; an error with everything it said unless its status is 0.
+/// Runs a command and returns its standard output. A nonzero status is an error that contains all output.
 pub fn output(command: &mut Command) -> anyhow::Result<String> {
     const LIMIT: Duration = Duration::from_secs(60);
     let finished = finish(command, LIMIT)?;
     if finished.status != Some(0) {
-        bail!("{command:?} ended with {:?}\n{}{}", finished.status, finished.stdout, finished.stderr);
+        bail!("{command:?} exited with {:?}\n{}{}", finished.status, finished.stdout, finished.stderr);
     }
     Ok(finished.stdout)
 }
 
-/// Splits at blanks; for commands without blanks in their arguments.
+/// Builds a command by splitting `line` at white space. There is no quoting.
 pub fn words(line: &str) -> Command {
     let mut words = line.split_whitespace();
     let mut command = Command::new(words.next().unwrap_or_default());
@@ -66,14 +64,14 @@ fn collect(pipe: Option<impl Read + Send + 'static>) -> std::thread::JoinHandle<
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
         if let Some(mut pipe) = pipe {
-            // A program that was ended leaves what it had said.
+            // Keep the partial output of a killed program.
             let _ = pipe.read_to_end(&mut bytes);
         }
         bytes
     })
 }
 
-/// None if it had to be ended.
+/// Waits for the child. Returns `None` if it had to be killed.
 fn wait(child: &mut Child, limit: Duration) -> anyhow::Result<Option<std::process::ExitStatus>> {
     let begun = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! A wire that changes what it carries: two nodes that know each other by the addresses of a relay.
+//! A TCP relay between two DRBD nodes that can corrupt a byte in transit.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -11,26 +11,27 @@ use anyhow::Context;
 use crate::tutorial::{PORT, Seat};
 use crate::uml::Segment;
 
-/// What may be changed. A block that is full of it has it in one piece, however the stream is cut.
+/// The pattern that the relay corrupts. A block filled with it contains a whole copy however the stream is
+/// segmented.
 pub const MARK: &str = "spoil-me-on-the-wire\n";
 
-/// The relay's own address on the segment.
+/// The relay's address on the segment.
 const ADDRESS: &str = "172.16.16.9";
 
 #[derive(Default)]
 struct Orders {
-    /// The next mark that passes is changed, and that ends the order.
+    /// Corrupt the next mark that passes. Cleared once that has happened.
     spoil: AtomicBool,
     end: AtomicBool,
 }
 
-/// Listens for both nodes until it is dropped.
+/// Relays connections to both nodes until dropped.
 pub struct Relay {
     orders: Arc<Orders>,
 }
 
 impl Relay {
-    /// Begins to listen on the segment.
+    /// Starts listening on the segment.
     pub fn start(segment: &Segment) -> anyhow::Result<Self> {
         segment.sit_at(ADDRESS)?;
         let relay = Self { orders: Arc::default() };
@@ -39,7 +40,7 @@ impl Relay {
             let orders = Arc::clone(&relay.orders);
             thread::spawn(move || {
                 for dialled in listener.incoming().take_while(|_| !orders.end.load(Ordering::Relaxed)) {
-                    // Who cannot be reached is as good as gone: the caller's connection closes.
+                    // If the target is unreachable, the caller's connection is simply closed.
                     let _ = dialled.and_then(|dialled| connect(dialled, seat, &orders));
                 }
             });
@@ -47,12 +48,12 @@ impl Relay {
         Ok(relay)
     }
 
-    /// One byte of the next [`MARK`] that passes is another one.
+    /// Flips a bit in the next [`MARK`] that passes.
     pub fn spoil_next(&self) {
         self.orders.spoil.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a mark has passed since then.
+    /// Whether the corruption requested by [`Self::corrupt_next`] has happened.
     pub fn has_spoilt(&self) -> bool {
         !self.orders.spoil.load(Ordering::Relaxed)
     }
@@ -61,14 +62,14 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         self.orders.end.store(true, Ordering::Relaxed);
-        // The listeners look up when somebody calls.
+        // Connect once, to wake each listener from accept(2).
         for seat in Seat::ALL {
             let _ = TcpStream::connect(address_for(seat));
         }
     }
 }
 
-/// Where the node on this seat is reached through the relay.
+/// The address at which the relay forwards to this node.
 pub fn address_for(seat: Seat) -> SocketAddr {
     let address = ADDRESS.parse().expect("an address");
     SocketAddr::new(address, PORT + 1 + seat as u16)
@@ -86,7 +87,7 @@ fn connect(dialled: TcpStream, seat: Seat, orders: &Arc<Orders>) -> io::Result<(
     Ok(())
 }
 
-/// Carries bytes until either end closes; then both are closed.
+/// Copies bytes until either end closes, then shuts both down.
 fn carry(mut from: TcpStream, mut to: TcpStream, orders: &Orders) {
     let mut bytes = vec![0; 64 << 10];
     while let Ok(count @ 1..) = from.read(&mut bytes) {

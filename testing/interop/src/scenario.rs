@@ -1,4 +1,4 @@
-//! Scenarios: what they need, how they come out, and how that is told.
+//! Scenarios, their prerequisites, and the runner that reports their results.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -8,37 +8,37 @@ use std::time::Instant;
 use crate::lockstep;
 use crate::program;
 
-/// One scenario on a suite's context `C`.
+/// One test, which runs on its suite's shared context `C`.
 pub struct Scenario<C> {
-    /// As printed, and matched by `--only`.
+    /// The name that is printed and that `--only` matches.
     pub name: &'static str,
-    /// Whether it belongs to the selection that the tests run.
+    /// Whether `--quick` selects the scenario, as the tests do.
     pub quick: bool,
-    /// What must be here for it to be tried.
+    /// The prerequisites, without which the scenario is skipped.
     pub needs: &'static [Need],
-    /// Ok if everything is as it should be.
+    /// The test. An error is a failure.
     pub run: fn(&mut C) -> anyhow::Result<()>,
 }
 
-/// Something that not every machine has.
+/// A prerequisite of a scenario that not every machine meets.
 #[derive(Clone, Copy, Debug)]
 pub enum Need {
-    /// Mounts, namespaces, devices.
+    /// Root privileges, for mounts, namespaces and devices.
     Root,
-    /// A program in PATH or among root's.
+    /// A program in `PATH`, /usr/sbin or /sbin.
     Program(&'static str),
-    /// A file or device.
+    /// An existing file or device.
     Path(&'static str),
-    /// A name of ours.
+    /// A program name that the `lockstep` executable must offer.
     Personality(&'static str),
-    /// What nobody has given: says how to get it.
+    /// A prerequisite that is known to be missing. The text explains how to provide it.
     Absent(&'static str),
-    /// Everything that other scenarios need.
+    /// All prerequisites of another list.
     All(&'static [Need]),
 }
 
 impl Need {
-    /// What is missing, if it is.
+    /// Describes the prerequisite if it is not met.
     fn missing(self) -> Option<String> {
         let (there, what) = match self {
             Self::Root => (rustix::process::geteuid().is_root(), "not root".to_owned()),
@@ -52,30 +52,30 @@ impl Need {
     }
 }
 
-/// Which scenarios of a suite.
+/// The command-line options that select and configure a suite's scenarios.
 pub struct Selection {
-    /// Only the quick ones.
+    /// Run only the quick scenarios.
     pub quick: bool,
-    /// Name them, run none.
+    /// List the scenarios instead of running them.
     pub list: bool,
-    /// Only those whose name contains it.
+    /// Run only the scenarios whose name contains this text.
     pub only: Option<String>,
-    /// The source tree of the original, for suites that are in it.
+    /// GlusterFS's source tree, for the suite `gluster-tests`.
     pub source: Option<PathBuf>,
-    /// The program of an earlier release, for the suite `release`.
+    /// The executable of an earlier release, for the suite `release`.
     pub old: Option<PathBuf>,
-    /// Where that suite keeps the state that the earlier release stores.
+    /// The directory in which `release` keeps the state that the earlier release stores.
     pub write_fixtures: Option<PathBuf>,
-    /// Of all that the part that is this process's.
+    /// This process's share of the selected scenarios.
     pub partition: Partition,
 }
 
-/// One of several parts, whose processes run side by side: `2/3`.
+/// One of several shares of a suite that run in parallel processes, written as `2/3`.
 #[derive(Clone, Copy, Debug)]
 pub struct Partition {
-    /// Which; the first is 0.
+    /// The zero-based number of this share.
     index: usize,
-    /// How many there are.
+    /// The number of shares.
     count: usize,
 }
 
@@ -87,7 +87,7 @@ impl FromStr for Partition {
             text.split_once('/').and_then(|(part, of)| Some((part.parse().ok()?, of.parse().ok()?)));
         match numbers {
             Some((part, count)) if (1..=count).contains(&part) => Ok(Self { index: part - 1, count }),
-            _ => Err("parts are 1/3, 2/3 and 3/3"),
+            _ => Err("expected PART/PARTS with PART from 1 to PARTS, such as 2/3"),
         }
     }
 }
@@ -99,15 +99,15 @@ struct Tally {
     skipped: usize,
 }
 
-/// The closing line.
+/// Formats the summary line.
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped)
     }
 }
 
-/// Runs the selected scenarios in order. The context is made by `prepare` only if one of them can be tried. True if
-/// none failed.
+/// Runs the selected scenarios in order and returns whether none failed. `prepare` creates the context, and
+/// is called only if a scenario can run.
 pub fn run<'a, C: 'a>(
     scenarios: impl IntoIterator<Item = &'a Scenario<C>>,
     selection: &Selection,
@@ -154,7 +154,7 @@ pub fn run<'a, C: 'a>(
             }
         }
     }
-    // What the context holds ends before the last word is said.
+    // Tear the context down first, so that the summary is the last line.
     drop(context);
     println!("{tally}");
     Ok(tally.failed == 0)

@@ -1,4 +1,4 @@
-//! One of two nodes of a mirror, whoever's it is: the same words are typed on either.
+//! A common interface to a DRBD node that runs either Lockstep or the kernel's DRBD.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,39 +8,39 @@ use anyhow::{Context, ensure};
 use crate::program::Finished;
 use crate::tutorial::{Seat, Wish};
 
-/// Longer than anything that a script waits for.
+/// Longer than any wait inside a script.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// How long a state may take to come about.
+/// How long a node may take to reach an expected state, in seconds.
 const STATE_S_MAX: u32 = 60;
 
-/// The text of /proc/drbd on either side.
+/// A script that prints /proc/drbd or Lockstep's equivalent.
 pub const PROC: &str = "if [ -e /proc/drbd ]; then cat /proc/drbd; else lockstep proc drbd; fi";
 
-/// A function for sh that says connection, roles and disks of a minor, 0 unless told, as drbdadm would. The shell reads them by
-/// itself: in User Mode Linux each program that is started takes its time.
+/// Defines the shell function `state [MINOR]`, which prints the connection state, roles and disk states. It
+/// uses only shell builtins, because starting a program is slow in User Mode Linux.
 pub const STATE: &str = r#"told() { while read -r number cs ro ds rest; do
 case $number in $1:) echo "${cs#cs:} ${ro#ro:} ${ds#ds:}";; esac; done; }
 state() { if [ -e /proc/drbd ]; then told ${1:-0} </proc/drbd; else lockstep proc drbd | told ${1:-0}; fi; }"#;
 
-/// A node on its seat, where `drbdadm` is the node's own and /etc/drbd.d is nobody else's.
+/// A DRBD node with its own `drbdadm` and /etc/drbd.d, on which scripts can be run.
 pub trait Side {
-    /// Where it sits.
+    /// Which of the two servers this node is.
     fn seat(&self) -> Seat;
 
-    /// A directory of this process's that the node sees too, and that outlives it.
+    /// A host directory that the node can also access, and that outlives it.
     fn shelf(&self) -> &Path;
 
-    /// Where the node sees it.
+    /// The path of the shared directory inside the node.
     fn shelf_inside(&self) -> String;
 
-    /// The highest version of the protocol that a daemon of ours offers which is started from now on.
+    /// Limits the protocol version that a Lockstep daemon started from now on offers.
     fn limit_protocol(&mut self, _version: Option<u32>) {}
 
-    /// Runs a script for sh on the node, to its end.
+    /// Runs a shell script on the node and waits for it.
     fn finish(&mut self, script: &str, limit: Duration) -> anyhow::Result<Finished>;
 
-    /// Its standard output; an error with everything it said unless its status is 0.
+    /// Runs a script and returns its standard output. A nonzero status is an error that contains all output.
     fn run(&mut self, script: &str) -> anyhow::Result<String> {
         let finished = self.finish(script, SCRIPT_TIME_MAX)?;
         ensure!(
@@ -54,7 +54,7 @@ pub trait Side {
         Ok(finished.stdout)
     }
 
-    /// Runs a script that must end with this status, and gives all that it said.
+    /// Runs a script that must exit with `status`, and returns all its output.
     fn refused(&mut self, script: &str, status: i32) -> anyhow::Result<String> {
         let finished = self.finish(script, SCRIPT_TIME_MAX)?;
         let said = finished.stdout + &finished.stderr;
@@ -67,7 +67,7 @@ pub trait Side {
         Ok(said)
     }
 
-    /// Writes the resource's file.
+    /// Writes the configuration of the resource `r0`.
     fn configure(&mut self, wish: &Wish) -> anyhow::Result<()> {
         self.limit_protocol(wish.protocol_max);
         self.run(&format!(
@@ -78,17 +78,18 @@ pub trait Side {
         Ok(())
     }
 
-    /// Waits for connection, roles and disks, a blank between, that a shell pattern (`*` for anything) matches.
+    /// Waits until minor 0's connection state, roles and disk states, separated by spaces, match a shell
+    /// pattern.
     fn await_state(&mut self, pattern: &str) -> anyhow::Result<()> {
         self.await_minor("0", pattern)
     }
 
-    /// The same of one volume, `r0/1`.
+    /// Waits until the states of one volume, such as `r0/1`, match a shell pattern.
     fn await_state_of(&mut self, object: &str, pattern: &str) -> anyhow::Result<()> {
         self.await_minor(&format!("$(drbdadm sh-minor {object})"), pattern)
     }
 
-    /// The same of a minor that the shell finds out.
+    /// Waits until a minor's states match a shell pattern. `minor` can be a shell expression.
     fn await_minor(&mut self, minor: &str, pattern: &str) -> anyhow::Result<()> {
         let glob = pattern.replace(' ', "\\ ");
         self.run(&format!(
@@ -101,12 +102,12 @@ pub trait Side {
         .map(drop)
     }
 
-    /// Waits until both disks are said to hold everything.
+    /// Waits until the nodes are connected and both disks are UpToDate.
     fn await_in_sync(&mut self) -> anyhow::Result<()> {
         self.await_state("Connected * UpToDate/UpToDate")
     }
 
-    /// A digest of the node's device as it reads it.
+    /// The SHA-256 of /dev/drbd0, read with direct I/O.
     fn device_digest(&mut self) -> anyhow::Result<String> {
         let said = self.run("dd if=/dev/drbd0 bs=1M iflag=direct status=none | sha256sum")?;
         said.split_whitespace().next().map(str::to_owned).context("a digest")

@@ -1,4 +1,4 @@
-//! The suites: the one table.
+//! The table of all suites.
 
 mod cluster;
 mod drbd;
@@ -16,22 +16,22 @@ pub mod release;
 
 use crate::scenario::Selection;
 
-/// Scenarios against one original.
+/// A group of scenarios that test against one reference implementation.
 pub struct Suite {
-    /// As typed.
+    /// The name on the command line.
     pub name: &'static str,
-    /// The judge.
+    /// A description of the reference, for the list of suites.
     pub against: &'static str,
-    /// Runs the selection; true if nothing failed.
+    /// Runs the selected scenarios and returns whether none failed.
     pub run: fn(&Selection) -> anyhow::Result<bool>,
 }
 
-/// Every suite.
+/// All suites, in the order in which they are listed.
 pub const SUITES: &[Suite] = &[
     Suite { name: "drbdmeta", against: "drbdmeta of drbd-utils: the same meta-data", run: drbdmeta::run },
     Suite {
         name: "gfs2-tools",
-        against: "mkfs.gfs2, tunegfs2 and fsck.gfs2 of gfs2-utils: the same words, and nothing to repair",
+        against: "mkfs.gfs2, tunegfs2 and fsck.gfs2 of gfs2-utils: the same output, and nothing to repair",
         run: gfs2_tools::run,
     },
     Suite {
@@ -41,12 +41,12 @@ pub const SUITES: &[Suite] = &[
     },
     Suite {
         name: "gluster-servers",
-        against: "the GlusterFS client 10.3 above our bricks, its own servers beside them and for comparison",
+        against: "the GlusterFS 10.3 client on Lockstep's bricks, alone and mixed with GlusterFS's",
         run: gluster_servers::run,
     },
     Suite {
         name: "gluster-client",
-        against: "the GlusterFS client 10.3 above the same bricks, its servers and ours",
+        against: "the GlusterFS 10.3 client, compared with Lockstep's on the servers of both",
         run: gluster_client::run,
     },
     Suite {
@@ -61,12 +61,12 @@ pub const SUITES: &[Suite] = &[
     },
     Suite {
         name: "gfs2-shared",
-        against: "what several servers have seen of one GFS2: one order for all; and fsck.gfs2",
+        against: "a linearizability check of several servers on one GFS2, and fsck.gfs2",
         run: gfs2_shared::run,
     },
     Suite {
         name: "gfs2-kernels",
-        against: "the same of the kernel's GFS2 and lock manager, on two nodes of User Mode Linux: how the original fares",
+        against: "the checks of gfs2-shared on the kernel's GFS2 and DLM, on two User Mode Linux nodes",
         run: gfs2_kernels::run,
     },
     Suite {
@@ -76,7 +76,7 @@ pub const SUITES: &[Suite] = &[
     },
     Suite {
         name: "cluster",
-        against: "Debian's resource agents, and whatever can break below a web site on a mirrored disk",
+        against: "Debian's resource agents, and failures below a web site on DRBD",
         run: cluster::run,
     },
     Suite { name: "drbd", against: "the kernel's DRBD in User Mode Linux, as peer", run: drbd::run },

@@ -1,76 +1,74 @@
-//! The tutorial's two servers and its resource, with what a scenario changes.
+//! The two servers and the DRBD resource of the tutorial.
 
 use std::fmt::Write;
 
-/// One of the two servers.
+/// Identifies one of the tutorial's two servers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Seat {
-    /// `drbd0`.
+    /// The server `drbd0`.
     First,
-    /// `drbd1`.
+    /// The server `drbd1`.
     Second,
 }
 
 impl Seat {
-    /// Both.
     pub const ALL: [Self; 2] = [Self::First, Self::Second];
 
-    /// Host name.
     pub fn name(self) -> &'static str {
         ["drbd0", "drbd1"][self as usize]
     }
 
-    /// Address on the segment.
+    /// The server's IPv4 address on the segment.
     pub fn address(self) -> &'static str {
         ["172.16.16.4", "172.16.16.3"][self as usize]
     }
 
-    /// IPv6 address on the segment.
+    /// The server's IPv6 address on the segment.
     pub fn address_v6(self) -> &'static str {
         ["fd00:16::4", "fd00:16::3"][self as usize]
     }
 
-    /// The partition that is mirrored.
+    /// The partition that backs the DRBD device.
     pub fn disk(self) -> &'static str {
         ["/dev/xvdb1", "/dev/xvdf1"][self as usize]
     }
 
-    /// The other one.
+    /// The server's peer.
     pub fn other(self) -> Self {
         Self::ALL[1 - self as usize]
     }
 }
 
-/// Where either node listens.
+/// The DRBD port of both nodes.
 pub const PORT: u16 = 7788;
 
-/// Bytes of either disk here.
+/// The size of each backing disk.
 pub const DISK_BYTES: u64 = 64 << 20;
 
-/// Bytes of it before the meta-data.
+/// The size of the DRBD device: the backing disk without the internal meta-data.
 pub const USABLE_BYTES: u64 = 130_992 * 512;
 
-/// What a scenario changes of the resource.
+/// The settings of the resource `r0` that scenarios vary.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish {
-    /// `protocol`.
+    /// The replication protocol: A, B or C.
     pub protocol: char,
-    /// More in the net section.
+    /// Additional statements for the `net` section.
     pub net: &'static str,
-    /// More in the disk section.
+    /// Additional statements for the `disk` section.
     pub disk: &'static str,
-    /// `cram-hmac-alg`.
+    /// The `cram-hmac-alg`.
     pub digest: &'static str,
-    /// `shared-secret`.
+    /// The `shared-secret`.
     pub secret: &'static str,
-    /// Whether the servers speak IPv6.
+    /// Connect over IPv6.
     pub ipv6: bool,
-    /// The highest version of the protocol that a daemon of ours offers; none: all it can.
+    /// The highest protocol version that a Lockstep daemon offers. `None` sets no limit.
     pub protocol_max: Option<u32>,
 }
 
 impl Wish {
-    /// Nothing.
+    /// The tutorial's own settings.
     pub const TUTORIAL: Self = Self {
         protocol: 'C',
         net: "",
@@ -81,7 +79,7 @@ impl Wish {
         protocol_max: None,
     };
 
-    /// The resource `r0`, with resyncs that do not wait for anything.
+    /// The configuration text of the resource `r0`, with resync throttling disabled.
     pub fn resource(&self) -> String {
         let Self { protocol, net, disk, digest, secret, ipv6, .. } = self;
         let mut text = format!(

@@ -1,4 +1,4 @@
-//! Nodes with a kernel of their own: User Mode Linux on a bridge in a namespace of this process.
+//! Nodes that have their own kernel: User Mode Linux on a bridge in a private network namespace.
 
 mod guest;
 mod node;
@@ -8,5 +8,5 @@ pub use guest::{GUEST_VARIABLE, MAILBOX, guest_main};
 pub use node::Node;
 pub use segment::Segment;
 
-/// The kernel.
+/// The User Mode Linux kernel, as Debian installs it.
 pub const KERNEL: &str = "/usr/bin/linux.uml";

@@ -1,4 +1,5 @@
-//! This build opens what earlier releases have stored. `cargo xtask interop release --write-fixtures` makes the archives.
+//! Tests that this build opens the state that earlier releases stored. `cargo xtask interop release
+//! --write-fixtures` creates the archives.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! Servers of ours below the real GlusterFS client, alone, beside the original's, and in their place.
+//! Tests Lockstep's GlusterFS servers with the GlusterFS client: alone, mixed with GlusterFS's servers, and
+//! taking over from them.
 
 pub(super) mod cases;
 mod commands;
@@ -49,7 +50,7 @@ const NEEDS: &[Need] = &[
     Need::Program("fio"),
 ];
 
-/// What User Mode Linux and its logical volumes need.
+/// The prerequisites of the scenario with LVM in User Mode Linux.
 const LOGICAL_VOLUMES: &[Need] = &[
     Need::All(NEEDS),
     Need::Path(KERNEL),
@@ -58,10 +59,10 @@ const LOGICAL_VOLUMES: &[Need] = &[
     Need::Path(logical_volumes::UDEVD),
 ];
 
-/// A network of its own, and what the cases share.
+/// The suite's context: a private network, and the volumes and pools that scenarios share.
 pub(super) struct Ground {
     segment: Segment,
-    /// Starts the volumes of the cases.
+    /// Starts the volumes that the shell cases compare.
     begin: fn() -> anyhow::Result<Volumes>,
     volumes: Option<Volumes>,
     pools: Option<Pools>,
@@ -123,13 +124,13 @@ const BRICKS: &[Scenario<Ground>] = &[
     },
 ];
 
-/// The suite.
+/// Runs the selected scenarios and returns whether none failed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     let scenarios = BRICKS.iter().chain(TRIALS).chain(CASES).chain(COMMANDS).chain(OF_SERVERS).collect();
     run_all(scenarios, selection, Volumes::of_servers)
 }
 
-/// Runs scenarios on a network of their own; cases are run on these volumes.
+/// Runs scenarios in a private network. `start_volumes` creates the volumes for the shell cases.
 pub(super) fn run_all(
     scenarios: Vec<&Scenario<Ground>>,
     selection: &Selection,
@@ -138,28 +139,28 @@ pub(super) fn run_all(
     if selection.list || !rustix::process::geteuid().is_root() {
         return scenario::run(scenarios, selection, || bail!("not root"));
     }
-    // As many open files as a shell has: servers ask for more themselves.
+    // Use a shell's usual limit on open files, to test that servers raise it themselves.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(1024), ..files })?;
     let segment = Segment::enter()?;
     scenario::run(scenarios, selection, || Ok(Ground { segment, begin, volumes: None, pools: None }))
 }
 
-/// After all that a client does, both replicas have the same files with the same attributes, handles included.
+/// After a POSIX workload, both replicas must have the same files, attributes and handles.
 pub(super) fn replicas(makers: [Maker; 2], setup: Setup) -> anyhow::Result<()> {
     let volume = Volume::start_with(&makers, setup)?;
     posix::life(&volume.mount())?;
     volume.compare()
 }
 
-/// The same on disks with another file system.
+/// Runs the POSIX workload on bricks with this file system, and compares the replicas.
 fn on(disk: Disk, makers: &[Maker]) -> anyhow::Result<()> {
     let volume = Volume::start_with(makers, Setup { disk, ..Setup::default() })?;
     posix::life(&volume.mount())?;
     if makers.len() > 1 { volume.compare() } else { Ok(()) }
 }
 
-/// What is set for a volume holds for clients that are there already.
+/// A changed volume option must take effect for a client that is already mounted.
 fn follows_options(maker: Maker) -> anyhow::Result<()> {
     let pool = Pool::joined(&[maker])?;
     pool.run(
@@ -179,7 +180,7 @@ fn follows_options(maker: Maker) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// More files are open at a time than a shell may have, from which the brick was started.
+/// A brick must keep more files open than the limit that it inherited.
 fn open_many() -> anyhow::Result<()> {
     const FILES: usize = 3000;
     let volume = Volume::start(&[Maker::Ours])?;
@@ -193,12 +194,12 @@ fn open_many() -> anyhow::Result<()> {
     setrlimit(Resource::Nofile, own)?;
     written?;
     for number in [0, FILES - 1] {
-        ensure!(fs::read_to_string(path(number))? == number.to_string(), "file {number} is another one");
+        ensure!(fs::read_to_string(path(number))? == number.to_string(), "file {number} has the wrong content");
     }
     Ok(())
 }
 
-/// Two bricks of one process are two bricks, and one can end while the other goes on.
+/// One process serves two bricks, and one of them is detached while the other continues.
 fn share_a_process() -> anyhow::Result<()> {
     let makers = [Maker::Ours, Maker::Ours];
     let volume = Volume::start_with(&makers, Setup { is_shared: true, ..Setup::default() })?;
@@ -211,7 +212,7 @@ fn share_a_process() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Two replicas, and a brick that has only names and attributes: with it either replica may be gone.
+/// With an arbiter, writes continue while a data brick is down, and the arbiter stores no data.
 pub(super) fn arbitrated(makers: [Maker; 3], setup: Setup) -> anyhow::Result<()> {
     let mut volume = Volume::start_with(&makers, Setup { has_arbiter: true, ..setup })?;
     volume.wait_until_connected()?;
@@ -224,11 +225,11 @@ pub(super) fn arbitrated(makers: [Maker; 3], setup: Setup) -> anyhow::Result<()>
     volume.restart(&makers)?;
     volume.heal()?;
     let sizes = volume.arbiter_bytes()?;
-    ensure!(sizes == "0\n", "the arbiter has files of so many bytes:\n{sizes}");
+    ensure!(sizes == "0\n", "the arbiter has non-empty files, with these sizes:\n{sizes}");
     Ok(())
 }
 
-/// A brick whose disk fails ends, and the client goes on with the other one.
+/// A brick whose disk fails must exit, and the client must continue with the other replica.
 fn lose_a_disk() -> anyhow::Result<()> {
     let options = &[("storage/posix", "health-check-interval", "1")];
     let mut volume = Volume::start_with(&[Maker::Ours, Maker::Ours], Setup { options, ..Setup::default() })?;
@@ -241,7 +242,7 @@ fn lose_a_disk() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The second brick is dead while a client goes on. Nobody looks at anything then but GlusterFS's own daemon.
+/// The second brick is down while a client writes. The self-heal daemon alone must then heal it.
 pub(super) fn heals_by_itself(makers: [Maker; 2], setup: Setup) -> anyhow::Result<()> {
     let mut volume = Volume::start_with(&makers, setup)?;
     let before = "for d in 1 2 3; do mkdir d$d; for f in $(seq 20); do echo $d$f > d$d/f$f; done; done; mkfifo d1/pipe";
@@ -261,7 +262,8 @@ fn mixed(makers: [Maker; 2]) -> anyhow::Result<()> {
     volume.compare()
 }
 
-/// Large files are cut into pieces (`features.shard`), and several write to one at once: its size is counted from what bricks tell.
+/// Several processes write to one sharded file (`features.shard`), whose size the client derives from the
+/// bricks' replies.
 fn pieces() -> anyhow::Result<()> {
     let options = &[("features/shard", "shard-block-size", "4MB")];
     let volume = Volume::start_with(&[Maker::Ours], Setup { options, ..Setup::default() })?;
@@ -280,7 +282,7 @@ fn pieces() -> anyhow::Result<()> {
 }
 
 fn source_tree(makers: [Maker; 2]) -> anyhow::Result<()> {
-    /// Compiling takes its time where others work as well.
+    /// Compiling is slow on a busy machine.
     const PATIENCE: Duration = Duration::from_secs(600);
     let volume = Volume::start(&makers)?;
     let local = tempfile::tempdir()?;
@@ -291,13 +293,14 @@ fn source_tree(makers: [Maker; 2]) -> anyhow::Result<()> {
     volume.compare()
 }
 
-/// The client is there as soon as it has its first brick: without the other one it would soon have none.
+/// Waits for all connections first: the mount is up as soon as one brick is connected, and that could be the
+/// one to be killed.
 fn lose_second_brick(volume: &mut Volume) -> anyhow::Result<()> {
     volume.wait_until_connected()?;
     volume.lose_brick(1)
 }
 
-/// The second brick is dead while the client goes on; then the client finds what it missed, and heals it.
+/// The second brick is down while a client writes. Lookups by a client must then heal it.
 pub(super) fn heals(makers: [Maker; 2], setup: Setup) -> anyhow::Result<()> {
     let mut volume = Volume::start_with(&makers, setup)?;
     let before = "mkdir d; echo old > d/changed; echo old > d/removed; setfattr -n user.old -v 1 d/changed";
@@ -310,12 +313,12 @@ pub(super) fn heals(makers: [Maker; 2], setup: Setup) -> anyhow::Result<()> {
     volume.heal()
 }
 
-/// What the original has written ours serves, and the other way round.
+/// Each implementation must serve a brick that the other has written.
 fn change_hands() -> anyhow::Result<()> {
     let mut volume = Volume::start(&[Maker::Original, Maker::Ours])?;
     posix::life(&volume.mount())?;
     let before = volume.contents()?;
-    ensure!(before.lines().count() > 5, "the client left files behind:\n{before}");
+    ensure!(before.lines().count() > 5, "the workload left too few files:\n{before}");
     volume.restart(&[Maker::Ours, Maker::Original])?;
     let after = volume.contents()?;
     ensure!(before == after, "before:\n{before}\nafter:\n{after}");
@@ -323,7 +326,8 @@ fn change_hands() -> anyhow::Result<()> {
     volume.compare()
 }
 
-/// Brick by brick the other's program takes over, while the client is mounted and somebody writes: no error, no lost line.
+/// Switches the bricks to the other implementation one by one under a writer, which must see no error and
+/// lose no line.
 pub(super) fn exchange(from: Maker, to: Maker, setup: Setup) -> anyhow::Result<()> {
     let mut volume = Volume::start_with(&[from, from], setup)?;
     let mut written = 0;
@@ -336,7 +340,7 @@ pub(super) fn exchange(from: Maker, to: Maker, setup: Setup) -> anyhow::Result<(
             let written = writer.join().expect("no panic");
             exchanged.and(written)
         })?;
-        // The next one may go only when this one has everything.
+        // The next brick may go down only after this one is healed.
         volume.heal()?;
     }
     let found = shell(&volume.mount(), "cat lines-* | sort -n | uniq | wc -l")?;
@@ -344,7 +348,7 @@ pub(super) fn exchange(from: Maker, to: Maker, setup: Setup) -> anyhow::Result<(
     Ok(())
 }
 
-/// A client goes on while the servers' `glusterd` end and start again, and what they manage is as it was.
+/// A client keeps working while every `glusterd` restarts, and the brick processes stay the same.
 fn bricks_outlive_glusterd(maker: Maker) -> anyhow::Result<()> {
     let pool = Pool::joined(&[maker, maker])?;
     let bricks = "gluster-00-servers:/srv/brick gluster-01-servers:/srv/brick";
@@ -366,9 +370,9 @@ fn bricks_outlive_glusterd(maker: Maker) -> anyhow::Result<()> {
     pool.run(1, "grep alone /srv/brick/file").map(drop)
 }
 
-/// Appends numbers to some files until it is to end, each of them on stable storage before the next; how many there are now.
+/// Appends consecutive numbers to several files, syncing each, until `stop` is set. Returns the next number.
 fn write_lines(folder: &Path, first: u64, ends: &AtomicBool) -> anyhow::Result<u64> {
-    /// Files that take turns.
+    /// The number of files, which are written in rotation.
     const FILES: u64 = 5;
     let mut number = first;
     while !ends.load(Ordering::Relaxed) {
@@ -382,7 +386,7 @@ fn write_lines(folder: &Path, first: u64, ends: &AtomicBool) -> anyhow::Result<u
     Ok(number)
 }
 
-/// A shell's answer in a folder.
+/// Runs a shell script in a directory and returns its standard output.
 fn shell(folder: &Path, script: &str) -> anyhow::Result<String> {
     output(Command::new("sh").arg("-euc").arg(script).current_dir(folder))
 }

@@ -1,6 +1,6 @@
-//! GlusterFS's own test scripts: unmodified, on its servers and on ours, below its client.
+//! Runs GlusterFS's own test scripts, unmodified, with its client on its servers and on Lockstep's.
 //!
-//! They are not a part of this project: whoever runs them says where GlusterFS's source tree is.
+//! The scripts are not part of this project. `--source` names GlusterFS's source tree.
 
 mod tap;
 
@@ -30,15 +30,15 @@ const NEEDS: &[Need] = &[
     Need::Program("getfattr"),
 ];
 
-/// What there is to say where nobody has said where the scripts are.
+/// The reason for skipping when no source tree is given.
 const NO_SOURCE: &[Need] = &[Need::Absent(
     "no source tree of GlusterFS: `git clone --depth 1 --branch v10.3 https://github.com/gluster/glusterfs DIR`, then `--source DIR`",
 )];
 
-/// The longest that a script may take.
+/// The time limit of one script.
 const PATIENCE: Duration = Duration::from_secs(400);
 
-/// To furnish a server, or to end it.
+/// Extra time for setting up and tearing down a server.
 const MARGIN: Duration = Duration::from_secs(60);
 
 macro_rules! scripts {
@@ -52,7 +52,7 @@ macro_rules! scripts {
     };
 }
 
-/// Those that need commands, mounts and a shell, of every part of the tree that is about what Lockstep has.
+/// The scripts that need only the CLI, mounts and a shell, and that test features which Lockstep has.
 const SCRIPTS: &[Scenario<Stage>] = scripts![
     "basic/acl/acl-inherit.t" "basic/afr/add-brick-self-heal.t" "basic/afr/afr-up.t" "basic/afr/arbiter-cli.t"
     "basic/afr/arbiter.t" "basic/afr/gfid-self-heal.t" "basic/afr/heal-info.t" "basic/afr/metadata-self-heal.t"
@@ -76,7 +76,7 @@ const SCRIPTS: &[Scenario<Stage>] = scripts![
     "performance/quick-read.t"
 ];
 
-/// The suite.
+/// Runs the selected scripts and returns whether none failed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     let source = selection.source.as_ref().filter(|source| source.join("tests/include.rc").is_file());
     let Some(source) = source else {
@@ -87,17 +87,17 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     if selection.list || !rustix::process::geteuid().is_root() {
         return scenario::run(SCRIPTS, selection, || bail!("not root"));
     }
-    // All servers end with this process, however that ends.
+    // The namespaces ensure that all servers die with this process.
     let _segment = Segment::enter()?;
     let source = fs::canonicalize(source)?;
     let folder = std::env::temp_dir().join("lockstep-gluster-tests");
     scenario::run(SCRIPTS, selection, || Ok(Stage { source, folder, rows: Vec::new() }))
 }
 
-/// Where scripts are run, and how those came out that were.
+/// The suite's context: the source tree and the results so far.
 struct Stage {
     source: PathBuf,
-    /// What was said and logged where a script failed.
+    /// Keeps the transcript and logs of each failed script.
     folder: PathBuf,
     rows: Vec<[String; 4]>,
 }
@@ -121,7 +121,7 @@ impl Stage {
         }
     }
 
-    /// Runs a script on a server of its own.
+    /// Runs a script in a new container. An empty `program` selects GlusterFS's servers.
     fn play(&self, script: &str, who: &str, program: &str) -> anyhow::Result<Outcome> {
         let folder = self.folder.join(script).join(who);
         if folder.exists() {
@@ -149,7 +149,7 @@ impl Stage {
     }
 }
 
-/// The table, in the form of docs/compatibility.md.
+/// Prints the results as a table in the format of docs/compatibility.md.
 impl Drop for Stage {
     fn drop(&mut self) {
         println!("\n| script | on the original | on ours | first that fails |\n|---|---|---|---|");

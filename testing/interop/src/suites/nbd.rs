@@ -1,4 +1,4 @@
-//! NBD clients of others at the daemon's unix socket. The mirror is Primary without a peer.
+//! Tests the DRBD daemon's NBD socket with third-party clients. The resource is Primary without a peer.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -15,7 +15,7 @@ use crate::side::Side;
 use crate::tutorial::{DISK_BYTES, Seat, USABLE_BYTES, Wish};
 use crate::uml::Segment;
 
-/// What every scenario needs, and the client's program.
+/// The common prerequisites, plus one client program.
 macro_rules! needs {
     ($program:literal) => {
         &[
@@ -39,7 +39,7 @@ const SCENARIOS: &[Scenario<Served>] = &[
     Scenario { name: "same-as-the-device", quick: true, needs: needs!("nbdcopy"), run: same_as_the_device },
 ];
 
-/// The daemon with a resource that is Primary, and a folder for files.
+/// The suite's context: a node with a Primary resource, and a directory for files.
 struct Served {
     ours: Ours,
     socket: String,
@@ -47,7 +47,7 @@ struct Served {
     _segment: Segment,
 }
 
-/// The suite.
+/// Runs the selected scenarios and returns whether none failed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     if selection.list || !rustix::process::geteuid().is_root() {
         return scenario::run(SCENARIOS, selection, || anyhow::bail!("not root"));
@@ -72,7 +72,7 @@ impl Served {
         format!("nbd+unix:///drbd0?socket={}", self.socket)
     }
 
-    /// A file as large as the export, of bytes that repeat nowhere.
+    /// Creates a file of the export's size with non-repeating pseudo-random content.
     fn random_file(&self, name: &str) -> anyhow::Result<PathBuf> {
         let path = self.folder.path().join(name);
         let mut file = File::create(&path)?;
@@ -134,7 +134,7 @@ fn qemu_img_convert(served: &mut Served) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Random writes with flushes, each verified by a pattern that names its place.
+/// Random writes with flushes, each block verified by its checksum and offset.
 fn fio_verify(served: &mut Served) -> anyhow::Result<()> {
     output(
         Command::new("fio")
@@ -145,7 +145,7 @@ fn fio_verify(served: &mut Served) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What goes in through the socket is on /dev/drbd0, and the other way round.
+/// Data written through the socket must be readable from /dev/drbd0, and the reverse.
 fn same_as_the_device(served: &mut Served) -> anyhow::Result<()> {
     let source = served.random_file("source")?;
     output(Command::new("nbdcopy").arg("--flush").arg(&source).arg(served.uri()))?;

@@ -1,5 +1,5 @@
-//! An earlier release against this build: what it stored opens whole, servers are upgraded one by one under writers, and old and new
-//! nodes, clients and tools work together.
+//! Tests this build against an earlier release: its stored state must open intact, servers are upgraded one
+//! by one under load, and old and new nodes, clients and tools must interoperate.
 
 mod cluster;
 mod gfs2;
@@ -26,7 +26,7 @@ const NEEDS: &[Need] = &[
     Need::Program("fsck.gfs2"),
 ];
 
-/// The two programs, and where stored state is kept.
+/// The two executables, and the directory that keeps the stored state, if any.
 struct Release {
     old: PathBuf,
     current: PathBuf,
@@ -57,7 +57,7 @@ impl Release {
     }
 }
 
-/// The lab reports a failure by a panic, whose message has been printed.
+/// Declares a scenario. The lab reports a failure by panicking, which has already printed the message.
 macro_rules! scenario {
     ($name:literal, |$release:ident| $body:expr) => {
         Scenario {
@@ -91,7 +91,7 @@ const SCENARIOS: &[Scenario<Release>] = &[
     scenario!("mixed-gluster-new-old", |r| gluster::mixed(&r.current, &r.old)),
 ];
 
-/// The suite.
+/// Runs the selected scenarios and returns whether none failed.
 pub(super) fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCENARIOS, selection, || Release::new(selection))
 }

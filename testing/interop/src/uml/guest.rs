@@ -1,5 +1,5 @@
-//! The first process of a node: makes a root that is the host's with a layer of its own over it, then runs what it is
-//! told over the serial line.
+//! The init process of a node. It mounts a writable overlay of the host's root, then runs the scripts that
+//! the host requests over the serial line.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -12,23 +12,23 @@ use anyhow::Context;
 
 use crate::program::{output, words};
 
-/// The kernel hands a parameter that it does not know to its first process as a variable.
+/// The variable that holds the node's name. The kernel passes unknown parameters to init in its environment.
 pub const GUEST_VARIABLE: &str = "lockstep_guest";
 
-/// Where `in` and `out` are, and what the host shares.
+/// The mount point of the directory shared with the host, which holds `in` and `out`.
 pub const MAILBOX: &str = "/mailbox";
 
-/// Modules that the node needs.
+/// The kernel modules that every node loads.
 const MODULES: &[&str] = &["drbd", "loop", "ipv6"];
 
-/// Is the node; when it cannot go on, the node is switched off.
+/// Runs as the node's init. Powers the node off on failure.
 pub fn guest_main(name: &OsStr) -> ! {
     // SAFETY: no thread has been started; nothing else reads the environment.
     unsafe {
         std::env::set_var("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
         std::env::set_var("LC_ALL", "C");
         std::env::set_var("HOME", "/root");
-        // What is run here is not the first process.
+        // Child processes must not take themselves for init.
         std::env::remove_var(GUEST_VARIABLE);
     }
     if let Err(error) = live(&name.to_string_lossy()) {
@@ -50,7 +50,7 @@ fn live(name: &str) -> anyhow::Result<()> {
     output(&mut words(&format!("hostname {name}")))?;
     let address = parameter("lockstep_address")?;
     fs::write("/etc/hosts", format!("127.0.0.1 localhost\n{address} {name}\n"))?;
-    // Where modprobe looks: the kernel asks it for digests.
+    // The kernel runs modprobe to load digests, and modprobe looks here.
     let release = kernel_release()?;
     fs::create_dir_all("/lib/modules")?;
     std::os::unix::fs::symlink(
@@ -66,7 +66,7 @@ fn live(name: &str) -> anyhow::Result<()> {
         output(&mut words(line))?;
     }
     for link in ["/dev/xvdb1", "/dev/xvdf1"] {
-        // The tutorial's disks, on either server; no udev makes them here.
+        // The tutorial's disk names. There is no udev to create them.
         std::os::unix::fs::symlink("ubda", link)?;
     }
     if !Path::new("/dev/drbd0").exists() {
@@ -80,7 +80,7 @@ fn kernel_release() -> anyhow::Result<String> {
     Ok(rustix::system::uname().release().to_str()?.to_owned())
 }
 
-/// The host's root, read-only, below a file system in memory.
+/// Changes the root to an overlay of a tmpfs on the host's read-only root.
 fn enter_root(modules: &str, mailbox: &str) -> anyhow::Result<()> {
     for line in [
         "mount -t sysfs sysfs /sys",
@@ -105,7 +105,8 @@ fn enter_root(modules: &str, mailbox: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A line `ID` on the serial line: run the script `in/ID`; answer `ID STATUS` when its output is in the mailbox.
+/// For each line `ID` on the serial line, runs the script `in/ID` and replies `ID STATUS` once its output is
+/// in the mailbox.
 fn serve() -> anyhow::Result<()> {
     let line = OpenOptions::new().read(true).write(true).open("/dev/ttyS0").context("the serial line")?;
     let answers = Arc::new(Mutex::new(line.try_clone()?));
@@ -116,7 +117,7 @@ fn serve() -> anyhow::Result<()> {
             continue;
         }
         let answers = Arc::clone(&answers);
-        // One thread a script; the node's end is the end of all of them.
+        // One thread per script. None needs joining, because they end with the node.
         std::thread::spawn(move || {
             let status = script(&id).unwrap_or_else(|error| {
                 eprintln!("node: {error:#}");

@@ -1,4 +1,4 @@
-//! A node as the host sees it.
+//! The host's side of a User Mode Linux node.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -16,21 +16,21 @@ use crate::program::Finished;
 use crate::side::Side;
 use crate::tutorial::Seat;
 
-/// Modules of the kernel above, by release.
+/// The directory of the kernel's modules, with one subdirectory per release.
 const MODULES: &str = "/usr/lib/uml/modules";
 
-/// Memory of a node.
+/// The memory size of a node.
 const MEMORY: &str = "384M";
 
-/// A node boots in 4 to 5 seconds on two cores, and in more than a minute where twenty others want them.
+/// A node boots in about 5 seconds on two idle cores, and in more than a minute on busy ones.
 const BOOT_TIME_MAX: Duration = Duration::from_secs(240);
 
-/// What the node has said so far.
+/// The replies received from the node so far.
 #[derive(Default)]
 struct Given {
-    /// By script. The empty name stands for the node's first word.
+    /// The exit status by script id. The empty id stands for the node's "ready".
     statuses: HashMap<String, i32>,
-    /// It will say nothing any more.
+    /// The serial line has closed.
     off: bool,
 }
 
@@ -53,7 +53,7 @@ impl Answers {
     }
 }
 
-/// A running node. Dropping it cuts its power and takes its network card out.
+/// A running node. Dropping it cuts its power and removes its tap device.
 pub struct Node {
     seat: Seat,
     folder: PathBuf,
@@ -64,14 +64,15 @@ pub struct Node {
 }
 
 impl Node {
-    /// Boots a node on the segment. `folder` keeps its mailbox and console; `disk` becomes /dev/ubda.
+    /// Boots a node on the segment. `directory` holds its mailbox and console log, and `disk` becomes
+    /// /dev/ubda.
     pub fn boot(segment: &Segment, seat: Seat, folder: &Path, disk: &Path) -> anyhow::Result<Self> {
         for part in ["in", "out", "umid"] {
             fs::create_dir_all(folder.join(part))?;
         }
         segment.plug(&tap(seat))?;
         let console = File::create(folder.join("console"))?;
-        // A node's processes are traced by each other: in a process namespace of their own they all end with the first.
+        // A node's processes trace each other. In their own pid namespace they all die with the first.
         let mut uml = Command::new("unshare")
             .args(["--pid", "--fork", "--kill-child", KERNEL])
             .args(parameters(seat, folder, disk)?)
@@ -85,7 +86,7 @@ impl Node {
         let answers = Arc::new(Answers::default());
         if let Some(stdout) = uml.stdout.take() {
             let answers = Arc::clone(&answers);
-            // Ends when the node does.
+            // The thread exits when the node does.
             std::thread::spawn(move || listen(stdout, &answers));
         }
         let node = Self { seat, folder: folder.to_owned(), uml, line, answers, scripts: 0 };
@@ -104,7 +105,7 @@ impl Node {
                 bail!("no answer within {} s", limit.as_secs());
             };
             if given.off {
-                bail!("the node went off");
+                bail!("the node has powered off");
             }
             given = self.answers.changed.wait_timeout(given, left).unwrap_or_else(PoisonError::into_inner).0;
         }
@@ -176,9 +177,9 @@ fn parameters(seat: Seat, folder: &Path, disk: &Path) -> anyhow::Result<Vec<Stri
         "rootflags=/".to_owned(),
         "ro".to_owned(),
         format!("init={}", exe.display()),
-        // Another node may have it, too: `c` does without a lock.
+        // The suffix `c` skips the file lock, because another node may share the disk.
         format!("ubdac={}", disk.display()),
-        // Without gro, segments that the host has not cut are lost, and a resync crawls.
+        // Without GRO, large segments from the host are lost and a resync is very slow.
         format!("vec0:transport=tap,ifname={},depth=128,gro=1,mac=52:54:00:{}", tap(seat), hex.join(":")),
         "con=null".to_owned(),
         "con0=null,fd:2".to_owned(),
@@ -193,7 +194,7 @@ fn parameters(seat: Seat, folder: &Path, disk: &Path) -> anyhow::Result<Vec<Stri
     ])
 }
 
-/// Takes the node's answers from its serial line until it ends.
+/// Reads the node's replies from its serial line until the line closes.
 fn listen(line: ChildStdout, answers: &Answers) {
     for answer in BufReader::new(line).lines().map_while(Result::ok) {
         let answer = answer.trim();

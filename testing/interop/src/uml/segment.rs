@@ -1,4 +1,5 @@
-//! A network segment that nothing else on this machine sees, and that ends with this process.
+//! A network segment in private namespaces, invisible to the rest of the machine and destroyed with this
+//! process.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -7,15 +8,15 @@ use anyhow::Context;
 
 use crate::program::{output, words};
 
-/// Set in the process that is inside.
+/// The environment variable that marks the process inside the namespaces.
 const INSIDE: &str = "LOCKSTEP_INTEROP_INSIDE";
 
-/// The bridge that nodes are plugged into.
+/// The bridge to which nodes are attached.
 pub struct Segment;
 
 impl Segment {
-    /// Starts this program again, with the same arguments, where it has network, mounts and processes to itself:
-    /// whatever it leaves behind ends with it. Returns only in the process inside, or with an error.
+    /// Re-executes this program in new network, mount and pid namespaces, so that nothing it starts outlives
+    /// it. Returns only in the inner process, or with an error.
     pub fn enter() -> anyhow::Result<Self> {
         if std::env::var_os(INSIDE).is_none() {
             let error = Command::new("unshare")
@@ -31,7 +32,7 @@ impl Segment {
             "ip link set lo up",
             "ip link add br0 type bridge forward_delay 0 stp_state 0",
             "ip link set br0 up",
-            // Its network is this namespace's.
+            // Remount sysfs so that it shows this namespace's network.
             "mount -t sysfs sysfs /sys",
         ] {
             output(&mut words(line))?;
@@ -39,33 +40,33 @@ impl Segment {
         Ok(Self)
     }
 
-    /// This process has an address there, too.
+    /// Gives this process an address on the segment.
     pub fn sit_at(&self, address: &str) -> anyhow::Result<()> {
         output(&mut words(&format!("ip addr replace {address}/24 dev br0")))?;
         Ok(())
     }
 
-    /// Plugs a node's network card in.
+    /// Creates a tap device and attaches it to the bridge.
     pub fn plug(&self, tap: &str) -> anyhow::Result<()> {
         output(&mut words(&format!("ip tuntap add {tap} mode tap")))?;
         output(&mut words(&format!("ip link set {tap} master br0 up")))?;
         Ok(())
     }
 
-    /// Pulls it out, if it is there.
+    /// Deletes a network interface if it exists.
     pub fn unplug(tap: &str) {
         let _ = output(&mut words(&format!("ip link del {tap}")));
     }
 
-    /// Plugs a cable into the namespace of a process, where it is eth0.
+    /// Connects the network namespace of process `pid` to the bridge with a veth pair. The inner end is eth0.
     pub fn plug_namespace(&self, port: &str, pid: u32) -> anyhow::Result<()> {
         output(&mut words(&format!("ip link add {port} type veth peer name eth0 netns {pid}")))?;
         output(&mut words(&format!("ip link set {port} master br0 up")))?;
         Ok(())
     }
 
-    /// Pulls or plugs in a cable of [`Self::plug_namespace`]: frames are lost, nobody is told. (User Mode Linux does not
-    /// recover from a tap that goes down.)
+    /// Sets a veth from [`Self::plug_namespace`] up or down. While it is down, frames are dropped silently.
+    /// Do not use this on a tap: User Mode Linux does not recover from that.
     pub fn set_cable(&self, port: &str, plugged: bool) -> anyhow::Result<()> {
         let state = if plugged { "up" } else { "down" };
         output(&mut words(&format!("ip link set {port} {state}")))?;

@@ -1,7 +1,8 @@
-//! What programs do with files, the same on volumes or clients of ours and of the original's.
+//! Runs the same file operations on Lockstep and on GlusterFS, and compares the output.
 //!
-//! Each case is a shell script. It runs in an empty directory of either volume, and whatever it prints must be the same: the original
-//! is the judge. Only tests of a foreign suite may fail there and pass here, and lines may differ that are a plain file system's.
+//! Each case is a shell script that runs in an empty directory of both volumes. The outputs must be equal,
+//! with two exceptions: a test of an external suite may fail on GlusterFS only, and a line may differ if a
+//! local file system prints what Lockstep does.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +16,7 @@ use super::volume::{Maker, Setup, Volume};
 use crate::program;
 use crate::scenario::{Need, Scenario};
 
-/// What the cases call.
+/// The programs that the cases run.
 pub const NEEDS: &[Need] = &[
     Need::All(super::NEEDS),
     Need::Program("python3"),
@@ -25,13 +26,13 @@ pub const NEEDS: &[Need] = &[
     Need::Program("fsx"),
 ];
 
-/// The longest that a case may take.
+/// The time limit of one case.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// What a test suite says of a test that fails: of those the original may have more.
+/// The prefix with which an external suite reports a failed test. GlusterFS may have more such lines.
 const FAULT: &str = "FAILED ";
 
-/// Lines of either transcript that a failure shows.
+/// How many lines of each transcript a failure shows.
 const SHOWN: usize = 12;
 
 macro_rules! cases {
@@ -47,7 +48,7 @@ macro_rules! cases {
     };
 }
 
-/// All of them.
+/// One scenario per script in `cases/`.
 pub const CASES: &[Scenario<Ground>] = cases![
     "create" "rename" "rename-flags" "hard-links" "symlinks" "names" "deep-paths" "unlink" "directory-in-use"
     "modes" "modes-of-a-user" "groups" "owners" "times" "xattrs" "access-lists" "append" "sparse" "truncate"
@@ -56,21 +57,21 @@ pub const CASES: &[Scenario<Ground>] = cases![
     "copies" "interrupted" "pjdfstest" "fsx"
 ];
 
-/// Two replicated volumes that are alike but for their maker.
+/// Two replicated volumes that differ only in their implementation.
 pub struct Volumes {
     ours: Volume,
     originals: Volume,
 }
 
 impl Volumes {
-    /// The real client on servers of either maker.
+    /// Starts the GlusterFS client on Lockstep's servers and on GlusterFS's.
     pub fn of_servers() -> anyhow::Result<Self> {
         let ours = Volume::start(&[Maker::Ours, Maker::Ours])?;
         let originals = Volume::start(&[Maker::Original, Maker::Original])?;
         Ok(Self { ours, originals })
     }
 
-    /// Clients of either maker on the real servers.
+    /// Starts Lockstep's client and GlusterFS's, each on GlusterFS's servers.
     pub fn of_clients() -> anyhow::Result<Self> {
         let start = |client| {
             let setup = Setup { client, is_bare: true, ..Setup::default() };
@@ -79,7 +80,7 @@ impl Volumes {
         Ok(Self { ours: start(Maker::Ours)?, originals: start(Maker::Original)? })
     }
 
-    /// Those of all cases: the first one starts them.
+    /// The volumes that all cases share, started on first use.
     fn of(ground: &mut Ground) -> anyhow::Result<&Self> {
         if ground.volumes.is_none() {
             ground.volumes = Some((ground.begin)()?);
@@ -106,7 +107,7 @@ impl Volumes {
     }
 }
 
-/// Whether ours differs from the original only in lines that a local file system's are.
+/// Whether every line that differs from GlusterFS's output is also printed on a local file system.
 fn is_as_on_a_disk(found: &[&str], expected: &[&str], script: &str) -> anyhow::Result<bool> {
     let folder = tempfile::tempdir()?;
     let local = transcript(folder.path(), script)?;
@@ -115,13 +116,13 @@ fn is_as_on_a_disk(found: &[&str], expected: &[&str], script: &str) -> anyhow::R
     Ok(found.len() == expected.len() && found.iter().zip(expected).all(is_right))
 }
 
-/// All that a script says, in both streams' order.
+/// Runs a script in a directory and returns its standard output and error, interleaved.
 pub fn transcript(folder: &Path, script: &str) -> anyhow::Result<String> {
     fs::create_dir_all(folder)?;
     let mut shell = Command::new("bash");
     shell.args(["-c", &format!("exec 2>&1\n{script}")]).current_dir(folder);
     let finished = program::finish(shell.env("LC_ALL", "C.UTF-8"), PATIENCE)?;
-    ensure!(finished.status.is_some(), "it does not end:\n{}", finished.stdout);
+    ensure!(finished.status.is_some(), "the script was killed:\n{}", finished.stdout);
     let missing = finished.stdout.lines().find(|line| line.contains("command not found"));
     ensure!(missing.is_none(), "{}", missing.unwrap_or_default());
     Ok(finished.stdout)

@@ -1,8 +1,10 @@
-//! `gluster`, typed at a pool of ours and at one of the original's: standard output, standard error and status must be the same.
+//! Runs the same `gluster` commands on a Lockstep pool and a GlusterFS pool. Standard output, standard error
+//! and the exit status must match.
 //!
-//! `commands/NAME.txt` has a line for each command. A line is a shell's, and is typed at the first server, or at the one that it begins
-//! with: `@1`, or `@web0` for the client. `#` begins a remark. Where ours says something else on purpose, that stands below the
-//! command behind `>`, and above it why.
+//! `commands/NAME.txt` has one shell command per line. It runs on the first server, unless the line starts
+//! with `@1` for another server or `@web0` for the client. `#` starts a comment. Where Lockstep's output
+//! differs on purpose, the expected lines follow the command, each prefixed with `>`, and a comment above
+//! gives the reason.
 
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -17,30 +19,30 @@ use super::{Ground, NEEDS};
 use crate::program::Finished;
 use crate::scenario::Scenario;
 
-/// Servers of either pool; the last one belongs to none.
+/// The number of servers on each side. Most scenarios leave the last one outside the pool.
 const SERVERS: usize = 3;
 
-/// What is not the same on two pools, and what stands for it.
+/// Patterns for output that legitimately differs between two pools, each with its placeholder.
 const DIFFERS: &[(&str, &str)] = &[
     // Processes: TCP port, RDMA port, online, pid.
     (r"\b\d{5} {5}0 {10}Y {7}\d+ *", "PORT 0 Y PID"),
     (r"N/A {7}N/A {8}Y {7}\d+ *", "N/A N/A Y PID"),
     (r"(TCP Port|Pid) ( *: )\d+ *", "$1$2NUMBER"),
     (r"<(port|tcp|pid)>\d+<", "<$1>NUMBER<"),
-    // Disks: which loop device it is, and what the handles of either take.
+    // Disks: the loop device's number, and the space that handles take.
     (r"/dev/loop\d+ *", "DEVICE"),
     (r"(Disk Space Free|Free Inodes) ( *: ).*", "$1$2NUMBER"),
     (r"<(sizeFree|inodesFree)>\d+<", "<$1>NUMBER<"),
-    // The original has the name of the file system there.
+    // GlusterFS prints the file system's name here.
     (r"<inodeSize>\w+<", "<inodeSize>NUMBER<"),
-    // What near a mistyped option is, is a matter of taste.
+    // The suggestions for a mistyped option need not be equal.
     (r"Did you mean .*\?", "Did you mean …?"),
-    // The number says which part of upstream has refused, or what it has to remark.
+    // The number depends on which part of GlusterFS refused.
     (r"<opErrno>(0|2|107|30800)<", "<opErrno>NUMBER<"),
-    // How long a rebalance took.
+    // The duration of a rebalance.
     (r"(?m) 0:\d\d:\d\d$", " DURATION"),
     (r"<runtime>\d+\.\d\d<", "<runtime>NUMBER<"),
-    // How fast disks are, and when they were.
+    // Throughputs and timestamps.
     (r"Throughput .*", "Throughput"),
     (r"<(throughput|timeTaken)>.*<", "<$1>NUMBER<"),
     (r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d[ +.\d]*", "TIME"),
@@ -60,11 +62,11 @@ macro_rules! commands {
     };
 }
 
-/// All of them.
+/// The scenarios that share one pair of pools.
 pub const COMMANDS: &[Scenario<Ground>] =
     commands!["words" "create" "life" "set" "bricks" "rebalance" "looks"];
 
-/// Those that begin without a pool, or with servers that may be missed.
+/// The scenarios that need fresh pools, because they probe or kill servers.
 pub const OF_SERVERS: &[Scenario<Ground>] = &[
     Scenario {
         name: "gluster-peers",
@@ -81,13 +83,13 @@ pub const OF_SERVERS: &[Scenario<Ground>] = &[
     Scenario { name: "gluster-strangers", quick: false, needs: NEEDS, run: |_| strangers() },
 ];
 
-/// Both pools.
+/// A Lockstep pool and a GlusterFS pool of the same shape.
 pub struct Pools {
     ours: Pool,
     originals: Pool,
 }
 
-/// Servers of both in one pool are not supported: either says so.
+/// A pool cannot mix both implementations: a probe must fail in either direction.
 fn strangers() -> anyhow::Result<()> {
     let pool = Pool::start(&[Maker::Ours, Maker::Original])?;
     for (server, other, why) in [
@@ -102,14 +104,14 @@ fn strangers() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A command, and what ours says if that is not what the original says.
+/// A command, with Lockstep's expected output if that differs from GlusterFS's.
 struct Line<'a> {
     typed: &'a str,
     instead: Option<String>,
 }
 
 impl Pools {
-    /// So many servers of each are joined.
+    /// Starts both pools, with the first `joined` servers of each as peers.
     fn start(joined: usize) -> anyhow::Result<Self> {
         let pool = |maker| {
             let pool = Pool::start(&[maker; SERVERS])?;
@@ -119,7 +121,7 @@ impl Pools {
         Ok(Self { ours: pool(Maker::Ours)?, originals: pool(Maker::Original)? })
     }
 
-    /// Those of most scenarios: the first one starts them.
+    /// The pools that most scenarios share, started on first use.
     fn of(ground: &mut Ground) -> anyhow::Result<&Self> {
         if ground.pools.is_none() {
             ground.pools = Some(Self::start(SERVERS - 1)?);
@@ -134,7 +136,7 @@ impl Pools {
             let original = expected.replace(&said(&self.originals, line.typed)?);
             let ours = found.replace(&said(&self.ours, line.typed)?);
             let wanted = line.instead.as_ref().unwrap_or(&original);
-            // Blanks at the end of a line would not be seen in a file.
+            // Trailing white space would be invisible in the file.
             let is_wanted = match &line.instead {
                 Some(instead) => ours.lines().map(str::trim_end).eq(instead.lines()),
                 None => ours == original,
@@ -142,7 +144,7 @@ impl Pools {
             if !is_wanted {
                 let _ = writeln!(differences, "$ {}\nexpected:\n{wanted}ours:\n{ours}", line.typed);
             } else if line.instead.is_some() && ours == original {
-                let _ = writeln!(differences, "$ {}\nis the same, and no exception", line.typed);
+                let _ = writeln!(differences, "$ {}\nhas an exception, but its output equals GlusterFS's", line.typed);
             }
         }
         let cleared = [&self.ours, &self.originals].map(Pool::clear);
@@ -166,14 +168,14 @@ fn read(text: &str) -> Vec<Line<'_>> {
     lines
 }
 
-/// Both streams and the status.
+/// Runs a command and returns its standard output, standard error and exit status as one text.
 fn said(pool: &Pool, line: &str) -> anyhow::Result<String> {
     let (place, line) = line.strip_prefix('@').and_then(|line| line.split_once(' ')).unwrap_or(("0", line));
     let Finished { status, stdout, stderr } = match place {
         "web0" => pool.finish_at_client(line)?,
         _ => pool.finish(place.parse()?, line)?,
     };
-    let Some(status) = status else { bail!("a signal ended: {line}") };
+    let Some(status) = status else { bail!("killed by a signal: {line}") };
     let mut text = stdout;
     if !text.is_empty() && !text.ends_with('\n') {
         text += "\\\n";
@@ -187,7 +189,8 @@ fn said(pool: &Pool, line: &str) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// Identifiers, numbered as they come: the same one has to be in the same places.
+/// Replaces UUIDs with numbers in order of appearance, so that outputs match only if each UUID recurs in the
+/// same places.
 #[derive(Default)]
 struct Names(HashMap<String, usize>);
 

@@ -1,4 +1,4 @@
-//! Many threads at once, each of which knows what must be there.
+//! A concurrent workload in which each thread checks its files against a model.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -11,13 +11,13 @@ use rustix::fs::FlockOperation;
 const THREADS: u64 = 32;
 const STEPS: u64 = 60;
 
-/// Files that one thread may have.
+/// The maximum number of files per thread.
 const FILES: u64 = 8;
 
-/// The longest that is written at once.
+/// The largest single write, in bytes.
 const WRITTEN_MAX: u64 = 40_000;
 
-/// Numbers that look like chance, the same with each run (splitmix64).
+/// A deterministic pseudo-random generator (splitmix64).
 struct Dice(u64);
 
 impl Dice {
@@ -30,7 +30,8 @@ impl Dice {
     }
 }
 
-/// Creates, writes, reads, renames and removes files in folders that all threads share, and counts in one file under a lock.
+/// Creates, writes, reads, renames and removes files in shared directories from many threads, and increments
+/// a shared counter under flock(2).
 pub fn mixed(root: &Path) -> anyhow::Result<()> {
     let folders = ["north", "south"].map(|name| root.join(name));
     folders.iter().try_for_each(fs::create_dir)?;
@@ -46,11 +47,11 @@ pub fn mixed(root: &Path) -> anyhow::Result<()> {
         threads.into_iter().map(|thread| thread.join().expect("no panic")).sum::<anyhow::Result<u64>>()
     })?;
     let found: u64 = fs::read_to_string(&counter)?.trim().parse()?;
-    ensure!(found == counted, "under a lock {counted} were counted, and {found} are there");
+    ensure!(found == counted, "the counter was incremented {counted} times under a lock, but reads {found}");
     Ok(())
 }
 
-/// How often it has counted.
+/// Runs one thread's steps and returns how often it incremented the counter.
 fn one(thread: u64, folders: &[std::path::PathBuf; 2], counter: &Path) -> anyhow::Result<u64> {
     let mut dice = Dice(thread);
     let mut known: BTreeMap<u64, (usize, Vec<u8>)> = BTreeMap::new();
@@ -77,7 +78,7 @@ fn one(thread: u64, folders: &[std::path::PathBuf; 2], counter: &Path) -> anyhow
             }
             Some((folder, content)) if what < 7 => {
                 let found = fs::read(path(*folder, file))?;
-                ensure!(found == *content, "file {file} after step {step} is another one");
+                ensure!(found == *content, "file {file} has the wrong content after step {step}");
             }
             Some((folder, _)) if what < 9 => {
                 let other = 1 - *folder;
@@ -95,7 +96,7 @@ fn one(thread: u64, folders: &[std::path::PathBuf; 2], counter: &Path) -> anyhow
         }
     }
     for (file, (folder, content)) in &known {
-        ensure!(fs::read(path(*folder, *file))? == *content, "file {file} at the end is another one");
+        ensure!(fs::read(path(*folder, *file))? == *content, "file {file} has the wrong content at the end");
     }
     Ok(counted)
 }
@@ -105,7 +106,7 @@ fn count(path: &Path) -> anyhow::Result<()> {
     rustix::fs::flock(&file, FlockOperation::LockExclusive)?;
     let mut text = String::new();
     file.read_to_string(&mut text)?;
-    let next = text.trim().parse::<u64>().with_context(|| format!("`{text}` is no count"))? + 1;
+    let next = text.trim().parse::<u64>().with_context(|| format!("`{text}` is not a number"))? + 1;
     file.seek(SeekFrom::Start(0))?;
     file.write_all(next.to_string().as_bytes())?;
     Ok(())

@@ -1,4 +1,5 @@
-//! The tutorial's logical volumes below a brick of ours. They need a kernel of the server's own: User Mode Linux.
+//! Serves a brick from the tutorial's logical volumes. LVM needs a separate kernel, so the server runs in
+//! User Mode Linux.
 
 use std::fs::File;
 use std::process::Command;
@@ -13,18 +14,18 @@ use crate::side::Side;
 use crate::tutorial::Seat;
 use crate::uml::{Node, Segment};
 
-/// The tutorial's volume.
+/// The size of the tutorial's disk.
 const DISK_BYTES: u64 = 100 << 30;
 
-/// It makes the names of logical volumes.
+/// udev creates the device nodes of logical volumes.
 pub const UDEVD: &str = "/lib/systemd/systemd-udevd";
 
-/// What the tutorial's servers have: the disk by its name, and a glusterd that knows nothing yet.
+/// Gives the node the tutorial's device names and an empty glusterd directory.
 const FURNISH: &str = "modprobe dm-mod
     ln -s ubda /dev/xvdg; ln -s ubda1 /dev/xvdg1
     mkdir -p /var/lib/glusterd; mount -t tmpfs tmpfs /var/lib/glusterd";
 
-/// The lines of docs/tutorial.md from the partition to the mount, as the tutorial has them, with what is answered at prompts.
+/// The commands of docs/tutorial.md from partitioning to mounting, with the answers to their prompts.
 fn typed() -> Vec<String> {
     let rows = parts().concat();
     let is = |row: &Row, line: &str| row.tutorial.as_deref() == Some(line);
@@ -40,7 +41,7 @@ fn typed() -> Vec<String> {
     lines.iter().map(|line| format!("{line}END\n")).collect()
 }
 
-/// The real client writes to a brick on a logical volume, and sees at once that it has grown.
+/// The GlusterFS client writes to a brick on a logical volume, and must see at once when the volume grows.
 pub fn run(segment: &Segment) -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let disk = folder.path().join("disk");

@@ -1,4 +1,5 @@
-//! Options of volumes that their users notice: whatever a program says there, it says the same on a brick of the original's.
+//! Tests volume options that applications can observe. A script must print the same on Lockstep's brick as on
+//! GlusterFS's.
 
 use std::fs;
 
@@ -10,12 +11,12 @@ use super::volume::{Maker, Setup, Volume};
 use super::{Ground, NEEDS, shell};
 use crate::scenario::{Need, Scenario};
 
-/// Kind of translator, key, value.
+/// A translator type, an option name and its value.
 type Told = (&'static str, &'static str, &'static str);
 
 const POSIX: &str = "storage/posix";
 
-/// What is there before the options are set, and what is tried then.
+/// A test of some options: `before` prepares files without them, and `script` runs once they are set.
 struct Trial {
     mount: &'static [&'static str],
     options: &'static [Told],
@@ -49,7 +50,7 @@ macro_rules! trials {
     };
 }
 
-/// All of them.
+/// One scenario per group of options.
 #[rustfmt::skip]
 pub const TRIALS: &[Scenario<Ground>] = trials![
     "read-only-volume" &[], &[("features/read-only", "read-only", "on")],
@@ -91,7 +92,7 @@ pub const TRIALS: &[Scenario<Ground>] = trials![
         include_str!("acl.sh");
 ];
 
-/// Every option that the installed GlusterFS lists has a class.
+/// Every option that the installed GlusterFS lists must have a support class.
 pub fn have_classes() -> anyhow::Result<()> {
     let pool = Pool::start(&[Maker::Original])?;
     let keys: String = pool.run(
@@ -107,7 +108,7 @@ pub fn have_classes() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Changes of one client that another one sees, although it believes for minutes what it knows.
+/// With cache invalidation, a client must see another's changes although it caches metadata for minutes.
 pub fn told_of_changes(maker: Maker) -> anyhow::Result<()> {
     const CACHE: &str = "performance/md-cache";
     const UPCALL: &str = "features/upcall";
@@ -122,7 +123,7 @@ pub fn told_of_changes(maker: Maker) -> anyhow::Result<()> {
     volume.with_second_mount(|first, second| {
         let see = |what: &str, script: &str, expected: &str| -> anyhow::Result<()> {
             let mut found = String::new();
-            // The notice comes after the change, but not much later.
+            // The upcall arrives shortly after the change.
             for _ in 0..50 {
                 found = shell(second, script)?;
                 if found == expected {

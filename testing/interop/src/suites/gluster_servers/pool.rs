@@ -1,5 +1,5 @@
-//! Servers with a `glusterd` each, and a client's seat, on two networks as the tutorial has them: one for what servers tell each
-//! other, one for clients.
+//! Containers that each run a `glusterd`, and one for a client. As in the tutorial, servers and clients use
+//! separate networks.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -14,16 +14,16 @@ use crate::container::Container;
 use crate::lockstep;
 use crate::program::{Finished, output, words};
 
-/// Longer than anything that is typed takes: some commands of the original's wait for two minutes.
+/// Longer than any command takes. Some of GlusterFS's wait for two minutes.
 const SHELL_TIME_MAX: Duration = Duration::from_secs(180);
 
-/// How long servers may take to find each other.
+/// How long to wait for a condition, such as peers being connected.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Pools so far: each has bridges of its own.
+/// Numbers the pools, so that each gets its own bridges.
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
-/// What a server or a client finds. `$1` is its host name, `$2` the file of everybody's names.
+/// The containers' setup script. `$1` is the host name and `$2` the hosts file.
 const FURNISH: &str = r#"hostname "$1"
 mount -t tmpfs -o mode=755 run /run
 mkdir -p /run/bin /run/lock /run/gluster /run/lib /run/etc/upper /run/etc/work
@@ -36,8 +36,9 @@ mkdir /var/log/glusterfs
 mount -t tmpfs -o mode=755 mnt /mnt
 ip link set lo up"#;
 
-/// The servers `gluster-00`, `gluster-01` and so on: `gluster-00-servers` among each other, and for clients `gluster-00-clients`.
-/// Each has a disk at /srv, of which a brick may be any folder. Dropping it ends everything.
+/// The servers `gluster-00`, `gluster-01` and so on, and a client. A server is `gluster-00-servers` on the
+/// servers' network and `gluster-00-clients` on the clients'. Each has a disk at /srv for its bricks.
+/// Dropping the pool kills everything.
 pub struct Pool {
     number: u16,
     servers: Vec<Container>,
@@ -46,7 +47,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// Servers that do not know each other yet, with a `glusterd` of these makers.
+    /// Starts one server per entry, with that implementation's `glusterd`. The servers are not peers yet.
     pub fn start(makers: &[Maker]) -> anyhow::Result<Self> {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let folder = tempfile::tempdir()?;
@@ -62,7 +63,7 @@ impl Pool {
         };
         let (for_servers, for_clients) = (folder.path().join("servers"), folder.path().join("clients"));
         std::fs::write(&for_servers, hosts("25"))?;
-        // Clients reach servers by the names that bricks have, on their own network.
+        // On the client, the bricks' host names resolve to the clients' network.
         std::fs::write(&for_clients, hosts("50"))?;
         for network in ["servers", "clients"] {
             let bridge = format!("p{number}-{network}");
@@ -88,14 +89,14 @@ impl Pool {
         Ok(pool)
     }
 
-    /// The same, and all of them in one pool.
+    /// Starts the servers and joins all of them into one pool.
     pub fn joined(makers: &[Maker]) -> anyhow::Result<Self> {
         let pool = Self::start(makers)?;
         pool.join(makers.len())?;
         Ok(pool)
     }
 
-    /// So many servers become one pool.
+    /// Joins the first `count` servers into one pool and waits until they are connected.
     pub fn join(&self, count: usize) -> anyhow::Result<()> {
         for server in 1..count {
             self.run(0, &format!("gluster peer probe {}-servers", name(server)))?;
@@ -104,7 +105,7 @@ impl Pool {
         (0..count).try_for_each(|server| self.wait_for(server, &all))
     }
 
-    /// There are no volumes, no bricks and no options afterwards.
+    /// Deletes all volumes, brick directories and pool-wide options.
     pub fn clear(&self) -> anyhow::Result<()> {
         self.run_at_client("for volume in $(ls /mnt); do umount /mnt/$volume; rmdir /mnt/$volume; done")?;
         self.run(
@@ -132,12 +133,12 @@ impl Pool {
         run(to, &format!("ip addr add {address}/24 dev {card}; ip link set {card} up")).map(drop)
     }
 
-    /// The bridge's end of a cable. `ip link set … down` pulls it out: frames are lost, nobody is told.
+    /// The name of the bridge's end of a host's veth pair. Setting it down drops frames silently.
     pub fn port(&self, name: &str, card: &str) -> String {
         format!("p{}-{}-{card}", self.number, name.trim_start_matches("gluster-"))
     }
 
-    /// The client's link carries so many megabits a second, each way.
+    /// Limits the client's link to `mbit` megabits per second in each direction.
     pub fn limit_client(&self, mbit: u32) -> anyhow::Result<()> {
         let limit =
             |card: &str| format!("tc qdisc add dev {card} root tbf rate {mbit}mbit burst 256k latency 50ms");
@@ -145,32 +146,32 @@ impl Pool {
         self.run_at_client(&limit("eth2")).map(drop)
     }
 
-    /// Types something at a server, where `gluster` is of the same make as `glusterd`.
+    /// Runs a shell command on a server, where `gluster` is of the same implementation as `glusterd`.
     pub fn finish(&self, server: usize, line: &str) -> anyhow::Result<Finished> {
         self.finish_within(server, line, SHELL_TIME_MAX)
     }
 
-    /// The same with another time limit.
+    /// Runs a shell command on a server with a custom time limit.
     pub fn finish_within(&self, server: usize, line: &str, limit: Duration) -> anyhow::Result<Finished> {
         self.servers[server].finish(line, limit, &[])
     }
 
-    /// The same; an error with everything it said unless its status is 0.
+    /// Runs a shell command on a server and returns its standard output. A nonzero status is an error.
     pub fn run(&self, server: usize, line: &str) -> anyhow::Result<String> {
         run(&self.servers[server], line).with_context(|| name(server))
     }
 
-    /// Types something at the client.
+    /// Runs a shell command on the client.
     pub fn finish_at_client(&self, line: &str) -> anyhow::Result<Finished> {
         self.client.finish(line, SHELL_TIME_MAX, &[])
     }
 
-    /// The same; an error with everything it said unless its status is 0.
+    /// Runs a shell command on the client and returns its standard output. A nonzero status is an error.
     pub fn run_at_client(&self, line: &str) -> anyhow::Result<String> {
         run(&self.client, line).context("web0")
     }
 
-    /// A client mounts a volume at /mnt/VOLUME.
+    /// Mounts a volume at /mnt/VOLUME on the client, with the given implementation.
     pub fn mount(&self, volume: &str, client: Maker) -> anyhow::Result<()> {
         let place = format!("/mnt/{volume}");
         let program = match client {
@@ -184,12 +185,12 @@ impl Pool {
         .map(drop)
     }
 
-    /// Where this process reaches a volume that the client has mounted.
+    /// The path through which this process reaches the client's mount of a volume.
     pub fn mounted(&self, volume: &str) -> PathBuf {
         self.client.path(&format!("/mnt/{volume}"))
     }
 
-    /// Waits until a line succeeds at a server.
+    /// Repeats a shell command on a server until it succeeds.
     pub fn wait_for(&self, server: usize, line: &str) -> anyhow::Result<()> {
         let until = Instant::now() + PATIENCE;
         while self.finish(server, line)?.status != Some(0) {
@@ -199,10 +200,10 @@ impl Pool {
         Ok(())
     }
 
-    /// Starts a server's `glusterd`, on whatever the one before it has left.
+    /// Starts a server's `glusterd` on the existing working directory.
     pub fn start_glusterd(&self, server: usize, maker: Maker) -> anyhow::Result<()> {
         let program = lockstep::path();
-        // The shell would pass over a dangling link and run the original in our place.
+        // The shell would skip a dangling link and silently run GlusterFS's program instead.
         if matches!(maker, Maker::Ours) {
             self.run(server, &format!("test -x {}", program.display())).with_context(|| {
                 format!(
@@ -222,7 +223,7 @@ impl Pool {
         self.wait_for(server, "gluster pool list")
     }
 
-    /// Ends a server's `glusterd`. Bricks and self-heal daemons go on.
+    /// Stops a server's `glusterd`. Bricks and self-heal daemons keep running.
     pub fn stop_glusterd(&self, server: usize) -> anyhow::Result<()> {
         let line = "pid=$(cat /run/glusterd.pid); kill $pid; while [ -e /proc/$pid ]; do sleep 0.05; done";
         self.run(server, line).map(drop)

@@ -1,4 +1,4 @@
-//! What programs do with files, seen to be right by the programs themselves.
+//! A workload of POSIX file operations that checks its own results.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -13,10 +13,10 @@ use rustix::fs::{FlockOperation, XattrFlags};
 use super::shell;
 use crate::program::output;
 
-/// A user who is not root.
+/// An unprivileged uid and gid.
 const USER: u32 = 1000;
 
-/// Everything, one after the other, in the root of a mount.
+/// Runs all checks in the root of a mount.
 pub fn life(root: &Path) -> anyhow::Result<()> {
     for part in [names, deep, many, unlinked, attributes, permissions, locks, sizes] {
         part(root)?;
@@ -58,7 +58,7 @@ fn names(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Deeper than the kernel follows links, which directories are in the tree of gfids.
+/// Nests directories deeper than the kernel follows symbolic links, which is what directory handles are.
 fn deep(root: &Path) -> anyhow::Result<()> {
     let mut path = root.to_owned();
     for _ in 0..60 {
@@ -82,7 +82,7 @@ fn many(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An open file that has lost its last name is still a file.
+/// An open file must stay usable after it is unlinked.
 fn unlinked(root: &Path) -> anyhow::Result<()> {
     let path = root.join("unlinked");
     let mut file = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;
@@ -114,7 +114,7 @@ fn attributes(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The brick lets nobody do what the kernel would not let them do.
+/// The brick must deny a user whatever the kernel would deny.
 fn permissions(root: &Path) -> anyhow::Result<()> {
     fs::create_dir(root.join("theirs"))?;
     chown(root.join("theirs"), Some(USER), Some(USER))?;
@@ -126,9 +126,9 @@ fn permissions(root: &Path) -> anyhow::Result<()> {
         output(&mut command)
     };
     as_user("echo mine > theirs/file")?;
-    ensure!(fs::metadata(root.join("theirs/file"))?.uid() == USER, "a file belongs to who made it");
+    ensure!(fs::metadata(root.join("theirs/file"))?.uid() == USER, "a new file must belong to its creator");
     for script in ["cat secret", "echo x > new", "rm -f secret", "chmod 777 secret", "mv theirs/file ."] {
-        ensure!(as_user(script).is_err(), "`{script}` as a user who may not");
+        ensure!(as_user(script).is_err(), "`{script}` must fail for an unprivileged user");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A running pool of the original's servers becomes ours and the original's again, while a client writes.
+//! Takes a running GlusterFS pool over and hands it back while a client writes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,13 +9,14 @@ use super::pool::Pool;
 use super::volume::Maker;
 use super::{shell, write_lines};
 
-/// As many as the tutorial has, two of each file's copies.
+/// As in the tutorial: four servers, with two replicas of each file.
 const SERVERS: usize = 4;
 
-/// After each step the client gets on with its work for so long at least.
+/// The minimum time for which the client writes after each step.
 const LOAD: Duration = Duration::from_millis(500);
 
-/// Each step is what an administrator types; the client writes all the while, and no line is lost.
+/// Runs the administrator's commands for a takeover, a hand-back and a second takeover. The client must lose
+/// no line.
 pub fn there_and_back() -> anyhow::Result<()> {
     let pool = Pool::joined(&[Maker::Original; SERVERS])?;
     let bricks: Vec<String> =
@@ -33,7 +34,7 @@ pub fn there_and_back() -> anyhow::Result<()> {
         let changed = take_over(&pool)
             .and_then(|()| exchange(&pool, &bricks, "adopt", "lockstep"))
             .and_then(|()| hand_back(&pool, &bricks))
-            // What ours has kept from the first time is out of date.
+            // Lockstep's log from the first takeover is stale by now.
             .and_then(|()| take_over(&pool));
         ends.store(true, Ordering::Relaxed);
         let written = writer.join().expect("no panic").context("the client")?;
@@ -71,7 +72,7 @@ fn take_over(pool: &Pool) -> anyhow::Result<()> {
 }
 
 fn hand_back(pool: &Pool, bricks: &[String]) -> anyhow::Result<()> {
-    // Half of them stay, and are served by ours below the original's glusterd.
+    // The other half keep running Lockstep's brick under GlusterFS's glusterd.
     exchange(pool, &bricks[..SERVERS / 2], "hand-back", "glusterfsd")?;
     let before = described(pool, 0)?;
     pool.run(2, "gluster hand-back")?;
@@ -90,7 +91,7 @@ fn hand_back(pool: &Pool, bricks: &[String]) -> anyhow::Result<()> {
     pool.run(0, "gluster volume get webData diagnostics.client-log-level | grep WARNING").map(drop)
 }
 
-/// Every brick gets another program, and what it missed meanwhile, before the next one's turn.
+/// Switches the bricks to the other implementation one by one, waiting for the heal after each.
 fn exchange(pool: &Pool, bricks: &[String], verb: &str, program: &str) -> anyhow::Result<()> {
     for (server, brick) in bricks.iter().enumerate() {
         pool.wait_for(server, &format!("gluster {verb} {brick}"))?;
@@ -104,7 +105,7 @@ fn exchange(pool: &Pool, bricks: &[String], verb: &str, program: &str) -> anyhow
     Ok(())
 }
 
-/// What a server says of the volume. The original turns the order of options around each time it starts.
+/// A server's `volume info`, sorted because GlusterFS reverses the order of options at each start.
 fn described(pool: &Pool, server: usize) -> anyhow::Result<String> {
     pool.run(server, "gluster volume info webData | sort")
 }

@@ -1,4 +1,5 @@
-//! A volume of one brick, or of two that replicate each other, mounted by the real client.
+//! A volume without `glusterd`: up to three bricks on loop devices, started from hand-written volfiles, and a
+//! mount.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,21 +16,21 @@ use crate::program::output;
 
 const VOLUME_ID: &str = "d17bae8d-561f-42aa-97f2-219796e5cbde";
 
-/// Which brick an arbiter is.
+/// The index of the arbiter brick.
 const ARBITER: usize = 2;
 
-/// Ports of bricks begin here: below those that outgoing connections get, and keep for a minute after their end.
+/// The next free brick port. The range lies below the ephemeral ports, which stay in TIME_WAIT for a minute.
 static NEXT_PORT: AtomicU16 = AtomicU16::new(25_000);
 
-/// How long a process may take to come up or to end on a busy machine.
+/// How long a process may take to start or exit on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Whose program serves a brick, or mounts the volume.
+/// Which implementation serves a brick, mounts the volume or heals it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Maker {
-    /// `lockstep`.
+    /// The `lockstep` executable under test.
     Ours,
-    /// Debian's.
+    /// The GlusterFS that Debian packages.
     #[default]
     Original,
 }
@@ -53,27 +54,27 @@ impl Disk {
     }
 }
 
-/// What is particular about a volume.
+/// The configuration of a test volume.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Setup {
     pub disk: Disk,
-    /// The last brick has no contents of files.
+    /// The third brick is an arbiter.
     pub has_arbiter: bool,
-    /// One process of ours serves all bricks.
+    /// One Lockstep process serves all bricks.
     pub is_shared: bool,
-    /// Options of translators, in bricks and clients: kind, key, value.
+    /// Translator options for bricks and clients: type, name and value.
     pub options: &'static [(&'static str, &'static str, &'static str)],
-    /// Further arguments of clients.
+    /// Additional arguments for the GlusterFS client.
     pub mount: &'static [&'static str],
-    /// Who mounts it.
+    /// The implementation that mounts the volume.
     pub client: Maker,
-    /// Who brings bricks what they have missed.
+    /// The implementation of the self-heal daemon.
     pub healer: Maker,
-    /// Real clients have no caches: whatever they say is what bricks say.
+    /// Omit the client's performance translators, so that every result comes from the bricks.
     pub is_bare: bool,
 }
 
-/// Everything below one folder.
+/// A running test volume. Its disks, volfiles, logs and mount point lie in one temporary directory.
 pub struct Volume {
     setup: Setup,
     folder: TempDir,
@@ -84,12 +85,12 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Bricks, each on a disk of its own, and a mount.
+    /// Starts one brick per entry, each on its own disk, and mounts the volume.
     pub fn start(makers: &[Maker]) -> anyhow::Result<Self> {
         Self::start_with(makers, Setup::default())
     }
 
-    /// The same with something particular.
+    /// Starts the bricks and the mount with a custom [`Setup`].
     pub fn start_with(makers: &[Maker], setup: Setup) -> anyhow::Result<Self> {
         let folder = tempfile::tempdir()?;
         let mkfs = setup.disk.mkfs();
@@ -105,7 +106,7 @@ impl Volume {
         let mut volume = Self { setup, folder, port, bricks: Vec::new(), client: None };
         for number in 0..makers.len() {
             let brick = volume.brick(number);
-            // What glusterd does when a volume is created.
+            // glusterd would do this at `volume create`.
             fs::create_dir_all(brick.join(".glusterfs/indices"))?;
             let id = format!("0x{}", VOLUME_ID.replace('-', ""));
             output(
@@ -116,7 +117,7 @@ impl Volume {
         Ok(volume)
     }
 
-    /// Where the client has it.
+    /// The path of the mount point.
     pub fn mount(&self) -> PathBuf {
         self.folder.path().join("mnt")
     }
@@ -125,7 +126,7 @@ impl Volume {
         self.folder.path().join(format!("disk{number}/b"))
     }
 
-    /// The same bricks with other options.
+    /// Restarts the bricks and the mount with different options.
     pub fn set(
         &mut self,
         makers: &[Maker],
@@ -135,12 +136,12 @@ impl Volume {
         self.restart(makers)
     }
 
-    /// How many bytes files have on the arbiter.
+    /// The distinct sizes of the files on the arbiter, one per line.
     pub fn arbiter_bytes(&self) -> anyhow::Result<String> {
         shell(&self.brick(ARBITER), "find . -path ./.glusterfs -prune -o -type f -printf '%s\\n' | sort -u")
     }
 
-    /// The disk of a brick fails: nothing more is written to it, or read from it that is not in memory.
+    /// Shuts down a brick's file system, so that all further disk I/O fails.
     pub fn break_disk(&self, number: usize) -> anyhow::Result<()> {
         // EXT4_IOC_SHUTDOWN without a flush of the journal.
         let script =
@@ -148,18 +149,18 @@ impl Volume {
         output(Command::new("python3").args(["-c", script]).arg(self.brick(number))).map(drop)
     }
 
-    /// Waits for the end of a brick's process that nobody has ended.
+    /// Waits until a brick's process exits by itself.
     pub fn wait_for_end(&mut self, number: usize) -> anyhow::Result<()> {
         let process = &mut self.bricks[number];
-        wait_for("the end of a brick", || process.try_wait().is_ok_and(|status| status.is_some()))
+        wait_for("the exit of a brick", || process.try_wait().is_ok_and(|status| status.is_some()))
     }
 
-    /// One of several bricks in a process ends, and leaves its disk alone.
+    /// Detaches one brick from a shared process, and waits until its disk can be unmounted.
     pub fn detach(&self, number: usize) -> anyhow::Result<()> {
         let brick = self.brick(number);
         output(Command::new("gf_attach").arg("-d").arg(self.socket()).arg(&brick))?;
         let disk = brick.parent().context("a brick is on a disk")?;
-        wait_for("a disk that nobody uses", || output(Command::new("umount").arg(disk)).is_ok())
+        wait_for("the release of the disk", || output(Command::new("umount").arg(disk)).is_ok())
     }
 
     fn socket(&self) -> PathBuf {
@@ -170,27 +171,27 @@ impl Volume {
         if self.setup.is_shared { self.port } else { self.port + number as u16 }
     }
 
-    /// The same bricks, served by others.
+    /// Restarts the bricks with the given implementations, and remounts.
     pub fn restart(&mut self, makers: &[Maker]) -> anyhow::Result<()> {
         self.stop()?;
         self.serve(makers)
     }
 
-    /// What the client has said last.
+    /// The last lines of the client's log.
     pub fn client_log(&self) -> String {
         let log = fs::read_to_string(self.folder.path().join("client.log")).unwrap_or_default();
-        // Real clients begin with their volfile, which is indented.
+        // The GlusterFS client logs its volfile as indented lines.
         let lines: Vec<&str> = log.lines().filter(|line| !line.starts_with([' ', '+'])).collect();
         lines[lines.len().saturating_sub(40)..].join("\n")
     }
 
-    /// The process of a brick dies.
+    /// Kills a brick's process.
     pub fn lose_brick(&mut self, number: usize) -> anyhow::Result<()> {
         self.bricks[number].kill()?;
-        self.bricks[number].wait().map(drop).context("the end of a brick")
+        self.bricks[number].wait().map(drop).context("the exit of a brick")
     }
 
-    /// A brick is served by another program from here on. The client stays.
+    /// Restarts one brick with the given implementation and waits until the client has reconnected.
     pub fn exchange(&mut self, number: usize, maker: Maker) -> anyhow::Result<()> {
         let before = self.connections();
         let old = self.bricks.remove(number);
@@ -198,29 +199,29 @@ impl Volume {
         let new = self.serve_brick(number, maker)?;
         self.bricks.insert(number, new);
         let mount = self.mount();
-        wait_for("the client's way back to its brick", || {
+        wait_for("the client's reconnection", || {
             if self.setup.client == Maker::Ours {
                 return self.connections() > before;
             }
-            // Which bricks the client has it tells in the place of any file.
+            // `pathinfo` lists the bricks that the client is connected to.
             let place = shell(&mount, "getfattr --only-values -n trusted.glusterfs.pathinfo .");
             place.is_ok_and(|place| place.matches("<POSIX(").count() == self.bricks.len())
         })
     }
 
-    /// How often our client was connected to a brick.
+    /// How many connections to bricks Lockstep's client has logged.
     fn connections(&self) -> usize {
         let log = fs::read_to_string(self.folder.path().join("client.log")).unwrap_or_default();
         log.matches(" connected to v-client-").count()
     }
 
-    /// Waits until the client has all bricks.
+    /// Waits until the client is connected to all bricks.
     pub fn wait_until_connected(&self) -> anyhow::Result<()> {
-        // Ours has asked all of them before it is there.
+        // Lockstep's client tries all bricks before it mounts.
         if self.setup.client == Maker::Ours { Ok(()) } else { self.wait_for_bricks(&self.mount()) }
     }
 
-    /// The same of a mount by the real client.
+    /// Waits until a mount by the GlusterFS client is connected to all bricks.
     fn wait_for_bricks(&self, mount: &Path) -> anyhow::Result<()> {
         let connected = "clients=$(grep -l protocol/client .meta/graphs/active/*/type); test -n \"$clients\"
             for client in $clients; do
@@ -229,7 +230,7 @@ impl Volume {
         shell(mount, connected).map(drop).with_context(|| self.client_log())
     }
 
-    /// A second mount, by the real client, as long as something is done with both.
+    /// Calls `run` with the first mount and a temporary second one by the GlusterFS client.
     pub fn with_second_mount(
         &self,
         run: impl FnOnce(&Path, &Path) -> anyhow::Result<()>,
@@ -244,7 +245,7 @@ impl Volume {
         outcome
     }
 
-    /// A self-heal daemon brings a brick what it missed, and nobody looks at anything.
+    /// Runs a self-heal daemon until the replicas are equal, without any client access.
     pub fn heal_by_daemon(&self) -> anyhow::Result<()> {
         let volfile = self.folder.path().join("heal.vol");
         let copies = self.copies(
@@ -270,11 +271,11 @@ impl Volume {
         end(daemon)?;
         outcome.with_context(|| {
             let said = fs::read_to_string(self.folder.path().join("heal.log")).unwrap_or_default();
-            format!("the daemon's last words:\n{}", &said[said.len().saturating_sub(4000)..])
+            format!("the daemon's log ends with:\n{}", &said[said.len().saturating_sub(4000)..])
         })
     }
 
-    /// Another client looks at everything, which heals it, until both bricks have the same.
+    /// Reads all files through a second mount, which triggers heals, until the replicas are equal.
     pub fn heal(&self) -> anyhow::Result<()> {
         let place = self.folder.path().join("look");
         fs::create_dir_all(&place)?;
@@ -287,7 +288,8 @@ impl Volume {
         })
     }
 
-    /// Waits until both bricks have the same: contents, attributes, handles. Between two looks at them something may be done for it.
+    /// Waits until both bricks have the same contents, attributes and handles. Calls `help` before each
+    /// comparison.
     fn settle(&self, help: impl Fn() -> anyhow::Result<()>) -> anyhow::Result<()> {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -295,7 +297,7 @@ impl Volume {
             match self.difference() {
                 Ok(None) => return Ok(()),
                 Ok(Some(difference)) if Instant::now() > until => bail!("{difference}"),
-                // Whoever looks while somebody heals may see files go away.
+                // Files can disappear during a comparison while a heal is running.
                 Err(error) if Instant::now() > until => return Err(error),
                 _ => std::thread::sleep(Duration::from_millis(200)),
             }
@@ -349,7 +351,7 @@ impl Volume {
         Ok(())
     }
 
-    /// A client that does not go into the background.
+    /// Mounts the volume with a client that stays in the foreground.
     fn mount_at(&self, place: &Path, maker: Maker) -> anyhow::Result<Child> {
         let (volfile, log) = (self.folder.path().join("client.vol"), self.folder.path().join("client.log"));
         let mut command = match maker {
@@ -374,8 +376,9 @@ impl Volume {
         Ok(client)
     }
 
-    /// The way to all bricks, and who keeps them equal, told this.
-    fn copies(&self, bricks: usize, told: &str) -> String {
+    /// The volfile text for the protocol clients and `cluster/replicate`, which also gets the lines in
+    /// `extra_options`.
+    fn copies(&self, bricks: usize, extra_options: &str) -> String {
         let client = |number: usize| {
             format!(
                 "volume v-client-{number}\n type protocol/client\n option transport-type tcp\n \
@@ -396,7 +399,7 @@ impl Volume {
             + &format!(
                 "volume v-replicate-0\n type cluster/replicate\n option afr-pending-xattr {pending}\n \
                  option granular-entry-heal on\n option metadata-self-heal on\n option data-self-heal on\n \
-                 option entry-self-heal on\n{arbiter}{told} subvolumes {below}\nend-volume\n"
+                 option entry-self-heal on\n{arbiter}{extra_options} subvolumes {below}\nend-volume\n"
             )
     }
 
@@ -424,7 +427,7 @@ impl Volume {
         text
     }
 
-    /// Names, contents and attributes of all files as the client sees them.
+    /// Lists the names, attributes and checksums of all files as the client sees them.
     pub fn contents(&self) -> anyhow::Result<String> {
         shell(
             &self.mount(),
@@ -432,12 +435,13 @@ impl Volume {
         )
     }
 
-    /// Whether both bricks come to have the same: the client keeps its locks, and the marks that go with them, for a second.
+    /// Waits until both replicas are equal. The client delays its post-op, and so keeps dirty marks, for a
+    /// second.
     pub fn compare(&self) -> anyhow::Result<()> {
         self.settle(|| Ok(()))
     }
 
-    /// A mark of zero says as much as none.
+    /// Describes the first difference between the replicas. An all-zero changelog equals a missing one.
     fn difference(&self) -> anyhow::Result<Option<String>> {
         let told = |number: usize| -> anyhow::Result<String> {
             let script = "find . -path ./.glusterfs -prune -o -type f -print0 | sort -z | xargs -0 md5sum
@@ -480,7 +484,7 @@ impl Drop for Volume {
 fn end(mut process: Child) -> anyhow::Result<()> {
     let id = rustix::process::Pid::from_child(&process);
     let _ = rustix::process::kill_process(id, rustix::process::Signal::TERM);
-    wait_for("the end of a process", || process.try_wait().is_ok_and(|status| status.is_some()))
+    wait_for("the exit of a process", || process.try_wait().is_ok_and(|status| status.is_some()))
 }
 
 fn wait_for(what: &str, mut holds: impl FnMut() -> bool) -> anyhow::Result<()> {
@@ -492,7 +496,7 @@ fn wait_for(what: &str, mut holds: impl FnMut() -> bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A translator of a graph.
+/// The volfile text of one translator, with the `options` that apply to its type.
 fn translator(name: &str, kind: &str, own: &str, below: &str, options: &[(&str, &str, &str)]) -> String {
     let options: String = options
         .iter()
@@ -503,7 +507,7 @@ fn translator(name: &str, kind: &str, own: &str, below: &str, options: &[(&str, 
     format!("volume {name}\n type {kind}\n{own}{options}{below}end-volume\n")
 }
 
-/// A graph that either program serves. Some translators are there only if they are told something.
+/// A brick volfile that both implementations accept. Some translators are included only if they have options.
 fn brick_volfile(brick: &str, port: u16, is_arbiter: bool, options: &[(&str, &str, &str)]) -> String {
     let posix =
         format!(" option directory {brick}\n option volume-id {VOLUME_ID}\n option fips-mode-rchecksum on\n");

@@ -1,5 +1,5 @@
-# Furnishes a server for one of GlusterFS's test scripts.
-# $1: GlusterFS's source tree. $2: where logs go. $3: the program `lockstep`, or nothing where the original's servers are to run.
+# Sets up a server for one of GlusterFS's test scripts.
+# $1: GlusterFS's source tree. $2: the log directory. $3: the `lockstep` executable, or empty for GlusterFS's servers.
 source=$1 logs=$2 ours=$3
 hostname server
 ip link set lo up
@@ -23,7 +23,7 @@ over /var/lib/glusterd
 rm -rf /var/lib/glusterd/glusterd.info /var/lib/glusterd/vols/* /var/lib/glusterd/peers/*
 printf '127.0.0.1 localhost\n10.77.0.1 server\n' >/etc/hosts
 
-# Bricks are on a disk: O_DIRECT, extended attributes and room are those of a server.
+# Bricks get a real disk, so that O_DIRECT, xattrs and free space behave as on a server.
 truncate -s 4G "$logs/disk"
 mkfs.ext4 -q -F "$logs/disk"
 exec 8<"$logs/disk"
@@ -34,7 +34,7 @@ mount -o loop,noatime /proc/self/fd/8 /mnt/disk
 exec 8<&-
 
 if [ -n "$ours" ]; then
-    # The original's client is the same file as its servers, by another name.
+    # GlusterFS's client is the same executable as its servers, under another name.
     rm /usr/sbin/glusterfs
     mv /usr/sbin/glusterfsd /usr/sbin/glusterfs
     for name in gluster glusterd glusterfsd; do ln -sf "$ours" /usr/sbin/$name; done

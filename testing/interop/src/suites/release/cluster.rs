@@ -1,4 +1,4 @@
-//! The site of docs/cluster.md: two nodes, a witness, and a service that writes to a mirrored disk.
+//! The cluster of docs/cluster.md: two nodes, a witness, and a service that writes to a DRBD device.
 
 use std::path::Path;
 
@@ -12,15 +12,15 @@ pub const SERVERS: &[&str] = &["a", "b", "w"];
 
 const DATA: &str = "/srv/data";
 
-/// Gives all servers the configuration and the key.
+/// Writes the cluster's configuration and key on all servers.
 pub fn configure(site: &Site) {
     let witness = Witness { server: "w", address: "10.1.0.4" };
     cluster::configure_with_witness(site.lab(), &[("a", "10.1.0.2"), ("b", "10.1.0.3")], Some(&witness));
-    // Corosync's default: the old release is an unoptimised build, and no scenario measures failover.
+    // Corosync's default. The old release is an unoptimised build, and no scenario measures failover.
     site.all("sed -i 's/token: .*/token: 3000/' /etc/corosync/corosync.conf");
 }
 
-/// Starts a server's daemon, for good where systemd runs.
+/// Starts a server's cluster or witness daemon. Under systemd, also enables it at boot.
 pub fn start(server: Server<'_>) {
     let (unit, command) =
         if server.name() == "w" { ("lockstep-witness", "witness") } else { ("corosync", "cluster daemon") };
@@ -47,7 +47,7 @@ pub fn await_members(site: &Site) {
     }
 }
 
-/// Starts the site, with the service on `a`.
+/// Sets up the cluster and starts the service on `a`.
 fn set_up(site: &Site) {
     writer::install(site);
     configure(site);
@@ -58,7 +58,7 @@ fn set_up(site: &Site) {
     let a: Server<'_> = site.server("a");
     a.run("drbdadm primary r0; mkfs.ext4 -q /dev/drbd0");
     a.wait("drbdadm secondary r0");
-    // The writer needs no fencing, because it writes only to the mirror.
+    // The writer needs no fencing, because it writes only to the DRBD device.
     let (program, log) = (writer::PROGRAM, writer::LOG);
     a.run(&format!(
         "crm -w configure << END
@@ -75,7 +75,7 @@ END"
     move_site(site, a, "lockstep", a);
 }
 
-/// Moves the service with the tools `program` of the server `from`.
+/// Moves the service to `to`, using the tools of `program` on the server `from`.
 #[track_caller]
 fn move_site(site: &Site, from: Server<'_>, program: &str, to: Server<'_>) {
     let name: &str = to.name();
@@ -85,7 +85,8 @@ fn move_site(site: &Site, from: Server<'_>, program: &str, to: Server<'_>) {
     assert_whole(site, to);
 }
 
-/// Both nodes are in the cluster and agree that the service runs on `active`, where nothing is lost.
+/// Asserts that both nodes are members, agree that the service runs on `active`, and have lost no
+/// acknowledged write.
 #[track_caller]
 fn assert_whole(site: &Site, active: Server<'_>) {
     await_members(site);
@@ -122,7 +123,7 @@ pub fn upgrade(old: &Path, current: &Path) {
     site.all("lockstep upgrade --check");
 }
 
-/// Commands from either node and either version's tools, then a power cut of each node in turn.
+/// Runs commands from both nodes with both versions' tools, then cuts each node's power in turn.
 pub fn mixed(first: &Path, second: &Path) {
     let site = Site::boot(SERVERS, Init::Tiny);
     let [a, b, w] = ["a", "b", "w"].map(|name| site.server(name));

@@ -1,4 +1,4 @@
-//! One GFS2 that both nodes of a cluster have mounted, on a mirror with two primaries.
+//! One GFS2 mounted on both nodes of a cluster, on a dual-primary DRBD resource.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ const SHARED: &str = "/srv/shared";
 const TWO_PRIMARIES: &str =
     "net { allow-two-primaries yes; after-sb-0pri discard-zero-changes; after-sb-1pri discard-secondary; }";
 
-/// Returns with a writer on each node.
+/// Creates and mounts the file system, and starts a writer on each node.
 fn set_up(site: &Site) {
     writer::install(site);
     cluster::configure(site);
@@ -38,12 +38,12 @@ fn join(site: &Site, node: Server<'_>) {
     writer::start(node, SHARED);
 }
 
-/// Both write, and each sees all that either has written.
+/// Asserts that both writers progress and that each node sees the other's writes.
 #[track_caller]
 fn assert_shared(nodes: [Server<'_>; 2]) {
     nodes.iter().for_each(|node| writer::progresses(*node, SHARED));
     let acknowledged = Acknowledged::of(&nodes, SHARED);
-    // Against two writers, the reader would have to win the directory's lock back for each file.
+    // Pause the writers, or the reader would have to win the directory's glock back for each file.
     let signal = |name: &str| nodes.map(|node| node.run(&format!("pkill -{name} -x python3")));
     signal("STOP");
     nodes.iter().for_each(|node| acknowledged.assert_in(*node, SHARED));
@@ -59,7 +59,7 @@ fn unmount_and_check(nodes: [Server<'_>; 2]) {
     nodes[0].run("fsck.gfs2 -n /dev/drbd0");
 }
 
-/// Each node is upgraded and rebooted while both write.
+/// Upgrades and reboots each node in turn while both write.
 pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(SERVERS, Init::Systemd);
     let (a, b) = (site.server("a"), site.server("b"));

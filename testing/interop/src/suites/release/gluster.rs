@@ -1,4 +1,4 @@
-//! A pool of three servers, each with a brick of the replicated volume `data`, and a mount of it.
+//! A pool of three servers, each with a brick of the replicated volume `data` and a mount of that volume.
 
 use std::path::Path;
 
@@ -12,16 +12,16 @@ pub const DATA: &str = "/srv/data";
 
 pub const BRICK: &str = "/bricks/data";
 
-/// Bricks on the root file system need `force`.
+/// Creates the volume. Bricks on the root file system need `force`.
 pub const CREATE: &str = "gluster volume create data replica 3 {a,b,c}:/bricks/data force";
 
-/// Mounts a volume of the server itself at /srv/VOLUME.
+/// Mounts a volume at /srv/VOLUME, using the server's own `glusterd`.
 #[track_caller]
 pub fn mount(server: Server<'_>, volume: &str) {
     server.run(&format!("mkdir -p /srv/{volume}; mount -t glusterfs $HOSTNAME:/{volume} /srv/{volume}"));
 }
 
-/// Waits until a volume has so many bricks online.
+/// Waits until `count` bricks of a volume are online.
 #[track_caller]
 pub fn await_bricks(server: Server<'_>, volume: &str, count: usize) {
     server.wait(&format!(
@@ -39,7 +39,7 @@ pub fn await_heal(server: Server<'_>, volume: &str, bricks: usize) {
     ));
 }
 
-/// All servers come to have the volumes and options that this one has.
+/// Waits until all servers report the same volumes and options as `server`.
 #[track_caller]
 pub fn assert_agreement(site: &Site, server: Server<'_>) {
     let info: String = server.run("gluster volume info");
@@ -55,7 +55,7 @@ pub fn change(site: &Site, server: Server<'_>, script: &str) {
     assert_agreement(site, server);
 }
 
-/// Stops the writers. Every mount and every brick has all that was acknowledged.
+/// Stops the writers, then asserts that every mount and every brick has all acknowledged writes.
 #[track_caller]
 fn assert_nothing_lost(site: &Site) {
     let servers: Vec<Server<'_>> = site.servers().collect();
@@ -68,7 +68,7 @@ fn assert_nothing_lost(site: &Site) {
     }
 }
 
-/// Starts `data`, and a writer on each server's mount of it.
+/// Starts the volume `data`, mounts it on every server, and starts a writer on each mount.
 fn start_writers(site: &Site) {
     site.server("a").run("gluster volume start data");
     writer::install(site);
@@ -79,7 +79,8 @@ fn start_writers(site: &Site) {
     }
 }
 
-/// Server by server: the mount's worker and `glusterd`, then the brick, with a change of the configuration after each.
+/// Upgrades one server after another: first the mount's worker and `glusterd`, then the brick. Changes an
+/// option after each.
 pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(SERVERS, Init::Systemd);
     site.install(old);
@@ -97,7 +98,7 @@ pub fn upgrade(old: &Path, current: &Path) {
         all_progress();
     }
     site.all("lockstep upgrade --check");
-    // The old holder must also take back what the new worker has stored with it.
+    // The old supervisor must also be able to restore the state that the new worker has stored.
     site.server("a").run("pkill -KILL -f '[m]ount.glusterfs --worker'");
     all_progress();
     assert_nothing_lost(&site);
@@ -129,7 +130,7 @@ pub fn mixed(first: &Path, second: &Path) {
     rebalance(&site);
     replace_brick(&site);
 
-    // The other version's bricks record what this one misses, and it is healed.
+    // The other version's bricks record what this one misses, and it must be healed afterwards.
     a.power_cut();
     writer::progresses(b, DATA);
     writer::progresses(c, DATA);
@@ -144,7 +145,7 @@ pub fn mixed(first: &Path, second: &Path) {
     assert_nothing_lost(&site);
 }
 
-/// The versions accept different options, but every server applies a change that one has accepted.
+/// The versions accept different options, but every server must apply a change that one has accepted.
 fn change_options(site: &Site) {
     let (a, b) = (site.server("a"), site.server("b"));
     change(site, b, "gluster volume create spare {a,b}:/bricks/spare force");
@@ -160,7 +161,7 @@ fn change_options(site: &Site) {
     }
 }
 
-/// Each version's mover migrates files to the other's brick.
+/// Each version's rebalance process migrates files to the other version's brick.
 fn rebalance(site: &Site) {
     let (a, b) = (site.server("a"), site.server("b"));
     change(site, a, "gluster volume create spread a:/bricks/spread force; gluster volume start spread");
@@ -181,7 +182,7 @@ fn rebalance(site: &Site) {
     a.run(&check.replace("/srv/", "/bricks/"));
 }
 
-/// One version orders a new replica on the other, which then replaces it by a brick of the first.
+/// One version adds a replica on the other's server, and then each replaces a brick on the other's.
 fn replace_brick(site: &Site) {
     let [a, b, c] = ["a", "b", "c"].map(|name| site.server(name));
     let await_copy = |server: Server<'_>| {

@@ -1,4 +1,4 @@
-//! Mirrors between the servers `a` and `b`, without a cluster manager.
+//! DRBD resources between the servers `a` and `b`, without a cluster manager.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use super::writer::{self, Acknowledged};
 
 pub const PAIR: &[&str] = &["a", "b"];
 
-/// The resource's part in a cluster, as docs/cluster.md has it.
+/// The resource's fencing settings in a cluster, as in docs/cluster.md.
 pub const FENCING: &str = "handlers { fence-peer \"/usr/local/bin/lockstep cluster fence-peer\"; }
     disk { fencing resource-and-stonith; }";
 
@@ -16,13 +16,14 @@ const COMMON: &str = "common {
     disk { resync-rate 1G; c-plan-ahead 0; }
 }";
 
-/// Backing disks, by minor.
+/// The backing disks, indexed by minor.
 const DISKS: [&str; 2] = ["/dev/xvdb", "/dev/xvdc"];
 
 const EXT4: &str = "/srv/ext4";
 const GFS2: &str = "/srv/gfs2";
 
-/// Attaches the disks of the resource `rMINOR` and configures it, with further sections.
+/// Attaches the backing disks of the resource `rMINOR` and writes its configuration, with additional
+/// `sections`.
 pub fn configure(site: &Site, minor: usize, size_mib: u32, sections: &str) {
     let (disk, port) = (DISKS[minor], 7788 + minor);
     let resource: String = format!(
@@ -56,7 +57,7 @@ pub fn await_sync(site: &Site) {
     }
 }
 
-/// Runs `lockstep upgrade`, which must replace these daemons' workers and leave their holders running.
+/// Runs `lockstep upgrade`, which must replace these daemons' workers and leave their supervisors running.
 #[track_caller]
 pub fn upgrade_under_holders(server: Server<'_>, status: i32, upgraded: &[&str]) {
     let holders = "pgrep -f '[d]rbd daemon|[m]ount.gfs2 --holder|[m]ount.glusterfs --daemon'";
@@ -65,7 +66,7 @@ pub fn upgrade_under_holders(server: Server<'_>, status: i32, upgraded: &[&str])
     for daemon in upgraded {
         assert!(output.lines().any(|line| line == format!("upgraded: {daemon}")), "{daemon}:\n{output}");
     }
-    assert_eq!(server.run(holders), before, "the holders have changed");
+    assert_eq!(server.run(holders), before, "the supervisors have changed");
     server.run(&format!("for pid in $({holders}); do readlink /proc/$pid/exe | grep -F '(deleted)'; done"));
 }
 
@@ -97,10 +98,10 @@ pub fn upgrade(old: &Path, current: &Path) {
     a.install(current);
     upgrade_under_holders(a, 0, &["DRBD daemon", "GFS2 on /dev/drbd1"]);
     goes_on();
-    // The new workers have the devices' names from what the old ones stored with the holders.
+    // The new workers know the devices' names from the state that the old ones stored with the supervisors.
     site.all("test -b /dev/drbd/by-res/r0; test -b /dev/drbd/by-disk/xvdb1");
     b.expect(1, "dd if=/dev/zero of=/dev/drbd0 count=1");
-    // The old holders must also take back what the new workers have stored with them.
+    // The old supervisors must also be able to restore the state that the new workers have stored.
     for worker in ["[d]rbd worker", "[m]ount.gfs2 --worker"] {
         a.run(&format!("pkill -KILL -f '{worker}'"));
         goes_on();
@@ -120,7 +121,8 @@ pub fn upgrade(old: &Path, current: &Path) {
     site.all("lockstep upgrade --check; drbdadm down all; test ! -L /dev/drbd/by-disk/xvdb1");
 }
 
-/// A full sync, a crash of the Primary, the resync after it and an online verification, between two versions.
+/// Tests a full sync, a crash of the Primary, the following resync and an online verification between two
+/// versions.
 pub fn mixed(first: &Path, second: &Path) {
     let site = Site::boot(PAIR, Init::Tiny);
     let (a, b) = (site.server("a"), site.server("b"));

@@ -9,7 +9,7 @@ use testing_lab::TestLab;
 
 use crate::program::{Finished, finish};
 
-/// The limit of one script, and of waiting for a state.
+/// The time limit for one script, and for waiting for a state.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 const POLL: Duration = Duration::from_millis(400);
@@ -23,7 +23,8 @@ const INSTALL: &str = r#"cd /usr/local/bin
         systemctl daemon-reload
     fi"#;
 
-/// A server's root is an overlay of the host's, whose state must not get into a scenario or a fixture.
+/// Removes the host's state, which shows through a server's overlay root and must not get into a scenario or
+/// a fixture.
 const FORGET_HOST: &str = "rm -rf /etc/drbd.d/*.res /etc/corosync /var/lib/{drbd,glusterd,corosync,pacemaker} /var/log/{lockstep,glusterfs}";
 
 const LOGS: &str = "timeout 5 lockstep status; test -d /run/systemd/system && journalctl --lines 60 --output cat
@@ -32,23 +33,23 @@ const LOGS: &str = "timeout 5 lockstep status; test -d /run/systemd/system && jo
 /// Where [`Server::add_other_tools`] puts a second version.
 pub const OTHER: &str = "/opt/other/lockstep";
 
-/// Process 1 of the servers.
+/// The init process of the servers.
 #[derive(Clone, Copy)]
 pub enum Init {
-    /// Starts nothing.
+    /// A minimal init that starts no services.
     Tiny,
-    /// For scenarios in which the units take part.
+    /// systemd, for scenarios that involve the units.
     Systemd,
 }
 
-/// Servers on one network, from 10.1.0.2 on, which know each other by name.
+/// Lab servers on one network, with addresses from 10.1.0.2 and each other's names in /etc/hosts.
 pub struct Site {
     lab: TestLab,
     names: &'static [&'static str],
 }
 
 impl Site {
-    /// Boots them with the program under test.
+    /// Boots the servers with the executable under test.
     pub fn boot(names: &'static [&'static str], init: Init) -> Self {
         let lab = TestLab::new("release");
         lab.nova(&["network-create", "net", "10.1.0.0/24"]);
@@ -87,7 +88,7 @@ impl Site {
         });
     }
 
-    /// [`Self::on`] all servers.
+    /// Runs a script on all servers in parallel.
     pub fn all(&self, script: &str) {
         self.on(self.names, script);
     }
@@ -127,7 +128,7 @@ impl Server<'_> {
         self.lab.command("nova", &["ssh", self.name, &strict])
     }
 
-    /// Runs a script up to its first failing command.
+    /// Runs a script, which stops at its first failing command, and returns the result unchecked.
     #[track_caller]
     pub fn attempt(&self, script: &str) -> Finished {
         match finish(&mut self.command(script), PATIENCE) {
@@ -136,7 +137,7 @@ impl Server<'_> {
         }
     }
 
-    /// Runs a script that must end with this status, and returns its standard output.
+    /// Runs a script that must exit with this status, and returns its standard output.
     #[track_caller]
     pub fn expect(&self, status: i32, script: &str) -> String {
         let Finished { status: found, stdout, stderr } = self.attempt(script);
@@ -150,7 +151,7 @@ impl Server<'_> {
         self.expect(0, script)
     }
 
-    /// Runs a script that must end with this status and print all these texts.
+    /// Runs a script that must exit with this status and print all these texts.
     #[track_caller]
     pub fn prints(&self, status: i32, script: &str, texts: &[&str]) {
         let output: String = self.expect(status, script);
@@ -202,7 +203,8 @@ impl Server<'_> {
         self.run(&format!("install -D -m 644 /dev/stdin {path} << 'END_OF_FILE'\n{text}\nEND_OF_FILE"));
     }
 
-    /// Installs a version until the next boot, which always brings the program under test. Daemons keep running.
+    /// Installs a version until the next boot, which restores the executable under test. Running daemons are
+    /// not restarted.
     pub fn install(&self, program: &Path) {
         self.upload(program, INSTALL);
     }
@@ -212,7 +214,7 @@ impl Server<'_> {
         self.upload(program, &format!("install -D /dev/stdin {OTHER}"));
     }
 
-    /// Both versions' tools succeed with these arguments and print these texts.
+    /// Asserts that both versions' tools succeed with these arguments and print these texts.
     #[track_caller]
     pub fn both_tools_print(&self, arguments: &str, texts: &[&str]) {
         for program in ["lockstep", OTHER] {
@@ -220,7 +222,8 @@ impl Server<'_> {
         }
     }
 
-    /// Both versions' `status` and `metrics` understand the daemons' reports, which have these subjects.
+    /// Asserts that both versions' `status` and `metrics` can read the daemons' reports and show these
+    /// subjects.
     #[track_caller]
     pub fn both_tools_report(&self, subjects: &[&str]) {
         // Status 1 is a warning, such as a cluster without a fence device. An unreadable report gives 3.
@@ -245,7 +248,7 @@ impl Server<'_> {
         self.lab.fault(&["power-on", self.name]);
     }
 
-    /// An orderly reboot, in which no unit may fail or time out.
+    /// Reboots cleanly and asserts that no unit failed or timed out during the shutdown.
     #[track_caller]
     pub fn reboot(&self) {
         self.lab.nova(&["reboot", self.name]);

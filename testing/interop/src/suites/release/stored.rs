@@ -1,7 +1,8 @@
-//! State that an old release has stored, as one archive for each server, and the checks that this build opens it whole.
+//! Archives the state that an old release has stored, one archive per server, and checks that this build
+//! opens it intact.
 //!
-//! The suite opens archives that it has just made. The default tests open those in testing/interop/fixtures, so a check may rely
-//! only on what the oldest of them contain.
+//! The suite opens archives that it has just made. The default tests open those in testing/interop/fixtures,
+//! so a check may rely only on what the oldest of them contain.
 
 mod cluster;
 mod drbd;
@@ -17,24 +18,24 @@ pub use drbd::DRBD;
 pub use gfs2::GFS2;
 pub use pool::{POOL, POOL_UNSUPPORTED};
 
-/// In a server: disk images, and what the old release printed about its state.
+/// The directory on a server that holds disk images and the old release's recorded output.
 const RECORDED: &str = "/root/recorded";
 
 const TAR: &str = "tar --directory / --gzip --sparse --numeric-owner --xattrs --xattrs-include '*'";
 
-/// Fills the working directory with files of several kinds.
+/// A script that fills the working directory with files of several kinds.
 const FILL: &str = "mkdir -p docs/deep many; echo 'written by the old release' > docs/note; touch empty
     printf '%1024s' {1..300} > large; echo end | dd of=sparse bs=1M seek=3 status=none
     ln docs/note docs/deep/link; ln -s docs/note symlink; setfattr -n user.colour -v blue large
     chown 12:34 large; chmod 2750 docs/deep; for i in {1..70}; do echo $i > many/entry-$i; done";
 
-/// Describes the working directory. Fixtures hold its output, so that must not change.
+/// A script that describes the working directory. The fixtures contain its output, so it must not change.
 const DESCRIBE: &str = r"export LC_ALL=C
     find . -mindepth 1 \( -type d -printf '%p %m %U:%G\n' -o -printf '%p %y %m %U:%G %n %s %Ts %l\n' \) | sort
     find . -type f | sort | xargs sha256sum
     find . -type f | sort | xargs getfattr --dump";
 
-/// One kind of stored state.
+/// One kind of stored state, with the functions that produce and check it.
 pub struct Kind {
     name: &'static str,
     servers: &'static [&'static str],
@@ -51,7 +52,7 @@ impl Kind {
         directory.join(format!("{}-{}.tar.gz", self.name, server.name()))
     }
 
-    /// Has the program `old` produce the state, and archives it in a directory.
+    /// Produces the state with the executable `old` and archives it in `directory`.
     pub(super) fn store(&self, old: &Path, directory: &Path) {
         std::fs::create_dir_all(directory).expect("a directory for the archives");
         let site = Site::boot(self.servers, Init::Tiny);
@@ -63,10 +64,10 @@ impl Kind {
         site.servers().for_each(|server| server.download(&pack, &self.archive(directory, server)));
     }
 
-    /// Restores the archives of a directory in new servers, and checks them with the program under test.
+    /// Restores the archives in `directory` on new servers and checks them with the executable under test.
     ///
     /// # Panics
-    /// If the state does not open whole.
+    /// If the state does not open intact.
     pub fn open(&self, directory: &Path) {
         let site = Site::boot(self.servers, Init::Tiny);
         for server in site.servers() {
@@ -77,7 +78,7 @@ impl Kind {
     }
 }
 
-/// Ends all daemons at once, as a power failure does.
+/// Cuts the power of all servers at once, and boots them again.
 fn crash(site: &Site) {
     std::thread::scope(|scope| {
         for server in site.servers() {
@@ -87,13 +88,13 @@ fn crash(site: &Site) {
     site.servers().for_each(|server| server.power_on());
 }
 
-/// Keeps the output of a script under a name.
+/// Saves a script's output under a name, for `assert_recorded`.
 #[track_caller]
 fn record(server: Server<'_>, name: &str, script: &str) {
     server.run(&format!("({script}) > {RECORDED}/{name}; test -s {RECORDED}/{name}"));
 }
 
-/// The script prints what it printed under the old release.
+/// Asserts that the script prints what it printed under the old release.
 #[track_caller]
 fn assert_recorded(server: Server<'_>, name: &str, script: &str) {
     server.run(&format!("({script}) | diff {RECORDED}/{name} -"));
@@ -104,7 +105,7 @@ fn record_tree(server: Server<'_>, directory: &str) {
     record(server, &directory.replace('/', "-")[1..], &format!("cd {directory}; {DESCRIBE}"));
 }
 
-/// The directory has what [`FILL`] wrote, and is as [`record_tree`] saw it.
+/// Asserts that the directory contains what [`FILL`] wrote and matches what [`record_tree`] saved.
 #[track_caller]
 fn assert_tree(server: Server<'_>, directory: &str) {
     assert_recorded(server, &directory.replace('/', "-")[1..], &format!("cd {directory}; {DESCRIBE}"));
@@ -117,7 +118,7 @@ fn record_disk(server: Server<'_>) {
     server.run(&format!("dd if=/dev/xvdb1 of={RECORDED}/disk bs=64k conv=sparse"));
 }
 
-/// The disk is new, so it already has the image's zeros.
+/// Copies the recorded image to the disk. A sparse copy suffices, because a new disk is zeroed.
 fn restore_disk(server: Server<'_>) {
     server.run(&format!("dd if={RECORDED}/disk of=/dev/xvdb1 bs=64k conv=sparse,fsync"));
 }

@@ -1,25 +1,25 @@
-//! Writers that know which of their writes were acknowledged.
+//! Background writers that record which of their writes were acknowledged.
 
 use std::collections::BTreeSet;
 
 use super::site::{Server, Site};
 
-/// The program, in a server.
+/// The path of the writer's script on a server.
 pub const PROGRAM: &str = "/root/writer.py";
 
-/// Its errors.
+/// The file that receives the writers' errors.
 pub const LOG: &str = "/root/writer.log";
 
-/// So many more acknowledgements show that a writer works.
+/// How many new acknowledgements count as progress.
 const PROGRESS: usize = 3;
 
-/// Puts the program on all servers.
+/// Installs the writer's script on all servers.
 pub fn install(site: &Site) {
     site.servers().for_each(|server| server.write(PROGRAM, include_str!("writer.py")));
     site.all(&format!("touch /root/acked {LOG}"));
 }
 
-/// Starts one in a mounted directory. Under systemd it is a service, so that a shutdown ends it.
+/// Starts a writer in a mounted directory. Under systemd it runs as a service, so that a shutdown stops it.
 #[track_caller]
 pub fn start(server: Server<'_>, directory: &str) {
     server.run(&format!(
@@ -33,7 +33,7 @@ pub fn start(server: Server<'_>, directory: &str) {
     progresses(server, directory);
 }
 
-/// Ends all of a server's writers.
+/// Stops all of a server's writers and asserts that none has failed.
 #[track_caller]
 pub fn stop(server: Server<'_>) {
     server.run("pkill -x python3");
@@ -41,7 +41,7 @@ pub fn stop(server: Server<'_>) {
     assert_no_error(server);
 }
 
-/// Waits for further acknowledgements.
+/// Waits until a writer has had further writes acknowledged.
 #[track_caller]
 pub fn progresses(server: Server<'_>, directory: &str) {
     let wanted: usize = acknowledged(server, directory).len() + PROGRESS;
@@ -58,7 +58,7 @@ fn acknowledged(server: Server<'_>, directory: &str) -> Vec<String> {
     server.run(&format!("sed -n 's|^{directory} ||p' /root/acked")).lines().map(str::to_owned).collect()
 }
 
-/// All records that these servers' writers have had acknowledged in a directory so far.
+/// The names of the records that have been acknowledged in a directory so far.
 pub struct Acknowledged(Vec<String>);
 
 impl Acknowledged {
@@ -71,7 +71,7 @@ impl Acknowledged {
         Self(records)
     }
 
-    /// Each is in a log and has its file, in this directory of this server.
+    /// Asserts that `reader` finds every record in `directory`, both in a log and as a file.
     #[track_caller]
     pub fn assert_in(&self, reader: Server<'_>, directory: &str) {
         let found: String = reader.run(&format!("cd {directory}; cat log-*; cd records; grep -H '' *"));

@@ -1,4 +1,4 @@
-# Where the mount does not know access lists, it says so.
+# ACL operations on a mount without ACL support must fail alike.
 touch f; mkdir d; getfattr -d -m - f d; python3 - <<'P'
 import os
 acl = bytes.fromhex("0200000001000600ffffffff02000400e803000004000400ffffffff10000600ffffffff20000000ffffffff")

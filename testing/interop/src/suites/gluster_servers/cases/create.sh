@@ -1,4 +1,4 @@
-# Making files and directories, and where that is refused.
+# Creates files and directories, including the error cases.
 mkdir d; mkdir d; mkdir d/x/y; mkdir -p d/x/y; ls -R
 set -C; echo one > f; echo two > f; set +C; cat f
 touch d/x/y/z; cat d; cat missing; echo x > d

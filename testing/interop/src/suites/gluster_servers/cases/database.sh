@@ -1,4 +1,4 @@
-# SQLite in both its modes, by two processes at once.
+# SQLite in both journal modes, from two processes at once.
 cat > s.py <<'P'
 import os, sqlite3, sys
 db = sqlite3.connect("db", timeout=60)

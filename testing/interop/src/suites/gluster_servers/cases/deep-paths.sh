@@ -1,4 +1,4 @@
-# As deep as a path below the brick may be.
+# The deepest path that fits below the brick.
 python3 - <<'P'
 import os
 root = os.getcwd()

@@ -1,4 +1,4 @@
-# Memory that is a file.
+# Memory-mapped files.
 python3 - <<'P'
 import mmap, os
 f = os.open("f", os.O_RDWR | os.O_CREAT); os.ftruncate(f, 100000); m = mmap.mmap(f, 100000); m[5000:5004] = b"text"; m[99999:] = b"!"; m.flush()

@@ -1,4 +1,4 @@
-# What a user may not, and which bits a write of theirs takes away.
+# Permission checks for an unprivileged user, and the mode bits that its writes clear.
 as() { setpriv --reuid 1000 --regid 1000 --clear-groups sh -c "$1"; }
 mkdir theirs; chown 1000:1000 theirs; chmod 755 .; touch ours; chmod 666 ours; chmod 600 theirs/../ours; echo s > ours
 as 'cat ours; echo x > ours; echo x > new; rm -f ours; chmod 777 ours; mv theirs x; touch theirs/f; chown 0 theirs/f; chgrp 0 theirs/f; chmod 6755 theirs/f; echo x > theirs/f; stat -c %a theirs/f; ln ours theirs/l; ls theirs'

@@ -1,4 +1,4 @@
-# What open(2) may be told.
+# The flags of open(2).
 python3 - <<'P'
 import os
 open("f", "w").write("text"); os.mkdir("d"); os.symlink("f", "l"); os.symlink("none", "dangling"); os.mkfifo("p")

@@ -1,4 +1,4 @@
-# What POSIX says of system calls: the suite of https://github.com/saidsay-so/pjdfstest.
+# The POSIX conformance suite https://github.com/saidsay-so/pjdfstest.
 chmod 755 . ; mkdir t; cat > c.toml <<'C'
 features = { posix_fallocate = {}, rename_ctime = {}, utime_now = {}, utimensat = {} }
 settings = { naptime = 0.02, allow_remount = false }

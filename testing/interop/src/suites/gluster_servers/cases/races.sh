@@ -1,4 +1,4 @@
-# Of many who want the same name one gets it.
+# Of many processes that create the same name, exactly one succeeds.
 for n in $(seq 12); do (mkdir same 2>/dev/null && echo won) & done; wait
 for n in $(seq 12); do (set -C; (echo $n > excl) 2>/dev/null && echo won) & done; wait; wc -l < excl
 for n in $(seq 8); do echo $n > r$n; (mv r$n target) & done; wait; ls; wc -c < target

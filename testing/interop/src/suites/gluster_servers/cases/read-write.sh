@@ -1,4 +1,4 @@
-# Reads and writes at any place, of any length.
+# Reads and writes at various offsets and lengths.
 python3 - <<'P'
 import os, random
 random.seed(7); model = bytearray(); f = os.open("f", os.O_RDWR | os.O_CREAT)

@@ -1,4 +1,4 @@
-# fcntl(2): ranges of several processes, their pieces, and who is in the way.
+# fcntl(2) locks of several processes: ranges, splitting and conflicts.
 cat > l.py <<'P'
 import fcntl, os, struct, sys
 def told(f, kind, start, length):

@@ -1,4 +1,4 @@
-# Every kind of thing over every other.
+# Renames each file type over each other type.
 mkdir empty full other; touch full/inside; echo a > a; echo b > b; ln -s a link; mkfifo pipe
 try() { python3 -c 'import os,sys
 try: os.rename(*sys.argv[1:]); print("renamed", *sys.argv[1:])

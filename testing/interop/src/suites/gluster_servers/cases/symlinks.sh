@@ -1,4 +1,4 @@
-# Links to something, to nothing, to themselves, and long ones.
+# Valid, dangling, circular and long symbolic links.
 ln -s target link; cat link; echo text > target; cat link; readlink link; stat -c '%F %s %a' link
 ln -s loop loop; cat loop; ln -s b a; ln -s a b; cat a; ln -s . here; ls here/here/here/link
 ln -s "$(printf 'x%.0s' $(seq 4000))" long; readlink long | wc -c; ln -s '' none; ln -s x link

@@ -1,4 +1,4 @@
-# Times that are set, and times that follow.
+# Explicit and implicit timestamp updates.
 touch -d @1.123456789 f; stat -c '%.9X %.9Y' f; touch -a -d @5 f; stat -c '%X %Y' f; touch -m -d @-7 f; stat -c '%X %Y' f
 touch -d @4294967297 f; stat -c %Y f; touch -r f g; stat -c %Y g
 python3 - <<'P'

@@ -1,4 +1,4 @@
-# Names that go, and what stays open.
+# Unlinks files, including open ones.
 mkdir d; touch f d/g; rmdir d; rm d; unlink d; rmdir f; rm missing; rmdir missing; unlink f/x
 exec 3<>d/g; rm d/g; rmdir d; echo text >&3; exec 3<&-; ls
 python3 - <<'P'

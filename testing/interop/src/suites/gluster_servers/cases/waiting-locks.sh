@@ -1,4 +1,4 @@
-# A lock that is waited for comes when its holder dies.
+# A blocked lock is granted when its holder dies.
 cat > l.py <<'P'
 import fcntl, os, signal, time
 f = os.open("f", os.O_RDWR | os.O_CREAT); ready = os.pipe(); child = os.fork()

@@ -1,4 +1,4 @@
-//! A cluster's state: the CIB, and the views that its nodes and its witness remember.
+//! A cluster's stored state: the CIB, and the membership views of its nodes and its witness.
 
 use std::path::Path;
 
@@ -24,7 +24,8 @@ const SLEEP: &str = "ocf:lockstep:anything params binfile=/bin/sleep";
 
 const CONFIGURATION: &str = "cibadmin -Q | sed -n '/<configuration>/,/<.configuration>/p'";
 
-/// A sed script: what 0432d6f wrote and Pacemaker's schema forbids, and what it is corrected to when it is read.
+/// A sed script that applies the corrections made on reading a CIB of release 0432d6f, which violated
+/// Pacemaker's schema.
 const CORRECTIONS: &str = r#"s/id="2-instance_attributes/id="nodes-2/
     /<rsc_order /s/ score="INFINITY"\(.*\)\/>/\1 kind="Mandatory"\/>/"#;
 
@@ -64,7 +65,7 @@ rsc_defaults resource-stickiness=0
 END
         crm -w resource move moved a; crm -w resource stop stopped; crm -w node standby b; crm -w node online b"
     ));
-    // A cluster that had forgotten its views would begin with a lower number than these leave.
+    // Raise the view number, so that a cluster that lost its stored views would be detected by a lower one.
     for _ in 0..3 {
         b.run("pkill -f '^lockstep cluster daemon'");
         b.wait("test $(pgrep -cf '^lockstep cluster daemon') = 0");
@@ -114,7 +115,7 @@ END"
 fn check_unsupported(site: &Site) {
     let (a, b) = (site.server("a"), site.server("b"));
     cluster::start_all(site);
-    // Ignoring `on-fail` is harmless enough to go on; ignoring `multiple-active` is not.
+    // Ignoring `on-fail` is safe enough to run the resource. Ignoring `multiple-active` is not.
     await_services(a, "1d 2d");
     assert_recorded(a, "configuration", CONFIGURATION);
     a.wait_for("lockstep status || test $? -le 2", &["on-fail", "multiple-active"]);

@@ -11,12 +11,12 @@ pub const DRBD: Kind = Kind { name: "drbd", servers: PAIR, paths: "var/lib/drbd"
 
 const DISK_MIB: u32 = 32;
 
-/// Blocks of 64 KiB: the word that fills each, and its offset in MiB.
+/// Test blocks of 64 KiB: the word that fills each, and its offset in MiB.
 const REPLICATED: (&str, u32) = ("both", 0);
 const IN_BITMAP: (&str, u32) = ("bits", 8);
 const IN_ACTIVITY_LOG: (&str, u32) = ("last", 20);
 
-/// One block of the bitmap, and one whole extent of the activity log.
+/// The expected resync size: one test block from the bitmap and one whole extent from the activity log.
 const OUT_OF_SYNC_KIB: u32 = 64 + 4096;
 
 fn contents(word: &str) -> String {

@@ -20,7 +20,7 @@ pub const POOL_UNSUPPORTED: Kind = Kind {
     check: check_unsupported,
 };
 
-/// A volume, and its option.
+/// Each test volume with its unsupported option.
 const UNSUPPORTED: [(&str, &str); 3] =
     [("tls", "server.ssl"), ("quota", "features.quota"), ("nfs", "nfs.disable")];
 
