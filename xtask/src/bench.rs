@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: the release build, measured beside others.
+//! `cargo xtask bench`: runs the benchmarks on a release build.
 
 use std::path::Path;
 use std::process::Command;

@@ -9,10 +9,10 @@ use crate::process;
 use crate::staging::{self, BINARY, Content};
 use crate::workspace::Workspace;
 
-/// Where `assets` of crates/lockstep/Cargo.toml looks, below the target directory.
+/// The staging directory, below the target directory, that `assets` in crates/lockstep/Cargo.toml refers to.
 const STAGE: &str = "release/run `cargo xtask package` instead";
 
-/// The products of `lockstep links`, and a part of the name of each of their files.
+/// The products of `lockstep links`, each with the substrings that identify its files.
 const PRODUCTS: &[(&str, &[&str])] = &[
     ("drbd", &["drbd"]),
     ("gfs2", &["gfs2"]),
@@ -21,7 +21,7 @@ const PRODUCTS: &[(&str, &[&str])] = &[
     ("lab", &["nova"]),
 ];
 
-/// Files of the repository that only the package has, and their places.
+/// The source and destination of the files that only the Debian package has.
 const COPIED: &[(&str, &str)] = &[
     ("CHANGELOG.md", "usr/share/doc/lockstep/changelog"),
     ("crates/lockstep/debian/needrestart.conf", "etc/needrestart/conf.d/lockstep.conf"),
@@ -29,7 +29,7 @@ const COPIED: &[(&str, &str)] = &[
     ("crates/platform/logging/lockstep.logrotate", "etc/logrotate.d/00-lockstep"),
 ];
 
-/// How the package is made.
+/// The options of `cargo xtask package`.
 #[derive(clap::Args)]
 pub struct Options {
     /// The file or directory to write [default: target/debian/]
@@ -80,7 +80,8 @@ fn stage(repository: &Path, binary: &Path, root: &Path, changelog: String) -> an
     process::run(Command::new("strip").arg("--remove-section=.comment").arg(usr.join(BINARY)))
 }
 
-/// A file's place below /usr. Whatever lacks our name could be another package's, and goes into its product's directory.
+/// Returns a file's path below /usr. A file without `lockstep` in its path could collide with another
+/// package, so it goes into its product's directory.
 fn place(path: &Path) -> anyhow::Result<PathBuf> {
     let text = path.to_string_lossy();
     if text.contains("lockstep") {
@@ -94,7 +95,7 @@ fn place(path: &Path) -> anyhow::Result<PathBuf> {
     Ok(Path::new("lib/lockstep").join(product).join(path))
 }
 
-/// The Debian changelog: one entry that refers to ours.
+/// Generates the Debian changelog: a single entry that refers to CHANGELOG.md.
 fn changelog(workspace: &Workspace, revision: &str) -> anyhow::Result<String> {
     let package = workspace.member("lockstep").context("the workspace has no crate `lockstep`")?;
     let maintainer = package.metadata["deb"]["maintainer"].as_str().context("lockstep has no maintainer")?;

@@ -1,4 +1,4 @@
-//! `cargo xtask install`: all files below one prefix, under the originals' names.
+//! `cargo xtask install`: installs all files below one prefix, with symlinks under the upstream tools' names.
 
 use std::path::Path;
 

@@ -1,20 +1,20 @@
-//! Which Debian packages which work needs: the one table.
+//! The Debian packages and Cargo tools that each development task needs.
 
 use crate::tools::{CARGO_DEB, CARGO_DENY, FSX, MDBOOK, NEXTEST, PJDFSTEST, Tool};
 
-/// Packages for one kind of work.
+/// The prerequisites of one task.
 pub struct Need {
-    /// As typed after `cargo xtask setup`.
+    /// The task's name, as given to `cargo xtask setup`.
     pub what: &'static str,
-    /// Debian's and Ubuntu's names.
+    /// The package names in Debian and Ubuntu.
     pub packages: &'static [&'static str],
-    /// Other rows that this one includes.
+    /// The other tasks whose prerequisites are included.
     pub includes: &'static [&'static str],
-    /// Programs that Debian does not package.
+    /// The tools that Debian does not package.
     pub crates: &'static [Tool],
 }
 
-/// Every kind of work.
+/// The prerequisites of all tasks.
 pub const NEEDS: &[Need] = &[
     Need { what: "build", packages: &["gcc", "libc6-dev"], includes: &[], crates: &[] },
     Need {
@@ -210,12 +210,13 @@ pub const NEEDS: &[Need] = &[
     },
 ];
 
-/// The row of that name.
+/// Finds a task's prerequisites by name.
 pub fn need(what: &str) -> Option<&'static Need> {
     NEEDS.iter().find(|need| need.what == what)
 }
 
-/// What the named rows need together, in the table's order without repetition: packages, and crates.
+/// Returns the packages and tools that these tasks need, including those of included tasks, without
+/// duplicates.
 pub fn wanted(what: &[&'static Need]) -> (Vec<&'static str>, Vec<Tool>) {
     let (mut packages, mut crates) = (Vec::new(), Vec::new());
     for row in what {

@@ -13,10 +13,10 @@ use crate::packages::{NEEDS, Need, need, wanted};
 use crate::process;
 use crate::tools::{NEXTEST, Tool};
 
-/// Asked by invoke-rc.d before it starts a service; status 101 forbids it.
+/// The script that invoke-rc.d consults before it starts a service. Exit status 101 forbids the start.
 const POLICY: &str = "/usr/sbin/policy-rc.d";
 
-/// Sets up for what is named, or for everything. False if something is missing and was not installed.
+/// Installs the prerequisites of the named tasks, or of all. Returns false if anything is still missing.
 pub fn run(what: &[String], list_only: bool) -> anyhow::Result<bool> {
     let mut rows: Vec<&'static Need> = Vec::new();
     for name in what {
@@ -39,8 +39,8 @@ pub fn run(what: &[String], list_only: bool) -> anyhow::Result<bool> {
     missing.install()
 }
 
-/// Setup as the first step of something else: says what it does only if there is something to do, and leaves it to
-/// the caller to go on without.
+/// Installs one task's prerequisites, silently if none is missing. Returns false if any could not be
+/// installed.
 pub fn quietly(what: &'static str) -> anyhow::Result<bool> {
     let missing = Missing::of(&need(what).into_iter().collect::<Vec<_>>())?;
     if missing.is_empty() {
@@ -54,16 +54,16 @@ fn names() -> String {
     NEEDS.iter().map(|row| row.what).collect::<Vec<_>>().join(", ")
 }
 
-/// What has to be installed.
+/// The prerequisites that are not installed.
 struct Missing {
     wanted: usize,
     packages: Vec<&'static str>,
-    /// Of the Rust toolchain: a minimal profile of rustup has none.
+    /// The missing rustup components, which a minimal profile lacks.
     components: Vec<&'static str>,
     crates: Vec<Tool>,
 }
 
-/// The toolchain's components that tests need, and the subcommand each brings.
+/// The rustup components that the tests need, each with its cargo subcommand.
 const COMPONENTS: &[(&str, &str)] = &[("rustfmt", "fmt"), ("clippy", "clippy")];
 
 impl Missing {
@@ -72,7 +72,7 @@ impl Missing {
         if !process::is_installed("dpkg-query") {
             bail!("setup knows Debian and Ubuntu; install by hand what provides: {}", packages.join(" "));
         }
-        // Who runs the tests needs the toolchain's checks as well.
+        // The tests include rustfmt and clippy.
         let components = if crates.contains(&NEXTEST) { COMPONENTS } else { &[] };
         let wanted = packages.len() + components.len() + crates.len();
         let packages = packages.into_iter().filter(|package| !is_package_installed(package)).collect();
@@ -98,9 +98,10 @@ impl Missing {
         }
     }
 
-    /// False if part of it could not be had.
+    /// Installs everything that is missing. Returns false if any part failed.
     fn install(&self) -> anyhow::Result<bool> {
-        // apt uses one processor at most, so tools are built meanwhile. The linker is there: it has made this program.
+        // apt uses at most one processor, so build the tools at the same time. They need only the linker,
+        // which built this program.
         std::thread::scope(|scope| {
             let tools = scope.spawn(|| self.install_tools());
             Ok(self.install_packages()? & tools.join().expect("installing tools does not panic")?)
@@ -150,12 +151,12 @@ fn apt_line(packages: &[&str]) -> String {
     format!("apt-get install -y --no-install-recommends {}", packages.join(" "))
 }
 
-/// False if a package could not be had; the rest is installed all the same.
+/// Installs those of the packages that the distribution has. Returns false if any is unavailable or fails.
 fn install_available(packages: &[&'static str]) -> anyhow::Result<bool> {
     let mut is_updated = false;
     let mut available = candidates(packages);
     if available.len() < packages.len() {
-        // An image without package lists, as containers have.
+        // Container images often have no package lists.
         is_updated = update()?;
         available = candidates(packages);
     }
@@ -172,7 +173,7 @@ fn install_available(packages: &[&'static str]) -> anyhow::Result<bool> {
     }
     println!("setup: {}", apt_line(&there));
     let _policy = NoServices::begin()?;
-    // Lists that are older than the archive name files that are gone.
+    // Outdated package lists can name files that are no longer in the archive.
     let installed = install_now(&there)? || (!is_updated && update()? && install_now(&there)?);
     if !installed {
         println!("setup: `{}` failed", apt_line(&there));
@@ -194,7 +195,7 @@ fn apt_get() -> Command {
     apt_get
 }
 
-/// Those that the package lists have. One question for all: apt reads its lists anew for each, which takes a second.
+/// Returns the packages that apt can install. Uses one query, because each takes a second to read the lists.
 fn candidates(packages: &[&'static str]) -> BTreeSet<String> {
     let policy = Command::new("apt-cache").arg("policy").args(packages).env("LC_ALL", "C").output();
     let said = policy.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
@@ -212,7 +213,8 @@ fn candidates(packages: &[&'static str]) -> BTreeSet<String> {
     available
 }
 
-/// While this lives, package scripts start no service. A policy of the machine's own is left as it is.
+/// Keeps package scripts from starting services until it is dropped. An existing policy-rc.d is left
+/// unchanged.
 struct NoServices {
     ours: bool,
 }

@@ -1,4 +1,4 @@
-//! The files of an installation: the one list for `install` and `package`.
+//! The list of files in an installation, which `install` and `package` share.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -10,10 +10,10 @@ use walkdir::WalkDir;
 
 use crate::process;
 
-/// The binary, below the prefix.
+/// The path of the binary, relative to the prefix.
 pub const BINARY: &str = "bin/lockstep";
 
-/// Files and directories of the repository, and their places below the prefix.
+/// The repository's files and directories to install, with their paths relative to the prefix.
 const COPIED: &[(&str, &str)] = &[
     ("crates/operations/lab/udev/50-lockstep-lab.rules", "lib/udev/rules.d/50-lockstep-lab.rules"),
     ("crates/lockstep/units/65-lockstep-drbd.rules", "lib/udev/rules.d/65-lockstep-drbd.rules"),
@@ -23,11 +23,10 @@ const COPIED: &[(&str, &str)] = &[
     ("monitoring", "share/lockstep/monitoring"),
 ];
 
-/// What is at a path.
+/// The contents of an installed path.
 pub enum Content {
-    /// These bytes.
+    /// A regular file.
     File {
-        /// All of it.
         bytes: Vec<u8>,
         /// Mode 0755 instead of 0644.
         is_executable: bool,
@@ -37,18 +36,19 @@ pub enum Content {
 }
 
 impl Content {
-    /// A file that is not executable.
+    /// Creates a non-executable file from `text`.
     pub fn text(text: String) -> Self {
         Self::File { bytes: text.into_bytes(), is_executable: false }
     }
 
-    /// A copy of a file.
+    /// Reads a file's contents and its executable bit.
     pub fn copy(path: &Path) -> anyhow::Result<Self> {
         let bytes = fs::read(path).with_context(|| format!("reading {}", path.display()))?;
         Ok(Self::File { bytes, is_executable: path.metadata()?.permissions().mode() & 0o100 != 0 })
     }
 
-    /// Creates it at `relative` below `prefix`. It is renamed into place: a daemon keeps the program it was started from.
+    /// Writes the entry to `relative` below `prefix`. It is renamed into place, so a running daemon keeps its
+    /// old executable.
     pub fn write(&self, prefix: &Path, relative: &Path) -> anyhow::Result<()> {
         let path = prefix.join(relative);
         let staged = path.with_added_extension("new");
@@ -72,7 +72,7 @@ impl Content {
     }
 }
 
-/// Everything that an installation of `binary` has below `prefix`, by relative path.
+/// Returns all files of an installation of `binary` below `prefix`, with relative paths.
 pub fn files(repository: &Path, binary: &Path, prefix: &Path) -> anyhow::Result<Vec<(PathBuf, Content)>> {
     let mut files = vec![(PathBuf::from(BINARY), Content::copy(binary)?)];
     let binary = binary.canonicalize()?;
@@ -97,7 +97,7 @@ pub fn files(repository: &Path, binary: &Path, prefix: &Path) -> anyhow::Result<
         files.push((Path::new("share").join(file), Content::text(print(&["--completions", file])?)));
     }
     for unit in print(&["--units"])?.lines() {
-        // The binary fills in the path that it has now.
+        // The binary writes its current path into units, so replace that with the installed path.
         let text = print(&["--units", unit])?;
         let text = text.replace(&*binary.to_string_lossy(), &prefix.join(BINARY).to_string_lossy());
         files.push((Path::new("lib/systemd/system").join(unit), Content::text(text)));

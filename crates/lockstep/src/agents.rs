@@ -1,4 +1,4 @@
-//! Resource agents: what cluster managers run as `ocf:lockstep:NAME`.
+//! The OCF resource agents, which cluster managers run as `ocf:lockstep:NAME`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -7,16 +7,16 @@ use std::process::ExitCode;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, Command};
 
-/// `OCF_ERR_ARGS`.
+/// The OCF exit status for invalid arguments.
 const MISUSED: u8 = 2;
 
-/// Where cluster managers find them if the prefix is /usr: links to this program.
+/// The directory, below the prefix, of the agents' symlinks to this program.
 pub const FOLDER: &str = "lib/ocf/resource.d/lockstep";
 
-/// Does what a word says: `start`, `stop`, `monitor` and others.
+/// An agent's entry point. It takes the action, such as `start` or `monitor`.
 type Agent = fn(&str) -> ExitCode;
 
-/// All of them, by name.
+/// The name and entry point of each agent.
 pub const AGENTS: &[(&str, Agent)] = &[
     ("drbd", drbd_tools::ocf),
     ("Filesystem", cluster_tools::ocf::filesystem),
@@ -25,7 +25,7 @@ pub const AGENTS: &[(&str, Agent)] = &[
     ("controld", cluster_tools::ocf::controld),
 ];
 
-/// The arguments of [`ocf`] if this program was called as an agent.
+/// If `program` is an agent's symlink, returns the arguments for [`ocf`].
 pub fn called_as(program: &Path, args: &[OsString]) -> Option<Vec<OsString>> {
     let is_agent = program.parent().is_some_and(|folder| folder.ends_with(FOLDER));
     let name = program.file_name().filter(|_| is_agent)?;
@@ -43,7 +43,7 @@ pub fn command_line() -> Command {
         .after_help("Parameters are read from `OCF_RESKEY_NAME` variables; lockstep-agents(7) lists them.")
 }
 
-/// The personality `ocf AGENT ACTION`.
+/// Runs `lockstep ocf AGENT ACTION`.
 pub fn ocf(args: Vec<OsString>) -> ExitCode {
     let matches = cli::matches(command_line(), args, MISUSED);
     let word = |id| matches.get_one::<String>(id).map_or("", String::as_str);

@@ -11,14 +11,14 @@ use clap::{Arg, Command};
 
 use crate::personality::{self, PERSONALITIES};
 
-/// Where below share/ each shell looks for a program's script, and the script.
+/// The path below share/ and the template of each shell's completion script.
 const SCRIPTS: &[(&str, &str)] = &[
     ("bash-completion/completions/@NAME@", include_str!("completion/lockstep.bash")),
     ("zsh/site-functions/_@NAME@", include_str!("completion/lockstep.zsh")),
     ("fish/vendor_completions.d/@NAME@.fish", include_str!("completion/lockstep.fish")),
 ];
 
-/// Words, each with its help.
+/// Maps each completion to its help text.
 type Candidates = BTreeMap<String, String>;
 
 fn scripts() -> impl Iterator<Item = (String, String)> {
@@ -28,17 +28,18 @@ fn scripts() -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// The paths of all scripts below share/.
+/// Returns the paths of all completion scripts, relative to share/.
 pub fn files() -> impl Iterator<Item = String> {
     scripts().map(|(path, _)| path)
 }
 
-/// The script with that path.
+/// Returns the completion script with this path.
 pub fn script(file: &str) -> Option<String> {
     scripts().find(|(path, _)| path == file).map(|(_, text)| text)
 }
 
-/// A line `WORD<tab>HELP` for each completion of the last word of `line`. Without any, shells complete file names.
+/// Returns a line `WORD<tab>HELP` for each completion of the last word of `line`. If there is none, shells
+/// complete file names.
 pub fn complete(line: &str) -> String {
     let (before, last) = line.rsplit_once(' ').unwrap_or_default();
     let mut words: Vec<&str> = before.split_whitespace().collect();
@@ -56,7 +57,7 @@ pub fn complete(line: &str) -> String {
     matching.map(|(word, help)| format!("{word}\t{help}\n")).collect()
 }
 
-/// What may follow `words` in `command`; `last` is the unfinished word.
+/// Returns the words that may follow `words` in `command`. `last` is the unfinished word.
 fn candidates(mut command: &Command, words: &[&str], last: &str) -> Candidates {
     let (mut operands, mut awaiting_value) = (0, None);
     for word in words {
@@ -88,7 +89,7 @@ fn candidates(mut command: &Command, words: &[&str], last: &str) -> Candidates {
     found
 }
 
-/// `-s` and `--long`, as far as the option has them.
+/// Returns an option's short and long spellings, including visible aliases.
 pub fn spellings(arg: &Arg) -> impl Iterator<Item = String> {
     let short = arg.get_short_and_visible_aliases().into_iter().flatten().map(|letter| format!("-{letter}"));
     short.chain(arg.get_long_and_visible_aliases().into_iter().flatten().map(|name| format!("--{name}")))
@@ -109,7 +110,7 @@ fn options(command: &Command) -> Candidates {
     found
 }
 
-/// The values of `arg`, each after `prefix`.
+/// Returns the possible values of `arg`, each after `prefix`.
 fn values(arg: &Arg, prefix: &str) -> Candidates {
     let configured = match arg.get_id().as_str() {
         "RESOURCE" => ask(&["drbdadm", "sh-resources"]) + " all",
@@ -130,7 +131,7 @@ fn values(arg: &Arg, prefix: &str) -> Candidates {
     found
 }
 
-/// The output of another personality; empty if it fails.
+/// Runs another `lockstep` command and returns its stdout, or an empty string if it fails.
 fn ask(words: &[&str]) -> String {
     let output = std::process::Command::new("/proc/self/exe").args(words).stdin(Stdio::null()).output();
     let output = output.ok().filter(|output| output.status.success());

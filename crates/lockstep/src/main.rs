@@ -1,4 +1,5 @@
-//! `lockstep`: the name it was called by, or its first word, chooses the personality.
+//! The `lockstep` multi-call binary. The name it was invoked by, or else its first argument, selects one of
+//! the commands in [`personality::PERSONALITIES`].
 
 mod agents;
 mod completion;
@@ -46,24 +47,25 @@ const AFTER_HELP: &str = "\
 `lockstep COMMAND --help` describes a command. Commands named after an original tool also run through a link of \
 that name: `drbdadm up r0` is `lockstep drbdadm up r0`.";
 
-/// Exit status of a command line that cannot be understood.
+/// Exit status of an invalid command line.
 const USAGE: u8 = 2;
 
-/// As if SIGPIPE had ended it, which Rust's runtime ignores (and daemons want it so).
+/// The exit status that a shell reports for SIGPIPE. Rust's runtime ignores the signal, which the daemons
+/// rely on.
 const BROKEN_PIPE: i32 = 128 + 13;
 
 /// `EX_IOERR` of sysexits(3).
 const OUTPUT_FAILED: i32 = 74;
 
-/// `print!` panics if it cannot write. Whoever has seen enough (`… | head`) is told nothing more, as by any tool; any
-/// other cause, such as a full disk, is a plain error.
+/// Turns the panic of a failed `print!` into an exit: silent for a closed pipe (`… | head`), and with an
+/// error message otherwise, such as for a full disk.
 fn end_if_output_fails() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         match panic.payload_as_str().and_then(|said| said.strip_prefix("failed printing to stdout: ")) {
             Some(error) if error.starts_with("Broken pipe") => std::process::exit(BROKEN_PIPE),
             Some(error) => {
-                // Standard error may be on the same disk.
+                // Stderr may be on the same full disk.
                 let _ = writeln!(std::io::stderr(), "lockstep: cannot write the output: {error}");
                 std::process::exit(OUTPUT_FAILED);
             }
@@ -122,7 +124,7 @@ fn run(options: Options) -> ExitCode {
     }
 }
 
-/// The personality whose link this program was started through.
+/// Returns the personality whose symlink this program was invoked through.
 fn by_file_name(called_as: &Path) -> Option<&'static Personality> {
     let name = called_as.file_name()?.to_str()?;
     personality::find(name).filter(|p| p.link.is_some())
@@ -137,7 +139,7 @@ fn unknown(word: &str) -> ExitCode {
     ExitCode::from(USAGE)
 }
 
-/// The layout of `--help`: clap cannot group subcommands under headings.
+/// Builds the template of `--help` by hand, because clap cannot group subcommands under headings.
 fn help_template() -> String {
     let width = PERSONALITIES.iter().map(|p| p.name.len()).max().unwrap_or_default();
     let mut text = String::from("{about}\n\nUsage: {usage}\n");
@@ -148,14 +150,14 @@ fn help_template() -> String {
     text + "\nOptions:\n{options}{after-help}"
 }
 
-/// One line a link: the name, and the directory below the prefix that it belongs in.
+/// Returns one line per symlink to install: its name, and its directory below the prefix.
 fn names() -> String {
     let agents = agents::AGENTS.iter().map(|(name, _)| (*name, agents::FOLDER));
     let linked = PERSONALITIES.iter().filter_map(|p| Some((p.name, p.link?))).chain(agents);
     linked.map(|(name, folder)| format!("{name} {folder}\n")).collect()
 }
 
-/// Prints the text of `file`, or without one the names of all `files`.
+/// Prints the text of `file` or, if it is `None`, the names of all `files`.
 fn list_or_print(
     option: &str,
     file: Option<String>,
@@ -175,7 +177,7 @@ fn unit(file_name: Option<String>) -> ExitCode {
     let program = match std::env::current_exe() {
         Ok(program) => program,
         Err(error) => {
-            eprintln!("lockstep: this program's own path is not known (is /proc mounted?): {error}");
+            eprintln!("lockstep: cannot find the path of this executable (is /proc mounted?): {error}");
             return ExitCode::FAILURE;
         }
     };
@@ -183,7 +185,7 @@ fn unit(file_name: Option<String>) -> ExitCode {
     list_or_print("--units", file_name, names, |name| units::text(name, &program))
 }
 
-/// Writes to stdout; a reader that has gone away is no fault of ours.
+/// Writes to stdout. A failed write gives exit status 1 without a message.
 fn print(text: &str) -> ExitCode {
     match std::io::stdout().write_all(text.as_bytes()) {
         Ok(()) => ExitCode::SUCCESS,

@@ -12,7 +12,7 @@ use crate::personality::{Group, PERSONALITIES, Personality};
 use page::Page;
 use topics::TOPICS;
 
-/// The file name of every page, such as `drbdadm.8`.
+/// Returns the file name of every manual page, such as `drbdadm.8`.
 pub fn files() -> impl Iterator<Item = String> {
     TOPICS.iter().map(|topic| topic.file.to_owned()).chain(PERSONALITIES.iter().map(file_of))
 }
@@ -22,7 +22,7 @@ fn file_of(personality: &Personality) -> String {
     format!("{}.{section}", personality.invocation().replace(' ', "-"))
 }
 
-/// The page with that file name.
+/// Builds the manual page with this file name.
 pub fn page(file: &str) -> Option<Page> {
     let (mut page, group);
     if let Some(topic) = TOPICS.iter().find(|topic| topic.file == file) {

@@ -5,18 +5,18 @@ use std::process::ExitCode;
 
 use clap::Command;
 
-/// One of the programs that this binary is.
+/// A command of the multi-call binary, such as `drbdadm` or `lockstep status`.
 pub struct Personality {
-    /// The heading it is listed under.
+    /// The heading under which `--help` lists the command.
     pub group: Group,
-    /// As typed: the first word, or the link's name.
+    /// The command's name: the first argument of `lockstep`, or the name of a symlink to it.
     pub name: &'static str,
-    /// Runs it with the arguments after the name.
+    /// The entry point, which takes the arguments after the name.
     pub entry: fn(Vec<OsString>) -> ExitCode,
-    /// The definition that `entry` parses by.
+    /// Returns the clap definition with which `entry` parses its arguments.
     definition: fn() -> Command,
-    /// Directory below the prefix in which installations and lab servers have a link of this name; none if it is
-    /// only ever the first word.
+    /// The directory, below the prefix, in which the command is installed as a symlink. `None` if it is only
+    /// a subcommand.
     pub link: Option<&'static str>,
 }
 
@@ -33,7 +33,7 @@ pub enum Group {
     Helper,
 }
 
-/// The headings in their order.
+/// The headings of `lockstep --help`, in order.
 pub const GROUPS: &[(Group, &str)] = &[
     (Group::Monitor, "Check and monitor"),
     (Group::Drbd, "Replicated block devices (DRBD)"),
@@ -105,13 +105,13 @@ const fn row(
     Personality { group, name, entry, definition, link: None }
 }
 
-/// The personality of this name.
+/// Finds a personality by name.
 pub fn find(name: &str) -> Option<&'static Personality> {
     PERSONALITIES.iter().find(|personality| personality.name == name)
 }
 
 impl Group {
-    /// The personalities under this heading.
+    /// Returns the personalities under this heading.
     pub fn members(self) -> impl Iterator<Item = &'static Personality> {
         PERSONALITIES.iter().filter(move |personality| personality.group == self)
     }
@@ -122,17 +122,17 @@ impl Personality {
         Self { link: Some(directory), ..self }
     }
 
-    /// How it is usually typed: `drbdadm`, or `lockstep lab`.
+    /// Returns the usual way to invoke the command: `drbdadm`, or `lockstep lab`.
     pub fn invocation(&self) -> String {
         if self.link.is_some() { self.name.to_owned() } else { format!("lockstep {}", self.name) }
     }
 
-    /// Its one-line description.
+    /// Returns the command's one-line description.
     pub fn about(&self) -> String {
         (self.definition)().get_about().map(ToString::to_string).unwrap_or_default()
     }
 
-    /// Its command line, built so that it can be inspected.
+    /// Returns the command's clap definition, built so that it can be inspected.
     pub fn command(&self) -> Command {
         let mut command = (self.definition)().bin_name(self.invocation()).disable_help_subcommand(true);
         command.build();

@@ -1,8 +1,8 @@
-//! The systemd units: their one home, for installations and for a lab's servers.
+//! The systemd units, embedded in the binary for installations and lab servers.
 
 use std::path::Path;
 
-/// What stands in a unit where the path of this program belongs.
+/// The placeholder for this program's path in a unit file.
 const PROGRAM: &str = "@LOCKSTEP@";
 
 /// File name and text of every unit.
@@ -18,7 +18,7 @@ pub const UNITS: &[(&str, &str)] = &[
     ("lockstep-witness.service", include_str!("../units/lockstep-witness.service")),
 ];
 
-/// The text of a unit that starts `program`; none if there is no unit of that name.
+/// Returns the named unit with `program` as its executable, or `None` if there is no such unit.
 pub fn text(file_name: &str, program: &Path) -> Option<String> {
     let (_, text) = UNITS.iter().find(|(name, _)| *name == file_name)?;
     Some(text.replace(PROGRAM, &program.to_string_lossy()))

@@ -6,7 +6,7 @@ use std::process::Command;
 
 const LOCKSTEP: &str = env!("CARGO_BIN_EXE_lockstep");
 
-/// The output of a command that must succeed without a warning.
+/// Runs a command, asserts success and an empty stderr, and returns stdout.
 fn output(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);

@@ -1,30 +1,29 @@
-//! The same measured of the original and of ours, in deployments that took turns.
+//! Comparisons of upstream and Lockstep, measured in alternating deployments.
 
 use serde::Serialize;
 
-/// One row of a table.
+/// One row of the comparison table: a workload and its results for each contender.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Beside {
-    /// As printed.
+    /// The workload's label in the report.
     pub what: &'static str,
-    /// As printed.
     pub unit: &'static str,
-    /// More is better; otherwise less is.
+    /// Whether higher values are better.
     pub is_rate: bool,
-    /// How many times as good as the original's best ours should be.
+    /// The target ratio of Lockstep's result to upstream's best.
     pub goal: f64,
-    /// One value for each deployment.
+    /// Upstream's results, one per deployment.
     pub original: Vec<f64>,
-    /// The same of ours.
+    /// Lockstep's results, one per deployment.
     pub ours: Vec<f64>,
-    /// The same of a bare disk, if it was measured.
+    /// The results on a local disk, if it was measured.
     pub disk: Vec<f64>,
-    /// The same of a file system in memory behind FUSE.
+    /// The results on an in-memory FUSE file system, which show FUSE's own overhead.
     pub floor: Vec<f64>,
 }
 
 impl Beside {
-    /// From the best to the worst.
+    /// Returns the values sorted from best to worst.
     fn sorted(&self, values: &[f64]) -> Vec<f64> {
         let mut values = values.to_vec();
         values.sort_by(f64::total_cmp);
@@ -34,13 +33,13 @@ impl Beside {
         values
     }
 
-    /// How many times as good as the other value this is.
+    /// Returns how many times better `value` is than `other`.
     fn ratio(&self, value: f64, other: f64) -> f64 {
         if self.is_rate { value / other } else { other / value }
     }
 }
 
-/// What the columns are.
+/// The header line of the comparison table.
 pub const HEAD: &str = "                                          disk      FUSE  original    (best)      ours          times as good, as the best";
 
 impl std::fmt::Display for Beside {

@@ -1,4 +1,4 @@
-//! `bench cluster`: how long a web site is silent when something breaks below it, and what a cluster costs that has nothing to do.
+//! `bench cluster`: a web site's downtime during failovers, and the CPU and network use of an idle cluster.
 
 use std::time::Duration;
 
@@ -10,24 +10,21 @@ use crate::Effort;
 use crate::figure::{Figure, Goal};
 use crate::report::Report;
 
-/// Faults of the server that has the site: the issue of a failover.
+/// The faults to inject into the active server, each of which causes a failover.
 const MEASURED: [&str; 5] = ["power-cut", "partition", "cables-pulled", "hung-server", "hung-disk"];
 
-/// Of each fault.
+/// The number of runs per fault.
 const RUNS: usize = 50;
 
-/// From the fault to a write on the survivor.
+/// The target time from a fault to the first write on the surviving node.
 const SECONDS_MAX: f64 = 3.0;
 
-/// Sizes of clusters that only wait.
+/// The cluster sizes at which idle cost is measured.
 const IDLE: [usize; 3] = [2, 3, 16];
 
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
-/// Measures both.
-///
-/// # Errors
-/// None: what does not work panics, with the reason.
+/// Measures idle cost and failover time. Panics if the cluster misbehaves.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let runs = if effort.rounds == 1 { 1 } else { RUNS };
     let mut figures: Vec<Figure> = IDLE.into_iter().flat_map(idle).collect();
@@ -48,7 +45,7 @@ fn silence(site: &Site, fault: &Fault, runs: usize) -> [Figure; 2] {
     [median, Figure::once(format!("{}, the worst of {runs}", fault.name), worst, "s", goal)]
 }
 
-/// What each daemon of so many needs of a processor, and sends.
+/// Measures one daemon's CPU use and outgoing traffic in an idle cluster of `nodes`.
 fn idle(nodes: usize) -> [Figure; 2] {
     let lab = TestLab::new("idle");
     lab.nova(&["network-create", "net", "10.1.0.0/24"]);
@@ -62,7 +59,7 @@ fn idle(nodes: usize) -> [Figure; 2] {
     cluster::start(&lab, &listed, None);
     let all = format!("test $(corosync-quorumtool -l | grep -c ' n[0-9]') = {nodes}");
     lab.within(Duration::from_secs(60), &names[0], &all);
-    // Ticks of 10 ms in user and kernel mode, and bytes.
+    // Reads user and system time, in 10 ms ticks, and the bytes sent.
     let used = || -> [f64; 2] {
         let script = "cut -d' ' -f14,15 /proc/$(pgrep -f '[c]luster daemon')/stat; cat /sys/class/net/eth0/statistics/tx_bytes";
         let text = lab.inside(&names[nodes - 1], script);

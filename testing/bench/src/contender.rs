@@ -1,4 +1,4 @@
-//! Those whom ours is measured beside, each on a file of its own.
+//! The block servers that Lockstep's DRBD is compared with, each on its own backing file.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -11,14 +11,14 @@ use anyhow::{Context, bail};
 use crate::fio::{REGION_MIB, Subject};
 use crate::program::output;
 
-/// How long a server may take until it serves.
+/// How long a server may take to start serving.
 const START_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Somebody who serves a file; what serves it ends when this is dropped.
+/// A block server on a backing file. Dropping it stops the server.
 pub struct Contender {
-    /// As printed.
+    /// The label in the report.
     pub name: &'static str,
-    /// Where fio finds it.
+    /// The device or socket that fio uses.
     pub subject: Subject,
     server: Server,
 }
@@ -29,7 +29,7 @@ enum Server {
 }
 
 impl Contender {
-    /// A loop device with direct I/O over the file: what every front here stands on.
+    /// Starts the baseline: a loop device with direct I/O on the backing file.
     pub fn raw(folder: &Path) -> anyhow::Result<Self> {
         let file = backing(folder, "raw")?;
         let mut losetup = Command::new("losetup");
@@ -38,7 +38,7 @@ impl Contender {
         Ok(Self { name: "raw disk", subject: Subject::Path(device.clone()), server: Server::Loop(device) })
     }
 
-    /// qemu-storage-daemon's NBD export on a unix socket.
+    /// Starts qemu-storage-daemon with an NBD export on a Unix socket.
     pub fn qemu_nbd(folder: &Path) -> anyhow::Result<Self> {
         let file = backing(folder, "qemu-nbd")?;
         let socket = folder.join("qemu-nbd.sock");
@@ -51,7 +51,7 @@ impl Contender {
         Self { name: "qemu NBD", subject, server: Server::Process(server) }.serving(|| socket.exists())
     }
 
-    /// nbdkit's plugin `file` on a unix socket. It reads and writes through the page cache; there is none without.
+    /// Starts nbdkit's `file` plugin on a Unix socket. It always uses the page cache.
     pub fn nbdkit(folder: &Path) -> anyhow::Result<Self> {
         let file = backing(folder, "nbdkit")?;
         let socket = folder.join("nbdkit.sock");
@@ -68,7 +68,7 @@ impl Contender {
         Self { name: "nbdkit, cached", subject, server: Server::Process(server) }.serving(|| socket.exists())
     }
 
-    /// qemu-storage-daemon's FUSE export over the file itself.
+    /// Starts qemu-storage-daemon with a FUSE export.
     pub fn qemu_fuse(folder: &Path) -> anyhow::Result<Self> {
         let file = backing(folder, "qemu-fuse")?;
         let mount = folder.join("qemu-fuse.mount");
@@ -108,7 +108,7 @@ impl Drop for Contender {
         match &mut self.server {
             Server::Loop(device) => drop(output(Command::new("losetup").args(["--detach", device]))),
             Server::Process(child) => {
-                // SIGTERM, so that it unmounts its export.
+                // SIGTERM lets the server unmount its export.
                 if let Ok(pid) = i32::try_from(child.id())
                     && let Some(pid) = rustix::process::Pid::from_raw(pid)
                 {

@@ -1,4 +1,5 @@
-//! `bench drbd`: the mirror beside the raw disk, qemu-storage-daemon and nbdkit, and beside itself without a peer.
+//! `bench drbd`: Lockstep's DRBD, with and without a peer, compared with the raw disk, qemu-storage-daemon
+//! and nbdkit.
 
 use std::process::Command;
 
@@ -18,7 +19,7 @@ const MIRRORED_NBD: &str = "ours NBD, mirrored";
 const SLOW_ALONE: &str = "slow disk, no peer";
 const SLOW_MIRRORED: &str = "slow disk, mirrored";
 
-/// Where the server finds them.
+/// The label, frontend and minor number of each Lockstep configuration.
 const OURS: &[(&str, Door, u32)] = &[
     (ALONE, Door::Device, 1),
     (ALONE_NBD, Door::Nbd, 1),
@@ -32,7 +33,7 @@ const OURS: &[(&str, Door, u32)] = &[
 enum Door {
     Device,
     Nbd,
-    /// NBD, and of a disk that has time for two kinds of work only.
+    /// NBD on a slow disk, where only two workloads are run.
     SlowNbd,
 }
 
@@ -56,16 +57,16 @@ const RATIOS: &[Ratio] = &[
     Ratio { of: SLOW_MIRRORED, to: SLOW_ALONE, goals: &[(WRITE_32, 0.7)] },
 ];
 
-/// Beyond the round trip, what a mirrored write that nobody else is waiting with may take longer.
+/// The target for the latency that replication adds to a write at depth 1, beyond one round trip.
 const ADDED_US_MAX: f64 = 60.0;
-/// Of the speed of a plain copy.
+/// The target for the resync rate, as a fraction of the rate of a plain copy.
 const SYNC_MIN: f64 = 0.8;
 const IDLE_PERCENT_MAX: f64 = 1.0;
 const RESIDENT_MIB_MAX: f64 = 64.0;
 
-/// Measures all that can be measured here; what cannot is said in the report.
+/// Runs all measurements. Contenders that cannot start are listed in the report.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
-    // Not below /tmp, which may be memory: disks are on a disk.
+    // Avoid /tmp, which may be a tmpfs.
     let folder = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
     let mut absent = Vec::new();
     let mut others = Vec::new();
@@ -127,7 +128,7 @@ fn entrant<'a>(lab: &'a Mirrored, name: &'static str, door: Door, minor: u32) ->
     Entrant { name, subject, start: Box::new(start), works }
 }
 
-/// What is no rate of requests.
+/// Measures latency overhead, resync rate, idle CPU use and memory use.
 fn figures(lab: &Mirrored, report: &Report, rounds: usize) -> anyhow::Result<Vec<Figure>> {
     let mut figures = Vec::new();
     let round_trip_us = lab.round_trip_us()?;
@@ -139,7 +140,7 @@ fn figures(lab: &Mirrored, report: &Report, rounds: usize) -> anyhow::Result<Vec
         figures.push(Figure::once(what, added_us, "us", Some(Goal::AtMost(ADDED_US_MAX))));
     }
     let [mut copies, mut syncs] = [Vec::new(), Vec::new()];
-    // The first of each gets space for what it writes.
+    // The first round only allocates the space that later rounds write to.
     for round in 0..=rounds {
         let (copy, sync) = (lab.copy_mib_per_s()?, lab.sync_mib_per_s()?);
         if round > 0 {

@@ -1,14 +1,12 @@
-//! A quantity that is no rate of requests, with its goal.
+//! Single measured quantities and their targets.
 
 use serde::Serialize;
 
-/// What a figure should be, in the figure's unit.
+/// The target for a figure, in the figure's unit.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Goal {
-    /// No more than this.
     AtMost(f64),
-    /// No less than this.
     AtLeast(f64),
 }
 
@@ -21,26 +19,25 @@ impl std::fmt::Display for Goal {
     }
 }
 
-/// Something measured, once or in several rounds.
+/// A quantity that was measured once or in several rounds.
 #[derive(Clone, Debug, Serialize)]
 pub struct Figure {
-    /// As printed.
+    /// The label in the report.
     pub what: String,
-    /// As printed; empty for a ratio.
+    /// The unit in the report. Empty for a ratio.
     pub unit: &'static str,
-    /// If there is one.
     pub goal: Option<Goal>,
-    /// One for each round.
+    /// One value per round.
     pub values: Vec<f64>,
 }
 
 impl Figure {
-    /// Measured once.
+    /// Creates a figure from a single measurement.
     pub fn once(what: impl Into<String>, value: f64, unit: &'static str, goal: Option<Goal>) -> Self {
         Self { what: what.into(), unit, goal, values: vec![value] }
     }
 
-    /// The median; no number if nothing was measured.
+    /// Returns the median, or NaN if there are no values.
     pub fn median(&self) -> f64 {
         let mut sorted = self.values.clone();
         sorted.sort_by(f64::total_cmp);

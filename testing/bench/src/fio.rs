@@ -1,4 +1,4 @@
-//! The work, done by fio.
+//! Block I/O workloads, run with fio.
 
 use std::process::Command;
 
@@ -8,65 +8,61 @@ use serde_json::Value;
 
 use crate::program::output;
 
-/// Bytes of each contender's file that are worked on.
+/// The size of the region of each device that the workloads use.
 pub const REGION_MIB: u32 = 512;
 
-/// One kind of work.
+/// An fio workload: access pattern, block size and queue depth.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 pub struct Work {
-    /// As printed.
+    /// The label in the report.
     pub name: &'static str,
     rw: &'static str,
     block_kib: u32,
     depth: u32,
 }
 
-/// Every kind of work. Reads come while the page cache has what was written before, small writes after it was emptied.
+/// All workloads in running order: reads while the page cache is warm, then writes after it is dropped.
 pub const WORKS: &[Work] = &[READ_1, READ_32, BIG_READ, WRITE_1, WRITE_32, BIG_WRITE];
 
-/// Writes for a machine that is slow by itself.
+/// Random writes at a moderate depth, for slow machines such as User Mode Linux.
 pub const WRITE_16: Work =
     Work { name: "4 KiB random write, depth 16", rw: "randwrite", block_kib: 4, depth: 16 };
 
-/// A writer that waits for each write.
+/// Random writes, one at a time, which measure latency.
 pub const WRITE_1: Work =
     Work { name: "4 KiB random write, depth 1", rw: "randwrite", block_kib: 4, depth: 1 };
-/// Many writers.
+/// Random writes at a high queue depth.
 pub const WRITE_32: Work =
     Work { name: "4 KiB random write, depth 32", rw: "randwrite", block_kib: 4, depth: 32 };
-/// Many readers.
+/// Random reads at a moderate queue depth.
 pub const READ_16: Work =
     Work { name: "4 KiB random read, depth 16", rw: "randread", block_kib: 4, depth: 16 };
 const READ_1: Work = Work { name: "4 KiB random read, depth 1", rw: "randread", block_kib: 4, depth: 1 };
 const READ_32: Work = Work { name: "4 KiB random read, depth 32", rw: "randread", block_kib: 4, depth: 32 };
-/// A file being copied to the disk.
+/// Large sequential writes, as when copying a file to the disk.
 pub const BIG_WRITE: Work =
     Work { name: "1 MiB sequential write, depth 4", rw: "write", block_kib: 1024, depth: 4 };
-/// A file being copied from the disk.
+/// Large sequential reads, as when copying a file from the disk.
 pub const BIG_READ: Work =
     Work { name: "1 MiB sequential read, depth 4", rw: "read", block_kib: 1024, depth: 4 };
 
-/// What fio measured.
+/// The results of one fio run.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Measured {
-    /// Requests a second.
     pub iops: f64,
-    /// MiB a second.
     pub mib_per_s: f64,
-    /// Median time of a request in microseconds.
+    /// The median completion latency, in microseconds.
     pub latency_us: f64,
 }
 
-/// What fio works on.
+/// The target of an fio run.
 #[derive(Clone, Debug)]
 pub enum Subject {
     /// A file or block device, with direct I/O.
     Path(String),
-    /// An NBD server's unix socket and export.
+    /// An NBD export on a Unix socket.
     Nbd {
-        /// The socket.
         socket: String,
-        /// The export.
         export: String,
     },
 }
@@ -94,7 +90,7 @@ fn arguments(subject: &Subject, work: Work) -> Vec<String> {
     arguments
 }
 
-/// Measures for so many seconds. `start` makes the command that fio's arguments are added to.
+/// Runs a workload for `seconds`. `start` returns the command to which fio's arguments are appended.
 pub fn measure(
     start: &dyn Fn() -> Command,
     subject: &Subject,
@@ -104,30 +100,30 @@ pub fn measure(
     read_answer(&output(start().args(measuring(subject, work, seconds)))?, work)
 }
 
-/// fio's arguments for a measurement of so many seconds.
+/// Returns fio's arguments for a run of `seconds`.
 pub fn measuring(subject: &Subject, work: Work, seconds: u32) -> Vec<String> {
     let mut arguments = arguments(subject, work);
     arguments.extend(["--time_based".to_owned(), format!("--runtime={seconds}")]);
     arguments
 }
 
-/// What fio says of it.
+/// Parses fio's JSON report of a run.
 pub fn read_answer(text: &str, work: Work) -> anyhow::Result<Measured> {
     measured(text, work.rw.ends_with("read")).with_context(|| format!("fio's answer to {}", work.name))
 }
 
-/// Writes the whole region once, so that no contender allocates while it is measured.
+/// Writes the whole region once, so that no contender allocates blocks during a measurement.
 pub fn prepare(start: &dyn Fn() -> Command, subject: &Subject) -> anyhow::Result<()> {
     output(start().args(filling(subject))).map(drop)
 }
 
-/// fio's arguments for that.
+/// Returns fio's arguments for writing the whole region once.
 pub fn filling(subject: &Subject) -> Vec<String> {
     arguments(subject, Work { name: "fill", rw: "write", block_kib: 1024, depth: 4 })
 }
 
 fn measured(text: &str, reads: bool) -> anyhow::Result<Measured> {
-    // Warnings stand before the JSON.
+    // Warnings may precede the JSON.
     let json = text.find('{').map(|at| &text[at..]).context("no JSON")?;
     let report: Value = serde_json::from_str(json)?;
     let job = &report["jobs"][0][if reads { "read" } else { "write" }];

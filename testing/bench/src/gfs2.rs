@@ -1,7 +1,8 @@
-//! `bench gfs2`: GFS2 through FUSE beside others on the same kind of disk, which is a loop device with direct I/O.
+//! `bench gfs2`: Lockstep's GFS2 compared with other file systems, each on its own loop device with direct
+//! I/O.
 //!
-//! Everybody has a file system of their own and they take turns at each step. FUSE's floor is a file system in memory on the same
-//! session as ours, so what it takes is what the kernel, the session and the wake-ups between them take.
+//! The contenders take turns at each step. "FUSE's floor" is an in-memory file system on the same FUSE
+//! session code, so it shows the cost of the kernel, the session and the wake-ups between them.
 
 mod contender;
 mod files;
@@ -24,18 +25,15 @@ pub use contender::serve_floor;
 pub use files::Amount;
 pub use uml::measure;
 
-/// What the daemon may have in memory: `memory`'s default, and the program.
+/// The target for the daemon's peak memory: the default of the `memory` option plus the program itself.
 const RESIDENT_MIB: f64 = 300.0;
 
-/// In User Mode Linux there is a tenth of the work: its system calls take ten times as long.
+/// The divisor for the amount of work in User Mode Linux, whose system calls are ten times slower.
 const UML_PART: usize = 10;
 
-/// Measures all.
-///
-/// # Errors
-/// Of file systems that cannot be made, mounted or used.
+/// Runs all steps on all contenders, counts FUSE requests, and compares with the kernel's GFS2.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
-    // What is mounted ends with this process, however that ends.
+    // A private namespace, so that all mounts disappear when this process exits.
     let segment = Segment::enter()?;
     let folder = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
     let amount = Amount::of(effort, folder.path())?;
@@ -46,7 +44,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let mut races: Vec<Race> = STEPS.iter().map(|step| race(step, &contenders)).collect();
     for round in 0..effort.rounds {
         for (step, race) in STEPS.iter().zip(&mut races) {
-            // Whoever comes later finds a machine that is warm.
+            // Rotate the order, because later contenders benefit from a warm machine.
             let count = contenders.len();
             for turn in (0..count).map(|turn| (turn + round) % count) {
                 let contender = &mut contenders[turn];
@@ -93,7 +91,7 @@ fn race(step: &Step, contenders: &[Contender]) -> Race {
     }
 }
 
-/// Races at the steps that need no cold caches, for what [`measure`] prints.
+/// Creates empty results for the steps that [`measure`] runs, those that need no cold cache.
 pub fn warm_races(place: &str, entrants: &[&'static str]) -> Vec<Race> {
     let steps = STEPS.iter().filter(|step| !step.is_cold);
     let race = |step: &Step| Race {
@@ -106,10 +104,7 @@ pub fn warm_races(place: &str, entrants: &[&'static str]) -> Vec<Race> {
     steps.map(race).collect()
 }
 
-/// Reads what `measure` has printed for one of the entrants.
-///
-/// # Errors
-/// If it is something else.
+/// Parses the output of [`measure`] and adds it to the results of contender number `entrant`.
 pub fn take_values(races: &mut [Race], entrant: usize, printed: &str) -> anyhow::Result<()> {
     let values = printed.lines().map(str::parse).collect::<Result<Vec<f64>, _>>();
     let values = values.with_context(|| printed.to_owned())?;
@@ -122,7 +117,7 @@ pub fn take_values(races: &mut [Race], entrant: usize, printed: &str) -> anyhow:
     Ok(())
 }
 
-/// Empties the kernel's caches.
+/// Syncs a file system and drops the kernel's caches.
 fn forget(directory: &Path) -> anyhow::Result<()> {
     const SWITCH: &str = "/proc/sys/vm/drop_caches";
     rustix::fs::syncfs(std::fs::File::open(directory)?)?;

@@ -1,5 +1,5 @@
-//! `bench gfs2-shared`: what it costs that other nodes may have a GFS2 mounted, too; how two of them share the work; how long it takes until a lock or a
-//! file is the other one's.
+//! `bench gfs2-shared`: the cost of `lock_dlm`, scaling to two nodes, and the latency of moving a lock or a
+//! file between nodes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
@@ -15,26 +15,23 @@ use crate::gfs2::{Amount, take_values, warm_races};
 use crate::race::Race;
 use crate::report::Report;
 
-/// A tenth of what `bench gfs2` does: the disk is small.
+/// The divisor for the workload sizes of `bench gfs2`, because the shared disk is small.
 const PART: usize = 10;
 const LARGE_MIB: usize = 64;
 
-/// Whose work is compared, and how it is mounted.
+/// The label and mount options of each single-node contender.
 const ALONE: [(&str, &str); 2] = [("lock_dlm", "noatime"), ("lock_nolock", "noatime,lockproto=lock_nolock")];
 const TWO: &str = "lock_dlm, two nodes at once";
 
-/// Locks and conversions a second that the engine is to manage on one core.
+/// The target for lock requests and conversions per second in the DLM engine, on one core.
 const LOCKS_A_SECOND: f64 = 500_000.0;
 
-/// How long it is watched.
+/// How long the DLM engine is measured.
 const WATCHED: Duration = Duration::from_secs(1);
 
 const ADDRESS: &str = "10.1.0.2:7001";
 
-/// Measures all.
-///
-/// # Errors
-/// Of file systems that cannot be made, mounted or used.
+/// Runs the file workloads on one and two nodes, and measures lock and write latencies.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let folder = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
     let amount = Amount { large_mib: LARGE_MIB, ..Amount::of(effort, folder.path())?.part(PART) };
@@ -77,7 +74,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     Ok(Report { races, figures, ..Report::new(effort.seconds) })
 }
 
-/// What the slower one of two has taken for each step.
+/// Records the slower node's result for each step.
 fn slower(races: &mut [Race], said: &[String; 2]) -> anyhow::Result<()> {
     let entrant = ALONE.len();
     for text in said {
@@ -92,7 +89,7 @@ fn slower(races: &mut [Race], said: &[String; 2]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The engine alone, on its own node.
+/// Measures the DLM engine's throughput on a single node, without I/O.
 fn engine() -> Figure {
     let mut space = Lockspace::new(1, vec![1]);
     let (begun, mut done) = (Instant::now(), 0_u64);
@@ -115,11 +112,11 @@ fn engine() -> Figure {
     Figure::once("locks and conversions in the engine", rate, "/s", Some(Goal::AtLeast(LOCKS_A_SECOND)))
 }
 
-/// Locks of a program, whose master is on its own node or on the other one.
+/// Measures a client's lock latency with a local and with a remote lock master.
 fn locks(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
     let ping = stage.lab.inside("a", "ping -q -i 0.002 -c 500 10.1.0.3");
     let average =
-        ping.lines().last().and_then(|line| line.split('/').nth(4)).context("ping tells its times")?;
+        ping.lines().last().and_then(|line| line.split('/').nth(4)).context("ping printed no statistics")?;
     let round_trip_us: f64 = average.parse::<f64>()? * 1000.0;
     let mut other = stage.lab.command("nova", &["ssh", "b", &format!("{bench} plain locks --keep")]);
     let mut other = other.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
@@ -139,7 +136,7 @@ fn locks(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
     ])
 }
 
-/// Two write to a file in turns.
+/// Measures writes to one file from two nodes, alternating and concurrent.
 fn turns(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
     [0, 1].iter().for_each(|node| stage.mount_with(*node, ALONE[0].1));
     stage.lab.inside("a", "touch /clustered/turns");

@@ -1,9 +1,12 @@
-//! `bench gluster`: a bare disk, the floor of FUSE, the original's client and servers, and ours, in turns. `bench gluster-servers`: servers
-//! of both makes below the real client. `bench gluster-memory`: our mount over a million files.
+//! The GlusterFS benchmarks.
 //!
-//! Each deployment is a new one, in the tutorial's shape: four servers, every file on two of them. Deployments of one make differ by half
-//! and more, which is why a round has one of each. The disks are in memory and no link has a rate limit unless `--limit-mbit` gives
-//! one: what is measured is the work of programs.
+//! - `bench gluster` compares a local disk, an in-memory FUSE file system, upstream GlusterFS and Lockstep.
+//! - `bench gluster-servers` compares both servers under the upstream client.
+//! - `bench gluster-memory` measures Lockstep's mount with a million files.
+//!
+//! Each deployment is fresh and has the tutorial's shape: four servers, replica 2. Deployments of the same
+//! implementation differ by 50 % or more, so every round has one of each. Disks are in memory and links are
+//! unlimited unless `--limit-mbit` is given, so the results reflect CPU cost.
 
 mod deployment;
 mod steps;
@@ -21,33 +24,24 @@ use crate::report::Report;
 use deployment::{Contender, Deployment};
 use steps::{Goals, Measure, STEPS};
 
-/// What a brick may have in memory before anybody has used it, and a mount at any time.
+/// The target for an idle brick's memory.
 const BRICK_MIB: f64 = 40.0;
 const MOUNT_MIB: f64 = 256.0;
 
 const ORIGINAL: Contender = Contender::Volume { servers: Maker::Original, client: Maker::Original };
 const OURS: Contender = Contender::Volume { servers: Maker::Ours, client: Maker::Ours };
 
-/// Measures servers of both makes.
-///
-/// # Errors
-/// Of servers that do not do what they are told.
+/// Compares upstream's and Lockstep's servers under the upstream client.
 pub fn servers(effort: Effort) -> anyhow::Result<Report> {
     run(effort, vec![ORIGINAL, Contender::Volume { servers: Maker::Ours, client: Maker::Original }], false)
 }
 
-/// Measures clients of both makes, each on servers of its own, and what limits both.
-///
-/// # Errors
-/// Of servers and clients that do not do what they are told.
+/// Compares the complete upstream and Lockstep stacks, with a local disk and FUSE's overhead as baselines.
 pub fn whole(effort: Effort) -> anyhow::Result<Report> {
     run(effort, vec![Contender::Disk, Contender::Floor, ORIGINAL, OURS], true)
 }
 
-/// Measures the memory of our mount while it makes a million empty files, and lists them.
-///
-/// # Errors
-/// Of servers and clients that do not do what they are told.
+/// Measures the memory of Lockstep's mount while it creates and then lists a million empty files.
 pub fn memory(effort: Effort) -> anyhow::Result<Report> {
     const PARTS: usize = 10;
     let _segment = enter()?;
@@ -100,13 +94,13 @@ fn run(effort: Effort, mut contenders: Vec<Contender>, with_client: bool) -> any
                 column.push(value);
             }
         }
-        // The later ones find a machine that is warm.
+        // Alternate the order, because later contenders benefit from a warm machine.
         contenders.reverse();
     }
     Ok(Report { beside, figures: vec![resident], ..Report::new(effort.seconds) })
 }
 
-/// The table, still without values.
+/// Creates the rows of the comparison table, without results.
 fn rows(goal: impl Fn(&Goals) -> f64) -> Vec<Beside> {
     let row = |what, unit, is_rate, goals: &Goals| Beside {
         what,

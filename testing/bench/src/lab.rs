@@ -1,4 +1,4 @@
-//! A lab of the bench's own, beside any other.
+//! A dedicated lab for the benchmarks.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -16,14 +16,14 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// The lab of this name, empty.
+    /// Returns an empty lab with this name, removing any existing one.
     pub fn new(name: &'static str) -> anyhow::Result<Self> {
         let lockstep = match std::env::var_os("LOCKSTEP") {
             Some(path) => path.into(),
             None => std::env::current_exe()?.with_file_name("lockstep"),
         };
         let lab = Self { name, lockstep };
-        // One of a run that was interrupted would be measured too.
+        // An interrupted run may have left a lab, which would distort the results.
         lab.down()?;
         Ok(lab)
     }
@@ -32,17 +32,17 @@ impl Lab {
         output(Command::new(&self.lockstep).args(["lab", "--lab", self.name, "down"])).map(drop)
     }
 
-    /// `lockstep nova ssh SERVER`, ready for a command's words.
+    /// Builds `lockstep nova ssh SERVER`, to which the caller appends a command.
     pub fn ssh(&self, server: &str) -> Command {
         self.nova_command(&["ssh", server])
     }
 
-    /// What a script in a server prints.
+    /// Runs a script in a server and returns its stdout.
     pub fn sh(&self, server: &str, script: &str) -> anyhow::Result<String> {
         output(self.ssh(server).arg(script))
     }
 
-    /// Puts a program where the server's `PATH` finds it.
+    /// Copies a program into the server's /usr/local/bin.
     pub fn install(&self, server: &str, program: &Path, name: &str) -> anyhow::Result<()> {
         let place = format!("/usr/local/bin/{name}");
         let mut command = self.ssh(server);
@@ -52,37 +52,37 @@ impl Lab {
         Ok(())
     }
 
-    /// Makes every request to a volume take longer.
+    /// Delays every request to a volume by `ms` milliseconds.
     pub fn slow_down(&self, volume: &str, ms: &str) -> anyhow::Result<()> {
         let words = ["lab", "--lab", self.name, "fault", "volume", volume, "slow", ms];
         output(Command::new(&self.lockstep).args(words)).map(drop)
     }
 
-    /// `lockstep nova` with these words, not started.
+    /// Builds `lockstep nova WORDS…` for this lab.
     pub fn nova_command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(&self.lockstep);
         command.args(["nova", "--lab", self.name]).args(words);
         command
     }
 
-    /// What `lockstep nova` prints.
+    /// Runs `lockstep nova` and returns its stdout.
     pub fn nova(&self, words: &[&str]) -> anyhow::Result<String> {
         output(&mut self.nova_command(words))
     }
 
-    /// The words that boot a server of 512 MB; more may follow.
+    /// Returns the `nova` arguments that boot a 512 MB server.
     pub fn boot_words(&self, init: &str, name: &str) -> anyhow::Result<Vec<String>> {
         let images = self.listing("image-list")?;
         let image = images.first().and_then(|image| image["id"].as_str()).context("an image")?;
         Ok(["boot", "--image", image, "--flavor", "2", "--init", init, name].map(str::to_owned).into())
     }
 
-    /// A new volume of 1 GB, attached; gives its id.
+    /// Creates a 1 GB volume, attaches it, and returns its id.
     pub fn attach(&self, server: &str, name: &str, kind: &str, device: &str) -> anyhow::Result<String> {
         self.attach_of_size(1, server, name, kind, device)
     }
 
-    /// The same of so many GB.
+    /// Creates a volume of `gb` GB, attaches it, and returns its id.
     pub fn attach_of_size(
         &self,
         gb: u32,
@@ -97,7 +97,7 @@ impl Lab {
         Ok(id)
     }
 
-    /// The id that a listing has for a name.
+    /// Looks up the id of `name` in the output of a `nova` list command.
     pub fn id_of(&self, listing: &str, name: &str) -> anyhow::Result<String> {
         let is_named = |row: &&Value| ["name", "label", "display_name"].iter().any(|key| row[*key] == name);
         let rows = self.listing(listing)?;

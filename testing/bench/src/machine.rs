@@ -1,4 +1,4 @@
-//! Where and when it was measured: a figure without it says nothing.
+//! The hardware, kernel and date that go with every report.
 
 use std::fs;
 use std::process::Command;
@@ -7,23 +7,21 @@ use serde::Serialize;
 
 use crate::program::output;
 
-/// The machine and the date.
+/// The machine on which, and the time at which, a benchmark ran.
 #[derive(Serialize)]
 pub struct Machine {
-    /// Kernel's release.
+    /// The kernel release, as `uname -r` prints it.
     pub kernel: String,
-    /// Model of the processor.
+    /// The processor's model name.
     pub processor: String,
-    /// Number of processors.
     pub processors: usize,
-    /// Memory in KiB.
     pub memory_kib: u64,
-    /// UTC.
+    /// The date and time, in UTC.
     pub date: String,
 }
 
 impl Machine {
-    /// This one, now.
+    /// Describes this machine at the current time.
     pub fn this() -> Self {
         let processors = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();

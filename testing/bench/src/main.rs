@@ -1,5 +1,7 @@
-//! Measured side by side: every contender does the same work on files of the same file system, in rounds that take
-//! turns, so that what the machine does besides hits all of them alike.
+//! Benchmarks that compare Lockstep with other implementations.
+//!
+//! All contenders run the same workloads on the same host file system, in alternating rounds, so that
+//! background load affects them equally.
 
 mod beside;
 mod cluster;
@@ -34,64 +36,64 @@ use crate::report::Report;
 struct Cli {
     #[command(subcommand)]
     what: What,
-    /// Write the results there as well
+    /// Also write the results to this file as JSON
     #[arg(long, value_name = "FILE", global = true)]
     json: Option<PathBuf>,
-    /// One short round: shows that it runs, measures nothing
+    /// Run one short round, as a smoke test
     #[arg(long, global = true)]
     quick: bool,
-    /// gluster: the client's link takes and gives only so many megabits a second
+    /// gluster: limit the client's link to this many megabits per second
     #[arg(long, value_name = "NUMBER", global = true)]
     limit_mbit: Option<u32>,
-    /// gluster: links are as fast as this machine, as with `nova boot --no-limits`; the default
+    /// gluster: do not limit links, like `nova boot --no-limits` (the default)
     #[arg(long, global = true, conflicts_with = "limit_mbit")]
     no_limits: bool,
 }
 
 #[derive(Subcommand)]
 enum What {
-    /// The mirror beside the raw disk, qemu-storage-daemon, nbdkit, and itself without a peer
+    /// Compare DRBD, with and without a peer, with the raw disk, qemu-storage-daemon and nbdkit
     Drbd,
-    /// The mirror beside the kernel's DRBD, in User Mode Linux
+    /// Compare DRBD with the kernel's, in User Mode Linux
     Uml,
-    /// Our GlusterFS client and servers beside the original's, a bare disk and the floor of FUSE
+    /// Compare the GlusterFS client and servers with upstream's, a local disk and FUSE's overhead
     Gluster,
-    /// Our GlusterFS servers beside the original's, below the real client
+    /// Compare the GlusterFS servers with upstream's, under the upstream client
     GlusterServers,
-    /// The memory of our GlusterFS mount over a million files
+    /// Measure the GlusterFS mount's memory with a million files
     GlusterMemory,
-    /// Servers that come up, and the lab's store beside plain loop devices
+    /// Measure server boot time, and compare the lab's store with plain loop devices
     Lab,
-    /// GFS2 through FUSE beside fuse2fs, ext4 and what FUSE itself costs
+    /// Compare GFS2 with fuse2fs, ext4 and FUSE's overhead
     Gfs2,
-    /// GFS2 with `lock_dlm` beside `lock_nolock`, two nodes at once, and what passes between them
+    /// Compare `lock_dlm` with `lock_nolock`, and measure two GFS2 nodes at once
     Gfs2Shared,
-    /// How long a web site is silent when something breaks below it, and what an idle cluster costs
+    /// Measure failover time and the cost of an idle cluster
     Cluster,
-    /// Serves a file system in memory until it is unmounted
+    /// Serve an in-memory file system until it is unmounted
     #[command(hide = true)]
     Floor { directory: PathBuf },
-    /// Works in a directory of a file system's, and prints what each step took
+    /// Run the file workloads in a directory and print each result
     #[command(hide = true)]
     Files { directory: PathBuf, tree: PathBuf, directories: usize, large_mib: usize },
-    /// What is measured inside servers
+    /// Probes that run inside servers
     #[command(subcommand, hide = true)]
     Plain(plain::Part),
 }
 
-/// How long and how often.
+/// The duration and number of measurements.
 #[derive(Clone, Copy)]
 pub struct Effort {
-    /// Seconds of one measurement.
+    /// The duration of one measurement.
     pub seconds: u32,
-    /// Rounds; the median counts.
+    /// The number of rounds, of which the median is reported.
     pub rounds: usize,
-    /// The rate of a GlusterFS client's link; none if it is as fast as this machine.
+    /// The bandwidth limit of the GlusterFS client's link, if there is one.
     pub limit_mbit: Option<u32>,
 }
 
 fn main() -> ExitCode {
-    // The first process of a User Mode Linux node is this program too.
+    // This program also serves as process 1 of User Mode Linux nodes.
     if let Some(name) = std::env::var_os(interop::uml::GUEST_VARIABLE) {
         interop::uml::guest_main(&name);
     }

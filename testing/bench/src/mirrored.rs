@@ -1,5 +1,5 @@
-//! The mirror in two servers of a lab: `r0` mirrored and `r1` with a peer that never comes, `r2` and `r3` the same on slow
-//! disks. The first server is Primary of all.
+//! A lab with two DRBD servers. `r0` is replicated and `r1` has no peer; `r2` and `r3` are their counterparts
+//! on slow disks. The first server is Primary of all four.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -11,20 +11,20 @@ use anyhow::{Context, bail, ensure};
 use crate::lab::Lab;
 use crate::program::output;
 
-/// How long the two may take to be in sync.
+/// How long a resync may take.
 const SYNC_TIME_MAX: Duration = Duration::from_secs(300);
-/// What a slow disk adds to each request.
+/// The latency, in milliseconds, that a slow disk adds to each request.
 const SLOW_MS: &str = "0.2";
-/// A server with a large disk, and a peer that never comes.
+/// The name of the server with a large disk and no peer, which measures memory use.
 const HUGE: &str = "huge";
 const HUGE_GB: u32 = 100;
 const IDLE_S: u32 = 10;
 
-/// The running lab; dropping it takes it down.
+/// The running DRBD lab. Dropping it removes the lab.
 pub struct Mirrored(Lab);
 
 impl Mirrored {
-    /// Boots the servers and brings the resources up; all are in sync.
+    /// Boots the servers, brings the resources up, and waits for the initial sync.
     pub fn start() -> anyhow::Result<Self> {
         let lab = Lab::new("bench")?;
         lab.nova(&["network-create", "drbd0", "172.16.16.0/24"])?;
@@ -40,7 +40,7 @@ impl Mirrored {
             )?;
         }
         for server in ["drbd0", "drbd1"] {
-            // A plain loop below: what is measured is the mirror.
+            // Use raw volumes, so that the lab's store does not affect the results.
             lab.attach(server, server, "raw", "/dev/xvdb")?;
             lab.attach(server, &format!("{server}-plain"), "raw", "/dev/xvdd")?;
             slow_volume(&lab, server, &format!("{server}-slow"), "/dev/xvde")?;
@@ -60,12 +60,12 @@ impl Mirrored {
         Ok(mirrored)
     }
 
-    /// A command in a server, ready for its words.
+    /// Builds `lockstep nova ssh SERVER`, to which the caller appends a command.
     pub fn ssh(&self, server: &str) -> Command {
         self.0.ssh(server)
     }
 
-    /// MiB a second of a full sync of `r0`.
+    /// Measures the rate of a full resync of `r0`.
     pub fn sync_mib_per_s(&self) -> anyhow::Result<f64> {
         let begun = Instant::now();
         self.0.sh("drbd1", "drbdadm invalidate r0")?;
@@ -76,17 +76,17 @@ impl Mirrored {
         Ok(bytes / f64::from(1 << 20) / seconds)
     }
 
-    /// MiB a second of a copy from disk to disk through a socket.
+    /// Measures the rate of a plain disk-to-disk copy through a TCP socket.
     pub fn copy_mib_per_s(&self) -> anyhow::Result<f64> {
         self.opposite("take 172.16.16.3:9000 /dev/xvdd", "give 172.16.16.3:9000 /dev/xvdd")
     }
 
-    /// Microseconds from a question of the size of a write to its answer.
+    /// Measures the round trip time of a 4 KiB request between the servers.
     pub fn round_trip_us(&self) -> anyhow::Result<f64> {
         self.opposite("echo 172.16.16.3:9000", "ask 172.16.16.3:9000")
     }
 
-    /// Starts a part on the second server and, when it is ready, another on the first, whose number counts.
+    /// Starts the probe `there` on the second server, then runs `here` on the first and returns its result.
     fn opposite(&self, there: &str, here: &str) -> anyhow::Result<f64> {
         let child = self.0.ssh("drbd1").arg(format!("bench plain {there}")).stdout(Stdio::piped()).spawn()?;
         let mut child = Ended(child);
@@ -99,7 +99,7 @@ impl Mirrored {
         said.trim().parse().with_context(|| format!("`bench plain {here}` said {said:?}"))
     }
 
-    /// How much of a processor the daemon of each server takes while nobody asks anything of it, in percent.
+    /// Returns the CPU use of the busier of the two idle daemons, in percent.
     pub fn idle_percent(&self) -> anyhow::Result<f64> {
         let mut most: f64 = 0.0;
         for server in ["drbd0", "drbd1"] {
@@ -111,7 +111,7 @@ impl Mirrored {
         Ok(most)
     }
 
-    /// MiB that a daemon with nothing but a device of 100 GB has in memory, while all of the device is written to.
+    /// Returns the daemon's resident memory after random writes across a 100 GB device.
     pub fn resident_mib(&self) -> anyhow::Result<f64> {
         self.0.attach_of_size(HUGE_GB, HUGE, HUGE, "raw", "/dev/xvdg")?;
         self.0.sh(HUGE, "drbdadm create-md --force r4 && drbdadm up r4 && drbdadm primary --force r4")?;
@@ -141,7 +141,7 @@ impl Mirrored {
     }
 }
 
-/// A child that is waited for.
+/// A child process that is reaped on drop.
 struct Ended(Child);
 
 impl Drop for Ended {
@@ -155,14 +155,14 @@ fn slow_volume(lab: &Lab, server: &str, name: &str, device: &str) -> anyhow::Res
     lab.slow_down(name, SLOW_MS)
 }
 
-/// A function of the shell: the clock ticks that all our processes of the server have taken.
+/// Defines the shell function `ticks`, which prints the CPU time of a server's Lockstep processes.
 const DAEMON_TICKS: &str = r#"ticks() {
   for p in /proc/[0-9]*; do
     case "$(readlink $p/exe)" in */lockstep) cut -d ' ' -f 14,15 $p/stat;; esac
   done | awk '{ sum += $1 + $2 } END { print sum + 0 }'
 }"#;
 
-/// What all our processes of the server have in memory.
+/// A script that prints the total resident memory of a server's Lockstep processes.
 const RESIDENT_KIB: &str = r#"for p in /proc/[0-9]*; do
   case "$(readlink $p/exe)" in */lockstep) grep VmRSS $p/status;; esac
 done | awk '{ sum += $2 } END { print sum + 0 }'"#;

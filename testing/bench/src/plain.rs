@@ -1,4 +1,5 @@
-//! What two servers' network and disks do without a mirror: the measure of what the mirror adds. Runs in the servers.
+//! Probes that run inside servers: baselines of the network and disks without DRBD, and lock and write
+//! latencies.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufReader, Read, Write};
@@ -12,46 +13,44 @@ use clap::Subcommand;
 use cluster_engine::dlm::{Answer, Flags, Mode, News, Order};
 use control::{Client, frame};
 
-/// A request of this size asks, as a mirrored write does.
+/// The size of a request, which matches a replicated write.
 const QUESTION_BYTES: usize = 4096;
-/// An acknowledgement of this size answers.
+/// The size of a reply, which matches a DRBD acknowledgement.
 const ANSWER_BYTES: usize = 24;
 const QUESTIONS: usize = 5000;
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// What one of the servers does.
+/// A probe to run in one server.
 #[derive(Subcommand)]
 pub enum Part {
-    /// Answers each question of one client
+    /// Reply to each request of one client
     Echo { address: SocketAddr },
-    /// Prints the median time until an answer, in microseconds
+    /// Print the median round trip time, in microseconds
     Ask { address: SocketAddr },
-    /// Writes to a device what one client sends, and says so when it is on stable storage
+    /// Write what one client sends to a device, and acknowledge once it is on stable storage
     Take { address: SocketAddr, device: PathBuf },
-    /// Sends a device's bytes, and prints how many MiB a second that were
+    /// Send a device's contents, and print the rate in MiB/s
     Give { address: SocketAddr, device: PathBuf },
-    /// Locks names, and prints the median microseconds that takes here and where another node is the master
+    /// Print the median lock latency in microseconds, with a local and with a remote master
     Locks {
-        /// Is the other node: locks them until a line comes
+        /// Act as the remote master: hold the locks until a line arrives on stdin
         #[arg(long)]
         keep: bool,
     },
-    /// Writes to a file in turns with another node, and prints the median microseconds of a write after one of the other's, and of one after its own
+    /// Write to a file alternately with another node, and print the median microseconds of a write after the
+    /// other node's and after one's own
     Turns {
         address: SocketAddr,
         file: PathBuf,
-        /// Writes first
+        /// Write first
         #[arg(long)]
         begins: bool,
     },
-    /// Writes to a file for a second, and prints how often
+    /// Write to a file for one second, and print the number of writes
     Writes { file: PathBuf },
 }
 
-/// Does it.
-///
-/// # Errors
-/// From sockets and devices.
+/// Runs a probe and prints its result.
 pub fn run(part: &Part) -> anyhow::Result<()> {
     match part {
         Part::Echo { address } => echo(*address),
@@ -64,7 +63,7 @@ pub fn run(part: &Part) -> anyhow::Result<()> {
     }
 }
 
-/// Names that both nodes lock.
+/// The number of lock resources per measurement.
 const NAMES: u64 = 2000;
 const TURNS: usize = 200;
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -102,7 +101,7 @@ fn locks(keep: bool) -> anyhow::Result<()> {
         return Ok(());
     }
     for (at, place) in (0..).zip(["here", "there"]) {
-        // Whoever locks a name first is its master.
+        // The first node to lock a resource becomes its master.
         for number in (0..NAMES).filter(|_| place == "here") {
             lock(number, format!("{place} {number}"), Mode::Nl)?;
         }
@@ -184,9 +183,8 @@ fn direct(device: &Path, write: bool) -> std::io::Result<File> {
     OpenOptions::new().read(!write).write(write).custom_flags(flags).open(device)
 }
 
-/// Memory as direct I/O wants it.
+/// Allocates a buffer with room for [`aligned`] to align it for direct I/O.
 fn chunk() -> Vec<u8> {
-    // What has this size comes from mmap(2), which gives whole pages; the start is aligned by hand.
     vec![0; CHUNK_BYTES + 4096]
 }
 
@@ -211,7 +209,7 @@ fn take(address: SocketAddr, device: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// As many whole chunks as the device has.
+/// Sends all whole chunks of a device, and prints the rate in MiB/s.
 fn give(address: SocketAddr, device: &Path) -> anyhow::Result<()> {
     let mut stream = TcpStream::connect(address)?;
     let size = rustix::fs::seek(File::open(device)?, rustix::fs::SeekFrom::End(0))?;

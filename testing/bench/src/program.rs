@@ -1,10 +1,10 @@
-//! Programs of others.
+//! Runs external programs.
 
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
-/// Standard output; an error with everything it said unless its status is 0.
+/// Runs a command and returns its stdout. If it fails, the error includes all of its output.
 pub fn output(command: &mut Command) -> anyhow::Result<String> {
     let output = command
         .stdin(Stdio::null())

@@ -1,24 +1,23 @@
-//! Several contenders at the same work, in turns.
+//! The results of several contenders on one workload.
 
 use serde::Serialize;
 
-/// One kind of work.
+/// One workload's results for each contender, with the targets.
 #[derive(Clone, Debug, Serialize)]
 pub struct Race {
-    /// As printed.
+    /// The workload's label in the report.
     pub what: String,
-    /// As printed.
     pub unit: &'static str,
-    /// More is better; otherwise less is.
+    /// Whether higher values are better.
     pub is_rate: bool,
-    /// Each contender with a value for each round; the first is ours.
+    /// Each contender's name and its value per round. The first is Lockstep.
     pub entrants: Vec<(&'static str, Vec<f64>)>,
-    /// How many times as good as others ours should be.
+    /// The target ratio of Lockstep's result to each named contender's.
     pub goals: &'static [(&'static str, f64)],
 }
 
 impl Race {
-    /// How often it was run.
+    /// Returns the number of rounds that were run.
     pub fn rounds(&self) -> usize {
         self.entrants.iter().map(|(_, values)| values.len()).max().unwrap_or(0)
     }
@@ -30,7 +29,7 @@ impl Race {
         sorted.get(sorted.len() / 2).copied().unwrap_or(f64::NAN)
     }
 
-    /// How many times as good as another one ours is.
+    /// Returns how many times better Lockstep's median is than that of contender `name`.
     fn ratio(&self, name: &str) -> f64 {
         let ours = self.entrants.first().map_or(f64::NAN, |(ours, _)| self.median(ours));
         let other = self.median(name);

@@ -1,4 +1,4 @@
-//! Medians, ratios, and the words around them.
+//! The benchmark report: medians, ratios and their formatting.
 
 use std::fs;
 use std::path::Path;
@@ -12,53 +12,50 @@ use crate::fio::{Measured, WORKS, WRITE_16, Work};
 use crate::machine::Machine;
 use crate::race::Race;
 
-/// One measurement.
+/// The result of one fio run.
 #[derive(Serialize)]
 pub struct Row {
-    /// Who.
     pub contender: &'static str,
-    /// What.
+    /// The workload's label.
     pub work: &'static str,
-    /// In which round.
+    /// The round, starting at 0.
     pub round: usize,
-    /// How fast.
     pub measured: Measured,
 }
 
-/// Whose speed is held against whose.
+/// A pair of contenders whose IOPS ratio is reported.
 #[derive(Serialize)]
 pub struct Ratio {
-    /// The one in question.
+    /// The contender in the numerator.
     pub of: &'static str,
-    /// The measure.
+    /// The baseline in the denominator.
     pub to: &'static str,
-    /// How much it should be, by kind of work.
+    /// The target ratio for each workload.
     pub goals: &'static [(Work, f64)],
 }
 
-/// Everything that was measured.
+/// All results of one benchmark.
 #[derive(Serialize)]
 pub struct Report {
-    /// Where and when.
     pub machine: Machine,
-    /// Seconds of each measurement.
+    /// The duration of each measurement.
     pub seconds: u32,
-    /// Of medians.
+    /// The ratios of medians to print.
     pub ratios: &'static [Ratio],
-    /// Every round's.
+    /// The fio results of every round.
     pub rows: Vec<Row>,
-    /// The original and ours.
+    /// The comparisons of upstream and Lockstep.
     pub beside: Vec<Beside>,
-    /// Several contenders at the same work.
+    /// The workloads with several contenders.
     pub races: Vec<Race>,
-    /// Everything else.
+    /// The results that fit no table.
     pub figures: Vec<Figure>,
-    /// What was not measured, and why.
+    /// The measurements that were skipped, each with its reason.
     pub absent: Vec<String>,
 }
 
 impl Report {
-    /// Nothing was measured yet; each measurement takes so many seconds.
+    /// Creates an empty report for measurements of `seconds` each.
     pub fn new(seconds: u32) -> Self {
         Self {
             machine: Machine::this(),
@@ -72,7 +69,7 @@ impl Report {
         }
     }
 
-    /// The middle one of a contender's rounds.
+    /// Returns a contender's round with the median IOPS for a workload.
     pub fn median(&self, contender: &str, work: &str) -> Option<Measured> {
         let mut found: Vec<Measured> = self
             .rows
@@ -94,7 +91,7 @@ impl Report {
         names
     }
 
-    /// A table a kind of work, then the ratios.
+    /// Prints the machine, a table per workload with its ratios, and the other results.
     pub fn print(&self) {
         let machine = &self.machine;
         println!(
@@ -151,7 +148,7 @@ impl Report {
         }
     }
 
-    /// All of it, for programs.
+    /// Writes the whole report as JSON.
     pub fn write_json(&self, path: &Path) -> anyhow::Result<()> {
         let text = serde_json::to_string_pretty(self)?;
         fs::write(path, text + "\n").with_context(|| format!("writing {}", path.display()))

@@ -1,4 +1,4 @@
-//! Entrants that take turns at the same work.
+//! Runs fio workloads on several contenders in alternating rounds.
 
 use std::process::Command;
 
@@ -8,22 +8,19 @@ use crate::Effort;
 use crate::fio::{self, Subject, WORKS, WRITE_1, Work};
 use crate::report::Row;
 
-/// Somebody in a round.
+/// A contender in the fio rounds.
 pub struct Entrant<'a> {
-    /// As printed.
+    /// The label in the report.
     pub name: &'static str,
-    /// What fio works on.
+    /// The device or socket that fio uses.
     pub subject: Subject,
-    /// Starts fio where the subject is.
+    /// Builds the fio command on the machine that has the target.
     pub start: Box<dyn Fn() -> Command + 'a>,
-    /// What it takes part in.
+    /// The workloads that this contender runs.
     pub works: &'static [Work],
 }
 
-/// Every kind of work by every entrant that takes part, round after round.
-///
-/// # Errors
-/// fio's.
+/// Fills each contender's device, and then runs every workload on each contender for all rounds.
 pub fn rounds(entrants: &[Entrant], effort: Effort) -> anyhow::Result<Vec<Row>> {
     for entrant in entrants {
         fio::prepare(&entrant.start, &entrant.subject)?;
@@ -44,9 +41,10 @@ pub fn rounds(entrants: &[Entrant], effort: Effort) -> anyhow::Result<Vec<Row>> 
     Ok(rows)
 }
 
-/// Empties the page cache of what lies below everybody's disk. What was written in large pieces is there in large folios, and
-/// ext4 walks all blocks of a folio for each small write to it: that would be measured, twice for a mirror, and no disk
-/// behaves so.
+/// Drops the host's page cache, which backs all contenders' disks.
+///
+/// Large writes leave large folios, and ext4 walks all blocks of a folio for each small write to it. No real
+/// disk has that cost, and a replicated device would pay it twice.
 fn forget_pages() -> anyhow::Result<()> {
     const SWITCH: &str = "/proc/sys/vm/drop_caches";
     rustix::fs::sync();

@@ -1,4 +1,4 @@
-//! How long servers take until they are up.
+//! Measures how long lab servers take to boot.
 
 use std::time::Instant;
 
@@ -7,18 +7,18 @@ use anyhow::{Context, ensure};
 use crate::figure::{Figure, Goal};
 use crate::lab::Lab;
 
-/// Servers, how they are booted, and how long that may take.
+/// A boot benchmark: the init, the number of servers, and the target time.
 pub struct Boot {
     init: &'static str,
     servers: usize,
     goal_s: f64,
 }
 
-/// The goals.
+/// The boot benchmarks, one for each init.
 pub const BOOTS: &[Boot] =
     &[Boot { init: "tiny", servers: 2, goal_s: 3.0 }, Boot { init: "systemd", servers: 6, goal_s: 10.0 }];
 
-/// Boots and takes down, so many times; in a lab that has nothing when the time begins.
+/// Boots the servers in a fresh lab `rounds` times, sequentially and concurrently.
 pub fn measure(boot: &Boot, rounds: usize) -> anyhow::Result<[Figure; 2]> {
     let figure = |how| Figure {
         what: format!("{} servers, init {}, {how}", boot.servers, boot.init),
@@ -37,7 +37,7 @@ pub fn measure(boot: &Boot, rounds: usize) -> anyhow::Result<[Figure; 2]> {
     Ok(found)
 }
 
-/// The seconds until each server has been booted, and has run a command.
+/// Returns the seconds until all servers have booted and run a command.
 fn once(boot: &Boot, at_once: bool) -> anyhow::Result<f64> {
     let lab = Lab::new("bench")?;
     let names: Vec<String> = (1..=boot.servers).map(|number| format!("server{number}")).collect();

@@ -1,4 +1,4 @@
-//! `bench lab`: servers that come up, and the lab's store beside plain loop devices.
+//! `bench lab`: server boot time, and the lab's store compared with plain loop devices.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,9 +16,9 @@ use crate::startup::{self, BOOTS};
 const SERVER: &str = "server1";
 
 const STORE: &str = "the store";
-/// Type raw as it is: it reads from and writes to the host's page cache.
+/// The label of a raw volume, which uses the host's page cache.
 const CACHED_LOOP: &str = "loop, cached";
-/// The same with direct I/O, which is how a loop device stands on the store: nothing is cached twice.
+/// The label of a raw volume with direct I/O, as the store's loop devices use.
 const DIRECT_LOOP: &str = "loop, direct";
 
 const RATIOS: &[Ratio] = &[
@@ -37,10 +37,7 @@ const RATIOS: &[Ratio] = &[
     Ratio { of: STORE, to: DIRECT_LOOP, goals: &[] },
 ];
 
-/// Measures both.
-///
-/// # Errors
-/// From the lab, and fio's.
+/// Measures boot times and volume throughput.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let mut figures = Vec::new();
     let mut absent = Vec::new();
@@ -76,7 +73,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     Ok(Report { ratios: RATIOS, rows, figures, absent, ..Report::new(effort.seconds) })
 }
 
-/// Turns direct I/O on for the loop device that a server has as `device`.
+/// Enables direct I/O on the loop device that the server has as `device`.
 fn read_directly(lab: &Lab, device: &str) -> anyhow::Result<()> {
     let numbers = lab.sh(SERVER, &format!("printf %d:%d $(stat -c '0x%t 0x%T' {device})"))?;
     let link = std::fs::read_link(Path::new("/sys/dev/block").join(numbers.trim()))

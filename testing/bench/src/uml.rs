@@ -1,4 +1,5 @@
-//! `bench uml`: the kernel's DRBD and ours on the same two nodes of User Mode Linux and the same disks, in turns.
+//! `bench uml`: compares the kernel's DRBD with Lockstep's, alternating on the same two User Mode Linux nodes
+//! and disks.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -21,7 +22,8 @@ const KERNEL_A: &str = "UML: kernel, A";
 const OURS_A: &str = "UML: ours, A";
 const OURS_NBD_A: &str = "UML: ours NBD, A";
 
-/// What is kept of the raw disk's speed; as measured of the kernel's where nobody else was at work: C 0.60, A 0.79.
+/// The ratios to the raw disk. The targets are what the kernel's DRBD reaches on an idle machine: 0.60 with
+/// protocol C, 0.79 with A.
 const RATIOS: &[Ratio] = &[
     Ratio { of: KERNEL_C, to: RAW, goals: &[] },
     Ratio { of: OURS_C, to: RAW, goals: &[(WRITE_16, 0.6)] },
@@ -31,7 +33,7 @@ const RATIOS: &[Ratio] = &[
     Ratio { of: OURS_NBD_A, to: RAW, goals: &[(WRITE_16, 0.79)] },
 ];
 
-/// The region and the meta-data, with room.
+/// The disk size: fio's region plus room for the meta-data.
 const DISK_MIB: u64 = REGION_MIB as u64 + 32;
 
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -40,18 +42,15 @@ enum Maker {
     Ours,
 }
 
-/// Two nodes with one of the two mirrors at a time.
+/// Two nodes that run one DRBD implementation at a time.
 struct Pair {
     nodes: [Node; 2],
-    /// Ends after the nodes on it.
+    /// Declared after `nodes`, so that it is dropped after them.
     _segment: Segment,
     _folder: TempDir,
 }
 
-/// Measures both.
-///
-/// # Errors
-/// Of nodes that do not do what they are told.
+/// Measures random writes on the raw disk and on both implementations, with protocols C and A.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
     Ok(Report { ratios: RATIOS, rows: rows(effort)?, ..Report::new(effort.seconds) })
 }
@@ -87,7 +86,7 @@ fn rows(effort: Effort) -> anyhow::Result<Vec<Row>> {
 }
 
 impl Pair {
-    /// Both nodes, with disks that have been written to and count as equal.
+    /// Boots both nodes, with disks that are fully written and in sync.
     fn boot() -> anyhow::Result<Self> {
         let segment = Segment::enter()?;
         let folder = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
@@ -99,7 +98,7 @@ impl Pair {
         let nodes = [node(Seat::First)?, node(Seat::Second)?];
         let mut pair = Self { nodes, _segment: segment, _folder: folder };
         for node in &mut pair.nodes {
-            // Not every path of the host's is one of the node's.
+            // The node cannot see all of the host's paths.
             fs::copy(interop::program_under_test(), node.shelf().join("lockstep"))?;
             let place = node.shelf_inside();
             node.run(&format!(
@@ -141,7 +140,7 @@ impl Pair {
     }
 }
 
-/// Whose drbdadm and device it is from here on.
+/// Returns a shell prefix that selects an implementation's `drbdadm` and device node.
 fn stage(maker: Maker) -> &'static str {
     match maker {
         Maker::Kernel => "[ -b /dev/drbd0 ] || mknod /dev/drbd0 b 147 0",

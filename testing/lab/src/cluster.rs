@@ -1,22 +1,19 @@
-//! A cluster of a lab's servers.
+//! Configures and starts a cluster on a lab's servers.
 
 use crate::TestLab;
 
-/// As long as a node that is silent is waited for, and promises hold after it.
+/// The token timeout of test clusters: how long a silent node stays a member.
 pub const TOKEN_MS: u64 = 500;
 
-/// Whoever breaks ties.
+/// A server that runs the witness, which breaks ties between the nodes.
 pub struct Witness<'a> {
-    /// A server that is no node.
+    /// The server's name. It must not be a cluster node.
     pub server: &'a str,
-    /// Its address.
     pub address: &'a str,
 }
 
-/// Gives nodes, by name and address, one configuration and one key, and starts everybody's daemon.
-///
-/// # Panics
-/// If a server refuses.
+/// Configures `nodes`, given by name and address, with a shared key, and starts the witness and all cluster
+/// daemons.
 #[track_caller]
 pub fn start(lab: &TestLab, nodes: &[(&str, &str)], witness: Option<&Witness<'_>>) {
     configure_with_witness(lab, nodes, witness);
@@ -28,10 +25,7 @@ pub fn start(lab: &TestLab, nodes: &[(&str, &str)], witness: Option<&Witness<'_>
     }
 }
 
-/// The same configuration; nothing is started.
-///
-/// # Panics
-/// If a server refuses.
+/// Writes corosync.conf and a shared key on all nodes and the witness, without starting anything.
 #[track_caller]
 pub fn configure_with_witness(lab: &TestLab, nodes: &[(&str, &str)], witness: Option<&Witness<'_>>) {
     let device = witness.map(|witness| format!("    net {{\n      host: {}\n    }}\n", witness.address));
@@ -39,10 +33,7 @@ pub fn configure_with_witness(lab: &TestLab, nodes: &[(&str, &str)], witness: Op
     configure(lab, nodes, third, device.as_deref(), "  secauth: on\n");
 }
 
-/// The same configuration with a shared disk as the witness; nothing is started.
-///
-/// # Panics
-/// If a server refuses.
+/// Configures `nodes` with the shared disk `device` as their witness, without starting anything.
 #[track_caller]
 pub fn configure_with_disk(lab: &TestLab, nodes: &[(&str, &str)], device: &str) {
     configure(
@@ -82,10 +73,7 @@ fn configure(lab: &TestLab, nodes: &[(&str, &str)], third: Option<&str>, witness
     }
 }
 
-/// Gives nodes a configuration and a key of ours, and has a real Corosync run on each.
-///
-/// # Panics
-/// If a server refuses.
+/// Configures `nodes` and starts upstream Corosync on each.
 #[track_caller]
 pub fn corosync(lab: &TestLab, nodes: &[(&str, &str)]) {
     configure(
@@ -98,19 +86,13 @@ pub fn corosync(lab: &TestLab, nodes: &[(&str, &str)]) {
     nodes.iter().for_each(|(name, _)| start_corosync(lab, name));
 }
 
-/// Starts it again.
-///
-/// # Panics
-/// If the server refuses.
+/// Starts upstream Corosync on a configured server.
 #[track_caller]
 pub fn start_corosync(lab: &TestLab, server: &str) {
     lab.inside(server, "mkdir -p /var/lib/corosync /var/log/corosync && corosync");
 }
 
-/// Has a real Pacemaker run on a server whose Corosync runs. It finds its own tools before ours.
-///
-/// # Panics
-/// If the server refuses.
+/// Starts upstream Pacemaker on a server that runs Corosync. Its `PATH` excludes Lockstep's tools.
 #[track_caller]
 pub fn start_pacemaker(lab: &TestLab, server: &str) {
     lab.inside(
@@ -122,10 +104,7 @@ pub fn start_pacemaker(lab: &TestLab, server: &str) {
     );
 }
 
-/// Starts one in the background; what it says goes to /var/log/cluster.
-///
-/// # Panics
-/// If the server refuses.
+/// Starts `lockstep WORDS…` in the background in a server, logging to /var/log/cluster.
 #[track_caller]
 pub fn daemon(lab: &TestLab, server: &str, words: &str) {
     lab.inside(server, &format!("setsid lockstep {words} > /var/log/cluster 2>&1 < /dev/null &"));

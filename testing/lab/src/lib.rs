@@ -1,4 +1,8 @@
-//! A lab for one test, removed with it; the lab's own tests are in `tests/`.
+//! Test support: [`TestLab`] creates a lab for one test, runs commands in its servers, and removes it
+//! afterwards.
+//!
+//! The helpers panic, with the command's output, when a command does not behave as expected. The tests that
+//! use them are in `tests/`.
 
 pub mod cluster;
 mod traces;
@@ -8,28 +12,24 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// What a program answered.
+/// The exit status and output of a finished command.
 #[derive(Debug)]
 pub struct Answer {
-    /// Exit status; -1 after a signal.
+    /// The exit status, or -1 if a signal killed the command.
     pub status: i32,
-    /// Standard output.
     pub stdout: Vec<u8>,
-    /// Standard error.
     pub stderr: String,
 }
 
 impl Answer {
-    /// Standard output as text.
+    /// Returns stdout as text, replacing invalid UTF-8.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 }
 
-/// The program under test: `LOCKSTEP`, or the one of this test's own build.
-///
-/// # Panics
-/// If it was not built.
+/// Returns the path of the executable under test: `$LOCKSTEP`, or the one built with this test. Panics if it
+/// was not built.
 pub fn program() -> PathBuf {
     if let Some(program) = std::env::var_os("LOCKSTEP") {
         return program.into();
@@ -41,7 +41,7 @@ pub fn program() -> PathBuf {
     lockstep
 }
 
-/// Whether labs work here; says so loudly where they do not.
+/// Whether this machine can run labs. If not, prints why `test` is skipped.
 pub fn can_run(test: &str) -> bool {
     let missing = ["/dev/fuse", "/dev/loop-control"].iter().find(|path| !Path::new(path).exists());
     let reason = match missing {
@@ -53,22 +53,19 @@ pub fn can_run(test: &str) -> bool {
     false
 }
 
-/// A lab with a name of its own.
+/// A lab with a unique name. Dropping it removes the lab and asserts that nothing is left behind.
 #[derive(Debug)]
 pub struct TestLab {
     name: String,
 }
 
 impl TestLab {
-    /// Nothing is in it yet.
+    /// Creates a handle for an empty lab, named after this process and `test`.
     pub fn new(test: &str) -> Self {
         Self { name: format!("t{}-{test}", std::process::id()) }
     }
 
-    /// Two servers, `a` at 10.1.0.2 and `b` at 10.1.0.3, on the network `net`.
-    ///
-    /// # Panics
-    /// If they do not come up.
+    /// Creates a lab with the servers `a` (10.1.0.2) and `b` (10.1.0.3) on the network `net`.
     #[track_caller]
     pub fn pair(test: &str) -> Self {
         let lab = Self::new(test);
@@ -78,12 +75,11 @@ impl TestLab {
         lab
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// A personality of the program in this lab.
+    /// Builds the command `lockstep PERSONALITY --lab NAME WORDS…`.
     pub fn command(&self, personality: &str, words: &[&str]) -> Command {
         let mut command = Command::new(program());
         command.arg(personality).args(["--lab", &self.name]).args(words).stdin(Stdio::null());
@@ -97,10 +93,7 @@ impl TestLab {
         Answer { status: status.code().unwrap_or(-1), stdout, stderr }
     }
 
-    /// Runs `nova`, which must do it.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Runs `nova`, asserts success, and returns stdout.
     #[track_caller]
     pub fn nova(&self, words: &[&str]) -> String {
         let answer = self.run("nova", words);
@@ -108,19 +101,13 @@ impl TestLab {
         answer.text()
     }
 
-    /// Runs `nova`, which must refuse it with status 1, nothing on stdout, and a message that contains `mistake`.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Runs `nova` and asserts exit status 1, an empty stdout, and `mistake` on stderr.
     #[track_caller]
     pub fn nova_refuses(&self, words: &[&str], mistake: &str) {
         self.refuses("nova", words, mistake);
     }
 
-    /// The same of `lockstep lab`.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Runs `lockstep lab` and asserts exit status 1, an empty stdout, and `mistake` on stderr.
     #[track_caller]
     pub fn lab_refuses(&self, words: &[&str], mistake: &str) {
         self.refuses("lab", words, mistake);
@@ -133,14 +120,11 @@ impl TestLab {
         let said =
             format!("{personality} {}: status {}\n{stdout}{}", words.join(" "), answer.status, answer.stderr);
         assert_eq!(answer.status, 1, "{said}");
-        assert!(answer.stderr.contains(mistake), "{said}does not say {mistake:?}");
+        assert!(answer.stderr.contains(mistake), "{said}does not contain {mistake:?}");
         assert_eq!(stdout, "", "{said}");
     }
 
-    /// Runs `lockstep lab`, which must do it.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Runs `lockstep lab`, asserts success, and returns stdout.
     #[track_caller]
     pub fn lab(&self, words: &[&str]) -> String {
         let answer = self.run("lab", words);
@@ -148,36 +132,24 @@ impl TestLab {
         answer.text()
     }
 
-    /// Lets the servers turn each other off, as long as this lives.
-    ///
-    /// # Panics
-    /// If the program does not start.
+    /// Starts `lockstep lab api`, through which servers can fence each other until the result is dropped.
     pub fn cloud(&self) -> Cloud {
         Cloud(self.command("lab", &["api"]).stdout(Stdio::null()).spawn().expect("the program starts"))
     }
 
-    /// Runs `lockstep lab fault`, which must do it.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Runs `lockstep lab fault` and asserts success.
     #[track_caller]
     pub fn fault(&self, words: &[&str]) {
         self.lab(&[&["fault"], words].concat());
     }
 
-    /// Boots a server of 512 MB with one interface for each of these networks, and no others.
-    ///
-    /// # Panics
-    /// If it does not come up.
+    /// Boots a 512 MB server with the minimal init and one interface on each of `networks`.
     #[track_caller]
     pub fn boot(&self, name: &str, networks: &[&str]) {
         self.boot_with("This system", "tiny", name, networks);
     }
 
-    /// The same with another image, and process 1.
-    ///
-    /// # Panics
-    /// If it does not come up.
+    /// Boots a 512 MB server with the given image and init, and one interface on each of `networks`.
     #[track_caller]
     pub fn boot_with(&self, image: &str, init: &str, name: &str, networks: &[&str]) {
         let nics: Vec<String> = networks.iter().map(|network| format!("net-id={network}")).collect();
@@ -190,31 +162,29 @@ impl TestLab {
         self.nova(&words);
     }
 
-    /// Whether it hears within some seconds: a packet may be lost on the way, on a loaded machine above all.
+    /// Whether `server` reaches `address` within ten attempts. A loaded machine can lose single packets.
     pub fn comes_to_hear(&self, server: &str, address: &str) -> bool {
         (0..10).any(|_| self.hears(server, address))
     }
 
-    /// Whether a TCP packet to a port that nobody listens on comes back refused: the way there and back works.
+    /// Whether packets pass between `server` and `address` in both directions, probed by connecting to a
+    /// closed TCP port.
     pub fn hears(&self, server: &str, address: &str) -> bool {
         let answer = self.ssh(server, &format!("timeout 1 bash -c '</dev/tcp/{address}/9'"));
         answer.stderr.contains("Connection refused")
     }
 
-    /// Everything of this lab that can still be found on the machine.
+    /// Lists everything of this lab that exists on the host.
     pub fn traces(&self) -> Vec<String> {
         traces::of(&self.name)
     }
 
-    /// Runs a command in a server.
+    /// Runs a shell command in a server, whatever its exit status.
     pub fn ssh(&self, server: &str, words: &str) -> Answer {
         self.run("nova", &["ssh", server, words])
     }
 
-    /// Runs a command in a server, where it must succeed, and gives what it printed.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Runs a shell command in a server, asserts success, and returns stdout.
     #[track_caller]
     pub fn inside(&self, server: &str, words: &str) -> String {
         let answer = self.ssh(server, words);
@@ -222,20 +192,18 @@ impl TestLab {
         answer.text()
     }
 
-    /// Runs a command in a server that must end well, and in time even if it cannot be killed.
-    ///
-    /// # Panics
-    /// If it does not.
+    /// Runs a shell command in a server and asserts that it succeeds before the timeout, even if it cannot be
+    /// killed.
     #[track_caller]
     pub fn inside_within(&self, patience: Duration, server: &str, words: &str) {
         let mut child = self.command("nova", &["ssh", server, words]).spawn().expect("nova starts");
         let end = Instant::now() + patience;
         let status = loop {
-            if let Some(status) = child.try_wait().expect("it is ours") {
+            if let Some(status) = child.try_wait().expect("wait for the child") {
                 break status;
             }
             if Instant::now() >= end {
-                // Not waited for: it ends with its server.
+                // Do not wait: the command may be unkillable until its server stops.
                 let _ = child.kill();
                 panic!("{server}# {words}: not within {patience:?}");
             }
@@ -244,10 +212,7 @@ impl TestLab {
         assert!(status.success(), "{server}# {words}: {status}");
     }
 
-    /// Runs a command in a server, where it must be refused with this status, and gives what it said.
-    ///
-    /// # Panics
-    /// If it is not.
+    /// Runs a shell command in a server, asserts its exit status, and returns stdout followed by stderr.
     #[track_caller]
     pub fn refused(&self, server: &str, words: &str, status: i32) -> String {
         let answer = self.ssh(server, words);
@@ -256,16 +221,13 @@ impl TestLab {
         said
     }
 
-    /// Lowers the memory limit of every server.
-    ///
-    /// # Errors
-    /// Why this system does not limit memory.
+    /// Sets the memory limit of every server. Fails if the host has no memory cgroup for them.
     pub fn limit_memory(&self, mib: u64) -> Result<(), String> {
         let name = format!("lockstep-{}", self.name);
         for (root, file) in [("memory", "memory.limit_in_bytes"), ("", "server/memory.max")] {
             let directory = PathBuf::from("/sys/fs/cgroup").join(root).join(&name);
             let servers = std::fs::read_dir(&directory).into_iter().flatten().flatten();
-            // The lab's block daemons have a place of their own beside the servers'.
+            // Skip the cgroup of the block device daemons, which has no limit.
             let limits: Vec<_> = servers
                 .filter(|server| server.file_name() != "block-daemons")
                 .map(|server| server.path().join(file))
@@ -282,10 +244,7 @@ impl TestLab {
         Err("the servers have no memory cgroup".to_owned())
     }
 
-    /// Waits until a command in a server succeeds.
-    ///
-    /// # Panics
-    /// If it does not in time, with what it last said.
+    /// Repeats a shell command in a server until it succeeds. Panics with its last output after the timeout.
     #[track_caller]
     pub fn within(&self, patience: Duration, server: &str, words: &str) {
         let end = Instant::now() + patience;
@@ -301,7 +260,8 @@ impl TestLab {
     }
 }
 
-/// What servers reach at http://127.0.0.1:5000/v3, with any name and password.
+/// A running `lockstep lab api`, which servers reach at http://127.0.0.1:5000/v3 with any credentials. Killed
+/// on drop.
 #[derive(Debug)]
 pub struct Cloud(Child);
 

@@ -1,8 +1,8 @@
-//! What of a lab can be found on the machine by its name.
+//! Finds what a lab has left on the host, by the lab's name.
 
 use std::fs;
 
-/// Directories in which a lab's name ends an entry's.
+/// The directories in which a lab creates entries that end with its name.
 const DIRECTORIES: &[&str] = &[
     "/run/netns",
     "/run/lockstep/lab",
@@ -15,10 +15,7 @@ const DIRECTORIES: &[&str] = &[
     "/sys/fs/cgroup/unified",
 ];
 
-/// One line for each trace.
-///
-/// # Panics
-/// If the kernel's listings cannot be read.
+/// Lists the files, mounts, loop devices and processes that mention `lab`.
 pub fn of(lab: &str) -> Vec<String> {
     let mut traces = Vec::new();
     for directory in DIRECTORIES {

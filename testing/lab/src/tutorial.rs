@@ -1,9 +1,10 @@
-//! The rows of docs/tutorial.md, which is the one place that has the tutorial's lines.
+//! Parses the tables and code blocks of docs/tutorial.md, so that tests and the demo run exactly the
+//! documented commands.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Servers that several rows are for.
+/// The names in the tutorial's "where" column that stand for several servers.
 pub const GROUPS: &[(&str, &[&str])] = &[
     ("both", &["drbd0", "drbd1"]),
     ("bricks", &["gluster-00", "gluster-01", "gluster-02", "gluster-03"]),
@@ -14,48 +15,47 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("visitor", &["visitor"]),
 ];
 
-/// Prompts whose answers are the rows behind the program's own.
+/// The interactive programs. A row with one of these in its "where" column is an answer to a prompt.
 const PROMPTS: &[&str] = &["fdisk", "mkfs.gfs2"];
 
-/// What a row says about today.
+/// Whether a row's command works in Lockstep.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Now {
-    /// Today's line works.
+    /// The command works.
     Yes,
-    /// The tutorial's line is refused, today's works: a slip in the tutorial, or a part that is not written.
+    /// The original command must fail, and the corrected one works.
     Instead,
-    /// A part of Lockstep is not written: today's line, if there is one, must fail.
+    /// The feature is not implemented, so the command, if there is one, must fail.
     NotYet,
-    /// No program in user space could do it; today's line, if there is one, works.
+    /// The original command is impossible in user space. Its replacement, if there is one, works.
     Cannot,
-    /// Left out.
+    /// The step is unnecessary and is skipped.
     NotNeeded,
 }
 
-/// A line as it is typed, which may be several.
+/// A shell command, which may span several lines.
 pub type Line = String;
 
-/// One row.
+/// A row of the tutorial's tables.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// Its line number in the document, for messages.
+    /// The row's line number in the document, for messages.
     pub number: usize,
-    /// The `### ` heading above it; empty if there is none.
+    /// The preceding `###` heading, or an empty string.
     pub chapter: String,
-    /// `cloud`, a server, a group of servers, or the prompt of a program.
+    /// Where the command runs: `cloud` (the host), a server, a group of servers, or a program's prompt.
     pub place: String,
-    /// As the tutorial has it; none if it has no such line, or names an editor.
+    /// The command of the 2013 tutorial. `None` if it has none or only opens an editor.
     pub tutorial: Option<Line>,
-    /// As it is typed today; none if it is not.
+    /// The command to run in Lockstep, if there is one.
     pub today: Option<Line>,
-    /// What is true of it.
     pub now: Now,
-    /// What the reader is told.
+    /// The row's notes, which can name expected output.
     pub about: String,
 }
 
 impl Row {
-    /// The servers that it is typed in; none for `cloud`.
+    /// Returns the servers in which the command runs. Empty for `cloud`.
     pub fn servers(&self) -> Vec<&str> {
         match GROUPS.iter().find(|(name, _)| *name == self.place) {
             Some((_, servers)) => servers.to_vec(),
@@ -64,17 +64,18 @@ impl Row {
         }
     }
 
-    /// Whether it answers a prompt of the program in an earlier row.
+    /// Whether the row answers a prompt of an earlier row's program.
     pub fn is_at_prompt(&self) -> bool {
         PROMPTS.contains(&self.place.as_str())
     }
 
-    /// What the line that decides must print.
+    /// Returns the texts that the notes mark with "Says", which the output must contain.
     pub fn says(&self) -> Vec<&str> {
         after(&self.about, "Says `")
     }
 
-    /// What is waited for, by typing the line again.
+    /// Returns the texts that the notes mark with "wait until it says". The command is repeated until it
+    /// prints them.
     pub fn waits_for(&self) -> Vec<&str> {
         after(&self.about, "ait until it says `")
     }
@@ -83,15 +84,15 @@ impl Row {
 /// A command, with the rows that answer its prompts.
 #[derive(Debug)]
 pub struct Step<'a> {
-    /// The command's row.
+    /// The row that has the command.
     pub row: &'a Row,
-    /// Its standard input.
+    /// The answers to the command's prompts, for its stdin.
     pub answers: String,
-    /// What all these rows say that it prints.
+    /// The texts that the output must contain, from all of the step's rows.
     pub says: Vec<&'a str>,
 }
 
-/// The commands of these rows, in order.
+/// Groups rows into commands and their answers.
 pub fn steps(rows: &[Row]) -> impl Iterator<Item = Step<'_>> {
     rows.chunk_by(|_, next| next.is_at_prompt()).map(|rows| Step {
         row: &rows[0],
@@ -109,18 +110,12 @@ fn document() -> String {
     std::fs::read_to_string(&path).expect("docs/tutorial.md")
 }
 
-/// The line that the document has in the block of this name.
-///
-/// # Panics
-/// If there is none.
+/// Returns the tutorial's code block with this name. Panics if there is none.
 pub fn block(name: &str) -> Line {
     blocks(&document()).remove(name).unwrap_or_else(|| panic!("docs/tutorial.md has no block {name}"))
 }
 
-/// The rows of each part, in order; parts begin with `## `.
-///
-/// # Panics
-/// On a row that is not as the document's own explanation has it.
+/// Returns the rows of each `##` section, in order. Panics on a malformed row.
 pub fn parts() -> Vec<Vec<Row>> {
     let text = document();
     let blocks = blocks(&text);
@@ -140,7 +135,7 @@ pub fn parts() -> Vec<Vec<Row>> {
     parts
 }
 
-/// The fenced blocks by name: behind the fence stand the language and the name.
+/// Returns the code blocks by name, which follows `sh` on the opening fence.
 fn blocks(text: &str) -> BTreeMap<&str, Line> {
     let mut blocks = BTreeMap::new();
     for block in text.split("\n```sh ").skip(1) {
@@ -152,7 +147,7 @@ fn blocks(text: &str) -> BTreeMap<&str, Line> {
 }
 
 fn row(number: usize, chapter: &str, line: &str, blocks: &BTreeMap<&str, Line>) -> Row {
-    // A bar within a cell stands behind a backslash.
+    // A `|` inside a cell is escaped with a backslash.
     let cells: Vec<String> = line
         .trim_matches('|')
         .replace("\\|", "\u{1}")
@@ -166,7 +161,7 @@ fn row(number: usize, chapter: &str, line: &str, blocks: &BTreeMap<&str, Line>) 
         "not yet" => Now::NotYet,
         "cannot" => Now::Cannot,
         "not needed" => Now::NotNeeded,
-        other => panic!("line {number}: {other:?} is not explained"),
+        other => panic!("line {number}: unknown status {other:?}"),
     };
     let typed = |cell: &str| -> Option<Line> {
         if let Some(name) = cell.strip_prefix("[block `").and_then(|cell| cell.strip_suffix("`]")) {
@@ -182,7 +177,7 @@ fn row(number: usize, chapter: &str, line: &str, blocks: &BTreeMap<&str, Line>) 
     let today = match today.as_str() {
         "same" => tutorial.clone(),
         "—" => None,
-        cell => Some(typed(cell).unwrap_or_else(|| panic!("line {number}: what is typed?"))),
+        cell => Some(typed(cell).unwrap_or_else(|| panic!("line {number}: the cell has no command"))),
     };
     Row {
         number,

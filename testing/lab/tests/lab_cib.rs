@@ -8,7 +8,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 const NODES: [(&str, &str); 2] = [("a", "10.1.0.2"), ("b", "10.1.0.3")];
 
-/// Active while /run/NAME exists. It saves the environment of each action.
+/// A resource agent that is active while /run/NAME exists, and saves the environment of each action.
 const AGENT: &str = r#"#!/bin/sh
 state=/run/$OCF_RESOURCE_INSTANCE
 env > $state.new; mv $state.new $state.$1

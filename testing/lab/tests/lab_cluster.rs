@@ -1,4 +1,4 @@
-//! Who is in the cluster, on servers: the daemon, its witness, and what corosync's tools say.
+//! Cluster membership on lab servers: the daemon, the witness, and the output of Corosync's tools.
 
 use std::path::Path;
 use std::process::Command;
@@ -29,7 +29,7 @@ fn a_witness_decides_between_two() {
 
     lab.within(PATIENCE, "w", "lockstep status | grep '^OK .* hears 2 of 2 nodes'");
 
-    // Both hear the witness, and not each other: one of them goes on.
+    // Both nodes reach the witness but not each other: exactly one keeps quorum.
     lab.fault(&["partition", "a", "b"]);
     lab.within(PATIENCE, "a", "corosync-cfgtool -s | grep -q disconnected");
     std::thread::sleep(Duration::from_millis(4 * TOKEN_MS));
@@ -49,7 +49,7 @@ fn a_witness_decides_between_two() {
     cluster::daemon(&lab, "b", "cluster daemon");
     lab.within(PATIENCE, "b", &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 2"));
 
-    // A witness that was given another key says so.
+    // A witness with a different key logs the mismatch.
     lab.inside(
         "w",
         "kill $(pgrep -f '[l]ockstep witness') && rm /etc/corosync/authkey && lockstep cluster keygen",
@@ -62,7 +62,7 @@ fn a_witness_decides_between_two() {
 
 #[test]
 fn two_without_a_witness_wait_for_somebody_who_has_looked() {
-    if !can_run("two_without_a_witness_wait_for_somebody_who_has_looked") {
+    if !can_run("two_nodes_without_a_witness_wait_for_confirm_off") {
         return;
     }
     let lab = TestLab::pair("cluster-pair");
@@ -80,7 +80,7 @@ fn two_without_a_witness_wait_for_somebody_who_has_looked() {
     lab.inside("a", "lockstep cluster confirm-off 2");
     lab.within(PATIENCE, "a", QUORATE);
 
-    // Who leaves in order is not waited for.
+    // A node that leaves cleanly needs no fencing.
     lab.fault(&["power-on", "b"]);
     cluster::daemon(&lab, "b", "cluster daemon");
     lab.within(PATIENCE, "b", QUORATE);
@@ -88,7 +88,7 @@ fn two_without_a_witness_wait_for_somebody_who_has_looked() {
     lab.within(PATIENCE, "b", "! pgrep -f '[c]luster daemon'");
     lab.within(PATIENCE, "a", &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 1"));
 
-    // A node that was given another key is not taken in, and both say so.
+    // A node with a different key is not admitted, and both nodes log the mismatch.
     lab.inside("b", "rm /etc/corosync/authkey && lockstep cluster keygen");
     cluster::daemon(&lab, "b", "cluster daemon");
     lab.within(PATIENCE, "a", "grep -q 'it has another key' /var/log/cluster");
@@ -97,7 +97,7 @@ fn two_without_a_witness_wait_for_somebody_who_has_looked() {
     lab.inside("a", QUORATE);
 }
 
-/// An agent that says what it is asked for, and is done when somebody says so.
+/// A fence agent that saves its input and blocks until /run/off exists.
 const AGENT: &str = "#!/bin/sh\ncat > /run/asked\nuntil [ -e /run/off ]; do sleep 0.05; done\n";
 
 const CLUSTER_CONF: &str = r#"<cluster name="lab">
@@ -110,7 +110,7 @@ const CLUSTER_CONF: &str = r#"<cluster name="lab">
 
 #[test]
 fn who_fences_goes_on() {
-    if !can_run("who_fences_goes_on") {
+    if !can_run("the_node_that_fences_its_peer_regains_quorum") {
         return;
     }
     let lab = TestLab::pair("cluster-fence");
@@ -127,7 +127,7 @@ fn who_fences_goes_on() {
     for (server, _) in NODES {
         lab.within(PATIENCE, server, QUORATE);
     }
-    // Neither knows whether the other one is off; the first is quicker.
+    // Each node tries to fence the other, and the first node wins the race.
     lab.fault(&["partition", "a", "b"]);
     lab.within(PATIENCE, "a", "test -s /run/asked");
     assert_eq!(lab.inside("a", "sort /run/asked"), "action=off\nnodename=b\nport=2\n");
@@ -137,7 +137,7 @@ fn who_fences_goes_on() {
     lab.within(PATIENCE, "a", QUORATE);
 }
 
-/// A disk of the host's that servers can have, too.
+/// A loop device on the host, which several servers can open.
 struct SharedDisk(String);
 
 impl SharedDisk {
@@ -204,7 +204,7 @@ fn a_shared_disk_decides_between_two() {
 
 #[test]
 fn who_cannot_let_go_is_reset() {
-    if !can_run("who_cannot_let_go_is_reset") {
+    if !can_run("a_failed_stop_lets_the_watchdog_expire") {
         return;
     }
     let lab = TestLab::pair("cluster-watchdog");
@@ -212,7 +212,7 @@ fn who_cannot_let_go_is_reset() {
     cluster::start(&lab, &NODES, Some(&Witness { server: "w", address: "10.1.0.4" }));
     for (server, _) in NODES {
         lab.within(PATIENCE, server, QUORATE);
-        // A file takes what a watchdog is told.
+        // A regular file stands in for the watchdog device and records the keepalives.
         lab.inside(
             server,
             "pkill -TERM -f '[c]luster daemon'; touch /run/watchdog; \
@@ -223,7 +223,7 @@ fn who_cannot_let_go_is_reset() {
         cluster::daemon(&lab, server, "cluster daemon");
     }
     let size = || lab.inside("a", "stat -c %s /run/watchdog").trim().parse::<u64>().expect("a number");
-    // It starts, and does not stop.
+    // This resource starts, but fails to stop.
     let agent = "#!/bin/sh\ncase $1 in start) touch /run/up;; stop) exit 1;; monitor) test -e /run/up || exit 7;; esac\n";
     for (server, _) in NODES {
         let folder = "/usr/lib/ocf/resource.d/test";
@@ -243,11 +243,11 @@ fn who_cannot_let_go_is_reset() {
     std::thread::sleep(Duration::from_secs(1));
     let before = size();
     std::thread::sleep(Duration::from_secs(3));
-    assert_eq!(size(), before, "the watchdog is kept quiet");
+    assert_eq!(size(), before, "the watchdog must get no more keepalives");
     assert!(before > 0);
 }
 
-/// Debian's, as it is installed: it keeps in a file whether a plug is on.
+/// Uses Debian's `fence_dummy`, which stores the power state in a file.
 #[test]
 fn debians_fence_agents_are_devices() {
     if !can_run("debians_fence_agents_are_devices") {

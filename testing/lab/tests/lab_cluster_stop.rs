@@ -1,4 +1,5 @@
-//! corosync.service ends: the services that agents have started survive, and GFS2 is unmounted before the node leaves.
+//! Stopping corosync.service: services that agents started survive a restart, and GFS2 is unmounted before
+//! the node leaves.
 
 use std::path::Path;
 use std::process::Command;
@@ -67,7 +68,7 @@ fn services_outlive_the_daemon() {
 struct Disk(String);
 
 impl Disk {
-    /// Makes `file` /dev/shared of a server.
+    /// Attaches `file` to a server as /dev/shared.
     fn attach(lab: &TestLab, server: &str, file: &Path) -> Self {
         let output = Command::new("losetup").args(["--find", "--show"]).arg(file).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -105,7 +106,7 @@ fn gfs2_is_unmounted_before_the_node_leaves() {
     };
     let occupy = "(cd /shared; setsid sleep 600 > /dev/null 2>&1 < /dev/null &)";
 
-    // While the mount is busy the node stays a member, however often it is told to end.
+    // While the mount is busy, the node stays a member despite repeated SIGTERMs.
     lab.within(PATIENCE, "b", MOUNT);
     lab.inside("b", &format!("{occupy}; systemctl stop --no-block corosync"));
     lab.within(PATIENCE, "b", "systemctl status corosync | grep -q 'Not stopping while in use: /shared'");

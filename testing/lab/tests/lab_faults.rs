@@ -1,4 +1,4 @@
-//! Faults of servers and networks: what each breaks, what it leaves alone, and that healing ends it.
+//! Server and network faults: what each affects, what it does not, and that healing removes it.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use testing_lab::{TestLab, can_run};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The faults in force, as the words that bring each about.
+/// Returns the active faults, each as its command arguments.
 #[track_caller]
 fn in_force(lab: &TestLab) -> Vec<String> {
     let list: serde_json::Value = serde_json::from_str(&lab.lab(&["fault", "list", "--json"])).expect("JSON");
@@ -18,7 +18,7 @@ fn in_force(lab: &TestLab) -> Vec<String> {
     faults.map(words).collect()
 }
 
-/// Whether `b` gets what `a` sends, whatever becomes of answers: `b` counts the bytes that come in.
+/// Whether packets from `a` arrive at `b`, regardless of the return path. Uses `b`'s receive counter.
 fn reaches(lab: &TestLab) -> bool {
     const BYTES: u64 = 20 << 10;
     let came = || {
@@ -26,7 +26,7 @@ fn reaches(lab: &TestLab) -> bool {
         count.trim().parse::<u64>().expect("a number")
     };
     let before = came();
-    // The neighbour is known, so that nobody has to answer.
+    // A static neighbour entry makes ARP replies unnecessary.
     lab.inside(
         "a",
         "ip neigh replace 10.1.0.3 lladdr $(cat /root/b) dev eth0; for i in $(seq 20); do \
@@ -37,7 +37,7 @@ fn reaches(lab: &TestLab) -> bool {
 
 #[test]
 fn silence_one_way_and_both() {
-    if !can_run("silence_one_way_and_both") {
+    if !can_run("one_way_and_two_way_partitions") {
         return;
     }
     let lab = TestLab::pair("silence");
@@ -57,7 +57,7 @@ fn silence_one_way_and_both() {
 
     lab.fault(&["cut", "net"]);
     assert!(!lab.hears("a", "10.1.0.3") && !reaches(&lab));
-    assert_eq!(lab.inside("a", "cat /sys/class/net/eth0/carrier"), "1\n", "nobody sees a carrier go");
+    assert_eq!(lab.inside("a", "cat /sys/class/net/eth0/carrier"), "1\n", "a cut must not drop the carrier");
     assert_eq!(in_force(&lab), ["cut net"]);
     lab.nova(&["reboot", "--hard", "a"]);
     assert!(!lab.hears("a", "10.1.0.3"), "a cut lasts over reboots");
@@ -92,7 +92,7 @@ fn a_paused_server_stands_still() {
     lab.within(PATIENCE, "a", &format!("test \"$(cat /tmp/now)\" != {:?}", before.trim()));
     lab.lab_refuses(&["fault", "resume", "a"], "server a is not paused");
 
-    // A paused server can lose its power, and a new life is not paused.
+    // A paused server can lose power, and is not paused after the next boot.
     lab.fault(&["pause", "a"]);
     lab.fault(&["power-cut", "a"]);
     assert_eq!(in_force(&lab), ["power-cut a"]);
@@ -144,13 +144,13 @@ fn mistakes_change_nothing() {
     lab.nova(&["network-create", "other", "10.2.0.0/24"]);
     for (words, mistake) in [
         (&["power-cut", "c"][..], "no server has the id or name \"c\"; servers: "),
-        (&["partition", "a", "a"], "a is one server, name two"),
+        (&["partition", "a", "a"], "both arguments name a; give two different servers"),
         (&["partition", "a", "net"], "net is the name of a network, not of a server"),
         (&["cut", "a"], "a is the name of a server, not of a network"),
         (&["link-down", "a:other"], "server a has no interface on network other"),
         (&["link-down", "a:nowhere"], "no network has the id or name \"nowhere\""),
         (&["heal", "a", "c"], "no server has the id or name \"c\""),
-        (&["power-on", "a"], "server a runs"),
+        (&["power-on", "a"], "server a is already running"),
         (&["loss", "c", "5"], "no server has the id or name \"c\""),
         (&["delay", "a", "5", "--jitter", "6"], "use at most the delay itself"),
     ] {
@@ -165,7 +165,7 @@ fn mistakes_change_nothing() {
     assert!(lab.comes_to_hear("a", "10.1.0.3"));
 }
 
-/// The shortest of some round trips from `a` to `b`, in milliseconds.
+/// Returns the shortest of three round trips from `a` to `b`, in milliseconds.
 #[track_caller]
 fn round_trip_ms(lab: &TestLab) -> f64 {
     let said = lab.inside("a", "ping -c 3 -i 0.2 -q 10.1.0.3");
@@ -174,7 +174,7 @@ fn round_trip_ms(lab: &TestLab) -> f64 {
     shortest.parse().expect("a number")
 }
 
-/// Sends so many MiB from `a` to `b` by TCP; gives how many seconds that took, and whether they arrived as they were.
+/// Sends `mib` MiB from `a` to `b` over TCP. Returns the seconds taken and whether the data arrived intact.
 fn sends(lab: &TestLab, mib: u32) -> (f64, bool) {
     let receiver = "import socket, hashlib; s = socket.socket(); s.setsockopt(1, 2, 1); s.bind((str(), 9000)); \
                     s.listen(); open(\"/root/ready\", \"w\"); c = s.accept()[0]; h = hashlib.sha256(); \
@@ -193,7 +193,7 @@ fn sends(lab: &TestLab, mib: u32) -> (f64, bool) {
 
 #[test]
 fn a_bad_cable_is_as_bad_as_said() {
-    if !can_run("a_bad_cable_is_as_bad_as_said") {
+    if !can_run("an_impaired_link_has_the_configured_loss_delay_and_rate") {
         return;
     }
     let lab = TestLab::pair("wire");
@@ -227,13 +227,13 @@ fn a_bad_cable_is_as_bad_as_said() {
     lab.fault(&["heal", "--all"]);
     lab.fault(&["rate", "b:net", "8", "--in"]);
     let (took_s, intact) = sends(&lab, 1);
-    // What is in buffers when the clock stops has passed: the answer comes after the last byte.
+    // Buffering cannot shorten the time, because the receiver replies only after the last byte.
     assert!(intact && took_s > 0.9, "1 MiB at 8 Mbit/s in {took_s} s");
 }
 
 #[test]
 fn a_relay_that_died_is_noticed_and_one_that_nobody_needs_ends() {
-    if !can_run("a_relay_that_died_is_noticed_and_one_that_nobody_needs_ends") {
+    if !can_run("a_dead_relay_is_restarted_and_an_unused_one_exits") {
         return;
     }
     let lab = TestLab::pair("relay");
@@ -244,7 +244,7 @@ fn a_relay_that_died_is_noticed_and_one_that_nobody_needs_ends() {
     };
     assert_eq!(relay(), None);
     lab.fault(&["delay", "a", "10"]);
-    let first = relay().expect("a process carries frames");
+    let first = relay().expect("the relay is running");
     rustix::process::kill_process(first, rustix::process::Signal::KILL).expect("kill it");
     assert!(!lab.hears("a", "10.1.0.3"));
     assert_eq!(in_force(&lab), ["delay a:net 10"]);
@@ -255,7 +255,7 @@ fn a_relay_that_died_is_noticed_and_one_that_nobody_needs_ends() {
     assert!(lab.comes_to_hear("a", "10.1.0.3"));
 }
 
-/// Seconds that a server's wall clock is ahead of the machine's, as a command of it says.
+/// Returns how many seconds the time that `command` prints in a server is ahead of the host's.
 #[track_caller]
 fn ahead_s(lab: &TestLab, server: &str, command: &str) -> i64 {
     let said = lab.inside(server, command);
@@ -263,7 +263,7 @@ fn ahead_s(lab: &TestLab, server: &str, command: &str) -> i64 {
     said.trim().parse::<i64>().expect("seconds since 1970") - now.as_secs() as i64
 }
 
-/// Ahead by so much, give or take what a loaded machine needs to say so.
+/// Returns the accepted range around an expected clock offset, with slack for a loaded machine.
 fn about(seconds: i64) -> std::ops::RangeInclusive<i64> {
     seconds - 60..=seconds + 1
 }
@@ -286,7 +286,7 @@ fn a_clock_jumps_in_one_server_only() {
     assert_eq!(in_force(&lab), ["clock a +1h"]);
     assert!(about(3600).contains(&ahead_s(&lab, "a", "date +%s")));
     assert!(about(0).contains(&ahead_s(&lab, "b", "date +%s")), "another server's clock");
-    // A program that runs sees the next jump; its monotonic clock does not.
+    // A running program sees the next jump, but its monotonic clock does not.
     lab.inside(
         "a",
         "(setsid python3 -c '

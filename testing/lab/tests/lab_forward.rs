@@ -1,4 +1,4 @@
-//! The one way into a lab: `lockstep lab forward`.
+//! `lockstep lab forward`: port forwarding from the host into a lab.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, TcpListener, TcpStream};
@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use testing_lab::{TestLab, can_run};
 
-/// For everything that takes as long as this machine needs.
+/// A generous timeout, for loaded machines.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// As many connections as a forward carries at once.
+/// The number of concurrent connections that a forward allows.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Answers what it is told, on the server's public address only.
+/// Starts an echo server on the server's public address only.
 const ECHO: &str = "(setsid socat TCP4-LISTEN:80,bind=203.0.113.2,reuseaddr,fork EXEC:cat >/dev/null 2>&1 &)";
 
 fn booted(test: &str) -> TestLab {
@@ -27,7 +27,7 @@ fn offer(lab: &TestLab) {
     lab.within(PATIENCE, "web", "ss -Hltn 'sport = 80' | grep -q .");
 }
 
-/// A port that nobody has at the moment.
+/// Returns a TCP port that is currently unused.
 fn free_port() -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
     listener.local_addr().expect("it is bound").port()
@@ -39,7 +39,7 @@ fn connected(port: u16) -> TcpStream {
     stream
 }
 
-/// Sends all, ends that way, and gives all that came back.
+/// Sends `text`, half-closes the connection, and returns everything received.
 fn echoed(mut stream: TcpStream, text: &[u8]) -> Vec<u8> {
     let mut reader = stream.try_clone().expect("a socket");
     std::thread::scope(|scope| {
@@ -63,7 +63,7 @@ fn is_refused(port: u16) -> bool {
     }
 }
 
-/// Ports of this lab's forwards, as `ps` lists them.
+/// Returns the ports of this lab's forwards, from `lockstep lab ps`.
 fn listed(lab: &TestLab) -> Vec<String> {
     let table = lab.lab(&["ps"]);
     let cells = table.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
@@ -85,7 +85,7 @@ fn a_port_of_the_loopback_leads_into_a_server() {
     let said = lab.lab(&["forward", &text, "web:80", "--background"]);
     assert!(said.contains(&format!("127.0.0.1:{port}")) && said.contains("lead to web:80"), "{said}");
 
-    // More than any buffer on the way holds, and an end that does not end the answer.
+    // The data exceeds every buffer on the path, and the half-close must not cut off the response.
     let big: Vec<u8> = (0_u32..1 << 20).flat_map(u32::to_le_bytes).collect();
     assert!(echoed(connected(port), &big) == big, "what came back is not what was sent");
     if let Ok(stream) = TcpStream::connect((Ipv6Addr::LOCALHOST, port)) {
@@ -99,26 +99,26 @@ fn a_port_of_the_loopback_leads_into_a_server() {
     assert_eq!(listed(&lab), [text.as_str()]);
     lab.lab_refuses(
         &["forward", &text, "web:80"],
-        &format!("it leads to web:80, `lockstep lab --lab {} forward --stop {port}` ends that", lab.name()),
+        &format!("it leads to web:80, `lockstep lab --lab {} forward --stop {port}` stops that forward", lab.name()),
     );
     lab.lab_refuses(&["forward", &text, "web:80", "--background"], "in use");
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
     let taken = taken.local_addr().expect("it is bound").port().to_string();
-    lab.lab_refuses(&["forward", "1", "nobody:80"], "no server has the id or name \"nobody\"");
-    lab.lab_refuses(&["forward", "1", "web"], "is no NAME:PORT; write it as web0:80");
+    lab.lab_refuses(&["forward", "1", "absent:80"], "no server has the id or name \"absent\"");
+    lab.lab_refuses(&["forward", "1", "web"], "is not of the form NAME:PORT; write it as web0:80");
     lab.lab_refuses(&["forward", "--stop", &taken], &format!("ports of this lab: {port}"));
 
     lab.fault(&["power-cut", "web"]);
     assert!(is_refused(port), "it is off");
     lab.nova(&["start", "web"]);
-    assert!(is_refused(port), "nobody offers anything there");
+    assert!(is_refused(port), "the server has no listener");
     offer(&lab);
     assert_eq!(echoed(connected(port), b"again"), b"again");
 
     lab.lab(&["forward", "--stop", &text]);
-    assert!(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err(), "nobody listens any more");
+    assert!(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err(), "the forward must stop listening");
     assert!(listed(&lab).is_empty());
-    // Another goes down with the lab: the lab's end looks for what is left.
+    // Leave a forward running: dropping the lab checks that `down` stops it.
     lab.lab(&["forward", &text, "web:80", "--background"]);
 }
 
@@ -132,19 +132,19 @@ fn a_port_that_others_have_is_refused() {
     let port = other.local_addr().expect("it is bound").port().to_string();
     for more in [&[][..], &["--background"]] {
         let words = [&["forward", port.as_str(), "web:80"], more].concat();
-        lab.lab_refuses(&words, "is in use; another program has it, choose another port");
+        lab.lab_refuses(&words, "is in use; another program is using it, choose another port");
     }
     assert!(listed(&lab).is_empty());
 }
 
-/// Begins a forward in the foreground and waits until it listens.
+/// Starts a forward in the foreground and waits until it listens.
 fn foreground(lab: &TestLab, port: u16) -> Child {
     let mut command = lab.command("lab", &["forward", &port.to_string(), "web:80"]);
     let mut child = command.stdout(Stdio::piped()).spawn().expect("lab starts");
     let mut line = String::new();
     let stdout = child.stdout.take().expect("a pipe");
     BufReader::new(stdout).read_line(&mut line).expect("it says that it listens");
-    assert!(line.ends_with("; Ctrl-C ends it\n"), "{line}");
+    assert!(line.ends_with("; press Ctrl-C to stop\n"), "{line}");
     child
 }
 
@@ -163,7 +163,7 @@ fn ctrl_c_ends_one_in_the_foreground() {
     assert!(child.wait().expect("it is ours").success());
     assert!(listed(&lab).is_empty());
 
-    // One in the foreground ends with the lab, too.
+    // `down` also stops a forward in the foreground.
     let mut child = foreground(&lab, port);
     lab.lab(&["down"]);
     assert!(child.wait().expect("it is ours").success());
@@ -194,5 +194,5 @@ fn connections_are_limited() {
     let begin = Instant::now();
     drop(streams.pop());
     one_more.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    assert!(answers(&mut one_more).expect("there is a place now"), "after {:?}", begin.elapsed());
+    assert!(answers(&mut one_more).expect("a slot is free now"), "after {:?}", begin.elapsed());
 }

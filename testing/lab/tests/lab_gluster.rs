@@ -1,20 +1,20 @@
-//! A GlusterFS pool of two servers, with the original's client on one of them.
+//! A GlusterFS pool of two servers, with the upstream client on one of them.
 
 use std::path::Path;
 use std::time::Duration;
 
 use testing_lab::{TestLab, can_run};
 
-/// For everything that takes as long as this machine needs.
+/// A generous timeout, for loaded machines.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 fn what_bricks_have_to_do() {
-    if !can_run("what_bricks_have_to_do") {
+    if !can_run("bricks_support_profile_top_and_statedump") {
         return;
     }
     if !Path::new("/usr/sbin/glusterfs").exists() {
-        eprintln!("skip what_bricks_have_to_do: no glusterfs");
+        eprintln!("skip bricks_support_profile_top_and_statedump: no glusterfs");
         return;
     }
     let lab = TestLab::pair("gluster");
@@ -33,7 +33,7 @@ fn what_bricks_have_to_do() {
     let started = lab.inside("a", "gluster volume profile v start");
     assert_eq!(started, "Starting volume profile on v has been successful \n");
     lab.inside("a", "dd if=/dev/zero of=/mnt/v/file bs=64k count=16 conv=fsync; cp /mnt/v/file /mnt/v/copy");
-    // Asked on the server that is not the one with the client.
+    // Query the server that does not run the client.
     let info = lab.inside("b", "gluster volume profile v info");
     for said in
         ["Brick: 10.1.0.2:/bricks/v\n", "Brick: 10.1.0.3:/bricks/v\n", "Interval 0 Stats:", "      WRITE\n"]
@@ -57,7 +57,7 @@ fn what_bricks_have_to_do() {
     lab.within(PATIENCE, "b", "test -e /var/log/glusterfs/bricks/bricks-v.log");
     lab.inside("b", "ls /var/log/glusterfs/bricks/bricks-v.log.[0-9]*");
 
-    // Whoever asks about a lock finds it in there.
+    // A statedump shows the locks that are held.
     lab.inside("a", "(flock -x 9; sleep 5) 9> /mnt/v/locked & sleep 1; gluster volume statedump v");
     lab.within(
         PATIENCE,

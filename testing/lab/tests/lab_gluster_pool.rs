@@ -1,11 +1,11 @@
-//! A GlusterFS pool of two: who gets in, disks that fill up and grow, and how it goes on when one of the two is lost.
+//! A GlusterFS pool of two servers: access control, bricks that fill up and grow, and the loss of one server.
 
 use std::path::Path;
 use std::time::Duration;
 
 use testing_lab::{TestLab, can_run};
 
-/// For everything that takes as long as this machine needs.
+/// A generous timeout, for loaded machines.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
@@ -32,13 +32,13 @@ fn a_pool_of_two() {
                   gluster volume start v";
     lab.inside("a", create);
 
-    // Strangers get neither the pool nor a volume that is not for them.
+    // An outside host can neither join the pool nor mount a volume that `auth.allow` denies it.
     let refused = lab.refused("client", "glusterd && gluster peer probe 10.1.0.2", 1);
     assert!(
         refused.contains("10.1.0.2 is either already part of another cluster or having volumes"),
         "{refused}"
     );
-    // The real client tells of it now or at the first look.
+    // The upstream client reports the failure at mount time or on the first access.
     lab.inside(
         "client",
         "mkdir /v && ! (glusterfs -s 10.1.0.2 --volfile-id v /v && ls /v); umount /v 2>&1 || true",

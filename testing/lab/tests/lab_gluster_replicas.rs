@@ -1,4 +1,4 @@
-//! Bricks and servers of a GlusterFS volume come and go, and the only current copy of a file stays.
+//! Adding, replacing and removing bricks and servers must never discard the only current copy of a file.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ const GLUSTER: &str = "gluster --mode=script";
 const STOP_GLUSTERD: &str = "pid=$(cat /run/glusterd.pid) && kill $pid && while [ -n \"$(tr -d '\\0' < /proc/$pid/cmdline)\" ]; do sleep 0.05; done";
 const START_GLUSTERD: &str = "glusterd -p /run/glusterd.pid";
 
-/// Servers that know each other's names, each with a disk at /bricks and a `glusterd`.
+/// Boots servers that resolve each other's names, each with a disk on /bricks and a running `glusterd`.
 fn servers(test: &str, names: &[&str]) -> TestLab {
     let lab = TestLab::new(test);
     lab.nova(&["network-create", "net", "10.1.0.0/24"]);
@@ -36,7 +36,7 @@ fn gluster(lab: &TestLab, server: &str, words: &str) -> String {
     lab.inside(server, &format!("{GLUSTER} {words}"))
 }
 
-/// The command fails with these words, and leaves the volume and its processes as they were.
+/// Asserts that a `gluster` command fails with `reason`, and leaves the volume and its processes unchanged.
 #[track_caller]
 fn refuses(lab: &TestLab, words: &str, reason: &str) {
     let state = || lab.inside("a", "gluster volume info v; cat /var/run/gluster/vols/v/*.pid; true");
@@ -86,7 +86,7 @@ fn the_only_current_copy_stays() {
     refuses(&lab, "volume remove-brick v replica 1 a:/bricks/1 force", lacks);
     lab.inside("a", "test ! -e /bricks/3");
 
-    // A command waits for a heal that is under way.
+    // The command waits for a heal in progress.
     gluster(&lab, "a", "volume start v");
     gluster(&lab, "a", "volume heal v enable");
     gluster(&lab, "a", "volume replace-brick v a:/bricks/1 a:/bricks/3 commit force");
@@ -95,7 +95,7 @@ fn the_only_current_copy_stays() {
     refuses(&lab, "volume add-brick v replica 3 a:/bricks/1 force", "a:/bricks/1 is not empty");
     refuses(&lab, "volume replace-brick v a:/bricks/3 a:/bricks/1 commit force", "a:/bricks/1 is not empty");
 
-    // The last data brick beside an arbiter.
+    // Protect the last data brick next to an arbiter.
     gluster(&lab, "a", "volume add-brick v replica 3 arbiter 1 a:/bricks/4 force");
     await_healed(&lab, "a", 3);
     kill_brick(&lab, "a", "3");
@@ -112,8 +112,8 @@ fn the_only_current_copy_stays() {
     refuses(&lab, "volume reset-brick v a:/bricks/3 start", "its files have no replica");
 }
 
-/// Runs a command that takes the brick away, and runs `write` after its first check: a suspended brick ends only when it is
-/// continued.
+/// Runs a command that removes a brick, and runs `write` after the command's first check. The brick is
+/// stopped with SIGSTOP, so the command blocks while it waits for the brick to exit.
 fn races(lab: &TestLab, brick: &str, words: &str, write: &str) -> String {
     let script = format!(
         "pid=$(cat /var/run/gluster/vols/v/a-bricks-{brick}.pid); kill -STOP $pid; {GLUSTER} {words} & \
@@ -175,7 +175,8 @@ fn uuid(lab: &TestLab, server: &str) -> String {
     lab.inside(server, "sed -n 's/^UUID=//p' /var/lib/glusterd/glusterd.info").trim().to_owned()
 }
 
-/// Ends the server's GlusterFS processes, and leaves it with an empty brick directory and its UUID.
+/// Simulates a reinstallation: stops the server's GlusterFS processes and keeps only its UUID and an empty
+/// brick directory.
 fn reinstall(lab: &TestLab, server: &str) {
     let id = uuid(lab, server);
     lab.inside(server, STOP_GLUSTERD);
@@ -221,7 +222,7 @@ fn a_reinstalled_server_rejoins() {
     assert!(said.contains("this server has the UUID of c, but"), "{said}");
     restart_d_as(&own);
 
-    // With the files of its peers and the volume id it needs no command.
+    // With its peer files and the volume id restored, the server rejoins without a command.
     for peer in ["a", "b"] {
         let file = format!("/var/lib/glusterd/peers/{}", uuid(&lab, peer));
         let text = lab.inside(if peer == "a" { "b" } else { "a" }, &format!("cat {file}"));
@@ -233,7 +234,8 @@ fn a_reinstalled_server_rejoins() {
     );
     is_whole(&lab, "c");
 
-    // With its UUID alone it probes, but not while a change could be on the missing server only.
+    // With only its UUID, the server can probe, but not while a missing server may have the only copy of a
+    // change.
     reinstall(&lab, "a");
     lab.inside("a", START_GLUSTERD);
     lab.inside("c", STOP_GLUSTERD);
@@ -247,7 +249,7 @@ fn a_reinstalled_server_rejoins() {
     gluster(&lab, "a", "volume reset-brick v a:/bricks/v a:/bricks/v commit");
     is_whole(&lab, "a");
 
-    // The cure for a rejected peer keeps the brick. Here the pool probes.
+    // The usual recovery of a rejected peer keeps the brick. Here a pool member probes the peer.
     lab.inside("b", STOP_GLUSTERD);
     lab.inside(
         "b",
@@ -293,7 +295,7 @@ fn an_empty_brick_waits_for_its_replica() {
     await_healed(&lab, "b", 2);
     assert_eq!(lab.inside("b", "cat /bricks/v/d/f"), "kept\n");
 
-    // After `--force-new-pool` the other server is no voter any more, and a probe makes it one.
+    // After `--force-new-pool` the other server is no longer a voter, until it is probed.
     reinstall(&lab, "b");
     lab.inside("a", &format!("{STOP_GLUSTERD}; {START_GLUSTERD} --force-new-pool"));
     lab.inside("b", START_GLUSTERD);

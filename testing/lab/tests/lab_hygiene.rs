@@ -1,4 +1,4 @@
-//! What labs leave on the host: nothing; what they see of each other: nothing; what udev sees of them: nothing.
+//! Labs leave nothing on the host, are isolated from each other, and are ignored by udev.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,7 +11,7 @@ use testing_lab::{TestLab, can_run, program};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Everything below a directory, so many levels deep.
+/// Collects all paths below `directory`, down to a depth of `levels`.
 fn tree(directory: &str, levels: usize, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path().display().to_string();
@@ -28,7 +28,8 @@ fn lines(program: &str, arguments: &[&str], found: &mut BTreeSet<String>) {
     found.extend(text.lines().map(|line| format!("{program} {}: {line}", arguments.join(" "))));
 }
 
-/// What a lab could leave on this machine.
+/// Lists the files, cgroups, interfaces, mounts, loop devices and processes that a lab could leave on the
+/// host.
 fn host() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for (directory, levels) in [
@@ -42,7 +43,7 @@ fn host() -> BTreeSet<String> {
     ] {
         tree(directory, levels, &mut found);
     }
-    // Process ids come and go there.
+    // These entries change with unrelated processes.
     found.retain(|path| !path.starts_with("/dev/pts/") && !path.starts_with("/dev/fd"));
     let mut cgroups = BTreeSet::new();
     tree("/sys/fs/cgroup", 4, &mut cgroups);
@@ -67,13 +68,14 @@ fn host() -> BTreeSet<String> {
     found
 }
 
-/// Whether other labs may change the machine meanwhile.
+/// Whether no lab exists on the host.
 fn alone() -> bool {
     let listing = Command::new(program()).args(["lab", "ps", "--json"]).output().expect("the program starts");
     String::from_utf8_lossy(&listing.stdout).trim() == "[]"
 }
 
-/// Waits until nothing is there that was not before: of these labs, if there are others.
+/// Waits until the host has nothing that is not in `before`. If other labs exist, considers only entries that
+/// name `labs`.
 #[track_caller]
 fn assert_nothing_new(before: &BTreeSet<String>, labs: &[&TestLab], was_alone: bool) {
     let end = Instant::now() + PATIENCE;
@@ -91,12 +93,12 @@ fn assert_nothing_new(before: &BTreeSet<String>, labs: &[&TestLab], was_alone: b
 }
 
 fn kill(pid: i32) {
-    // It may have ended meanwhile.
+    // The process may have exited already.
     let _ = rustix::process::Pid::from_raw(pid)
         .map(|pid| rustix::process::kill_process(pid, rustix::process::Signal::KILL));
 }
 
-/// The lab's processes whose command line has these words behind `lockstep lab`.
+/// Returns the ids of the lab's daemons that run the subcommand `word`.
 fn processes(lab: &TestLab, word: &str) -> Vec<i32> {
     let begin = ["lockstep", "lab", word, "--lab", lab.name(), ""].join("\0");
     let listing = fs::read_dir("/proc").expect("proc").flatten();
@@ -109,7 +111,7 @@ fn processes(lab: &TestLab, word: &str) -> Vec<i32> {
         .collect()
 }
 
-/// A server with a mounted volume, a network, and a process that writes.
+/// Fills a lab with a network, two servers, a mounted volume and a process that writes to it.
 fn furnish(lab: &TestLab) {
     lab.nova(&["network-create", "net", "10.99.0.0/24"]);
     lab.boot("one", &["net"]);
@@ -149,7 +151,7 @@ fn down_leaves_nothing_of_what_was_killed() {
     for (index, word) in ["server", "store", "server-init"].into_iter().enumerate() {
         let lab = TestLab::new(&format!("killed{index}"));
         furnish(&lab);
-        // A tool in the middle of its work dies first.
+        // First kill a command in the middle of its work.
         let mut boot = lab.command("nova", &["boot", "--image", "This system", "--flavor", "2", "three"]);
         let mut boot = boot.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("nova starts");
         std::thread::sleep(Duration::from_millis(20 + 40 * index as u64));
@@ -177,7 +179,7 @@ fn two_labs_do_not_meet() {
         let words = "ip -4 -o address show | grep -o '10\\.99\\.0\\.[0-9]*/' | tr -d /";
         lab.inside(server, words).trim().to_owned()
     };
-    // The same addresses in both, and each answers in its own lab only.
+    // Both labs use the same addresses, and each server answers only in its own lab.
     assert_eq!(address(&a, "two"), address(&b, "two"));
     assert!(a.comes_to_hear("one", &address(&a, "two")) && b.comes_to_hear("one", &address(&b, "two")));
     let two = address(&b, "two");
@@ -192,8 +194,8 @@ fn two_labs_do_not_meet() {
     assert_eq!(b.inside("one", "cat /mnt/name"), "second\n", "one went down with the other");
 }
 
-/// What udev would do with a device, `with` the rules or `without`. In a mount namespace of its own: nothing of it stays,
-/// and a udevd of the host is not asked.
+/// Runs `udevadm test` on a device, `with` or `without` the rules. Uses a private mount namespace, so the
+/// host's udev is unaffected.
 fn udev_says(device: &Path, rules: &Path, with: &str) -> String {
     let script = format!(
         "mount -t tmpfs none /run && mkdir -p /run/udev/rules.d /run/udev/data && \
@@ -207,7 +209,7 @@ fn udev_says(device: &Path, rules: &Path, with: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The output of a program that must succeed.
+/// Runs a program, asserts success, and returns its trimmed stdout.
 #[track_caller]
 fn output(program: &str, words: &[&str]) -> String {
     let output = Command::new(program).args(words).output().expect("it is there");
@@ -216,7 +218,7 @@ fn output(program: &str, words: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// A loop device on a file where the mirror has its own: any that has a file system will do. It goes with the test.
+/// A formatted loop device whose backing file is where DRBD's are. Removed on drop.
 struct Backing {
     directory: PathBuf,
     node: String,
@@ -241,7 +243,7 @@ impl Drop for Backing {
             || Command::new("losetup").args(["-d", &self.node]).status().is_ok_and(|status| status.success());
         let removed = fs::remove_dir_all(&self.directory);
         match fs::remove_dir("/run/lockstep") {
-            // Not empty: labs and daemons that run have theirs there.
+            // Other labs and daemons may have files in the directory.
             Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => {}
             Err(error) if !std::thread::panicking() => panic!("/run/lockstep: {error}"),
             _ => {}
@@ -308,7 +310,7 @@ fn udev_leaves_volumes_alone() {
 
 #[test]
 fn a_lab_of_another_version_is_told_and_removed() {
-    if !can_run("a_lab_of_another_version_is_told_and_removed") {
+    if !can_run("a_lab_of_another_version_is_reported_and_removed") {
         return;
     }
     let (was_alone, before) = (alone(), host());
@@ -318,7 +320,7 @@ fn a_lab_of_another_version_is_told_and_removed() {
         lab.nova(&["volume-create", "--display-name", "w", "1"]);
         lab.nova(&["volume-attach", "two", "w", "/dev/xvdb"]);
         lab.fault(&["volume", "w", "hang"]);
-        // A loop device on a file of the server's own is found by nothing but its file system.
+        // A loop device on a file inside the server can be found only through that file system.
         lab.inside(
             "one",
             "truncate -s 8M /inner && mkfs.ext4 -qF /inner && mkdir /m && mount -o loop /inner /m",
@@ -328,7 +330,7 @@ fn a_lab_of_another_version_is_told_and_removed() {
         let damaged: Vec<PathBuf> = match record {
             "lab.json" => vec![state.join(record)],
             "servers" => fs::read_dir(run.join(record)).expect("lives").flatten().map(|e| e.path()).collect(),
-            // Its keeper's record, and a socket on which nobody answers in our words.
+            // Corrupt the store's process record, and replace its socket with one that never answers.
             _ => vec![run.join("store.json"), run.join("store.sock")],
         };
         let mute = (record == "store").then(|| {

@@ -1,4 +1,4 @@
-//! The cluster's lock manager on servers, started as the tutorial has it.
+//! The DLM on lab servers, started by the tutorial's cluster resources.
 
 use std::io::BufReader;
 use std::os::unix::net::UnixStream;
@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
 
-/// The tutorial's resources, but for the names of the nodes.
+/// The tutorial's resources, without its node names.
 const RESOURCES: &str = r#"primitive rdlm_controld ocf:pacemaker:controld params daemon="dlm_controld" op monitor interval="55s"
 primitive rgfs2_controld ocf:pacemaker:controld params daemon="gfs_controld" args="" op monitor interval="55s"
 clone cdlm rdlm_controld meta globally-unique="false" interleave="true"
@@ -23,7 +23,7 @@ colocation col_gfsd_dlm inf: cgfsd cdlm
 order ordDLMGFSD 0: cdlm cgfsd
 "#;
 
-/// A program on a server that locks in the lockspace `web`.
+/// A DLM client in a server that has joined the lockspace `web`.
 struct Program {
     to: UnixStream,
     from: BufReader<UnixStream>,
@@ -32,7 +32,7 @@ struct Program {
 impl Program {
     fn start(lab: &TestLab, server: &str) -> Self {
         let listing: serde_json::Value = serde_json::from_str(&lab.lab(&["ps", "--json"])).unwrap();
-        // Other tests have theirs.
+        // The listing includes the labs of other tests.
         let own = listing.as_array().unwrap().iter().find(|known| known["lab"] == lab.name()).unwrap();
         let servers = own["servers"].as_array().unwrap();
         let pid = &servers.iter().find(|known| known["name"] == server).unwrap()["pid"];
@@ -71,7 +71,7 @@ impl Program {
     }
 }
 
-/// Three servers that are a cluster.
+/// Starts a cluster of three servers and waits for quorum.
 fn three(name: &str) -> TestLab {
     let lab = TestLab::pair(name);
     lab.boot("c", &["net"]);
@@ -100,7 +100,7 @@ fn locks_pass_from_node_to_node_and_from_the_dead_to_the_living() {
     for (server, _) in NODES {
         lab.within(PATIENCE, server, "dlm_tool ls web | grep -q '^members       1 2 3 $'");
     }
-    // From one to the next, with what it says to him.
+    // Pass each lock from node to node, along with its LVB.
     let names: Vec<Vec<u8>> = (0..20).map(|name| format!("name-{name}").into_bytes()).collect();
     for (name, lock) in names.iter().zip(1..) {
         programs[0].lock(lock, name, Mode::Ex);
@@ -116,7 +116,7 @@ fn locks_pass_from_node_to_node_and_from_the_dead_to_the_living() {
     let shown = lab.inside("b", "dlm_tool lockdebug web -s");
     assert!(shown.contains("Resource len  6  \"name-1\"\n"), "{shown}");
 
-    // The one that has them all dies. Nobody may believe what it may have been about to change.
+    // The node that holds all locks in EX dies, so their LVBs must be invalidated.
     for lock in 1..=names.len() as u64 {
         programs[0].convert(lock, Mode::Pr, 0);
     }
@@ -135,7 +135,7 @@ fn locks_pass_from_node_to_node_and_from_the_dead_to_the_living() {
         "dlm_tool ls web | grep -q '^change        member 2 joined 0 remove 0 failed 1 '",
     );
 
-    // Who relies on locks keeps the lock manager from being stopped, and a program that ends lets go.
+    // The DLM cannot be stopped while a lockspace is in use, and a client's locks are released when it exits.
     lab.inside("a", "crm resource stop cgfsd; crm resource stop cdlm");
     lab.within(PATIENCE, "a", "crm status | grep -q 'still in use: web'");
     programs[1].lock(100, &names[0], Mode::Ex);
@@ -151,7 +151,7 @@ fn locks_pass_from_node_to_node_and_from_the_dead_to_the_living() {
 
 #[test]
 fn one_that_was_cut_off_has_no_locks_any_more() {
-    if !can_run("one_that_was_cut_off_has_no_locks_any_more") {
+    if !can_run("an_evicted_node_loses_its_locks") {
         return;
     }
     let lab = three("locks-cut");
@@ -164,12 +164,12 @@ fn one_that_was_cut_off_has_no_locks_any_more() {
     lab.fault(&["partition", "c", "a"]);
     lab.fault(&["partition", "c", "b"]);
     first.granted(1);
-    // It gets nothing while it is alone, and hears that it has nothing when it is back.
+    // The isolated node is granted nothing, and its clients are disconnected when it rejoins.
     third.lock(2, b"another", Mode::Ex);
     lab.fault(&["heal"]);
     let ended = frame::receive(&mut third.from, "news", Some(PATIENCE));
     assert!(ended.is_err(), "{ended:?}");
-    // With all that runs there the lock manager is stopped, and started again.
+    // The DLM is stopped and restarted along with all other resources on that node.
     let since = "dlm_tool dump | sed '1,/go on without this node/d'";
     lab.within(PATIENCE, "c", &format!("{since} | grep -q 'the lock manager runs'"));
     let mut third = Program::start(&lab, "c");

@@ -1,4 +1,4 @@
-//! What networks carry, how fast, and what never reaches them.
+//! Lab networks: addresses, bandwidth limits, firewalls, and isolation from the host.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, TcpListener};
@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use testing_lab::{TestLab, can_run};
 
-/// What the bandwidth test sends.
+/// The amount of data that the bandwidth test sends.
 const SENT_BYTES: u64 = 2 << 20;
 
-/// Of the flavor that `boot` chooses here.
+/// The bandwidth limit of the flavor that these tests boot.
 const MBIT_PER_S: u64 = 20;
 
 /// The tutorial's `/etc/sysconfig/iptables`.
@@ -37,14 +37,15 @@ fn boot(lab: &TestLab, words: &[&str]) {
     lab.nova(&[&["boot", "--image", "This system", "--flavor", "2", "--init", "tiny"], words].concat());
 }
 
-/// What `ip` or `tc` prints as JSON on this machine.
+/// Runs `ip` or `tc` on the host and parses its JSON output.
 fn json(program: &str, words: &[&str]) -> Vec<Value> {
     let output = Command::new(program).arg("-j").args(words).output().expect("it starts");
     assert!(output.status.success(), "{program} {words:?}: {}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
-/// How a connection ends that nobody waits for: `refused` by the server itself, or why it did not get there.
+/// Connects to a port without a listener and returns the error: `Connection refused` if the server was
+/// reached.
 fn connect(lab: &TestLab, from: &str, address: &str, port: u16) -> String {
     let answer = lab.ssh(from, &format!("timeout 5 bash -c '</dev/tcp/{address}/{port}'"));
     answer.stderr
@@ -85,9 +86,9 @@ fn interfaces_are_the_tutorials() {
     for (nic, mistake) in [
         ("net-id=drbd0,v6-fixed-ip=fd00:17::1", "fd00:17::1 is not in fd00:16::/64 of network drbd0"),
         ("net-id=drbd0,v6-fixed-ip=fd00:16::a", "fd00:16::a is taken by server drbd1"),
-        ("net-id=drbd0,v6-fixed-ip=fd00:16::", "is the routers' address of fd00:16::/64"),
+        ("net-id=drbd0,v6-fixed-ip=fd00:16::", "is the subnet-router anycast address of fd00:16::/64"),
         ("net-id=private,v6-fixed-ip=fd00:16::b", "network private has no IPv6"),
-        ("net-id=drbd0,v6-fixed-ip=172.16.16.9", "no IPv6 address"),
+        ("net-id=drbd0,v6-fixed-ip=172.16.16.9", "not an IPv6 address"),
     ] {
         lab.nova_refuses(&boot(nic), mistake);
     }
@@ -138,14 +139,14 @@ fn nothing_is_reached_from_the_lab_or_reaches_it() {
         assert!(!ours.iter().any(|cidr| cidr.contains(&address)), "{address} is of the lab's networks");
     }
     listener.set_nonblocking(true).expect("a socket");
-    assert!(listener.accept().is_err(), "somebody came");
+    assert!(listener.accept().is_err(), "a server reached the host");
     let fabric = format!("lockstep-{}", lab.name());
     for link in json("ip", &["-n", &fabric, "addr"]).iter().filter(|link| link["ifname"] != "lo") {
         assert_eq!(link["addr_info"], Value::Array(vec![]), "the lab's switches have no addresses: {link}");
     }
 }
 
-/// Sends from one server to another and gives how long it took until all was there.
+/// Sends [`SENT_BYTES`] from one server to another and returns the time until all had arrived.
 fn send(lab: &TestLab, from: &str, to: &str, address: &str) -> Duration {
     let receive = "socat -u TCP-LISTEN:9000,reuseaddr - | wc -c > /tmp/count";
     let mut receiver = lab.command("nova", &["ssh", to, receive]).spawn().expect("nova starts");
@@ -158,7 +159,7 @@ fn send(lab: &TestLab, from: &str, to: &str, address: &str) -> Duration {
     took
 }
 
-/// Bytes that passed each token bucket of the lab, by the interface it stands at.
+/// Returns the interface and the byte count of each token bucket filter in the lab.
 fn buckets(lab: &TestLab) -> Vec<(String, u64)> {
     let fabric = format!("lockstep-{}", lab.name());
     json("tc", &["-s", "-n", &fabric, "qdisc"])
@@ -184,7 +185,7 @@ fn the_public_interface_is_as_fast_as_the_flavor_says() {
     assert!(lab.nova(&["flavor-list"]).contains("| RXTX_Factor |"));
     assert_eq!(buckets(&lab).len(), 2, "one each way of the one server's one interface");
 
-    // What is limited never takes less; how much more depends on the machine.
+    // The limit gives a lower bound for the time. The upper bound depends on the machine.
     let at_least = Duration::from_millis(SENT_BYTES * 8 / (MBIT_PER_S * 1000)) * 3 / 4;
     for (from, to, address) in [("slow", "fast", "203.0.113.3"), ("fast", "slow", "203.0.113.2")] {
         let before = buckets(&lab);
@@ -198,7 +199,7 @@ fn the_public_interface_is_as_fast_as_the_flavor_says() {
     let passed = || buckets(&lab).iter().map(|(_, bytes)| bytes).sum::<u64>();
     let before = passed();
     send(&lab, "slow", "fast", "10.181.144.3");
-    // Neighbours still talk of each other there.
+    // Allow for neighbour discovery traffic on the public network.
     assert!(passed() - before < SENT_BYTES / 4, "the service net has no limit");
 }
 

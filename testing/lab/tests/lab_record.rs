@@ -1,4 +1,4 @@
-//! What `lockstep lab record` keeps of a run.
+//! The files that `lockstep lab record` writes.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -10,7 +10,7 @@ use testing_lab::{TestLab, can_run, program};
 const STATISTICS: u32 = 5;
 const ENHANCED_PACKET: u32 = 6;
 
-/// Which way an ICMP echo request or reply went, by the interface's owner, and when (nanoseconds since 1970).
+/// The direction, from the server's point of view, and the time of a captured ICMP packet.
 #[derive(Debug)]
 struct Echo {
     outbound: bool,
@@ -21,7 +21,8 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
 }
 
-/// The echoes in a capture, which must be whole blocks with the statistics as its last.
+/// Returns the ICMP packets in a capture. Panics unless the file consists of complete blocks and ends with
+/// statistics.
 fn echoes(path: &Path) -> Vec<Echo> {
     let file = std::fs::read(path).expect("a capture");
     let (mut at, mut last_kind, mut echoes) = (0, 0, Vec::new());
@@ -31,7 +32,7 @@ fn echoes(path: &Path) -> Vec<Echo> {
         assert_eq!(u32_at(block, length - 4) as usize, length, "{}: a torn block at {at}", path.display());
         last_kind = u32_at(block, 0);
         let frame = &block[28.min(length)..];
-        // Ethernet's type IPv4, and IPv4's protocol ICMP.
+        // EtherType IPv4, IP protocol ICMP.
         if last_kind == ENHANCED_PACKET && frame[12..14] == [8, 0] && frame[23] == 1 {
             let kept = u32_at(block, 20) as usize;
             let flags = u32_at(block, 28 + kept.next_multiple_of(4) + 4);
@@ -48,7 +49,7 @@ fn json(path: &Path) -> Value {
     serde_json::from_slice(&std::fs::read(path).expect("a file")).expect("JSON")
 }
 
-/// Two servers that were told of each other.
+/// Boots `drbd0` and `drbd1` on one network.
 fn two(lab: &TestLab) {
     lab.nova(&["network-create", "storage", "172.16.16.0/24"]);
     for server in ["drbd0", "drbd1"] {
@@ -92,7 +93,7 @@ fn a_fault_can_be_seen_in_the_frames_at_its_time() {
             let ways: Vec<bool> = echoes.iter().filter(seen).map(|echo| echo.outbound).collect();
             assert_eq!(ways, [!requests_to_it, requests_to_it], "{server}: {echoes:?}");
         }
-        // Across the cut nothing comes or goes; the side that asks may not even know where to.
+        // While the link is down no echo arrives. The sender may not even have resolved the address.
         let heard = echoes.iter().filter(between).filter(|echo| !echo.outbound || requests_to_it).count();
         assert_eq!(heard, 0, "{server}: {echoes:?}");
         wireshark_agrees(&evidence.join(format!("captures/{server}-eth0.pcapng")), server, echoes.len());
@@ -108,7 +109,7 @@ fn a_fault_can_be_seen_in_the_frames_at_its_time() {
     assert!(said.ends_with("said\n"), "{said}");
 }
 
-/// tshark, where it is installed, reads the file the same way.
+/// Checks that tshark, if it is installed, finds the same packets.
 fn wireshark_agrees(capture: &Path, server: &str, echoes: usize) {
     let mut tshark = Command::new("tshark");
     tshark.args(["-r"]).arg(capture).args(["-Y", "icmp", "-T", "fields", "-e", "frame.interface_name"]);
@@ -136,7 +137,7 @@ fn an_interrupt_closes_the_files() {
     let mut line = String::new();
     said.read_line(&mut line).expect("it says that it records");
     assert!(line.starts_with("recording lab "), "{line}");
-    // The next life of a server has the same cable.
+    // The capture continues across a reboot.
     lab.nova(&["reboot", "drbd1"]);
     lab.within(std::time::Duration::from_secs(20), "drbd0", "ping -c 1 -W 1 172.16.16.3");
     lab.inside("drbd0", "ping -c 30 -i 0.002 -s 60000 172.16.16.3 >/dev/null");

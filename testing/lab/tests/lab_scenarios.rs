@@ -1,4 +1,5 @@
-//! Timelines of faults: mistakes before anything starts, the same plan from the same seed, and what follows it.
+//! Scenarios: errors are found before anything starts, a seed gives a fixed plan, and playing follows that
+//! plan.
 
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ repeat 3 from 1s..2s every 300ms..600ms
 end
 ";
 
-/// Later than planned by more than this, and the machine is to blame or the player is.
+/// How late a step may run on a loaded machine.
 const TARDINESS_NS: u64 = 20_000_000_000;
 
 fn scenario(text: &str) -> tempfile::NamedTempFile {
@@ -92,7 +93,7 @@ fn a_mistake_is_refused_before_anything_starts() {
         ("at 2s power-cut c", ":2: fault: no server has the id or name \"c\""),
         ("at 2s one-of a c: power-cut $1", ":2: fault: no server has the id or name \"c\""),
         ("at 2s loss a:other 5", ":2: fault: no network has the id or name \"other\""),
-        ("at 2s delay a 5 --jitter 6", ":2: fault delay: a jitter of 6 ms around 5 ms"),
+        ("at 2s delay a 5 --jitter 6", ":2: fault delay: a jitter of 6 ms exceeds the delay of 5 ms"),
         ("repeat 2 from 1s every 1s", ":2: this repeat has no `end`"),
     ] {
         let file = scenario(&format!("at 0s pause a\n{line}\n"));
@@ -125,7 +126,7 @@ fn an_interrupted_play_says_what_is_in_force() {
         let Output { status, stderr, .. } = child.wait_with_output().expect("it ends");
         let said = String::from_utf8_lossy(&stderr);
         assert_eq!(status.code(), Some(130), "{said}");
-        assert!(said.contains(":1: fault power-on: server a runs"), "a refusal is told: {said}");
+        assert!(said.contains(":1: fault power-on: server a is already running"), "the failed step must be reported: {said}");
         assert!(said.contains("2 of 3 faults were done") && said.contains(in_force), "{said}");
     }
 }

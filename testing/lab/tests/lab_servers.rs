@@ -1,10 +1,10 @@
-//! Servers and networks, on this very kernel.
+//! The life cycle of servers and networks, on the host's kernel.
 
 use testing_lab::{TestLab, can_run};
 
 #[test]
 fn servers_hear_each_other_and_nobody_else() {
-    if !can_run("servers_hear_each_other_and_nobody_else") {
+    if !can_run("servers_reach_only_their_own_networks") {
         return;
     }
     let lab = TestLab::new("hear");
@@ -84,7 +84,7 @@ fn memory_is_the_flavors() {
         eprintln!("skip memory_is_the_flavors: {shown}");
         return;
     }
-    // The kernel ends what asks for more, and only that.
+    // The OOM killer kills the process that exceeds the limit, and nothing else.
     let answer = lab.ssh("small", "head -c 900m /dev/zero | tail -c 900m >/dev/null");
     assert_ne!(answer.status, 0, "900 MB fit into 512: {}", answer.stderr);
     assert_eq!(lab.inside("small", "echo alive"), "alive\n");
@@ -128,7 +128,7 @@ fn down_finds_everything_after_crashes() {
     let store = i32::try_from(ours["store_pid"].as_i64().expect("a store runs")).expect("a pid");
     let store = rustix::process::Pid::from_raw(store).expect("a pid");
     rustix::process::kill_process(store, rustix::process::Signal::KILL).expect("kill the store");
-    // Half a lab: its records and what was known of its processes are gone.
+    // Damage the lab: remove its runtime records and corrupt lab.json.
     let run = std::path::Path::new("/run/lockstep/lab").join(lab.name());
     std::fs::remove_dir_all(run.join("servers")).expect("remove");
     let records = std::path::Path::new("/var/lib/lockstep/lab").join(lab.name()).join("lab.json");
@@ -180,7 +180,7 @@ fn a_killed_server_is_off_and_boots_again() {
     lab.nova(&["volume-attach", "a", "v", "auto"]);
     let shown: serde_json::Value = serde_json::from_str(&lab.nova(&["show", "--json", "a"])).expect("JSON");
     let pid = rustix::process::Pid::from_raw(shown["pid"].as_i64().expect("it runs") as i32).expect("a pid");
-    // Also a process that came in from outside goes with it.
+    // A command that `nova ssh` started dies with the server.
     let mut inside = lab.command("nova", &["ssh", "a", "sleep", "600"]).spawn().expect("nova starts");
     lab.within(std::time::Duration::from_secs(5), "a", "pgrep -x sleep");
     rustix::process::kill_process(pid, rustix::process::Signal::KILL).expect("kill init");
@@ -189,7 +189,7 @@ fn a_killed_server_is_off_and_boots_again() {
     lab.inside("a", "test -b /dev/xvdb && ip addr show eth0 | grep -q 10.1.0.2");
 }
 
-/// A disk that fails under a server, and that a loop device of the server's own making does not outlive it.
+/// Loop devices that a server created must not outlive it, after a power cut or a clean reboot.
 #[test]
 fn what_a_server_made_goes_with_it() {
     if !can_run("what_a_server_made_goes_with_it") {
@@ -215,7 +215,7 @@ fn what_a_server_made_goes_with_it() {
     }
 }
 
-/// How many loop devices are bound to a file of this path, on whatever file system.
+/// Counts the loop devices whose backing file has this path, in any mount namespace.
 fn bound_to(path: &str) -> usize {
     let devices = std::fs::read_dir("/sys/block").expect("sysfs").flatten();
     devices.filter(|device| file_is(device, path)).count()
@@ -241,7 +241,7 @@ fn a_lost_store_is_replaced() {
     let store = rustix::process::Pid::from_raw(store as i32).expect("a pid");
     rustix::process::kill_process(store, rustix::process::Signal::KILL).expect("kill the store");
     lab.within(std::time::Duration::from_secs(5), "a", "! dd if=/dev/xvdb of=/dev/null iflag=direct count=1");
-    // Another server is none of its business.
+    // The dead store must not keep another server from booting.
     lab.boot("b", &[]);
     lab.nova(&["reboot", "--hard", "a"]);
     assert_eq!(lab.inside("a", "mount /dev/xvdb /mnt && cat /mnt/x"), "x\n");

@@ -1,4 +1,4 @@
-//! One GFS2 that several servers have mounted, and what happens when one of them dies.
+//! One GFS2 file system mounted on several servers, including the failure of a node.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
 
-/// A disk that each server reaches through a device of its own, as over a storage network.
+/// A shared disk that each server reaches through its own loop device, as on a SAN.
 struct Disk(Vec<String>);
 
 impl Disk {
@@ -37,7 +37,8 @@ impl Drop for Disk {
     }
 }
 
-/// Each appends lines to one file, and makes, fills, renames and removes files of its own beside those of the others.
+/// A workload for each node: append to a shared file, and create, rename and remove its own files in a shared
+/// directory.
 const WORK: &str = "cd /clustered; i=0; while [ $i -lt LINES ]; do i=$((i+1)); echo \"$(hostname) $i\" >> log; \
     echo $i > $(hostname)-$i; mv $(hostname)-$i $(hostname).$i; [ $((i % 3)) = 0 ] && rm $(hostname).$i; done; true";
 
@@ -66,7 +67,7 @@ fn three_servers_share_a_file_system_and_survive_one() {
     lab.inside("a", "crm -w configure clone dlms dlm");
     let said = lab.refused("a", &format!("{mount} -o locktable=other:g"), 32);
     assert!(said.contains("it belongs to the cluster `other`, and this is `lab`"), "{said}");
-    // Either all of them or one.
+    // `lock_nolock` and `lock_dlm` mounts exclude each other.
     let alone = "mount -t gfs2 -o lockproto=lock_nolock /dev/shared /clustered";
     lab.within(PATIENCE, "b", "dlm_tool ls");
     lab.inside("a", alone);
@@ -95,24 +96,24 @@ fn three_servers_share_a_file_system_and_survive_one() {
         assert_eq!(lab.inside(server, "cat /clustered/c.149"), "149\n", "{server}");
     }
 
-    // Who has locked a file has locked it for all.
+    // flock(2) locks are cluster-wide.
     lab.inside("a", "(flock /clustered/log sleep 2 >/dev/null 2>&1 &); sleep 0.3");
     lab.refused("b", "flock --nonblock /clustered/log true", 1);
     lab.refused("b", "flock --wait 0.2 /clustered/log true", 1);
-    // Whoever is interrupted waits no more, at whatever moment that is.
+    // A signal cancels a waiting flock(2), whenever it arrives.
     lab.inside(
         "b",
         "for i in $(seq 50); do timeout 0.00$((i % 9 + 1)) flock /clustered/log true; done; true",
     );
     lab.inside_within(PATIENCE, "b", "flock /clustered/log true");
 
-    // What it was doing is put in order before anybody else goes on.
+    // The dead node's journal is replayed before the other nodes continue.
     lab.inside("c", &format!("({}) >/dev/null 2>&1 &", WORK.replace("LINES", "100000")));
     std::thread::sleep(Duration::from_secs(1));
     lab.fault(&["power-cut", "c"]);
     lab.within(PATIENCE, "a", "echo after >> /clustered/log");
     assert_eq!(lab.inside("b", "tail -1 /clustered/log"), "after\n");
-    // A daemon that dies takes only its own mount with it.
+    // A daemon that dies affects only its own mount.
     lab.inside("b", "kill -9 $(pgrep -f '[m]ount.gfs2 --holder') $(pgrep -f '[m]ount.gfs2 --worker')");
     lab.within(PATIENCE, "a", "echo last >> /clustered/log && ls /clustered >/dev/null");
     lab.inside("a", "umount /clustered");
@@ -120,7 +121,7 @@ fn three_servers_share_a_file_system_and_survive_one() {
     let said = lab.inside("a", "fsck.gfs2 -n /dev/shared 2>&1; echo status $?");
     assert!(said.contains("status 0"), "{said}");
 
-    // One that is alone of three waits for a majority, and says so.
+    // The last of three nodes has no quorum: a mount waits for it, and reports that.
     lab.fault(&["power-cut", "a"]);
     lab.within(PATIENCE, "b", "corosync-quorumtool -s | grep -q 'Quorate: *No'");
     let said = lab.refused("b", mount, 32);
@@ -162,7 +163,7 @@ fn small_blocks_are_shared_unless_a_sector_holds_several() {
     for server in ["a", "b"] {
         lab.within(PATIENCE, server, mount);
     }
-    // Files that are made in turn are neighbours on the disk.
+    // Files that are created in sequence are adjacent on the disk.
     lab.inside(
         "a",
         "cd /clustered; for f in a.1 b.1 a.2 b.2 a.3 b.3; do head -c 512 /dev/zero > $f; sync $f; done",

@@ -1,5 +1,5 @@
-//! Two servers that both write to one GFS2 on their mirror, as the tutorial has it: one loses its power, is fenced, and comes back;
-//! they are rebooted, do not hear each other, and lose their power together.
+//! The tutorial's GFS2 on dual-primary DRBD, under load from both servers: a power cut with fencing, reboots,
+//! a partition, and a power cut of both.
 
 use std::time::{Duration, Instant};
 
@@ -10,15 +10,17 @@ const PATIENCE: Duration = Duration::from_secs(90);
 
 const SERVERS: [&str; 2] = ["drbd0", "drbd1"];
 
-/// The tutorial's `token` and `consensus`, a fence agent, and what a loaded machine needs.
+/// The longest acceptable stall: the tutorial's `token` and `consensus`, a fence agent, and slack for a
+/// loaded machine.
 const SILENCE_MAX: Duration = Duration::from_secs(9);
 
-/// Each file is on both disks before its number is in /root/acked. It goes on where an earlier life has stopped.
+/// Writes numbered files, and logs each in /root/acked once it is on both disks. Resumes from that log after
+/// a reboot.
 const WRITER: &str = "cd /clustered && mkdir -p $(hostname) && i=$(cat /root/acked 2>/dev/null | wc -l); \
     while true; do f=$(hostname)/$((++i)); \
     echo $i > $f && sync $f $(hostname) && echo $i $(date +%s%N) >> /root/acked; done";
 
-/// Somebody who looks at the site again and again; 0 is an error.
+/// Requests the web page in a loop and logs each result; 0 marks an error.
 const VISITOR: &str = "while sleep 0.05; do \
     echo $(curl -sf -m 20 http://drbd0 | grep -c 'one tree') $(date +%s%N) >> /root/served; done";
 
@@ -26,13 +28,13 @@ const IS_WHOLE: &str = "lockstep proc drbd | grep -q 'cs:Connected ro:Primary/Pr
     mountpoint -q /clustered && curl -sf http://$(hostname) | grep -q 'one tree'";
 
 struct Site {
-    /// Ends before the lab does, which looks for what is left: fields are dropped in this order.
+    /// Declared before `lab` so that it is dropped first: dropping the lab checks for leftover processes.
     _cloud: Cloud,
     lab: TestLab,
 }
 
 impl Site {
-    /// The tutorial from its first line to its last, with a smaller partition, a fence device, and web servers.
+    /// Follows the whole tutorial, with a smaller partition, a fence device and web servers.
     fn up(test: &str) -> Self {
         let lab = TestLab::new(test);
         lab.nova(&["network-create", "drbd0", "172.16.16.0/24"]);
@@ -69,7 +71,7 @@ impl Site {
         site
     }
 
-    /// Types a line in both at once: some wait for the other.
+    /// Runs a command in both servers concurrently, because some commands wait for the peer.
     fn both(&self, line: &str) {
         std::thread::scope(|scope| {
             for server in SERVERS {
@@ -89,7 +91,7 @@ impl Site {
         SERVERS.iter().for_each(|server| self.lab.within(PATIENCE, server, IS_WHOLE));
     }
 
-    /// Waits until one of them is off.
+    /// Waits until one server is powered off, and returns its name.
     fn turned_off(&self) -> &'static str {
         let end = Instant::now() + PATIENCE;
         let is_off = |server: &&str| self.lab.nova(&["show", "--json", server]).contains("\"SHUTOFF\"");
@@ -97,12 +99,12 @@ impl Site {
             if let Some(server) = SERVERS.into_iter().find(is_off) {
                 return server;
             }
-            assert!(Instant::now() < end, "nobody is turned off");
+            assert!(Instant::now() < end, "no server was fenced");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
 
-    /// First words and instants of a log, the latter in nanoseconds.
+    /// Parses a log of lines that each have a number and a time in nanoseconds.
     fn log(&self, server: &str, name: &str) -> Vec<(u64, u64)> {
         let text = self.lab.inside(server, &format!("cat /root/{name} 2>/dev/null; true"));
         let pair = |line: &str| {
@@ -112,13 +114,13 @@ impl Site {
         text.lines().filter_map(pair).collect()
     }
 
-    /// Waits until a server writes.
+    /// Waits until a server has acknowledged 20 more files.
     fn goes_on(&self, server: &str) {
         let count = self.log(server, "acked").len();
         self.lab.within(PATIENCE, server, &format!("test $(cat /root/acked | wc -l) -gt $(({count} + 20))"));
     }
 
-    /// Everything that was acknowledged is there, wherever one looks.
+    /// Asserts that both servers see every acknowledged file.
     fn has_all(&self) {
         for writer in SERVERS {
             let numbers = self.log(writer, "acked");
@@ -166,7 +168,7 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
     assert!(said.contains("fenced node=\"drbd1\""), "{said}");
     lab.within(PATIENCE, "drbd0", "journalctl --boot --output cat | grep -x node-fenced");
     lab.fault(&["power-on", "drbd1"]);
-    // It gets what it has missed while both have it mounted and write.
+    // drbd1 resyncs while both servers have the file system mounted and write.
     lab.within(PATIENCE, "drbd1", "mountpoint -q /clustered");
     site.starts("drbd1", WRITER);
     SERVERS.iter().for_each(|server| site.goes_on(server));
@@ -182,7 +184,7 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
         pages.len()
     );
 
-    // A server that is rebooted is all there again, and nobody is fenced for it.
+    // A rebooted server comes back completely and is not fenced.
     for server in SERVERS {
         lab.ssh(server, "reboot");
         lab.within(PATIENCE, server, IS_WHOLE);
@@ -190,9 +192,9 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
         site.is_whole();
     }
     let said = lab.inside("drbd0", "journalctl --output cat --unit corosync | grep -c 'fenced node'");
-    assert_eq!(said, "1\n", "somebody was fenced for a reboot");
+    assert_eq!(said, "1\n", "a server was fenced for a clean reboot");
 
-    // Of two that only do not hear each other one is turned off, and the other one goes on.
+    // In a partition, one server is fenced and the other continues.
     lab.fault(&["partition", "drbd0", "drbd1"]);
     let lost = site.turned_off();
     site.goes_on(SERVERS[usize::from(lost == SERVERS[0])]);
@@ -202,7 +204,7 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
     site.starts(lost, WRITER);
     site.goes_on(lost);
 
-    // Nobody is left who knows more than the other.
+    // Both servers lose power at once, so neither has newer data.
     std::thread::scope(|scope| {
         for server in SERVERS {
             scope.spawn(move || lab.fault(&["power-cut", server]));

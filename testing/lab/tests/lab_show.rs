@@ -1,9 +1,9 @@
-//! `lockstep lab show`: what it says is what there is.
+//! The output of `lockstep lab show` matches the lab's state.
 
 use serde_json::Value;
 use testing_lab::{TestLab, can_run};
 
-/// The line that begins with this, without its networks' lines.
+/// Returns the line that starts with `begins`, ignoring the network lines drawn before it.
 fn line<'a>(text: &'a str, begins: &str) -> &'a str {
     let without_rails = |line: &'a str| line.trim_start_matches(['|', ':', 'o', '-', 'x', ' ']);
     let found = text.lines().find(|line| without_rails(line).starts_with(begins));

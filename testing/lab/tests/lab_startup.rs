@@ -1,11 +1,11 @@
-//! What `drbd.service` does: waits for the peer as long as the configuration says, and promotes whom it names.
+//! `drbd.service` waits for the peer as configured, and promotes the node named in `become-primary-on`.
 
 use std::path::Path;
 use std::time::Duration;
 
 use testing_lab::{TestLab, can_run};
 
-/// For a server to go down and come up on a busy machine.
+/// The time for a reboot on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const RESOURCE: &str = "resource r0 {
@@ -48,7 +48,8 @@ fn a_service_waits_for_its_peer_and_promotes_whom_it_names() {
     boot(&lab, "one", "172.16.16.4");
     boot(&lab, "two", "172.16.16.3");
 
-    // Alone, and without data that would let it be primary: it waits its time, and is served all the same.
+    // Without a peer or UpToDate data, the service waits for `wfc-timeout`, fails to promote, and leaves the
+    // resource up.
     lab.inside_within(PATIENCE, "one", "service drbd start");
     let said = lab.inside("one", "journalctl -u drbd -o cat --no-pager");
     assert!(said.contains("r0: the peer of volume 0 has not appeared in time"), "{said}");
@@ -56,7 +57,7 @@ fn a_service_waits_for_its_peer_and_promotes_whom_it_names() {
     assert!(!said.contains("dupersupersecret"), "{said}");
     assert_eq!(lab.inside("one", "drbdadm cstate r0"), "WFConnection\n");
 
-    // By hand the daemon is its unit's, too: it does not end with this session.
+    // A manual `drbdadm up` also starts the daemon in its unit, so it outlives this session.
     lab.inside("two", "drbdadm up r0 && drbdadm wait-connect r0 && systemctl is-active lockstep-drbd");
     lab.inside("one", "drbdadm primary --force r0 && drbdsetup wait-sync 0");
     lab.within(PATIENCE, "two", "test \"$(drbdadm dstate r0)\" = UpToDate/UpToDate");
@@ -64,11 +65,11 @@ fn a_service_waits_for_its_peer_and_promotes_whom_it_names() {
     lab.inside("one", "drbdadm net-options --ping-timeout=9 r0");
     let shown = lab.inside("one", "drbdsetup show r0");
     assert!(shown.contains("ping-timeout    \t9;") && !shown.contains("dupersupersecret"), "{shown}");
-    // Back to what the file says, and nothing else.
+    // `adjust` reverts the changed option and does nothing else.
     assert!(lab.inside("one", "drbdadm -v adjust r0").starts_with("drbdsetup-84 net-options "));
     assert_eq!(lab.inside("one", "drbdadm -v adjust r0"), "");
 
-    // Shut down in order, it comes back as primary, and nothing is out of sync.
+    // After a clean reboot the node is Primary again, and nothing is out of sync.
     lab.inside("one", "update-rc.d drbd enable");
     let before = lab.inside("one", "cat /proc/sys/kernel/random/boot_id");
     lab.nova(&["reboot", "one"]);
@@ -78,7 +79,7 @@ fn a_service_waits_for_its_peer_and_promotes_whom_it_names() {
     let proc = lab.inside("one", "lockstep proc drbd");
     assert!(proc.contains("ds:UpToDate/UpToDate") && proc.contains(" oos:0"), "{proc}");
 
-    // What is open stays; what is not goes down.
+    // A device that is open cannot be taken down; a closed one can.
     lab.refused("one", "exec 3< /dev/drbd0; drbdadm down r0", 11);
     lab.inside("one", "service drbd stop && ! systemctl is-active drbd");
     lab.inside("one", "drbdadm status r0 2>&1 | grep -q 'No such resource'");

@@ -1,11 +1,11 @@
-//! Servers that systemd runs: what starts in them, what is mounted, and how they end.
+//! Servers with systemd: enabled services, fstab mounts, and shutdown.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use testing_lab::{TestLab, can_run, cluster};
 
-/// For a server to go down and come up on a busy machine.
+/// The time for a reboot on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn can_run_systemd(test: &str) -> bool {
@@ -16,12 +16,12 @@ fn can_run_systemd(test: &str) -> bool {
     can_run(test)
 }
 
-/// Which of its lives a server lives.
+/// Returns the server's boot id, or an empty string while it is down.
 fn life(lab: &TestLab, server: &str) -> String {
     lab.ssh(server, "cat /proc/sys/kernel/random/boot_id").text()
 }
 
-/// Does something that ends this life of the server, and waits for the next.
+/// Runs `end`, which must reboot the server, and waits for a new boot id.
 #[track_caller]
 fn next_life(lab: &TestLab, server: &str, end: impl FnOnce()) {
     let before = life(lab, server);
@@ -52,7 +52,7 @@ fn systemd_runs_a_server() {
     lab.boot_with("This system", "systemd", "one", &[]);
     lab.within(PATIENCE, "one", "systemctl is-system-running");
     assert_eq!(lab.inside("one", "cat /proc/1/comm; hostname"), "systemd\none\n");
-    // Of what the host has enabled nothing is.
+    // None of the host's services is enabled.
     assert_eq!(
         lab.inside(
             "one",
@@ -64,12 +64,13 @@ fn systemd_runs_a_server() {
         lab.inside("one", "ls -A /etc/systemd/system/*.wants /etc/rc2.d 2>/dev/null | grep -v :; true"),
         ""
     );
-    // Devices and the kernel's settings are the host's, the network's settings are not.
+    // Devices and kernel settings belong to the host and are read-only. Network settings belong to the
+    // server.
     lab.refused("one", "echo 1 > /proc/sys/kernel/panic", 2);
     lab.refused("one", "mkdir /sys/fs/x", 1);
     lab.inside("one", "echo 0 > /proc/sys/net/ipv4/ip_forward");
     lab.within(PATIENCE, "one", "journalctl --no-pager | grep -q 'Reached target.*multi-user'");
-    // A command from the host is not systemd's child but ends with its server, and a reader that goes away ends it.
+    // A `nova ssh` command runs in the sessions unit, and gets SIGPIPE when its reader exits.
     assert_eq!(lab.inside("one", "tail -1 /proc/self/cgroup | grep -c lab-sessions"), "1\n");
     assert_eq!(lab.inside("one", "yes | head -1; systemctl is-active lab-sessions"), "y\nactive\n");
     let other = TestLab::new("runs-too");
@@ -113,9 +114,9 @@ fn what_is_enabled_starts_and_what_is_listed_is_mounted() {
     next_life(&lab, "one", || drop(lab.nova(&["reboot", "--hard", "one"])));
     lab.within(PATIENCE, "one", check);
     assert_eq!(lab.inside("one", "cat /data/file"), "kept\n");
-    // A service that started after the mount does not hold it.
+    // A service that started after the mount must not keep it busy.
     lab.inside("one", "umount /data && e2fsck -fp /dev/xvdb && mount /data");
-    // A shutdown writes back what is mounted; the disk is clean after it.
+    // A shutdown writes back mounted file systems and leaves them clean.
     lab.inside("one", "cd /data && echo late > late && systemctl -q disable first && shutdown -h now");
     let patience_ends = Instant::now() + PATIENCE;
     while status(&lab, "one") != "SHUTOFF" {
@@ -128,7 +129,7 @@ fn what_is_enabled_starts_and_what_is_listed_is_mounted() {
     assert_eq!(
         lab.inside("one", "journalctl --list-boots | grep -vc BOOT"),
         "4\n",
-        "the journal tells of every life"
+        "the journal must list every boot"
     );
     next_life(&lab, "one", || drop(lab.nova(&["reboot", "one"])));
     lab.within(PATIENCE, "one", "cat /data/late");
@@ -136,25 +137,25 @@ fn what_is_enabled_starts_and_what_is_listed_is_mounted() {
 
 #[test]
 fn after_an_order_to_reboot_the_next_command_meets_the_next_life() {
-    if !can_run_systemd("after_an_order_to_reboot_the_next_command_meets_the_next_life") {
+    if !can_run_systemd("a_command_after_reboot_waits_for_the_next_boot") {
         return;
     }
     let lab = TestLab::new("order-to-reboot");
     lab.boot_with("This system", "systemd", "one", &[]);
     for order in ["reboot", "systemctl reboot", "shutdown -r now", "init 6"] {
         let before = life(&lab, "one");
-        // Processes keep the manager busy, so that the first unit stops late.
+        // Keep systemd busy, so that its first unit stops late.
         lab.inside("one", "for n in 1 2 3 4; do setsid sh -c 'while :; do :; done' > /dev/null 2>&1 & done");
         assert_eq!(lab.ssh("one", order).status, 0, "{order}");
         let after = lab.inside("one", "cat /proc/sys/kernel/random/boot_id");
         assert_ne!(before, after, "{order}");
     }
-    // A server that is told to stay off does not come back; one that waits for it is told so.
+    // After `poweroff` the server stays off, and `nova ssh` reports that.
     lab.inside("one", "poweroff");
     assert!(lab.refused("one", "true", 1).contains("server one is off"));
 }
 
-/// A mirror whose peer is not there is enough to show the order.
+/// A DRBD device without a peer is enough to test the shutdown order.
 #[test]
 fn file_systems_on_a_mirror_end_before_it() {
     if !can_run_systemd("file_systems_on_a_mirror_end_before_it") {
@@ -186,7 +187,7 @@ EOT",
     lab.inside("one", "mkfs.ext4 -q /dev/drbd0 && mkdir -p /by-hand && mount /dev/drbd0 /by-hand");
     let free = "test ! -e /run/lockstep/cgroup.procs || grep -q block-daemons /proc/$(pgrep -fo 'drbd daemon')/cgroup";
     lab.inside("one", free);
-    // By hand, with a loop device on it and somebody in it.
+    // A manual mount, with a loop device on top and a process that uses it.
     lab.inside(
         "one",
         "cd /by-hand && truncate -s 8M inner && mkfs.ext4 -qF inner && mount inner /mnt -o loop",
@@ -196,7 +197,7 @@ EOT",
         "echo written > /by-hand/file; setsid sleep 1000 < /by-hand/file > /dev/null 2>&1 & sleep 0.2",
     );
     next_life(&lab, "one", || assert_eq!(lab.ssh("one", "cd /by-hand && reboot").status, 0));
-    // By a line of fstab, after the service that makes it primary.
+    // An fstab mount, ordered after the service that promotes the device.
     lab.inside("one", "echo '/dev/drbd0 /listed ext4 defaults 0 0' >> /etc/fstab; update-rc.d drbd enable");
     next_life(&lab, "one", || drop(lab.nova(&["reboot", "one"])));
     lab.within(PATIENCE, "one", "grep -q written /listed/file");

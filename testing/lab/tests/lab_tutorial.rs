@@ -1,4 +1,4 @@
-//! Types the lines of docs/tutorial.md, and holds the document to what it says of them.
+//! Runs the commands of docs/tutorial.md and checks the results that the document describes.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use testing_lab::tutorial::{GROUPS, Now, Row, Step, parts, steps};
 use testing_lab::{TestLab, can_run, program};
 
-/// For what the document lets its reader wait for: a full sync of 1 GB above all.
+/// The timeout for steps that the document says to wait for, such as a full sync of 1 GB.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// What a line answered; both streams, since a reader sees both.
+/// A command's success, and its stdout and stderr combined.
 struct Said {
     success: bool,
     text: String,
@@ -26,7 +26,7 @@ impl From<Output> for Said {
     }
 }
 
-/// A reader of the document, with a machine and a home.
+/// A simulated reader of the tutorial, with a lab and a home directory.
 struct Reader {
     lab: TestLab,
     home: tempfile::TempDir,
@@ -44,7 +44,7 @@ impl Reader {
         Self { lab: TestLab::new(lab), home }
     }
 
-    /// Types a line where `nova` is.
+    /// Runs a command on the host, with `nova` and `lockstep` in `PATH`.
     fn in_the_cloud(&self, line: &str) -> Said {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut shell = Command::new("/bin/bash");
@@ -54,14 +54,15 @@ impl Reader {
         shell.output().expect("bash starts").into()
     }
 
-    /// Types a line in a server, and answers at the prompts that follow.
+    /// Runs a command in a server with `answers` on stdin. After a `reboot`, waits for the server to come
+    /// back.
     fn in_server(&self, server: &str, line: &str, answers: &str) -> Said {
         let before = self.process_1(server);
         let mut nova = self.lab.command("nova", &["ssh", server, line]);
         nova.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut nova = nova.spawn().expect("nova starts");
         let mut stdin = nova.stdin.take().expect("piped");
-        // A program that does not ask has ended by then.
+        // A program that does not prompt may have exited already.
         let _ = stdin.write_all(answers.as_bytes());
         drop(stdin);
         let mut said = Said::from(nova.wait_with_output().expect("it ends"));
@@ -75,20 +76,20 @@ impl Reader {
                 );
                 std::thread::sleep(Duration::from_millis(100));
             }
-            // A connection that its server's reboot ended is no failure of the line.
+            // The reboot may close the connection, which is not a failure.
             said.success = true;
         }
         said
     }
 
-    /// The host's id of a server's process 1, if it is up.
+    /// Returns the host's id of a server's process 1, if the server is up.
     fn process_1(&self, server: &str) -> Option<i64> {
         let shown = self.lab.nova(&["show", "--json", server]);
         let shown: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
         shown["pid"].as_i64().filter(|_| shown["status"] == "ACTIVE")
     }
 
-    /// `<NAME>` is the id of that server.
+    /// Replaces each `<NAME>` in a command with that server's id.
     fn with_ids(&self, line: &str) -> String {
         let listing = self.lab.nova(&["list", "--json"]);
         let servers: serde_json::Value = serde_json::from_str(&listing).expect("JSON");
@@ -98,7 +99,7 @@ impl Reader {
         })
     }
 
-    /// Types a line wherever the row has it, at once where those are several servers.
+    /// Runs a command where the row says, concurrently if that is several servers.
     fn types(&self, row: &Row, line: &str, answers: &str) -> BTreeMap<String, Said> {
         if row.place == "cloud" {
             return [("cloud".to_owned(), self.in_the_cloud(&self.with_ids(line)))].into();
@@ -116,7 +117,7 @@ impl Reader {
         })
     }
 
-    /// Types a line that must succeed or fail as the row has it, and say what is expected.
+    /// Runs a command and asserts its success or failure and its expected output.
     fn holds(&self, row: &Row, line: &str, answers: &str, succeeds: bool, says: &[&str]) {
         let patience_ends = Instant::now() + PATIENCE;
         loop {
@@ -142,7 +143,7 @@ impl Reader {
         for Step { row, answers, says } in steps(rows) {
             let begun = Instant::now();
             if row.now == Now::Instead {
-                let line = row.tutorial.as_ref().expect("a line to mend");
+                let line = row.tutorial.as_ref().expect("a corrected row has an original command");
                 self.holds(row, line, "", false, &says);
             }
             if let Some(line) = &row.today {
@@ -188,7 +189,7 @@ fn part_b() {
     if !can_run("part_b") {
         return;
     }
-    // The servers have the host's programs.
+    // Servers use the host's programs.
     for program in ["nginx", "curl", "siege", "iptables-restore", "haproxy"] {
         let found =
             ["/usr/sbin", "/usr/bin", "/sbin"].iter().any(|place| Path::new(place).join(program).exists());
@@ -198,7 +199,7 @@ fn part_b() {
         }
     }
     let mut rows = parts().swap_remove(1);
-    // The first siege only measures; the one that has to hold lasts as long as the faults take.
+    // Shorten the first siege, which only measures. The second must last as long as the faults.
     for line in rows.iter_mut().filter_map(|row| row.today.as_mut()) {
         *line = line
             .replace("-c30 http://g.niko.im/2mbR -i --time=30S", "-c2 http://g.niko.im/2mbR -i --time=3S");

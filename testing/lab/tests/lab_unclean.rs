@@ -8,7 +8,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
 
-/// Active while /run/db exists. A start waits while /run/slow exists. Every call is logged.
+/// A resource agent that is active while /run/db exists. `start` blocks while /run/slow exists. Every call is
+/// logged.
 const AGENT: &str = r#"#!/bin/sh
 echo $1 >> /run/calls
 case $1 in
@@ -17,7 +18,7 @@ case $1 in
     monitor) test -e /run/db || exit 7;;
 esac"#;
 
-/// It turns nothing off, and says that it has once /run/works exists.
+/// A fence agent that powers nothing off, and reports success once /run/works exists.
 const FENCE_AGENT: &str = "#!/bin/sh\ngrep -q action=reboot || exit 0\ntouch /run/asked\ntest -e /run/works";
 
 const DEVICE: &str = "crm configure primitive power stonith:fence_test params pcmk_host_list='a b c'";
@@ -26,7 +27,7 @@ const SLEEPER: &str = "ocf:lockstep:anything params binfile=/bin/sleep cmdline_o
 
 const DAEMON: &str = "-f '[c]luster daemon'";
 
-/// Three servers, of which the first `running` have a daemon. `db` prefers a, then b.
+/// Boots three servers and starts the daemon on the first `running`. The resource `db` prefers a, then b.
 fn cluster(name: &str, running: usize) -> TestLab {
     let lab = TestLab::pair(name);
     lab.boot("c", &["net"]);
@@ -54,7 +55,7 @@ fn cluster(name: &str, running: usize) -> TestLab {
     lab
 }
 
-/// Waits until `server` finds `node` unclean and has nothing left to do, and checks that it has not started `db`.
+/// Waits until `server` reports `node` as unclean and is idle, and asserts that it has not started `db`.
 #[track_caller]
 fn waits_for(lab: &TestLab, server: &str, node: &str) {
     let reported = format!("lockstep status | grep -q '{node} (nodeid .) may still.*cluster-node-unclean'");
@@ -79,7 +80,7 @@ fn a_lost_coordinator_is_unclean_until_it_is_fenced() {
     lab.fault(&["pause", "a"]);
     waits_for(&lab, "b", "a");
 
-    // The next coordinator has never seen that node.
+    // The new coordinator has never seen the lost node.
     stop_daemon(&lab, "b", "TERM");
     cluster::daemon(&lab, "b", "cluster daemon");
     waits_for(&lab, "b", "a");
@@ -90,7 +91,7 @@ fn a_lost_coordinator_is_unclean_until_it_is_fenced() {
     lab.inside("c", "touch /run/works");
     lab.within(PATIENCE, "b", "test -e /run/db && ! lockstep status | grep cluster-node-unclean");
 
-    // The device has lied: the node returns, and only its own copy is stopped.
+    // The fence device lied: the node returns, and only its own instance is stopped.
     lab.inside("b", "crm -w resource move db b; : > /run/calls");
     lab.fault(&["resume", "a"]);
     lab.within(PATIENCE, "a", "test ! -e /run/db && crm status | grep -q 'Online: . a b c'");
@@ -111,14 +112,14 @@ fn a_node_is_clean_when_it_has_left_or_an_administrator_says_so() {
 
     stop_daemon(&lab, "a", "TERM");
     lab.within(PATIENCE, "b", "test -e /run/db");
-    // A node that starts learns from the others who has left.
+    // A starting node learns from the others which nodes left cleanly.
     stop_daemon(&lab, "c", "TERM");
     cluster::daemon(&lab, "a", "cluster daemon");
     lab.within(PATIENCE, "a", "test -e /run/db");
     cluster::daemon(&lab, "c", "cluster daemon");
     lab.within(PATIENCE, "a", "crm status | grep -q 'Online: . a b c'");
 
-    // In maintenance monitors pause, and a node leaves its resources running.
+    // In maintenance mode, monitors pause and a leaving node keeps its resources running.
     lab.inside("a", "crm -w configure property maintenance-mode=true; sleep 0.3; : > /run/calls");
     lab.inside("a", "sleep 1; test ! -s /run/calls");
     stop_daemon(&lab, "a", "TERM");

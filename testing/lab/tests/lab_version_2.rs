@@ -1,4 +1,4 @@
-//! Limits on a system that has cgroups of version 2 only: a User Mode Linux that was told so.
+//! Resource limits on a host with only cgroup v2: a User Mode Linux guest booted with `cgroup_no_v1=all`.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,7 +8,7 @@ use testing_lab::{can_run, program};
 
 const KERNEL: &str = "/usr/bin/linux.uml";
 
-/// A kernel boots, and a server in it.
+/// The time to boot the guest kernel and a server inside it.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
@@ -55,7 +55,7 @@ fn limits_hold_with_version_2() {
         std::thread::sleep(Duration::from_millis(50));
     }
     if kernel.try_wait().expect("it is ours").is_none() {
-        // Told so, it ends its guest's processes, which are this system's too.
+        // On SIGTERM the guest kernel also terminates its processes, which are host processes.
         let _ = rustix::process::kill_process(
             rustix::process::Pid::from_child(&kernel),
             rustix::process::Signal::TERM,

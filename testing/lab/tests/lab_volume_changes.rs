@@ -1,4 +1,4 @@
-//! Volumes that grow, are pulled out under power, and are copied.
+//! Extending, forcibly detaching and snapshotting volumes.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -61,7 +61,7 @@ fn a_volume_pulled_out_under_power_goes_elsewhere_at_once() {
     let mut holder = holder.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("nova starts");
     lab.within(PATIENCE, "server", "test -s /mnt/log");
     lab.nova_refuses(&["volume-detach", "server", "v"], "in use");
-    // A disk that hangs can be pulled out, too.
+    // A hung volume can be forcibly detached too.
     lab.fault(&["volume", "v", "hang", "--write"]);
     let mut waiting = lab.command("nova", &["ssh", "server", "sync /mnt/log"]);
     let mut waiting = waiting.stderr(Stdio::null()).spawn().expect("nova starts");
@@ -73,11 +73,11 @@ fn a_volume_pulled_out_under_power_goes_elsewhere_at_once() {
     lab.nova(&["volume-attach", "other", "v", "/dev/xvdc"]);
     lab.inside("other", "e2fsck -fp /dev/xvdc >/dev/null; test $? -le 1 && mount /dev/xvdc /mnt");
     assert_eq!(lab.inside("other", "cat /mnt/file"), "flushed\n");
-    // What still has it mounted gets errors and reaches nothing.
+    // The old mount gets errors and cannot reach the volume.
     lab.inside("other", "echo new > /mnt/file && sync");
     lab.within(PATIENCE, "server", "! sh -c 'echo old > /mnt/file && sync /mnt/file'");
     assert_eq!(lab.inside("other", "echo 3 > /proc/sys/vm/drop_caches 2>/dev/null; cat /mnt/file"), "new\n");
-    // The first server gets another disk of that name, and ends without trouble.
+    // The first server can get another disk under the same name, and reboot.
     lab.nova(&["volume-create", "--display-name", "w", "1"]);
     lab.nova(&["volume-attach", "server", "w", "/dev/xvdb"]);
     lab.inside("server", "mkfs.ext4 -q /dev/xvdb");
@@ -97,8 +97,8 @@ fn snapshots_are_of_one_instant() {
     let lab = with_volume("snaps", "SATA");
     lab.inside("server", "mkfs.ext4 -q /dev/xvdb && mount /dev/xvdb /mnt");
     lab.nova_refuses(&["volume-snapshot-create", "v"], "is attached; --force True");
-    // Two files that are only ever written one after the other: a later record of the second than of the first
-    // would be of two instants.
+    // The two files are always written in order, so a snapshot in which `b` is newer than `a` would not be of
+    // one instant.
     let write =
         "i=0; while :; do i=$((i+1)); echo $i > /mnt/a; sync /mnt/a; echo $i > /mnt/b; sync /mnt/b; done";
     let mut writer = lab.command("nova", &["ssh", "server", write]);
@@ -137,7 +137,7 @@ fn an_interrupted_copy_leaves_nothing() {
     let directory = format!("/var/lib/lockstep/lab/{}", lab.name());
     let volumes = std::fs::read_dir(format!("{directory}/volumes")).expect("volumes").flatten();
     let file = volumes.map(|entry| entry.path()).next().expect("a volume");
-    // Enough to take a moment where blocks are not shared.
+    // Write enough data that a copy without reflinks takes a moment.
     lab.inside("server", "dd if=/dev/zero of=/dev/xvdb bs=1M count=1000 oflag=direct status=none");
     let mut copy = lab.command("nova", &["volume-snapshot-create", "--force", "True", "v"]);
     let mut copy = copy.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("nova starts");
@@ -153,7 +153,7 @@ fn an_interrupted_copy_leaves_nothing() {
     assert_eq!(status.success(), listed, "where blocks are shared it is done before it can be interrupted");
     assert_eq!(snapshots(), usize::from(listed));
     assert!(file.exists());
-    // Writes go on.
+    // The volume must accept writes again.
     lab.inside_within(
         PATIENCE,
         "server",

@@ -1,4 +1,4 @@
-//! Volumes that break: errors, hangs, delays, exhausted pools, flipped bits; and a store that is killed.
+//! Volume faults (errors, hangs, delays, a full pool, flipped bits), and recovery from a killed store.
 
 use std::io::Read;
 use std::process::{Child, Stdio};
@@ -8,7 +8,7 @@ use testing_lab::{TestLab, can_run};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A lab with a server that has a volume of 1 GB, `v`, as /dev/xvdb.
+/// Creates a lab with one server that has the 1 GB volume `v` as /dev/xvdb.
 fn with_volume(test: &str, kind: &str) -> TestLab {
     let lab = TestLab::new(test);
     lab.boot("server", &[]);
@@ -17,13 +17,13 @@ fn with_volume(test: &str, kind: &str) -> TestLab {
     lab
 }
 
-/// Starts a command in a server.
+/// Starts a shell command in the server without waiting for it.
 fn begin(lab: &TestLab, words: &str) -> Child {
     let mut command = lab.command("nova", &["ssh", "server", words]);
     command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("nova starts")
 }
 
-/// Direct reads or writes of 4 KiB blocks.
+/// Builds a `dd` command for direct I/O on `count` blocks of 4 KiB, starting at `block`.
 fn dd(from_to: &str, block: u32, count: u32) -> String {
     let place = if from_to.starts_with("if=/dev/xvd") { "skip" } else { "seek" };
     let direct = if place == "skip" { "iflag" } else { "oflag" };
@@ -50,7 +50,7 @@ fn requests_fail_where_the_fault_is() {
     assert!(works(writing(1)), "only reads fail");
     lab.fault(&["volume", "v", "error", "--write"]);
     assert!(!works(writing(9)) && works(reading(9)));
-    // Both last over a power cut and an attachment elsewhere.
+    // Both faults survive a power cut.
     lab.nova(&["reboot", "--hard", "server"]);
     assert!(!works(writing(9)) && !works(reading(1)));
     lab.fault(&["volume", "v", "heal"]);
@@ -61,7 +61,7 @@ fn requests_fail_where_the_fault_is() {
     assert!(!works("blkdiscard -l 4096 /dev/xvdb".into()));
     lab.fault(&["volume", "v", "heal"]);
 
-    // A thin volume: what is there can be overwritten, the rest cannot be filled.
+    // As on a thin volume, allocated blocks can be overwritten but holes cannot be filled.
     lab.inside("server", &dd("if=/dev/urandom of=/dev/xvdb", 100, 1));
     lab.fault(&["volume", "v", "full"]);
     assert!(works(writing(100)));
@@ -89,7 +89,7 @@ fn a_disk_that_hangs_stops_nothing_but_what_uses_it() {
     lab.inside("server", "mkfs.ext4 -q /dev/xvdb && mount /dev/xvdb /mnt && echo before > /mnt/file && sync");
     lab.fault(&["volume", "v", "hang"]);
     let mut hanging = begin(&lab, "echo during > /mnt/file && sync /mnt/file && echo done");
-    // More at once than a session's usual bound on requests on their way.
+    // Issue more concurrent requests than FUSE's default background limit.
     let mut many = begin(
         &lab,
         "for i in $(seq 100); do dd if=/dev/xvdb of=/dev/null bs=4k skip=$((i*97)) count=1 iflag=direct & done; wait; echo done",
@@ -100,7 +100,7 @@ fn a_disk_that_hangs_stops_nothing_but_what_uses_it() {
         "server",
         "dd if=/dev/zero of=/dev/xvdc bs=1M count=64 oflag=direct status=none",
     );
-    // Tools go on, other servers boot, and this one's disks can be looked at.
+    // Commands still work: another server boots, and this server's disks can be inspected.
     lab.boot("other", &[]);
     lab.nova_refuses(&["volume-detach", "server", "v"], "in use");
     assert!(hanging.try_wait().expect("it is ours").is_none(), "it did not hang");
@@ -112,7 +112,7 @@ fn a_disk_that_hangs_stops_nothing_but_what_uses_it() {
     }
     assert_eq!(lab.inside("server", "cat /mnt/file"), "during\n");
 
-    // A server whose disk hangs boots, and its power can be cut in the middle of a write.
+    // A server with a hung disk can lose power in the middle of a write, and boots again.
     lab.fault(&["volume", "v", "hang"]);
     let mut cut = begin(&lab, "echo lost > /mnt/file && sync /mnt/file");
     std::thread::sleep(Duration::from_millis(200));
@@ -121,7 +121,7 @@ fn a_disk_that_hangs_stops_nothing_but_what_uses_it() {
     lab.fault(&["volume", "v", "heal"]);
     lab.inside("server", "e2fsck -fp /dev/xvdb >/dev/null; test $? -le 1 && mount /dev/xvdb /mnt");
     assert_eq!(lab.inside("server", "cat /mnt/file"), "during\n");
-    // Taken down while requests hang: `drop` looks for what is left.
+    // Remove the lab while requests hang. Dropping it checks for leftovers.
     lab.fault(&["volume", "v", "hang"]);
     let mut last = begin(&lab, &reading(3));
     lab.within(PATIENCE, "server", "pgrep -x dd");
@@ -146,7 +146,7 @@ fn slow_requests_wait_side_by_side() {
         begun.elapsed()
     };
     assert!(at_once(1) >= Duration::from_secs(1));
-    // One after the other they would take 40 s.
+    // Served one after the other, these reads would take 40 s.
     let forty = at_once(40);
     assert!(forty >= Duration::from_secs(1) && forty < Duration::from_secs(20), "{forty:?}");
 }
@@ -163,7 +163,7 @@ fn a_flipped_bit_is_silent_and_can_be_put_back() {
     let chosen = lab.lab(&["fault", "volume", "v", "flip", "--seed", "7", "--json"]);
     let flipped = sum();
     assert_ne!(sound, flipped, "the bit is not where the data is: {chosen}");
-    // The medium is wrong for whoever reads it, also after a power cut.
+    // The flip is in the stored data, so it survives a power cut.
     lab.nova(&["reboot", "--hard", "server"]);
     assert_eq!(sum(), flipped);
     lab.fault(&["volume", "v", "heal"]);
@@ -172,7 +172,7 @@ fn a_flipped_bit_is_silent_and_can_be_put_back() {
     assert_eq!(again, chosen, "one seed, one bit");
     lab.fault(&["volume", "v", "heal"]);
 
-    // What was written since is right, and healing leaves it alone.
+    // Healing must not alter data that was written after the flip.
     lab.fault(&["volume", "v", "flip", "--at", "4096000", "--bit", "0"]);
     assert_ne!(sum(), sound);
     lab.inside("server", &dd("if=/dev/zero of=/dev/xvdb", 1000, 256));
@@ -181,7 +181,7 @@ fn a_flipped_bit_is_silent_and_can_be_put_back() {
     assert_eq!(sum(), zeroes);
 }
 
-/// The processes of the lab's store, the keeper first.
+/// Returns the ids of the store's processes, the supervisor first.
 fn store(lab: &TestLab) -> Vec<i32> {
     let listing = std::fs::read_dir("/proc").expect("proc").flatten();
     let words = ["lockstep", "lab", "store", "--lab", lab.name(), ""].join("\0");
@@ -219,21 +219,21 @@ fn a_killed_store_is_taken_over() {
         kill(serving);
         let end = Instant::now() + PATIENCE;
         while !matches!(store(&lab)[..], [first, second] if first == keeper && second != serving) {
-            assert!(Instant::now() < end, "nobody took over: {:?}", store(&lab));
+            assert!(Instant::now() < end, "no new worker started: {:?}", store(&lab));
             std::thread::sleep(Duration::from_millis(20));
         }
-        // A store that lives for less than a second was started in vain.
+        // A worker that lives less than a second would count as a failed start.
         std::thread::sleep(Duration::from_millis(1100));
     }
     let mut said = String::new();
     writer.stdout.take().expect("piped").read_to_string(&mut said).expect("text");
     assert!(writer.wait().expect("it is ours").success() && said == "same\n", "{said}");
-    // The successor knows the faults, and follows tables.
+    // The new worker still applies the faults and watches partition tables.
     assert_ne!(lab.ssh("server", &reading(131_072)).status, 0);
     lab.inside("server", "echo ,100M | sfdisk -q /dev/xvdb");
     lab.within(PATIENCE, "server", "test -b /dev/xvdb1");
 
-    // Without its keeper nothing hangs: requests fail, and a power cycle helps.
+    // Without the supervisor, requests fail instead of hanging, and a power cycle recovers.
     kill(store(&lab)[0]);
     lab.within(PATIENCE, "server", &format!("! {}", reading(0)));
     lab.nova(&["reboot", "--hard", "server"]);

@@ -1,11 +1,12 @@
-//! Settings of GlusterFS volumes: what is refused, what holds a volume, and what has to take effect.
+//! GlusterFS volume options: which are refused, which keep a volume from starting, and which must take
+//! effect.
 
 use std::path::Path;
 use std::time::Duration;
 
 use testing_lab::{TestLab, can_run};
 
-/// For everything that takes as long as this machine needs.
+/// A generous timeout, for loaded machines.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const STOP_GLUSTERD: &str =
@@ -34,7 +35,7 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
          $g set kept features.worm-file-level on && $g set plain features.trash on",
     );
     lab.inside("a", STOP_GLUSTERD);
-    // As after a reboot, with what quota leaves behind, a key from the future and an editor's line ends.
+    // Simulate the state after a reboot, with leftovers of quota, an unknown key and CRLF line endings.
     lab.inside(
         "a",
         "cd /var/lib/glusterd && sed -i 's/^status=0/status=1/; s/^quota-version=0/quota-version=2/' vols/*/info && \
@@ -101,7 +102,7 @@ fn server_quorum_and_groups_of_the_server() {
          gluster volume set v cluster.server-quorum-type server server.manage-gids on && gluster volume start v",
     );
 
-    // The client claims both groups, and the server knows only of the first.
+    // The client claims both groups, but the server knows the user only in the first.
     lab.inside("b", "mkdir /v && mount -t glusterfs 10.1.0.2:/v /v && install -d -m 770 -g 4001 /v/own && install -d -m 770 -g 4002 /v/other");
     let touch = "setpriv --reuid 4000 --regid 4000 --groups 4001,4002 touch";
     lab.inside("b", &format!("{touch} /v/own/file"));

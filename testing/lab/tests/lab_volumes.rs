@@ -1,4 +1,4 @@
-//! Volumes: moving, partitions, power cuts, on this very kernel.
+//! Moving volumes between servers, partitions, and power cuts, on the host's kernel.
 
 use std::io::{BufRead, Write};
 use std::process::Stdio;
@@ -36,7 +36,7 @@ fn a_volume_moves_between_running_servers() {
     }
 }
 
-/// Feeds a program in a server with the lines that a person would type.
+/// Runs a program in a server with `lines` on stdin, and returns its output.
 fn type_into(lab: &TestLab, server: &str, words: &str, lines: &str) -> String {
     let mut child = lab
         .command("nova", &["ssh", server, words])
@@ -67,12 +67,12 @@ fn partitions_appear_within_a_second() {
     assert_eq!(lab.inside("drbd0", "blockdev --getsz /dev/xvdb1").trim(), "1953792");
     lab.inside("drbd0", "mkfs.ext4 -q /dev/xvdb1 && mount /dev/xvdb1 /mnt && touch /mnt/.woot");
 
-    // A second one while the first is mounted: the first stays.
+    // Adding a second partition while the first is mounted leaves the first intact.
     type_into(&lab, "drbd0", "fdisk /dev/xvdb", "n\np\n2\n\n+100M\nw\n");
     lab.within(second, "drbd0", "test -b /dev/xvdb2");
     lab.inside("drbd0", "test -e /mnt/.woot && umount /mnt && mkfs.ext4 -q /dev/xvdb2");
 
-    // They are there after a reboot, and in another server.
+    // The partitions reappear after a reboot, and in another server.
     lab.nova(&["reboot", "drbd0"]);
     lab.inside("drbd0", "test -b /dev/xvdb1 && test -b /dev/xvdb2");
     lab.boot("drbd1", &[]);
@@ -80,7 +80,7 @@ fn partitions_appear_within_a_second() {
     lab.nova(&["volume-attach", "drbd1", "drbd0", "/dev/xvdf"]);
     lab.inside("drbd1", "mount /dev/xvdf1 /mnt && test -e /mnt/.woot && umount /mnt");
 
-    // A GPT replaces the MBR; no table, no partitions.
+    // A GPT replaces the MBR, and wiping the table removes all partitions.
     type_into(&lab, "drbd1", "sfdisk -q /dev/xvdf", "label: gpt\n,100M\n,200M\n,300M\n");
     lab.within(second, "drbd1", "test -b /dev/xvdf3");
     assert_eq!(lab.inside("drbd1", "blockdev --getsz /dev/xvdf2").trim(), "409600");
@@ -88,7 +88,7 @@ fn partitions_appear_within_a_second() {
     lab.within(second, "drbd1", "! test -e /dev/xvdf1 && ! test -e /dev/xvdf3");
 }
 
-/// What a power cut takes, and what it must not, for one type of volume.
+/// Checks, for one volume type, that a power cut loses unsynced data and keeps synced data.
 fn power_cut(kind: &str) {
     let lab = TestLab::new(&format!("cut-{}", kind.to_lowercase()));
     lab.boot("server", &[]);
@@ -99,7 +99,7 @@ fn power_cut(kind: &str) {
         "mkfs.ext4 -q /dev/xvdb && mount -o commit=300 /dev/xvdb /mnt && echo root > /etc/kept",
     );
     for life in 0..3 {
-        // The holder keeps file descriptors open and pages dirty up to the cut.
+        // A background process keeps a file open and its pages dirty until the power cut.
         lab.inside(
             "server",
             &format!(
@@ -148,7 +148,7 @@ fn power_cut_volatile() {
     }
 }
 
-/// Direct writes reach the disk at once; only a flush makes a volatile one keep them.
+/// Direct writes reach the disk at once, but a volatile disk keeps them only after a flush.
 #[test]
 fn a_volatile_disk_forgets_what_was_not_flushed() {
     if !can_run("a_volatile_disk_forgets_what_was_not_flushed") {
@@ -185,7 +185,8 @@ fn a_volatile_disk_forgets_what_was_not_flushed() {
     assert!(volatile < 8100, "a volatile disk remembers everything");
 }
 
-/// Cuts in the middle of writing: every record whose fsync returned is there, and the file system holds together.
+/// After a power cut during writes, every record whose fsync returned exists, and the file system is
+/// consistent.
 #[test]
 fn acknowledged_records_survive_cuts_in_mid_write() {
     if !can_run("acknowledged_records_survive_cuts_in_mid_write") {
@@ -207,7 +208,7 @@ fn acknowledged_records_survive_cuts_in_mid_write() {
             let mut lines = std::io::BufReader::new(writer.stdout.take().expect("piped")).lines();
             let mut acknowledged = lines.by_ref().take(records).last().expect("a record").expect("text");
             lab.lab(&["fault", "power-cut", "server"]);
-            // What was acknowledged while the cut was on its way counts too.
+            // Records that were acknowledged while the power cut was in progress count too.
             for line in lines {
                 acknowledged = line.expect("text");
             }

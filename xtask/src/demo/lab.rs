@@ -1,4 +1,4 @@
-//! The demo's lab: commands on the host and in servers, interruptible and never waited for without end.
+//! The demo's lab. Runs commands on the host and in servers, with a timeout and interruptible by Ctrl-C.
 
 use std::io::Read;
 use std::os::unix::process::CommandExt;
@@ -17,27 +17,27 @@ use crate::demo::story::Plot;
 use crate::demo::tutorial::LOG;
 use crate::process;
 
-/// No single command of the story takes nearly as long.
+/// The timeout of each command, far above what any needs.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// A wait that is longer is explained.
+/// A wait longer than this is announced.
 const TOLD_AFTER: Duration = Duration::from_secs(1);
 
-/// How often a command that runs is checked for an interrupt.
+/// The interval between checks for an interrupt while a command runs.
 const POLL: Duration = Duration::from_millis(100);
 
-/// A lab that only the demo uses.
+/// A lab that is dedicated to the demo.
 pub struct Lab {
     name: String,
     lockstep: PathBuf,
     interrupted: Arc<AtomicBool>,
-    /// What runs beside it, until it is taken down.
+    /// The background processes, which are killed when the lab is taken down.
     beside: Mutex<Vec<Child>>,
 }
 
 impl Lab {
-    /// A lab that is not there yet: `demo`, or with the process's id if one of that name was kept. From now on
-    /// SIGINT, SIGTERM and SIGHUP end commands instead of this process.
+    /// Picks an unused lab name: `demo`, or `demo-PID` if that exists. From now on SIGINT, SIGTERM and SIGHUP
+    /// abort commands instead of killing this process.
     pub fn named_freely(lockstep: PathBuf) -> anyhow::Result<Self> {
         let (_, labs) = process::output(Command::new(&lockstep).args(["lab", "ps"]))?;
         let taken = labs.lines().any(|line| line.split('|').nth(1).is_some_and(|lab| lab.trim() == "demo"));
@@ -50,29 +50,29 @@ impl Lab {
         Ok(Self { name, lockstep, interrupted, beside: Mutex::default() })
     }
 
-    /// Whether the user wants it to end.
+    /// Whether a signal has asked the demo to stop.
     pub fn is_interrupted(&self) -> bool {
         self.interrupted.load(Ordering::Relaxed)
     }
 
-    /// `lockstep WORDS…` on the host.
+    /// Builds `lockstep WORDS…` for this lab, to run on the host.
     pub fn lockstep(&self, words: &[&str]) -> Command {
         let mut command = Command::new(&self.lockstep);
         command.args(words).env("LOCKSTEP_LAB", &self.name).stdin(Stdio::null());
         command
     }
 
-    /// Starts `lockstep WORDS…` on the host, to run as long as the lab does.
+    /// Starts `lockstep WORDS…` in the background until the lab is taken down.
     pub fn run_beside(&self, words: &[&str]) -> anyhow::Result<()> {
         let mut command = self.lockstep(words);
-        // Ctrl-C is for the demo, which takes the lab down first.
+        // A separate process group keeps Ctrl-C from the child: the demo must take the lab down first.
         command.stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
         let child = command.spawn().with_context(|| format!("cannot run `{}`", process::typed(&command)))?;
         self.beside.lock().unwrap_or_else(PoisonError::into_inner).push(child);
         Ok(())
     }
 
-    /// A line as typed in the host's shell, where `lockstep` and `nova` are this lab's.
+    /// Builds a command that runs `line` in bash on the host, where `lockstep` and `nova` refer to this lab.
     pub fn shell(&self, line: &str) -> Command {
         let script =
             format!("lockstep() {{ command \"$0\" \"$@\"; }}; nova() {{ lockstep nova \"$@\"; }}\n{line}");
@@ -85,19 +85,19 @@ impl Lab {
         command
     }
 
-    /// A line as typed in a server's shell.
+    /// Builds a command that runs `line` in bash in a server.
     pub fn ssh(&self, server: &str, line: &str) -> Command {
-        // One word for ssh's /bin/sh, which hands it to bash as it is.
+        // Quote the line, so that the /bin/sh of `nova ssh` passes it to bash unchanged.
         let quoted = line.replace('\'', r"'\''");
         self.lockstep(&["nova", "ssh", server, &format!("LC_ALL=C exec bash -c '{quoted}'")])
     }
 
-    /// Runs it to its end: whether its status was 0, and what it wrote to stdout and stderr in the order written.
+    /// Runs a command to completion. Returns whether it succeeded, and its interleaved stdout and stderr.
     pub fn run(&self, command: Command) -> anyhow::Result<(bool, String)> {
         self.run_with(command, "")
     }
 
-    /// As [`Self::run`], with text on its stdin.
+    /// Like [`Self::run`], with `input` on the command's stdin.
     pub fn run_with(&self, mut command: Command, input: &str) -> anyhow::Result<(bool, String)> {
         if !input.is_empty() {
             command.stdin(Stdio::piped());
@@ -106,18 +106,18 @@ impl Lab {
         let (mut from, to) = std::io::pipe().context("making a pipe")?;
         command.stdout(to.try_clone().context("making a pipe")?).stderr(to);
         let mut child = command.spawn().with_context(|| format!("cannot run `{typed}`"))?;
-        // It holds our ends of the pipe, whose end would never come.
+        // `command` holds the pipe's write ends, which would prevent end of file.
         drop(command);
         if let Some(mut stdin) = child.stdin.take() {
             let input = input.to_owned();
-            // One that reads only part of it is judged by its status.
+            // Ignore a failed write: the exit status tells whether the command worked.
             thread::spawn(move || std::io::Write::write_all(&mut stdin, input.as_bytes()));
         }
         let (told, ended) = mpsc::channel();
         thread::spawn(move || {
             let mut output = Vec::new();
             let read = from.read_to_end(&mut output).map(|_| output);
-            // Nobody waits for it any more after an interrupt.
+            // After an interrupt the receiver is gone.
             let _ = told.send(read);
         });
         let output = self.wait(&mut child, &ended, &typed)?.context("reading what it prints")?;
@@ -131,12 +131,12 @@ impl Lab {
         loop {
             match ended.recv_timeout(POLL) {
                 Ok(output) => return Ok(output),
-                Err(RecvTimeoutError::Disconnected) => bail!("reading what `{typed}` prints broke off"),
+                Err(RecvTimeoutError::Disconnected) => bail!("the thread that reads the output of `{typed}` panicked"),
                 Err(RecvTimeoutError::Timeout) => {}
             }
             let too_long = begun.elapsed() > COMMAND_TIME_MAX;
             if too_long || self.is_interrupted() {
-                // Not waited for: it may hang in the kernel, and whoever is the last of us reaps it.
+                // Do not wait, because the child may be blocked in the kernel.
                 let _ = child.kill();
                 self.refuse_interrupt()?;
                 bail!("`{typed}` did not end within {} s", COMMAND_TIME_MAX.as_secs());
@@ -144,8 +144,8 @@ impl Lab {
         }
     }
 
-    /// Waits until the disk has what was written so far, a build as a rule: fdisk calls sync(2), which waits for the
-    /// whole machine's. Goes on without if that takes too long.
+    /// Waits, up to a timeout, for the host to write back dirty data such as a fresh build. Otherwise the
+    /// sync(2) in fdisk would wait for it.
     pub fn settle_disk(&self, screen: &Screen) -> anyhow::Result<()> {
         let mut sync = Command::new("sync").spawn().context("cannot run `sync`")?;
         let begun = Instant::now();
@@ -153,7 +153,7 @@ impl Lab {
         while sync.try_wait().context("waiting for `sync`")?.is_none() && begun.elapsed() < COMMAND_TIME_MAX {
             self.refuse_interrupt()?;
             if !is_told && begun.elapsed() > TOLD_AFTER {
-                screen.own("Waiting until this machine's disk has what was built (sync).");
+                screen.own("Waiting for the build to be written to disk (sync).");
                 is_told = true;
             }
             thread::sleep(POLL);
@@ -161,7 +161,7 @@ impl Lab {
         Ok(())
     }
 
-    /// An error once the user wants it to end.
+    /// Fails if a signal has asked the demo to stop.
     pub fn refuse_interrupt(&self) -> anyhow::Result<()> {
         if self.is_interrupted() {
             bail!("interrupted");
@@ -169,24 +169,24 @@ impl Lab {
         Ok(())
     }
 
-    /// Removes it.
+    /// Removes the lab and stops the background processes.
     pub fn take_down(&self, screen: &Screen) -> anyhow::Result<()> {
         let mut down = self.lockstep(&["lab", "down"]);
-        // A second Ctrl-C must not leave half of it.
+        // A second Ctrl-C must not interrupt the removal.
         down.process_group(0);
         if !process::succeeds(&mut down)? {
             bail!("the lab `{}` is still there: lockstep lab --lab {} down", self.name, self.name);
         }
         for mut child in self.beside.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
-            // It may have ended with the lab.
+            // The process may have exited with the lab.
             let _ = child.kill();
-            child.wait().context("waiting for what ran beside the lab")?;
+            child.wait().context("waiting for a background process")?;
         }
         screen.own("The lab is taken down.");
         Ok(())
     }
 
-    /// The lines to type in a lab that is left up.
+    /// Returns suggested commands for exploring a lab that is left running.
     pub fn how_to_look_around(&self, plot: Plot) -> String {
         let sights = match plot {
             Plot::Mirror | Plot::Gfs2 => [

@@ -1,34 +1,34 @@
-//! What happened when: the table that closes the demo.
+//! The timeline that is printed at the end of the demo.
 
 use std::time::{Duration, Instant};
 
 use crate::demo::screen::Screen;
 
-/// Rows of the table, in the order of time.
+/// The demo's events with their times and measurements, in order.
 pub struct Moments {
     begun: Instant,
     rows: Vec<(Duration, String, String)>,
 }
 
 impl Moments {
-    /// Second 0 is now.
+    /// Starts an empty timeline at the current time.
     pub fn begin() -> Self {
         Self { begun: Instant::now(), rows: Vec::new() }
     }
 
-    /// What happened just now, and what was measured of it.
+    /// Records an event that has just happened, with its measurement.
     pub fn note(&mut self, what: &str, measured: impl Into<String>) {
         self.rows.push((self.begun.elapsed(), what.to_owned(), measured.into()));
     }
 
-    /// What was measured of the last moment, known only later.
+    /// Sets the measurement of the latest event.
     pub fn measured(&mut self, measured: String) {
         if let Some((_, _, last)) = self.rows.last_mut() {
             *last = measured;
         }
     }
 
-    /// Prints all rows and the time that all took.
+    /// Prints all events and the total time.
     pub fn print(&self, screen: &Screen) {
         let width = self.rows.iter().map(|(_, what, _)| what.chars().count()).max().unwrap_or(0);
         screen.chapter("What happened when");
@@ -40,8 +40,8 @@ impl Moments {
     }
 }
 
-/// A speed, of `bytes` in `time`.
+/// Formats the throughput of `bytes` in `time`.
 pub fn mib_per_s(bytes: u64, time: Duration) -> String {
-    // Exact up to 2^53 bytes, which no demo moves.
+    // The conversion is exact up to 2^53 bytes.
     format!("{:.1} MiB/s", bytes as f64 / f64::from(1 << 20) / time.as_secs_f64().max(1e-9))
 }

@@ -1,33 +1,33 @@
-//! The text of `lockstep proc drbd`, read as a person reads it.
+//! Parses the output of `lockstep proc drbd`.
 
-/// The first minor.
+/// The state of the first DRBD minor.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Device {
-    /// `Connected`, `SyncSource`, …
+    /// The connection state, such as `Connected` or `SyncSource`.
     pub connection: String,
-    /// Ours and the peer's: `Primary/Secondary`.
+    /// The local and the peer's role, such as `Primary/Secondary`.
     pub roles: String,
-    /// Ours and the peer's: `UpToDate/Inconsistent`.
+    /// The local and the peer's disk state, such as `UpToDate/Inconsistent`.
     pub disks: String,
-    /// While it resyncs.
+    /// The progress of a running resync.
     pub resync: Option<Resync>,
 }
 
-/// The lines of a resync.
+/// The progress lines of a resync.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Resync {
-    /// `[==>....]`
+    /// The progress bar, such as `[==>....]`.
     pub bar: String,
-    /// Tenths of a percent that are in sync.
+    /// The progress, in tenths of a percent.
     pub permille: u32,
     /// Remaining time: `0:00:07`.
     pub finish: String,
-    /// Speed of late.
+    /// The recent resync rate.
     pub kib_per_s: u64,
 }
 
 impl Device {
-    /// None if there is no minor in the text.
+    /// Parses the first minor, or returns `None` if the text has none.
     pub fn parse(text: &str) -> Option<Self> {
         Some(Self {
             connection: word_after(text, " cs:")?.to_owned(),

@@ -1,5 +1,5 @@
-//! What the demo prints: typed lines, what they answered, its own words, and a bar. Colour and redrawing only on a
-//! terminal.
+//! The demo's output: commands, their output, narration and a progress bar. Colours and redrawing are used
+//! only on a terminal.
 
 use std::cell::Cell;
 use std::io::{IsTerminal, Write};
@@ -11,14 +11,14 @@ const RED: &str = "\x1b[31m";
 const PLAIN: &str = "\x1b[0m";
 const ERASE_LINE: &str = "\r\x1b[K";
 
-/// Standard output.
+/// Formats the demo's output on stdout.
 pub struct Screen {
     is_terminal: bool,
     has_bar: Cell<bool>,
 }
 
 impl Screen {
-    /// Looks whether it is a terminal.
+    /// Detects whether stdout is a capable terminal.
     pub fn begin() -> Self {
         let dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
         Self { is_terminal: std::io::stdout().is_terminal() && !dumb, has_bar: Cell::new(false) }
@@ -29,7 +29,7 @@ impl Screen {
         self.is_terminal
     }
 
-    /// A reader that has gone away must not keep the lab from being taken down: errors are nobody's.
+    /// Ignores write errors, so that a closed pipe cannot keep the lab from being taken down.
     fn write(&self, text: &str) {
         let mut stdout = std::io::stdout();
         let _ = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
@@ -44,13 +44,13 @@ impl Screen {
         }
     }
 
-    /// The heading of what comes.
+    /// Prints a chapter heading.
     pub fn chapter(&self, title: &str) {
         self.line("", "");
         self.line(BOLD, &format!("== {title}"));
     }
 
-    /// A line as a person types it behind a prompt.
+    /// Prints a command after a shell prompt.
     pub fn typed(&self, prompt: &str, line: &str) {
         self.end_bar();
         if self.is_terminal {
@@ -60,31 +60,31 @@ impl Screen {
         }
     }
 
-    /// What a program printed; nothing if it printed nothing.
+    /// Prints a program's output.
     pub fn output(&self, text: &str) {
         for line in text.lines() {
             self.line("", overstruck(line).trim_end());
         }
     }
 
-    /// The demo's own words.
+    /// Prints a paragraph of narration.
     pub fn own(&self, text: &str) {
         self.line("", "");
         self.line("", text);
     }
 
-    /// A check that held.
+    /// Reports a check that passed.
     pub fn holds(&self, text: &str) {
         self.line(GREEN, &format!("-- {text}"));
     }
 
-    /// The check that did not hold.
+    /// Reports the check that failed.
     pub fn failure(&self, text: &str) {
         self.line("", "");
         self.line(RED, &format!("The demo failed: {text}"));
     }
 
-    /// The last line anew, on a terminal; nothing elsewhere.
+    /// Redraws the progress line. Does nothing unless stdout is a terminal.
     pub fn bar(&self, text: &str) {
         if self.is_terminal {
             self.has_bar.set(true);
@@ -92,7 +92,7 @@ impl Screen {
         }
     }
 
-    /// The bar gives way to what comes.
+    /// Erases the progress line, if one is shown.
     fn end_bar(&self) {
         if self.has_bar.replace(false) {
             self.write(ERASE_LINE);
@@ -100,7 +100,7 @@ impl Screen {
     }
 }
 
-/// A line as a terminal shows it that got backspaces and carriage returns.
+/// Applies backspaces and carriage returns to a line, as a terminal would.
 fn overstruck(line: &str) -> String {
     let mut shown: Vec<char> = Vec::new();
     let mut column: usize = 0;

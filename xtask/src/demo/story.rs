@@ -1,4 +1,4 @@
-//! The story, chapter by chapter: every line shown is the line that runs.
+//! The demo's scripts, chapter by chapter. Every command that is shown is the one that runs.
 
 mod cluster;
 mod fencing;
@@ -18,43 +18,43 @@ use crate::demo::proc_drbd::Device;
 use crate::demo::screen::Screen;
 use crate::demo::tutorial::{LOG, SERVERS};
 
-/// How long any state may take to come about; the full sync is the longest.
+/// The timeout for reaching any state. The full sync takes longest.
 const STATE_TIME_MAX: Duration = Duration::from_secs(90);
 
-/// How often the state is looked at.
+/// The interval between state checks.
 const POLL: Duration = Duration::from_millis(100);
 
-/// Without a terminal, the bar is a line each so many tenths of a percent.
+/// Without a terminal, a progress line is printed every this many tenths of a percent.
 const BAR_STEP_PERMILLE: u32 = 200;
 
-/// What is told.
+/// The scenario that the demo shows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum Plot {
-    /// One server has the disk mounted and loses its power; the other takes over
+    /// One server mounts a DRBD device and loses power; the other takes over
     Mirror,
-    /// Both have it mounted, with GFS2; one loses its power, is fenced, and comes back
+    /// Both servers mount GFS2 on DRBD; one loses power, is fenced, and comes back
     Gfs2,
-    /// Web heads on a GlusterFS volume; under siege it grows, and a server loses its power
+    /// Web heads serve from a GlusterFS volume; under load it grows, and a server loses power
     Gluster,
 }
 
-/// The telling of it; an error is the first thing that did not come out as it must.
+/// A running demo. Its methods fail on the first unexpected result.
 pub struct Story<'a> {
     lab: &'a Lab,
     screen: &'a Screen,
     moments: &'a mut Moments,
     keep: bool,
-    /// What the file system has of the partition; the meta-data has the rest.
+    /// The size of the DRBD device: the partition less the meta-data.
     usable_bytes: u64,
 }
 
 impl<'a> Story<'a> {
-    /// At its beginning. With `keep` the mirror is up and mounted at the end.
+    /// Creates a demo. With `keep`, the device is left up and mounted at the end.
     pub fn new(lab: &'a Lab, screen: &'a Screen, moments: &'a mut Moments, keep: bool) -> Self {
         Self { lab, screen, moments, keep, usable_bytes: 0 }
     }
 
-    /// Tells all of it.
+    /// Runs the whole scenario.
     pub fn tell(mut self, plot: Plot) -> anyhow::Result<()> {
         match plot {
             Plot::Mirror => self.one_has_it(),
@@ -106,7 +106,7 @@ impl<'a> Story<'a> {
         Ok(())
     }
 
-    /// A line typed on the host, shown and run; what it printed is not shown.
+    /// Shows and runs a command on the host. Its output is returned, and shown only on failure.
     fn host(&self, line: &str) -> anyhow::Result<String> {
         self.screen.typed(">", line);
         let words: Vec<&str> = line.split_whitespace().filter(|word| *word != "lockstep").collect();
@@ -118,7 +118,7 @@ impl<'a> Story<'a> {
         Ok(output)
     }
 
-    /// A line typed in a server, shown and run, and what it printed shown.
+    /// Shows and runs a command in a server, and shows its output.
     fn typed(&self, server: &str, line: &str) -> anyhow::Result<String> {
         self.screen.typed(&format!("{server}#"), line);
         let output = self.quiet(server, line)?;
@@ -126,12 +126,12 @@ impl<'a> Story<'a> {
         Ok(output)
     }
 
-    /// A line typed in both servers at once, as one may wait for the other.
+    /// Shows and runs a command in both servers concurrently, because one may wait for the other.
     fn both(&self, line: &str) -> anyhow::Result<()> {
         self.side_by_side([line, line]).map(drop)
     }
 
-    /// A line typed in each server, both run at the same time, and what they printed shown: once if it is the same.
+    /// Shows and runs one command in each server concurrently. Identical output is shown once.
     fn side_by_side(&self, lines: [&str; 2]) -> anyhow::Result<[String; 2]> {
         self.screen.typed("drbd0#", lines[0]);
         match lines[1].split_once('\n') {
@@ -143,7 +143,7 @@ impl<'a> Story<'a> {
             let run = |index: usize| lab.run(lab.ssh(SERVERS[index].name, lines[index]));
             let second = scope.spawn(move || run(1));
             let first = run(0)?;
-            let second = second.join().map_err(|_| anyhow!("a command in drbd1 broke off"))??;
+            let second = second.join().map_err(|_| anyhow!("the thread for drbd1's command panicked"))??;
             Ok::<_, anyhow::Error>([first, second])
         })?;
         self.screen.output(&first.1);
@@ -154,7 +154,7 @@ impl<'a> Story<'a> {
         Ok([first.1, second.1])
     }
 
-    /// A line run in a server; nothing is shown unless it fails.
+    /// Runs a command in a server, showing nothing unless it fails.
     fn quiet(&self, server: &str, line: &str) -> anyhow::Result<String> {
         let (succeeded, output) = self.lab.run(self.lab.ssh(server, line))?;
         if !succeeded {
@@ -164,7 +164,7 @@ impl<'a> Story<'a> {
         Ok(output)
     }
 
-    /// Waits until a line succeeds in a server; nothing is shown.
+    /// Silently repeats a command in a server until it succeeds.
     fn await_success(&self, server: &str, line: &str) -> anyhow::Result<()> {
         let begun = Instant::now();
         loop {
@@ -180,7 +180,7 @@ impl<'a> Story<'a> {
         }
     }
 
-    /// Waits until the server's minor is as wanted, with a bar if it resyncs meanwhile.
+    /// Waits until the server's DRBD device satisfies `is_wanted`, showing the progress of any resync.
     fn await_device(
         &self,
         server: &str,
@@ -222,7 +222,8 @@ impl<'a> Story<'a> {
         }
     }
 
-    /// The disks' usable areas, read past every cache with both daemons off them. Nobody is Primary.
+    /// Takes the resource down and compares the data areas of both disks with direct I/O. Both nodes must be
+    /// Secondary.
     fn compare_disks(&mut self) -> anyhow::Result<()> {
         self.both("drbdadm down r0")?;
         let [first, second] = SERVERS.map(|server| {
@@ -241,7 +242,7 @@ impl<'a> Story<'a> {
         Ok(())
     }
 
-    /// For whoever looks around; `mount` is typed where it was mounted.
+    /// Brings the resource up again for `--keep`, and calls `mount` to mount it.
     fn stand_up_again(&self, mount: impl FnOnce(&Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         self.screen.chapter("Up again, for you to look around");
         self.both("drbdadm up r0")?;

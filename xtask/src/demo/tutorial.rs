@@ -1,34 +1,34 @@
-//! The tutorial's own words: servers, addresses, the resource, fdisk's answers.
+//! The values and commands that the demo takes from the tutorial.
 
 use anyhow::Context;
 
-/// One of the two servers.
+/// One of the tutorial's two DRBD servers.
 #[derive(Clone, Copy, Debug)]
 pub struct Server {
-    /// Host name, and the name of its volume.
+    /// The host name, which is also the name of its volume.
     pub name: &'static str,
-    /// Where its volume is attached.
+    /// The device to which the volume is attached.
     pub disk: &'static str,
-    /// The partition on it, DRBD's lower disk.
+    /// The partition that is DRBD's backing device.
     pub partition: &'static str,
 }
 
-/// `drbd0`, `drbd1`.
+/// The tutorial's servers `drbd0` and `drbd1`.
 pub const SERVERS: [Server; 2] = [
     Server { name: "drbd0", disk: "/dev/xvdb", partition: "/dev/xvdb1" },
     Server { name: "drbd1", disk: "/dev/xvdf", partition: "/dev/xvdf1" },
 ];
 
-/// Its official Ubuntu 12.04: in a lab, this system with the texts of 2013.
+/// The id of the tutorial's Ubuntu 12.04 image.
 pub const IMAGE: &str = "5cebb13a-f783-4f8c-8058-c4182c724ccd";
 
-/// Prints what a server's daemon did since the server has booted.
+/// A command that prints the DRBD and cluster logs since the server booted.
 pub const LOG: &str = "journalctl --boot --output cat --no-pager --unit lockstep-drbd --unit corosync";
 
-/// Prints the end of the log of a web head's mount.
+/// A command that prints the end of a web head's GlusterFS mount log.
 pub const MOUNT_LOG: &str = "tail /var/log/glusterfs/webData.log";
 
-/// The report of its first `siege -c30 --time=30S`: label, value, unit.
+/// The 2013 tutorial's report of its first `siege -c30 --time=30S`, as label, value and unit.
 pub const SIEGE: [(&str, &str, &str); 12] = [
     ("Transactions", "89", "hits"),
     ("Availability", "100.00", "%"),
@@ -44,23 +44,24 @@ pub const SIEGE: [(&str, &str, &str); 12] = [
     ("Shortest transaction", "3.80", "secs"),
 ];
 
-/// The tutorial's edit of global_common.conf but for the number: 1 GB at its 30M takes half a minute.
+/// The tutorial's edit of global_common.conf, with a higher rate: at its 30M, syncing 1 GB takes half a
+/// minute.
 pub const RATE: &str = "sed -i 's/syncer {/& rate 1G;/' /etc/drbd.d/global_common.conf";
 
 /// Answers to fdisk: one primary partition of 1 GB.
 pub const FDISK: &[&str] = &["n", "p", "", "", "+1GB", "p", "w"];
 
-/// Has the tutorial's lines.
+/// The text of the tutorial, from which code blocks are taken.
 const DOCUMENT: &str = include_str!("../../../docs/tutorial.md");
 
-/// A line of docs/tutorial.md that is too long for its tables: what is below "```sh NAME" there.
+/// Returns the named `sh` code block of docs/tutorial.md.
 pub fn block(name: &str) -> anyhow::Result<&'static str> {
     let rest = DOCUMENT.split_once(&format!("\n```sh {name}\n")).map(|(_, rest)| rest);
     let block = rest.and_then(|rest| rest.split_once("\n```")).map(|(block, _)| block);
     block.with_context(|| format!("docs/tutorial.md has no block `{name}`"))
 }
 
-/// What fdisk printed, with the answers where a terminal would have echoed them.
+/// Inserts `answers` into fdisk's output where a terminal would have echoed them.
 pub fn dialogue(printed: &str, answers: &[&str]) -> String {
     let mut shown = String::new();
     let mut answers = answers.iter();

@@ -1,4 +1,5 @@
-//! Work that goes on in a server: a line for each thing that is done, and when it came.
+//! A background workload in a server that prints one line per completed operation. Each line is timestamped
+//! on arrival.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -11,14 +12,15 @@ use anyhow::{Context, bail, ensure};
 use crate::demo::lab::Lab;
 use crate::demo::screen::Screen;
 
-/// How long it is waited for files to be written in full flow.
+/// The minimum time for a writer to reach a steady state.
 const FLOW_TIME_MIN: Duration = Duration::from_secs(2);
 const FLOW_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// How often it is looked how far it is.
+/// The interval between progress checks.
 const POLL: Duration = Duration::from_millis(100);
 
-/// As typed: a file is written, it and its directory are fsynced, and only then its checksum is printed.
+/// Returns the writer's command as it is displayed. It writes a file, fsyncs it and its directory, and only
+/// then prints its checksum.
 pub fn files_below(directory: &str) -> String {
     format!(
         "mkdir {directory}; while f={directory}/$((++i)); head -c 4096 /dev/urandom > $f && sync $f {directory}\n\
@@ -26,12 +28,12 @@ pub fn files_below(directory: &str) -> String {
     )
 }
 
-/// The same for a shell that prints no second prompt.
+/// Removes the continuation prompts from a displayed command.
 fn script(line: &str) -> String {
     line.replace("\n> ", "\n")
 }
 
-/// The running program.
+/// A running workload and the lines that it has printed.
 pub struct Work {
     child: Child,
     lines: Receiver<(Instant, String)>,
@@ -39,10 +41,10 @@ pub struct Work {
 }
 
 impl Work {
-    /// Starts it with a line as it is shown.
+    /// Starts `line`, in its displayed form, in a server.
     pub fn start(lab: &Lab, server: &str, line: &str) -> anyhow::Result<Self> {
         let mut command = lab.ssh(server, &script(line));
-        // What the shell says when its server is gone is expected.
+        // Discard stderr: errors are expected when the server loses power.
         let mut child =
             command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().context("starting the work")?;
         let stdout = child.stdout.take().context("the work's output")?;
@@ -50,7 +52,7 @@ impl Work {
         thread::spawn(move || {
             let mut reader = BufReader::new(stdout);
             let mut line = String::new();
-            // A last line without an end says nothing.
+            // Ignore an unterminated last line.
             while reader.read_line(&mut line).is_ok_and(|bytes| bytes > 0) && line.ends_with('\n') {
                 if told.send((Instant::now(), std::mem::take(&mut line))).is_err() {
                     break;
@@ -60,13 +62,13 @@ impl Work {
         Ok(Self { child, lines, done: Vec::new() })
     }
 
-    /// How much is done by now.
+    /// Returns the number of operations completed so far.
     pub fn count(&mut self) -> usize {
         self.done.extend(self.lines.try_iter());
         self.done.len()
     }
 
-    /// Waits until files are written in full flow, so many at least.
+    /// Waits until the writer has acknowledged `files_min` files and has run for [`FLOW_TIME_MIN`].
     pub fn flow(&mut self, lab: &Lab, screen: &Screen, files_min: usize) -> anyhow::Result<()> {
         let begun = Instant::now();
         while self.count() < files_min || begun.elapsed() < FLOW_TIME_MIN {
@@ -81,7 +83,7 @@ impl Work {
         Ok(())
     }
 
-    /// Waits until something was done after an instant. The time without anything around it.
+    /// Waits for the first operation after `instant`, and returns the gap between it and the previous one.
     pub fn pause_at(&mut self, lab: &Lab, instant: Instant, patience: Duration) -> anyhow::Result<Duration> {
         loop {
             self.count();
@@ -96,7 +98,7 @@ impl Work {
         }
     }
 
-    /// The longest time without anything since an instant.
+    /// Returns the longest gap between operations since `since`.
     pub fn longest_pause(&mut self, since: Instant) -> Duration {
         self.count();
         let begin = self.done.partition_point(|(at, _)| *at <= since).saturating_sub(1);
@@ -108,14 +110,14 @@ impl Work {
         self.child.try_wait().is_ok_and(|status| status.is_some())
     }
 
-    /// After its end: every line.
+    /// Waits for the workload to exit and returns all of its lines.
     pub fn lines(mut self) -> anyhow::Result<Vec<String>> {
         self.child.wait().context("waiting for the work's end")?;
         self.done.extend(self.lines.iter());
         Ok(self.done.into_iter().map(|(_, line)| line).collect())
     }
 
-    /// After its end: every acknowledgement, as lines of sha256sum.
+    /// Waits for the writer to exit and returns its acknowledgements, in the format of sha256sum.
     pub fn acknowledged(self, directory: &str) -> anyhow::Result<Vec<String>> {
         let lines = self.lines()?;
         let is_wrong = |&index: &usize| !is_acknowledgement(&lines[index], directory, index + 1);
@@ -126,7 +128,7 @@ impl Work {
     }
 }
 
-/// Whether this is line `number` (from 1) of a writer: 64 hexadecimal digits and the file's name.
+/// Whether `line` is a valid acknowledgement of file `number`: a SHA-256 checksum and the file's path.
 fn is_acknowledgement(line: &str, directory: &str, number: usize) -> bool {
     line.trim_end().split_once("  ").is_some_and(|(sum, name)| {
         sum.len() == 64

@@ -4,7 +4,7 @@ use crate::site::{EXAMPLES, INSTALL, Site};
 
 const BY_HAND: &str = "mount -t gfs2 /dev/drbd0 /srv/shared";
 
-/// Makes the cluster mount a GFS2 of its own on alpha's second disk, and keep it busy.
+/// Makes the cluster manage a second GFS2 on alpha's other disk, with a process that keeps it busy.
 const MANAGED: &str = "mkfs.gfs2 -O -K -J 8 -p lock_nolock /dev/xvdc; mkdir /srv/managed
     crm configure << END
 primitive fs ocf:lockstep:Filesystem params device=/dev/xvdc directory=/srv/managed fstype=gfs2
@@ -35,7 +35,7 @@ fn a_shared_file_system_survives_upgrade_and_reboots() {
     // The old cluster daemon still runs its agents, although its file is gone.
     alpha.run(MANAGED);
     alpha.wait("crm status; test -e /srv/managed/lock");
-    // So does an agent that has to start the DRBD daemon without systemd.
+    // An agent of the old executable can also still start the DRBD daemon without systemd.
     alpha.run(
         "export LOCKSTEP_RUN=/run/other; old=/proc/$(systemctl show --value -p MainPID corosync)/exe
         $old drbdsetup new-resource r; drbdsetup down r; lockstep drbd stop",

@@ -1,4 +1,4 @@
-//! Beside Debian's drbd-utils, glusterfs, gfs2-utils, corosync and pacemaker.
+//! Installing the package next to Debian's drbd-utils, glusterfs, gfs2-utils, corosync and pacemaker.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ fn files(server: &Server<'_>) -> BTreeSet<String> {
 fn contents(server: &Server<'_>) {
     let listed =
         server.run("for f in $(dpkg --listfiles lockstep); do test -d $f || { test -s $f; echo $f; }; done");
-    // So it collides with no package, installed here or not.
+    // Every path contains `lockstep`, so the package cannot collide with any other.
     assert_eq!(listed.lines().find(|path| !path.contains("lockstep")), None);
     for path in [
         "/usr/share/man/man1/lockstep.1.gz",
@@ -81,7 +81,7 @@ fn links(server: &Server<'_>) {
     let verify = "systemd-analyze verify --man=no $(dpkg --listfiles lockstep | grep -o '[^/]*[.]service$')";
     assert_eq!(server.run(&format!("{verify} 2>&1")), "");
     server.expect("lockstep links", 0, &["drbd     enabled"]);
-    // The other order: the original is installed second.
+    // The reverse order: install the upstream package second.
     server.run(&format!(
         "dpkg --remove --force-depends glusterfs-client; dpkg --install /root/client.deb; {are_ours}"
     ));

@@ -1,4 +1,5 @@
-//! Servers that have the originals and the package file, and none of the lab's links and units of Lockstep.
+//! Lab servers that have the upstream tools and Lockstep's package file, but not the lab's own links and
+//! units.
 
 use std::fs::File;
 use std::process::Command;
@@ -8,10 +9,11 @@ use testing_lab::{TestLab, program};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Where the package has them.
+/// The directory in which the package installs its examples.
 pub const EXAMPLES: &str = "/usr/share/doc/lockstep/examples";
 
-/// Installing over the same version runs the scripts of an upgrade, and replaces the binary by another file.
+/// Installs the package. Over the same version, this runs the upgrade scripts and replaces the binary's
+/// inode.
 pub const INSTALL: &str = "dpkg --install /root/lockstep.deb";
 
 /// A command that runs `script` in a strict bash. The lab's own `lockstep` comes first in PATH, so a function hides it.
@@ -26,7 +28,7 @@ pub struct Site {
 }
 
 impl Site {
-    /// Servers from 10.0.0.2 on, each with empty disks of these names.
+    /// Builds the package and boots servers from 10.0.0.2 on, each with the named empty disks.
     pub fn boot(test: &str, names: &'static [&'static str], disks: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let deb = directory.path().join("lockstep.deb");
@@ -66,7 +68,7 @@ impl Site {
         });
     }
 
-    /// Brings the configured mirrors up, in sync.
+    /// Brings the configured DRBD resources up and marks them as in sync.
     pub fn create_mirrors(&self) {
         self.all("drbdadm create-md --force all; drbdadm up all; drbdadm wait-connect all");
         self.server("alpha").run("drbdadm new-current-uuid --clear-bitmap all");
@@ -86,7 +88,7 @@ impl Server<'_> {
         self.lab.inside(self.name, &bash(script))
     }
 
-    /// Runs a script that must end with this status and print all these texts.
+    /// Runs a script and asserts its exit status and that its output contains all `texts`.
     #[track_caller]
     pub fn expect(&self, script: &str, status: i32, texts: &[&str]) {
         let said = self.lab.refused(self.name, &bash(script), status);
@@ -119,7 +121,7 @@ impl Server<'_> {
         self.writers_progress(mounts);
     }
 
-    /// Each writer gets past another fsync(2), so none has seen an error.
+    /// Waits until each writer completes more fsync(2) calls, which shows that none has seen an error.
     #[track_caller]
     pub fn writers_progress(&self, mounts: &str) {
         self.run(&format!("for m in {mounts}; do cp /root/$m.count /root/$m.seen; done"));
@@ -130,7 +132,7 @@ impl Server<'_> {
         ));
     }
 
-    /// The files have exactly the lines that the writers, which have ended, wrote.
+    /// Asserts that the files hold exactly the lines that the stopped writers acknowledged.
     #[track_caller]
     pub fn nothing_is_lost(&self, mounts: &str) {
         self.run(&format!(
@@ -138,7 +140,8 @@ impl Server<'_> {
         ));
     }
 
-    /// The command lines of Lockstep's processes that do not run the installed file, by inode; without holders.
+    /// Returns the command lines of Lockstep processes, except supervisors, that run an executable other than
+    /// the installed one.
     pub fn outdated(&self) -> String {
         self.run(
             "for p in /proc/[0-9]*; do

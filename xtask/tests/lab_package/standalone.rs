@@ -2,10 +2,11 @@
 
 use crate::site::{EXAMPLES, INSTALL, Server, Site};
 
-/// `mirror` and `gluster` are in fstab; [`BY_HAND`] mounts the others.
+/// The mount points below /srv. `mirror` and `gluster` are in fstab, and [`BY_HAND`] mounts the others.
 const MOUNTS: &str = "mirror gluster gfs2 single";
 
-/// The volume `single` has one brick, so no replica can hide that it has stopped too early.
+/// Mounts the file systems that are not in fstab. The volume `single` has one brick, so no replica can hide
+/// that it stopped too early.
 const BY_HAND: &str = "mount -t gfs2 /dev/drbd1 /srv/gfs2; mount -t glusterfs alpha:/single /srv/single";
 
 #[test]

@@ -1,4 +1,4 @@
-//! The CIB, from the table that its reader uses.
+//! lockstep-cib(5), generated from the table that validates the CIB.
 
 use cluster_cib::table::{self, Row, Scope};
 use support::{Risk, Support};
@@ -71,7 +71,7 @@ pub fn write(page: &mut Page) {
     }
 }
 
-/// The index of a scope's heading, and where its names occur.
+/// Returns the index of a scope's heading, and the preposition and contexts that qualify its names.
 fn place(scope: Scope<'static>) -> (usize, &'static str, &'static str) {
     match scope {
         Scope::Property => (0, "", ""),

@@ -1,4 +1,4 @@
-//! The page of a command.
+//! Generates a command's manual page from its clap definition.
 
 use clap::builder::StyledStr;
 use clap::{Arg, Command};
@@ -88,7 +88,7 @@ fn plain(text: Option<&StyledStr>) -> String {
     text.map(ToString::to_string).unwrap_or_default()
 }
 
-/// `text` with the full stop that clap's help omits.
+/// Appends the full stop that clap's help omits.
 pub fn sentence(text: &str) -> String {
     if text.ends_with('.') || text.contains('\n') { text.to_owned() } else { format!("{text}.") }
 }

@@ -2,21 +2,21 @@
 
 use roff::{Inline, Roff, bold, roman};
 
-/// One page. In its prose, backticks mark literal text and nothing else is markup.
+/// A manual page. In its prose, backticks mark literal text and nothing else is markup.
 pub struct Page {
     file: String,
     about: String,
     blocks: Vec<Block>,
 }
 
-/// A part of a page.
+/// A block-level element of a manual page.
 pub enum Block {
     Heading(String),
     Subheading(String),
     Paragraph(String),
     /// One form of a command; may be wrapped.
     Usage(String),
-    /// Lines that are shown as they are.
+    /// Preformatted lines.
     Literal(String),
     /// A term and its description.
     Definition(String, String),
@@ -24,7 +24,7 @@ pub enum Block {
     Value(String, String),
     /// The file name of another page, and its description.
     Link(String, String),
-    /// File names of other pages.
+    /// A list of references to other pages, by file name.
     Links(Vec<String>),
 }
 
@@ -46,7 +46,7 @@ impl Page {
         self.push(Block::Definition(term.into(), description.into()));
     }
 
-    /// Adds paragraphs separated by blank lines. One with indented lines keeps its layout.
+    /// Adds paragraphs that are separated by blank lines. A paragraph with indented lines keeps its layout.
     pub fn text(&mut self, text: &str) {
         for paragraph in text.trim_end().split("\n\n").filter(|paragraph| !paragraph.is_empty()) {
             let has_layout = paragraph.lines().any(|line| line.starts_with(' '));
@@ -63,7 +63,7 @@ impl Page {
         self.push(Block::Links(files));
     }
 
-    /// The source for man(1).
+    /// Renders the page as roff, for man(1).
     pub fn roff(&self) -> String {
         let (name, section) = self.file.rsplit_once('.').unwrap_or_default();
         let source = concat!("lockstep ", env!("CARGO_PKG_VERSION"));
@@ -91,7 +91,7 @@ impl Page {
         out.render().replace('|', "|\\:")
     }
 
-    /// The page for the book. It expects the others beside it as `NAME.SECTION.md`.
+    /// Renders the page as Markdown for the book. Links point to `NAME.SECTION.md` in the same directory.
     pub fn markdown(&self) -> String {
         let link = |file: &str| format!("[{}]({file}.md)", citation(file));
         let blocks = self.blocks.iter().map(|block| match block {
@@ -109,7 +109,7 @@ impl Page {
     }
 }
 
-/// `drbdadm(8)` for `drbdadm.8`.
+/// Converts a file name such as `drbdadm.8` to `drbdadm(8)`.
 fn citation(file: &str) -> String {
     let (name, section) = file.rsplit_once('.').unwrap_or_default();
     format!("{name}({section})")
@@ -123,7 +123,7 @@ fn tagged<'r>(out: &'r mut Roff, term: &str, text: &str) -> &'r mut Roff {
     out.control("TP", []).text([bold(term)]).text(inlines(text))
 }
 
-/// The parts of prose on one line, each with whether it is between backticks.
+/// Splits prose at backticks, and flags the spans that are literal text.
 fn spans(text: &str) -> impl Iterator<Item = (String, bool)> {
     text.split('`').map(|span| span.replace('\n', " ")).zip([false, true].into_iter().cycle())
 }

@@ -1,16 +1,16 @@
-//! Pages that are not about a single personality.
+//! The manual pages for file formats and topics, as opposed to commands.
 
 use super::commands::{self, sentence};
 use super::page::{Block, Page};
 use super::{cib, corosync, drbd, volumes};
 use crate::personality::{GROUPS, Group};
 
-/// One such page.
+/// A manual page that is not about a single command.
 pub struct Topic {
-    /// `NAME.SECTION`.
+    /// The page's file name, `NAME.SECTION`.
     pub file: &'static str,
     pub about: &'static str,
-    /// The commands it concerns; none for all.
+    /// The group of commands that the page relates to, or `None` for all.
     pub group: Option<Group>,
     pub write: fn(&mut Page),
 }
@@ -56,10 +56,11 @@ pub const TOPICS: &[Topic] = &[
     },
 ];
 
-/// `cargo xtask book` fails if the program uses a `LOCKSTEP_` variable that is missing here.
+/// The documented environment variables. `cargo xtask book` fails if the program uses a `LOCKSTEP_` variable
+/// that is missing here.
 const VARIABLES: &[(&str, &str)] = &[
     ("LOCKSTEP_ERA", "With `2013`, tools print the formats of DRBD 8.3 and of that year's crm and gluster."),
-    ("LOCKSTEP_HOLDER", "Internal: the descriptor through which a worker reaches its holder process."),
+    ("LOCKSTEP_HOLDER", "Internal: the descriptor through which a worker reaches its supervisor."),
     ("LOCKSTEP_LAB", "The lab that `nova` and `lockstep lab` use; the same as `--lab`."),
     ("LOCKSTEP_LOG", "The daemons' log level: error, warn, info (the default), debug or trace."),
     ("LOCKSTEP_LOG_FORMAT", "The format of log files: text (the default) or json."),

@@ -40,7 +40,7 @@ pub fn write(page: &mut Page) {
     store(page);
 }
 
-/// The keys and files of glusterd's own configuration.
+/// Documents the keys and files of glusterd's working directory.
 fn store(page: &mut Page) {
     page.heading("Files of glusterd");
     page.text("A key that is not implemented keeps its value. `*` stands for any text; the first key that fits counts.");

@@ -1,4 +1,5 @@
-//! Which addresses a new interface gets: those that were asked for, or the tutorial's, or the first free ones.
+//! Address allocation for new interfaces: the requested address, else the tutorial's, else the first free
+//! one.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -6,22 +7,22 @@ use crate::catalog::tutorial_host_octet;
 use crate::error::{Error, Result};
 use crate::state::{Network, Nic, Server};
 
-/// The first host of a network is a gateway's by custom.
+/// The first host number to allocate. Number 1 conventionally belongs to a gateway.
 const FIRST_HOST: u128 = 2;
 
-/// Who has addresses already.
+/// The addresses that are unavailable to a new interface.
 #[derive(Clone, Copy, Debug)]
 pub struct Taken<'a> {
-    /// The lab's servers.
+    /// The lab's existing servers.
     pub servers: &'a [Server],
-    /// Interfaces of the new server that have theirs already.
+    /// The new server's interfaces that already have addresses.
     pub nics: &'a [Nic],
     /// The new server's name.
     pub server: &'a str,
 }
 
 impl<'a> Taken<'a> {
-    /// The server that has an interface on `network` of which `has` is true.
+    /// Returns the name of the server with an interface on `network` that satisfies `has`.
     fn owner(&self, network: &Network, has: impl Fn(&Nic) -> bool) -> Option<&'a str> {
         let on_it = |nics: &[Nic]| nics.iter().any(|nic| nic.network == network.id && has(nic));
         let own = on_it(self.nics).then_some(self.server);
@@ -35,11 +36,11 @@ fn refused<T>(mistake: String) -> Result<T> {
     Err(Error::refused(format!("boot: {mistake}")))
 }
 
-/// The IPv4 address of a new interface: `wanted`, or the one with the tutorial's host number, or the first free one
-/// from the second host on.
+/// Allocates an IPv4 address: `wanted` if given, else the tutorial's host number for this server, else the
+/// first free address.
 ///
 /// # Errors
-/// The wanted address is not of this network or is taken, or none is free.
+/// The requested address is outside the network or in use, or the network is full.
 pub fn v4(taken: &Taken<'_>, network: &Network, wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
     let Network { label, cidr, .. } = network;
     let owner = |address: Ipv4Addr| taken.owner(network, |nic| nic.address == address);
@@ -69,11 +70,11 @@ pub fn v4(taken: &Taken<'_>, network: &Network, wanted: Option<Ipv4Addr>) -> Res
     }
 }
 
-/// The IPv6 address of a new interface, if its network has a prefix: `wanted`, or the one with the host number of
-/// its IPv4 address `beside`, or the first free one from the second host on.
+/// Allocates an IPv6 address if the network has a prefix: `wanted` if given, else the host number of the IPv4
+/// address `beside`, else the first free address.
 ///
 /// # Errors
-/// The wanted address is not of this network or is taken, or none is free.
+/// The requested address is outside the network or in use, or the network is full.
 pub fn v6(
     taken: &Taken<'_>,
     network: &Network,
@@ -84,8 +85,8 @@ pub fn v6(
     let Some(prefix) = cidr_v6 else {
         return match wanted {
             Some(address) => refused(format!(
-                "address {address}: network {label} has no IPv6; `nova network-create --cidr-v6 PREFIX` makes one \
-                 that has"
+                "address {address}: network {label} has no IPv6; `nova network-create --cidr-v6 PREFIX` creates a \
+                 network with IPv6"
             )),
             None => Ok(None),
         };
@@ -98,7 +99,7 @@ pub fn v6(
         }
         if address == prefix.network() {
             return refused(format!(
-                "{address} is the routers' address of {prefix}; hosts are {} to {}",
+                "{address} is the subnet-router anycast address of {prefix}; hosts are {} to {}",
                 Ipv6Addr::from(first + 1),
                 prefix.broadcast()
             ));
@@ -137,7 +138,7 @@ mod tests {
         }
     }
 
-    /// The addresses that servers of these names get, one after the other, until there are none left.
+    /// Allocates addresses to servers with these names, in order, until the network is full.
     fn given(network: &Network, names: &[&str]) -> (Vec<Server>, Vec<String>) {
         let (mut servers, mut given) = (Vec::new(), Vec::new());
         for name in names {

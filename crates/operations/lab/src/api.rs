@@ -1,5 +1,8 @@
-//! `lockstep lab api`: the lab's servers reach the cloud that they are in, as fence agents do: the part of OpenStack's identity and compute
-//! APIs that turns servers on and off. It is on each server's loopback, like a management network that no fault of the lab reaches.
+//! `lockstep lab api`: the part of OpenStack's identity and compute APIs that fence agents need to power
+//! servers off and on.
+//!
+//! The API listens on each server's loopback interface, so network faults do not affect it, like a separate
+//! management network.
 
 mod http;
 
@@ -25,13 +28,13 @@ use crate::servers;
 use crate::state::{Records, Server};
 use http::{Answer, Request};
 
-/// How often it is looked for servers that have booted.
+/// Interval between scans for newly booted servers.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What is given to whoever logs in: a lab is one person's.
+/// The token that every login receives. A lab has one user, so credentials are not checked.
 const TOKEN: &str = "lab";
 
-/// As typed.
+/// The arguments of `lockstep lab api`.
 #[derive(Args, Debug)]
 pub struct Order {
     /// Port on 127.0.0.1 of every server
@@ -39,12 +42,9 @@ pub struct Order {
     port: u16,
 }
 
-/// Serves until the lab is gone, or this process is.
-///
-/// # Errors
-/// The lab's records cannot be read.
+/// Serves the API in every running server until the lab's last server is deleted.
 pub fn run(lab: &Lab, order: &Order) -> Result<()> {
-    println!("every server reaches the cloud at http://127.0.0.1:{}/v3; Ctrl-C ends it", order.port);
+    println!("every server reaches the cloud at http://127.0.0.1:{}/v3; press Ctrl-C to stop", order.port);
     let mut served: BTreeMap<Uuid, Process> = BTreeMap::new();
     loop {
         let servers = Records::load(lab)?.servers;
@@ -61,7 +61,8 @@ pub fn run(lab: &Lab, order: &Order) -> Result<()> {
     }
 }
 
-/// Answers in a server until that ends: a socket that stays open would keep its network.
+/// Listens inside a server until its init exits. The socket must close then, or it would keep the server's
+/// network namespace alive.
 fn listen(lab: &Lab, init: Process, port: u16) -> io::Result<()> {
     let pidfd = init.pidfd().ok_or(io::ErrorKind::NotFound)?;
     let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, port));
@@ -78,7 +79,7 @@ fn listen(lab: &Lab, init: Process, port: u16) -> io::Result<()> {
             }
             if let Ok((caller, _)) = listener.accept() {
                 let lab = lab.clone();
-                // Whoever gets no answer asks again.
+                // If no thread can be started, the connection closes and the client retries.
                 let _ = thread::Builder::new().spawn(move || serve(&lab, caller, port));
             }
         }
@@ -105,7 +106,7 @@ fn answer(lab: &Lab, request: &Request, port: u16) -> Answer {
             let body = json!({ "token": { "catalog": [{ "type": "compute", "endpoints": [endpoint] }] } });
             Answer { status: 201, token: Some(TOKEN), body }
         }
-        (_, ["v2.1", ..]) if request.header("X-Auth-Token") != Some(TOKEN) => refusal(401, "log in first"),
+        (_, ["v2.1", ..]) if request.header("X-Auth-Token") != Some(TOKEN) => refusal(401, "missing or invalid X-Auth-Token; get one from POST /v3/auth/tokens"),
         ("GET", ["v2.1", "servers", "detail"]) => match all(lab) {
             Ok(servers) => done(json!({ "servers": servers })),
             Err(why) => refusal(500, &why.to_string()),
@@ -114,7 +115,7 @@ fn answer(lab: &Lab, request: &Request, port: u16) -> Answer {
             Ok(()) => Answer { status: 202, token: None, body: Value::Null },
             Err(why) => refusal(409, &why.to_string()),
         },
-        _ => refusal(404, "the lab has no such thing"),
+        _ => refusal(404, "the lab does not implement this method and path"),
     }
 }
 
@@ -135,6 +136,6 @@ fn act(lab: &Lab, id: &str, body: &Value) -> Result<()> {
     match verbs[..] {
         [verb] if verb == "os-stop" => fell(lab, Fall::PowerCut, verb, id),
         [verb] if verb == "os-start" => servers::start(lab, verb, id),
-        _ => Err(Error::refused("`os-start` and `os-stop` are what a lab can do".to_owned())),
+        _ => Err(Error::refused("unsupported action; the lab supports `os-start` and `os-stop`".to_owned())),
     }
 }

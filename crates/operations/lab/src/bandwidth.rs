@@ -1,30 +1,30 @@
-//! How fast a server's public interface is: its flavor's megabits per second, each way.
+//! The flavor's bandwidth limit on a server's public interface, in both directions.
 //!
-//! Both limits are on the fabric's side of the cable, out of the server's reach. A token bucket stands where frames
-//! leave the fabric for the server. What the server sends arrives, and can only be delayed where it leaves again, so
-//! it makes a detour through a meter (an ifb device) whose other end is a token bucket too.
+//! Both limits sit on the fabric's end of the veth pair, where the server cannot change them. A token bucket
+//! filter (tbf) shapes traffic to the server. Ingress traffic cannot be shaped, so traffic from the server is
+//! redirected through an ifb device with a second tbf.
 
 use std::fmt::Write as _;
 
 use crate::catalog::flavor_of;
 use crate::state::{Nic, PUBLIC, Server};
 
-/// What a bucket holds at least: a burst of the largest frames that segmentation offload makes.
+/// The minimum bucket size: one maximal frame from segmentation offload.
 const BURST_BYTES_MIN: u32 = 65536;
 
-/// What a bucket holds at least in terms of time. Buckets are filled by the kernel's timer, 100 times a second where
-/// it is slow.
+/// The minimum bucket size, as time at the full rate. The kernel's timer may refill buckets only 100 times a
+/// second.
 const BURST_MS: u32 = 10;
 
-/// Time that a frame waits in the queue at most before it is dropped.
+/// The longest time that a frame may be queued before it is dropped.
 const LATENCY_MS: u32 = 50;
 
-/// Megabits per second that an interface takes and gives; none if it is as fast as this machine.
+/// Returns an interface's limit in megabits per second, or `None` if it is unlimited.
 pub fn limit(server: &Server, nic: &Nic) -> Option<u32> {
     (nic.network == PUBLIC && !server.no_limits).then(|| flavor_of(server).public_mbit_per_s)
 }
 
-/// What `nova show` says of a server's public interface.
+/// Formats the public interface's limit for `nova show`.
 pub fn text(server: &Server) -> String {
     let Some(public) = server.nics.iter().find(|nic| nic.network == PUBLIC) else {
         return "no public interface".to_owned();
@@ -32,13 +32,13 @@ pub fn text(server: &Server) -> String {
     limit(server, public).map_or("no limit".to_owned(), |mbit_per_s| format!("{mbit_per_s} Mb/s"))
 }
 
-/// Lines for `ip -batch`: the meter.
+/// Returns the `ip -batch` commands that create the ifb device `meter`.
 pub fn links(meter: &str) -> String {
     format!("link add {meter} type ifb\nlink set {meter} up\n")
 }
 
-/// Lines for `tc -batch`: what leaves the fabric through `port`, and what enters by it, is slowed down. The port has a
-/// clsact qdisc already.
+/// Returns the `tc -batch` commands that limit `port` in both directions. The port must already have a clsact
+/// qdisc.
 pub fn rules(port: &str, meter: &str, mbit_per_s: u32) -> String {
     let bucket = bucket(mbit_per_s);
     let mut rules = format!("qdisc add dev {port} root {bucket}\nqdisc add dev {meter} root {bucket}\n");

@@ -1,4 +1,4 @@
-//! What a server can be booted from: images and flavors, as the tutorial's cloud listed them in 2013.
+//! The images and flavors that servers boot from, as the tutorial's cloud listed them in 2013.
 
 use uuid::{Uuid, uuid};
 
@@ -6,20 +6,20 @@ use crate::era::{self, Distribution};
 use crate::error::{Error, Result};
 use crate::state::Server;
 
-/// What a server's root and its texts are.
+/// A boot image: selects the extra files in a server's root and the era of Lockstep's output.
 #[derive(Debug)]
 pub struct Image {
     /// The id that `--image` takes.
     pub id: Uuid,
     /// The name, which `--image` takes too.
     pub name: &'static str,
-    /// Value of `LOCKSTEP_ERA` in servers of this image; none leaves it unset.
+    /// The value of `LOCKSTEP_ERA` in servers of this image, if it is set.
     pub era: Option<&'static str>,
-    /// The distribution whose commands and files servers of this image have beside the host's.
+    /// The distribution whose commands and files are added to the host's.
     pub distribution: Option<&'static Distribution>,
 }
 
-/// Every image. All of them are this system's own root; two speak the tutorial's texts.
+/// All images. Each is an overlay of the host's root; the first two also select the output formats of 2013.
 pub const IMAGES: &[Image] = &[
     Image {
         id: uuid!("5cebb13a-f783-4f8c-8058-c4182c724ccd"),
@@ -42,23 +42,23 @@ pub const IMAGES: &[Image] = &[
     Image { id: ORIGINALS, name: "Originals", era: None, distribution: None },
 ];
 
-/// The image in whose servers this system's own drbd-utils, glusterfs and gfs2-utils stand first, for comparisons.
+/// The image in which the host's upstream drbd-utils, glusterfs and gfs2-utils take precedence over Lockstep,
+/// for comparisons.
 pub const ORIGINALS: Uuid = uuid!("6c6f636b-7374-4570-8000-000000000002");
 
-/// A size of server.
+/// A server size, with its resource limits.
 #[derive(Debug)]
 pub struct Flavor {
     /// The number that `--flavor` takes.
     pub id: u32,
     /// The name, which `--flavor` takes too.
     pub name: &'static str,
-    /// Memory limit.
     pub memory_mib: u64,
-    /// Listed as in 2013; a server's root is as large as the host's.
+    /// For display only: a server's root is as large as the host's.
     pub disk_gb: u32,
-    /// Listed as in 2013; servers share the host's processors.
+    /// The CPU quota, in processors. It is capped at the number that the host has.
     pub vcpus: u32,
-    /// Megabits per second that the interface on the network `public` takes and gives, as in 2013.
+    /// The bandwidth limit of the interface on the network `public`, in each direction.
     pub public_mbit_per_s: u32,
 }
 
@@ -69,7 +69,7 @@ impl Flavor {
     }
 }
 
-/// Every flavor.
+/// All flavors, smallest first.
 pub const FLAVORS: &[Flavor] = &[
     Flavor {
         id: 2,
@@ -129,10 +129,7 @@ pub const FLAVORS: &[Flavor] = &[
     },
 ];
 
-/// The image that a user means by id or name.
-///
-/// # Errors
-/// No such image; the message lists those there are.
+/// Finds an image by id or name. The error lists the available images.
 pub fn image(wanted: &str) -> Result<&'static Image> {
     IMAGES
         .iter()
@@ -144,10 +141,7 @@ pub fn image(wanted: &str) -> Result<&'static Image> {
         })
 }
 
-/// The flavor that a user means by number or name.
-///
-/// # Errors
-/// No such flavor; the message lists those there are.
+/// Finds a flavor by number or name. The error lists the available flavors.
 pub fn flavor(wanted: &str) -> Result<&'static Flavor> {
     FLAVORS.iter().find(|flavor| flavor.name == wanted || flavor.id.to_string() == wanted).ok_or_else(|| {
         let known: Vec<String> =
@@ -156,12 +150,12 @@ pub fn flavor(wanted: &str) -> Result<&'static Flavor> {
     })
 }
 
-/// The flavor of a server; the smallest for a record of another version's.
+/// Returns a server's flavor, or the smallest one if this version does not know the recorded id.
 pub fn flavor_of(server: &Server) -> &'static Flavor {
     FLAVORS.iter().find(|flavor| flavor.id == server.flavor).unwrap_or(&FLAVORS[0])
 }
 
-/// The last octet that the tutorial's servers had on its networks; none for other names.
+/// Returns the last address octet that the tutorial's server of this name had.
 pub fn tutorial_host_octet(server: &str) -> Option<u8> {
     match server {
         "drbd0" => Some(4),

@@ -1,9 +1,10 @@
-//! The cgroups of servers: what limits them to their flavor, what stops them for a while, and what a systemd in them
-//! tells its units apart by.
+//! Server cgroups: they enforce the flavor's limits, freeze a paused server, and let systemd in a server
+//! track its units.
 //!
-//! A server has the cgroup `lockstep-LAB/SERVER` in each hierarchy that this system has. In version 2 nothing may live
-//! beside limited children, so there the server's processes are in its child `server`, and daemons that its limits are
-//! not for in its child `block-daemons`. Version 1 has these in one place for the whole lab.
+//! A server has the cgroup `lockstep-LAB/SERVER` in each mounted hierarchy. Cgroup v2 allows no processes in
+//! a cgroup whose children have controllers, so the server's processes live in the child `server`, and block
+//! device daemons, which are exempt from the limits, in the child `block-daemons`. Cgroup v1 has one
+//! `block-daemons` for the whole lab.
 
 mod hierarchy;
 
@@ -22,36 +23,36 @@ use crate::place::Lab;
 use crate::process::Process;
 use hierarchy::{Hierarchies, Seat};
 
-/// The child with a server's processes, in version 2.
+/// The child cgroup that holds a server's processes in cgroup v2.
 const SERVER: &str = "server";
 
-/// The cgroup of daemons that a server's limits are not for.
+/// The cgroup of block device daemons, which are exempt from a server's limits.
 const BLOCK_DAEMONS: &str = "block-daemons";
 
-/// The unit whose cgroup commands from the host join, in a server that systemd runs.
+/// The systemd unit in whose cgroup `nova ssh` commands run.
 pub const SESSIONS: &str = "lab-sessions.service";
 
-/// Microseconds in which a server gets its share of processor time.
+/// The CFS bandwidth period: a server's CPU quota applies per this many microseconds.
 const CPU_PERIOD_US: u64 = 100_000;
 
-/// Time for the kernel to empty a dead server's cgroup.
+/// How long to wait for a stopped server's cgroup to become empty.
 const REMOVE_PATIENCE: Duration = Duration::from_secs(3);
 
-/// Time for a server's processes to stop. One that waits in the kernel does not run either.
+/// How long to wait for a cgroup to report that it is frozen.
 const FREEZE_PATIENCE: Duration = Duration::from_secs(2);
 
-/// What became of a part of the flavor.
+/// The outcome of applying one of the flavor's resource limits.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Limit {
-    /// The server's processes get no more than this.
+    /// The limit is enforced. Holds the amount, formatted for display.
     Applied(String),
-    /// The system has no cgroup for it that we may use; why.
+    /// The limit could not be applied. Holds the reason.
     Absent(String),
 }
 
 impl Limit {
-    /// As `nova show` prints it.
+    /// Formats the limit for `nova show`.
     pub fn text(&self) -> String {
         match self {
             Self::Applied(amount) => amount.clone(),
@@ -67,12 +68,11 @@ impl Limit {
     }
 }
 
-/// What became of the flavor.
+/// The resource limits that were applied to a server at boot.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Limits {
-    /// Of memory, the page cache included.
+    /// The memory limit, which includes the page cache.
     pub memory: Limit,
-    /// Of processor time.
     pub cpu: Limit,
 }
 
@@ -84,16 +84,17 @@ fn server_directory(root: &Path, lab: &Lab, server: Uuid) -> PathBuf {
     lab_directory(root, lab).join(server.to_string())
 }
 
-/// What a systemd in a server can tell its units apart by.
+/// The cgroup hierarchy in which a server's systemd tracks its units.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Tracking {
-    /// Version 2, with controllers or without.
+    /// Cgroup v2, with or without controllers.
     Unified,
-    /// A hierarchy of version 1 that has no controller, called systemd.
+    /// The cgroup v1 hierarchy `name=systemd`.
     Named,
 }
 
-/// What this system offers; version 2 tells when a unit's last process ends.
+/// Returns the hierarchy that systemd can use on this host. Cgroup v2 is preferred because it reports when a
+/// unit's last process exits.
 pub fn tracking() -> Option<Tracking> {
     let hierarchies = Hierarchies::mounted().ok()?;
     match (hierarchies.unified(), hierarchies.v1("name=systemd")) {
@@ -103,8 +104,8 @@ pub fn tracking() -> Option<Tracking> {
     }
 }
 
-/// Gives the server its cgroups and moves the process `pid` into them: the roots of a cgroup namespace that it makes
-/// then. Limits come later ([`confine`]). What cannot be made is told there.
+/// Creates the server's cgroups and moves `pid` into them, so that they become the roots of its cgroup
+/// namespace. Errors are ignored here; [`apply_limits`] reports them when it applies the limits.
 pub fn track(lab: &Lab, server: Uuid, pid: i32) {
     let Ok(hierarchies) = Hierarchies::mounted() else { return };
     for root in hierarchies.roots() {
@@ -114,7 +115,7 @@ pub fn track(lab: &Lab, server: Uuid, pid: i32) {
     }
 }
 
-/// Limits the server to its flavor, with the process `pid`, which has no children yet.
+/// Applies the flavor's memory and CPU limits and moves `pid`, which must have no children yet, under them.
 pub fn confine(lab: &Lab, server: Uuid, flavor: &Flavor, pid: i32) -> Limits {
     let hierarchies = Hierarchies::mounted();
     let limit = |controller: &str, v1: &str, v2: &str, value: &dyn Fn(bool) -> String| {
@@ -135,7 +136,8 @@ pub fn confine(lab: &Lab, server: Uuid, flavor: &Flavor, pid: i32) -> Limits {
     };
     if let Some(root) = hierarchies.as_ref().ok().and_then(Hierarchies::unified) {
         let directory = server_directory(root, lab, server).join(SERVER);
-        // Whatever its controllers are. What it cannot do is told by those that are needed.
+        // Join the v2 cgroup even if it has no controllers. A failure surfaces below if a limit depends on
+        // it.
         let _ = fs::create_dir_all(&directory)
             .and_then(|()| fs::write(directory.join("cgroup.procs"), pid.to_string()));
     }
@@ -153,7 +155,7 @@ pub fn confine(lab: &Lab, server: Uuid, flavor: &Flavor, pid: i32) -> Limits {
     }
 }
 
-/// Version 2 hands a controller down level by level.
+/// Enables a cgroup v2 controller at each level from the root down to the server.
 fn hand_down(root: &Path, lab: &Lab, server: Uuid, controller: &str) -> io::Result<()> {
     for directory in [root.to_owned(), lab_directory(root, lab), server_directory(root, lab, server)] {
         fs::write(directory.join("cgroup.subtree_control"), format!("+{controller}"))?;
@@ -161,9 +163,11 @@ fn hand_down(root: &Path, lab: &Lab, server: Uuid, controller: &str) -> io::Resu
     Ok(())
 }
 
-/// The files that move a process out of its server's limits, with the names that daemons which serve the server's own
-/// block devices look for: they must not wait for memory that only they can clean. A hypervisor's are outside the machine,
-/// too. Version 2 has one file for all limits.
+/// Returns the `cgroup.procs` files that exempt a process from its server's limits, each with the file name
+/// under which block device daemons look for it. Cgroup v2 has one file for all limits.
+///
+/// These daemons must not wait for memory that only their own writeback can free. On a real cloud they would
+/// run in the hypervisor.
 pub fn outside(lab: &Lab, server: Uuid) -> Vec<(&'static str, PathBuf)> {
     let Ok(hierarchies) = Hierarchies::mounted() else { return Vec::new() };
     let mut ways: Vec<(&str, PathBuf)> = Vec::new();
@@ -182,8 +186,8 @@ pub fn outside(lab: &Lab, server: Uuid) -> Vec<(&'static str, PathBuf)> {
     ways
 }
 
-/// The files that move a process into the server's cgroups, where commands from the host belong: in a server that
-/// systemd runs, with the unit that ends them in time.
+/// Returns the `cgroup.procs` files that a `nova ssh` command must join. Under systemd they belong to
+/// [`SESSIONS`], so that shutdown stops the command before it unmounts file systems.
 pub fn entrances(lab: &Lab, server: Uuid) -> Vec<PathBuf> {
     let Ok(hierarchies) = Hierarchies::mounted() else { return Vec::new() };
     let mut entrances = Vec::new();
@@ -198,11 +202,12 @@ pub fn entrances(lab: &Lab, server: Uuid) -> Vec<PathBuf> {
     entrances.iter().map(|directory| directory.join("cgroup.procs")).filter(|path| path.exists()).collect()
 }
 
-/// Stops every process of the server where it is, its block daemons too, or lets them go on. Returns when they have
-/// stopped, or after a moment if one waits in the kernel and so cannot be seen to stop.
+/// Freezes or thaws all of a server's processes, including its block device daemons. Waits at most two
+/// seconds for the new state, because a process that is blocked in the kernel may never be reported as
+/// frozen.
 ///
 /// # Errors
-/// The system has no cgroup for it, or the server is off.
+/// The host has no freezer, or the server is off.
 pub fn freeze(lab: &Lab, server: Uuid, frozen: bool) -> Result<()> {
     let hierarchies = Hierarchies::mounted().map_err(Error::refused)?;
     if let Some(root) = hierarchies.unified() {
@@ -218,11 +223,11 @@ pub fn freeze(lab: &Lab, server: Uuid, frozen: bool) -> Result<()> {
     set_state(&state, value, &state, value)
 }
 
-/// Writes a state and waits until a line of `shown` says that it is reached.
+/// Writes `value` to `file` until `shown` contains the line `reached` or the timeout expires.
 fn set_state(file: &Path, value: &str, shown: &Path, reached: &str) -> Result<()> {
     let patience_ends = Instant::now() + FREEZE_PATIENCE;
     loop {
-        // Version 1 needs more than one attempt when processes are being born.
+        // The v1 freezer needs repeated writes while processes are forking.
         fs::write(file, value).doing(|| format!("write {value} to {}", file.display()))?;
         let state = fs::read_to_string(shown).doing(|| format!("read {}", shown.display()))?;
         if state.lines().any(|line| line == reached) || Instant::now() > patience_ends {
@@ -242,7 +247,7 @@ pub fn processes(lab: &Lab) -> Vec<Process> {
     pids.into_iter().filter_map(|pid| Process::of(pid).ok()).collect()
 }
 
-/// Adds the process ids of a cgroup and all below it.
+/// Collects the process ids of a cgroup and its descendants.
 fn members(directory: &Path, pids: &mut BTreeSet<i32>) {
     let procs = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
     pids.extend(procs.lines().filter_map(|pid| pid.parse::<i32>().ok()));
@@ -252,7 +257,8 @@ fn members(directory: &Path, pids: &mut BTreeSet<i32>) {
     }
 }
 
-/// Removes a cgroup with all below it; the kernel empties it of dead processes a moment after they died.
+/// Removes a cgroup and its descendants. Retries on EBUSY, because dead processes leave a cgroup with a
+/// delay.
 fn remove_tree(directory: &Path) -> Result<()> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     for child in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
@@ -270,19 +276,13 @@ fn remove_tree(directory: &Path) -> Result<()> {
     }
 }
 
-/// Removes a dead server's cgroups.
-///
-/// # Errors
-/// The system's refusal; a process that still lives in one above all.
+/// Removes a stopped server's cgroups. Fails if a process still runs in one.
 pub fn remove(lab: &Lab, server: Uuid) -> Result<()> {
     let Ok(hierarchies) = Hierarchies::mounted() else { return Ok(()) };
     hierarchies.roots().into_iter().try_for_each(|root| remove_tree(&server_directory(root, lab, server)))
 }
 
-/// Removes the lab's cgroups, whichever servers they belonged to.
-///
-/// # Errors
-/// The system's refusal.
+/// Removes all of the lab's cgroups, including those of servers that are not in the records.
 pub fn remove_all(lab: &Lab) -> Result<()> {
     let Ok(hierarchies) = Hierarchies::mounted() else { return Ok(()) };
     hierarchies.roots().into_iter().try_for_each(|root| remove_tree(&lab_directory(root, lab)))

@@ -1,17 +1,17 @@
-//! A clock that is wrong inside one server, and only there.
+//! Per-server wall clock offsets, implemented with libfaketime.
 //!
-//! The kernel has one wall clock for all: time namespaces cover the monotonic clocks only. So libfaketime stands
-//! between a server's programs and the kernel, and adds to what they read. Its file is in the server's own directory:
-//! it outlives reboots, as a wrong hardware clock does, and a jump reaches at once every program that reads it.
+//! Time namespaces cover only the monotonic clocks, so the offset is added in user space. It is stored in a
+//! file in the server's directory: it survives reboots like a wrong hardware clock, and a change reaches
+//! every program at once.
 //!
-//! Programs come to read it by their environment: what `nova ssh` and systemd's units start from the first fault on.
-//! Not by /etc/ld.so.preload: a program without the rest of the environment would see its monotonic clock jump. What ran
-//! before goes on with the true time, as does process 1, and what empties its environment (cron's jobs). Monotonic
-//! clocks and the times of files are the kernel's.
+//! Programs load the library through `LD_PRELOAD`, which `nova ssh` and systemd set once a server has a clock
+//! fault. /etc/ld.so.preload would not do: a program without the other environment variables would see its
+//! monotonic clock jump. Process 1, programs that were already running, and programs that clear their
+//! environment (cron jobs) keep the true time. Monotonic clocks and file timestamps are unaffected.
 //!
-//! libfaketime 0.9.10 takes every deadline of a timerfd and of clock_nanosleep for one of the wall clock, and so breaks
-//! programs that wait by a monotonic one (whatever stands on sd-event; Python's sleep). Servers get a copy in which these
-//! functions are not found, so that programs call the C library's.
+//! libfaketime 0.9.10 treats every timerfd and `clock_nanosleep` deadline as wall clock time, which breaks
+//! programs that wait on a monotonic clock (users of sd-event, Python's `sleep`). Servers therefore get a
+//! copy of the library in which these symbols are hidden.
 
 use std::fs;
 use std::io;
@@ -24,40 +24,37 @@ use crate::life::Life;
 use crate::place::Lab;
 use crate::state::{Init, Server};
 
-/// The clock's file, in the server.
+/// The path, inside the server, of the file that holds the clock offset.
 const FILE: &str = "/var/lib/lockstep/clock";
 
-/// The library that servers load, in the server.
+/// The path, inside the server, of the patched copy of libfaketime.
 const COPY: &str = "/var/lib/lockstep/clock.so";
 
-/// Functions of libfaketime that programs must not find.
+/// The libfaketime symbols to hide, so that programs call the C library's functions instead.
 const SPOILT: [&[u8]; 3] = [b"\0timerfd_settime\0", b"\0timerfd_gettime\0", b"\0clock_nanosleep\0"];
 
-/// What tells systemd of it.
+/// The systemd drop-in that passes the libfaketime variables to all units.
 const SYSTEMD: &str = "run/systemd/system.conf.d/lab-clock.conf";
 
-/// Where libfaketime is, in the distributions' ways; the variant for programs with threads.
+/// The paths at which distributions install the thread-safe variant of libfaketime.
 fn libraries() -> [PathBuf; 3] {
     let place = |directory: &str| Path::new(directory).join("faketime/libfaketimeMT.so.1");
     let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
     [place(&multiarch), place("/usr/lib64"), place("/usr/lib")]
 }
 
-/// The library; the host's is every server's.
-///
-/// # Errors
-/// It is not installed.
+/// Finds libfaketime on the host.
 pub fn library() -> Result<PathBuf> {
     libraries().into_iter().find(|path| path.exists()).ok_or_else(|| {
         Error::refused(format!(
-            "fault clock: {} is not there; install the package libfaketime on this machine",
+            "fault clock: {} does not exist; install the package libfaketime on this machine",
             libraries()[0].display()
         ))
     })
 }
 
-/// Writes the library that a server loads, if it has none yet. It stays when the clock is right again: programs that were
-/// started meanwhile tell those that they start to load it.
+/// Writes the server's patched copy of libfaketime unless it exists. The copy is never removed, because
+/// running programs pass `LD_PRELOAD` on to their children even after the fault is healed.
 fn furnish(copy: &Path) -> Result<()> {
     let library = library()?;
     if copy.exists() {
@@ -72,12 +69,13 @@ fn furnish(copy: &Path) -> Result<()> {
     write().doing(|| format!("copy {} to {}", library.display(), copy.display()))
 }
 
-/// The clock's file, on the host.
+/// Returns the host path of the file that holds the server's clock offset.
 fn file(lab: &Lab, server: &Server) -> PathBuf {
     lab.server_dir(server.id).join("lockstep/clock")
 }
 
-/// The library with some names spoilt: a name that is not found by its hash is looked for in the next library.
+/// Hides symbols by changing the case of their first letter, so that the dynamic linker resolves them in the
+/// next library.
 fn spoil(mut library: Vec<u8>) -> Vec<u8> {
     for name in SPOILT {
         let mut from = 0;
@@ -89,7 +87,7 @@ fn spoil(mut library: Vec<u8>) -> Vec<u8> {
     library
 }
 
-/// What the environment of a server's programs has more, `NAME=value`; nothing if its clock is right.
+/// Returns the `NAME=value` variables that apply the server's clock offset. Empty if there is no offset.
 pub fn environment(lab: &Lab, server: &Server) -> Vec<String> {
     if !file(lab, server).exists() {
         return Vec::new();
@@ -97,18 +95,16 @@ pub fn environment(lab: &Lab, server: &Server) -> Vec<String> {
     vec![
         format!("LD_PRELOAD={COPY}"),
         format!("FAKETIME_TIMESTAMP_FILE={FILE}"),
-        // A jump is seen at once, not seconds later.
+        // Make programs see a change at once instead of seconds later.
         "FAKETIME_NO_CACHE=1".to_owned(),
         "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
-        // Times of files that were written before the jump would move too.
+        // Otherwise the timestamps of files written before the jump would shift too.
         "NO_FAKE_STAT=1".to_owned(),
     ]
 }
 
-/// Tells a systemd that is about to run in the root `root` of a wrong clock.
-///
-/// # Errors
-/// The system's refusal.
+/// Writes the systemd drop-in for the clock offset below `root`. Does nothing without an offset or without
+/// systemd.
 pub fn offer(lab: &Lab, server: &Server, root: &Path) -> Result<()> {
     let variables = environment(lab, server);
     if server.init != Init::Systemd || variables.is_empty() {
@@ -123,10 +119,7 @@ pub fn offer(lab: &Lab, server: &Server, root: &Path) -> Result<()> {
     write().doing(|| format!("write {}", path.display()))
 }
 
-/// Makes a server's clock so many milliseconds wrong; 0 makes it right. The caller has the lab's lock.
-///
-/// # Errors
-/// The library is not installed, or the system's refusal.
+/// Sets a server's clock offset in milliseconds; 0 removes it. The caller must hold the lab's lock.
 pub fn set(lab: &Lab, server: &Server, ahead_ms: i64) -> Result<()> {
     let path = file(lab, server);
     let running = Life::running(lab, server.id)?;
@@ -141,19 +134,19 @@ pub fn set(lab: &Lab, server: &Server, ahead_ms: i64) -> Result<()> {
         let write = || -> io::Result<()> {
             path.parent().map_or(Ok(()), fs::create_dir_all)?;
             fs::write(&fresh, format!("{:+.3}\n", ahead_ms as f64 / 1e3))?;
-            // Whoever reads the time finds the whole line.
+            // The rename is atomic, so readers never see a partial line.
             fs::rename(&fresh, &path)
         };
         write().doing(|| format!("write {}", path.display()))?;
     }
     let Some(life) = running.filter(|_| server.init == Init::Systemd) else { return Ok(()) };
     if ahead_ms == 0 {
-        // Gone already: what was wanted.
+        // The drop-in may not exist.
         let _ = fs::remove_file(life.path_in(SYSTEMD));
     } else {
         offer(lab, server, &life.path_in("/"))?;
     }
-    // systemd reads its configuration anew, as upon `systemctl daemon-reload`.
+    // SIGHUP makes systemd reload its configuration, like `systemctl daemon-reload`.
     life.init.signal(Signal::HUP);
     Ok(())
 }

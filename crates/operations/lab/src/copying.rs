@@ -1,4 +1,4 @@
-//! Copies of sparse files: shared blocks where the file system can, else only what is data.
+//! Copying of sparse files: a reflink where the file system supports it, otherwise only the data extents.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
@@ -13,17 +13,14 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::error::{Doing, Error, Result};
 
-/// Between two looks at the clock and at what the person wants.
+/// Bytes to copy between checks for signals and updates of the progress line.
 const STEP_BYTES: u64 = 16 << 20;
 
-/// Between two lines of progress.
+/// The minimum interval between updates of the progress line.
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
-/// Makes `to` a copy of `from`, of the same length. Tells a terminal on stderr how far it is. If it fails, or is
-/// interrupted, there is no `to`.
-///
-/// # Errors
-/// The system's refusal; an interrupt.
+/// Copies `from` to the new file `to`, preserving holes. Shows progress if stderr is a terminal. Removes `to`
+/// if the copy fails or is interrupted.
 pub fn copy(from: &Path, to: &Path) -> Result<()> {
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM, SIGHUP] {
@@ -37,7 +34,7 @@ pub fn copy(from: &Path, to: &Path) -> Result<()> {
     let target = OpenOptions::new().read(true).write(true).create_new(true).open(to).doing(doing)?;
     let done = contents(&source, &target, &interrupted);
     if done.is_err() {
-        // The copy's own failure is what counts.
+        // Report the copy's error rather than the cleanup's.
         let _ = fs::remove_file(to);
     }
     match done {
@@ -74,13 +71,13 @@ fn contents(source: &File, target: &File, interrupted: &AtomicBool) -> io::Resul
     Ok(())
 }
 
-/// The parts of a file that hold data, as first byte and byte after the last.
+/// Returns the file's data extents as half-open byte ranges.
 fn data(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
     let mut parts = Vec::new();
     let mut at = 0;
     while at < size {
         let from = match seek(file, SeekFrom::Data(at)) {
-            // No data from here on.
+            // ENXIO: the rest of the file is a hole.
             Err(Errno::NXIO) => break,
             from => from?,
         };
@@ -90,12 +87,12 @@ fn data(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
     Ok(parts)
 }
 
-/// One line on a terminal, written over and over.
+/// A progress line on stderr that is overwritten in place.
 struct Progress {
     total_bytes: u64,
     done_bytes: u64,
     begun: Instant,
-    /// When a line was last written; none where nobody looks.
+    /// The time of the last update, or `None` if stderr is not a terminal.
     told: Option<Instant>,
     shown: bool,
 }
@@ -117,7 +114,7 @@ impl Progress {
         let share = self.done_bytes as f64 / self.total_bytes.max(1) as f64;
         let left = self.begun.elapsed().as_secs_f64() * (1.0 / share - 1.0);
         let gib = |bytes: u64| bytes as f64 / f64::from(1 << 30);
-        // A terminal that is gone is nobody's loss.
+        // Progress output is optional.
         let _ = write!(
             io::stderr(),
             "\rcopying: {:.1} of {:.1} GB, {:.0} %, {left:.0} s left \x1b[K",

@@ -1,4 +1,4 @@
-//! Volumes as block devices: binding a volume to a loop device, and making it stop taking writes.
+//! Volumes as block devices: backing files, their loop devices, and blocking writes during a power cut.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -20,19 +20,16 @@ use crate::store;
 use crate::udev;
 use block::mountinfo;
 
-/// `EXT4_IOC_SHUTDOWN`, which XFS, F2FS and GFS2 take too: `_IOR('X', 125, __u32)`.
+/// `EXT4_IOC_SHUTDOWN`, `_IOR('X', 125, __u32)`, which XFS, F2FS and GFS2 also implement.
 const FS_IOC_SHUTDOWN: libc::Ioctl = 0x8004_587D;
 
-/// `EXT4_GOING_FLAGS_NOLOGFLUSH`: not even the journal is written.
+/// `EXT4_GOING_FLAGS_NOLOGFLUSH`: shut down without writing the journal.
 const NOLOGFLUSH: u32 = 2;
 
-/// Time for the last holder of a disk to let go of it.
+/// How long to wait for the last user of a loop device to close it.
 const UNBIND_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Makes the sparse file of a new volume, empty.
-///
-/// # Errors
-/// The system's refusal.
+/// Creates the sparse backing file of a new volume.
 pub fn create(lab: &Lab, volume: Uuid, size_gib: u64) -> Result<()> {
     let path = lab.volume_file(volume);
     let make = || -> io::Result<()> {
@@ -42,10 +39,7 @@ pub fn create(lab: &Lab, volume: Uuid, size_gib: u64) -> Result<()> {
     make().doing(|| format!("create {}", path.display()))
 }
 
-/// Removes a volume's file.
-///
-/// # Errors
-/// The system's refusal.
+/// Removes a volume's backing file, if it exists.
 pub fn remove(lab: &Lab, volume: Uuid) -> Result<()> {
     let path = lab.volume_file(volume);
     restore(&path);
@@ -55,11 +49,8 @@ pub fn remove(lab: &Lab, volume: Uuid) -> Result<()> {
     }
 }
 
-/// Binds a volume to a loop device. A volume of the store goes through it with direct IO, so that nothing of it
-/// is cached between a server's page cache and the store; the store must run.
-///
-/// # Errors
-/// The system's refusal.
+/// Binds a volume to a loop device. Unless the volume is raw, the store must be running, and direct I/O is
+/// used so that nothing is cached between the server's page cache and the store.
 pub fn bind(lab: &Lab, volume: &Volume) -> Result<LoopDevice> {
     udev::hide_volumes();
     let path = match volume.kind {
@@ -72,18 +63,15 @@ pub fn bind(lab: &Lab, volume: &Volume) -> Result<LoopDevice> {
         .doing(|| format!("bind a loop device to {}", path.display()))
 }
 
-/// The loop devices that a volume, as it is plugged in now, is bound to. The file's name tells, whatever mount the path
-/// is told from.
+/// Returns the loop devices bound to the volume's current generation. Matches by file name, because the
+/// kernel reports the path relative to whichever mount it was opened from.
 fn loops_of(volume: &Volume) -> Vec<LoopDevice> {
     let name = store::file_name(volume);
     let bound = LoopDevice::bound().into_iter();
     bound.filter(|(_, path)| path.to_string_lossy().contains(&name)).map(|(device, _)| device).collect()
 }
 
-/// Unbinds a volume from whatever it is bound to, partitions first.
-///
-/// # Errors
-/// Somebody holds it.
+/// Removes a volume's partitions and unbinds its loop devices. Fails if one stays open.
 pub fn unbind(volume: &Volume) -> Result<()> {
     for device in loops_of(volume) {
         partition::clear(device);
@@ -92,11 +80,8 @@ pub fn unbind(volume: &Volume) -> Result<()> {
     Ok(())
 }
 
-/// Unbinds a volume that may be held: its loop devices go when their last holder does, and fail until then, because
-/// the store does.
-///
-/// # Errors
-/// The system's refusal.
+/// Unbinds a volume's loop devices without waiting. One that is still open disappears on its last close;
+/// until then the store fails its I/O.
 pub fn abandon(volume: &Volume) -> Result<()> {
     for device in loops_of(volume) {
         partition::clear(device);
@@ -105,10 +90,7 @@ pub fn abandon(volume: &Volume) -> Result<()> {
     Ok(())
 }
 
-/// Gives a volume's file another size, and whatever it is bound to.
-///
-/// # Errors
-/// The system's refusal.
+/// Grows a volume's backing file and updates the size of its loop devices.
 pub fn extend(lab: &Lab, volume: &Volume, size_gib: u64) -> Result<()> {
     let path = lab.volume_file(volume.id);
     let grow = || OpenOptions::new().write(true).open(&path)?.set_len(size_gib << 30);
@@ -116,16 +98,16 @@ pub fn extend(lab: &Lab, volume: &Volume, size_gib: u64) -> Result<()> {
     store::resize(lab, volume.id)?;
     for device in loops_of(volume) {
         if volume.kind != VolumeKind::Raw {
-            // The kernel asks the store for the new size when somebody looks.
+            // A stat makes the kernel fetch the new size from the store.
             let file = store::file(lab, volume);
-            fs::metadata(&file).doing(|| format!("look at {}", file.display()))?;
+            fs::metadata(&file).doing(|| format!("stat {}", file.display()))?;
         }
         device.take_size().doing(|| format!("extend {}", device.node().display()))?;
     }
     Ok(())
 }
 
-/// Why a disk cannot be taken from a running server now, if it cannot.
+/// Describes what is using a disk in a running server, or returns `None` if it can be detached.
 pub fn holder(life: &Life, disk: &Disk) -> Option<String> {
     let device = LoopDevice(disk.loop_index);
     let mut numbers: Vec<(u32, u32)> = device.partitions().iter().map(|p| p.device).collect();
@@ -140,7 +122,7 @@ pub fn holder(life: &Life, disk: &Disk) -> Option<String> {
     (!device.is_unclaimed()).then(|| "the kernel has it in use (swap, a loop device or a mapping)".to_owned())
 }
 
-/// A process that has a block device of these numbers open.
+/// Returns the id and name of a process that has one of these block devices open.
 fn opener(numbers: &[(u32, u32)]) -> Option<(i32, String)> {
     let processes = fs::read_dir("/proc").ok()?.flatten();
     for pid in processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok()) {
@@ -159,10 +141,10 @@ fn opener(numbers: &[(u32, u32)]) -> Option<(i32, String)> {
     None
 }
 
-/// Power cut, first half: from here on nothing more reaches the volume's bytes.
+/// Stops all further writes from reaching the volume. This is the first step of a power cut.
 ///
 /// # Errors
-/// The volume goes on taking writes.
+/// The volume may still accept writes.
 pub fn cut(lab: &Lab, life: &Life, volume: &Volume, disk: &Disk) -> Result<()> {
     if volume.kind != VolumeKind::Raw {
         return store::cut(lab, volume.id);
@@ -187,14 +169,14 @@ pub fn cut(lab: &Lab, life: &Life, volume: &Volume, disk: &Disk) -> Result<()> {
     Ok(())
 }
 
-/// Makes a file refuse writes, also through descriptors that are open, where the file system looks at the
-/// flag on each write (ext4 does).
+/// Sets the immutable flag. File systems that check it on each write, such as ext4, then also reject writes
+/// through open descriptors.
 fn freeze(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     Ok(ioctl_setflags(&file, ioctl_getflags(&file)? | IFlags::IMMUTABLE)?)
 }
 
-/// Makes a mounted file system stop at once, without writing its journal.
+/// Shuts a mounted file system down at once, without writing its journal.
 fn shut_down(mount_point: &Path) -> io::Result<()> {
     let directory = File::open(mount_point)?;
     let flags = NOLOGFLUSH;
@@ -203,7 +185,7 @@ fn shut_down(mount_point: &Path) -> io::Result<()> {
     if rc < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Takes the freeze of a power cut off a volume's file.
+/// Clears the immutable flag that a power cut sets on a raw volume's backing file.
 pub fn restore(path: &Path) {
     let thaw = || -> io::Result<()> {
         let file = File::open(path)?;
@@ -213,6 +195,6 @@ pub fn restore(path: &Path) {
         }
         Ok(())
     };
-    // Where the flag does not exist it was not set either.
+    // If the file system has no such flag, it was never set.
     let _ = thaw();
 }

@@ -1,7 +1,7 @@
-//! `lockstep lab down`: removes all that a lab made, and only that, whatever state it was left in.
+//! `lockstep lab down`: removes everything that a lab created and nothing else, whatever state the lab is in.
 //!
-//! Nothing here trusts the records alone: processes are also found by their command line, loop devices by the
-//! file they are bound to, namespaces and cgroups by their name, and processes by these.
+//! The records may be incomplete, so resources are also discovered: processes by command line and cgroup,
+//! loop devices by backing file, and namespaces and cgroups by name.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -29,25 +29,25 @@ use crate::store;
 use crate::udev;
 use block::mountinfo;
 
-/// Time for killed processes to be gone, and for loop devices to be let go of.
+/// How long to wait for killed processes to exit and for loop devices to be released.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Time for a tool at work to be done.
+/// How long to wait for another command to release the lab's lock.
 const LOCK_PATIENCE: Duration = Duration::from_secs(20);
 
-/// Words of `lockstep lab` that name processes which stay.
+/// The subcommands of `lockstep lab` that run as daemons.
 const STAYING: &[&str] = &["server", "server-init", "store", "forward", "wires"];
 
 /// Removes the lab.
 ///
 /// # Errors
-/// Something that could not be removed; all else is, and trying again goes on from there.
+/// Returns the first failure. Everything else is still removed, and the call can be repeated.
 pub fn down(lab: &Lab) -> Result<()> {
     let lock = match lab.lock_within(Some(LOCK_PATIENCE))? {
         Some(lock) => lock,
         None => {
-            // Whoever has it may wait for a volume that hangs, and nobody can heal it without the lock. Without a store
-            // nothing waits for a volume.
+            // The lock's holder may be waiting for a hung volume, which cannot be healed without the lock.
+            // Killing the store fails all volume I/O and so releases the holder.
             processes(lab).iter().for_each(|process| process.signal(Signal::KILL));
             lab.lock()?
         }
@@ -60,7 +60,7 @@ pub fn down(lab: &Lab) -> Result<()> {
     };
     note(forward::end_all(lab, &lock));
     if store::refresh_if_running(lab).is_err() {
-        // Of another version, or out of order. Nobody needs these volumes any more.
+        // The store is broken or of another version. Its volumes are about to be deleted anyway.
         daemons(lab, &["store"]).iter().for_each(|process| process.signal(Signal::KILL));
         store::stop(lab, &lock);
     }
@@ -71,14 +71,14 @@ pub fn down(lab: &Lab) -> Result<()> {
             note(power::end(lab, &lock, &records, server, Fall::PowerCut));
         }
     }
-    // What systemd runs in a server bears no name of ours.
+    // Processes that systemd started in a server can be found only by their cgroup.
     let living = || processes(lab).into_iter().chain(cgroup::processes(lab));
-    // Of servers that the records do not tell of, or not so that this version understands it.
+    // Covers servers whose records are missing or of another version.
     let left = leftovers(living());
     living().for_each(|process| process.signal(Signal::KILL));
     for process in living() {
         if !process.wait_gone(PATIENCE) {
-            note(Err(Error::refused(format!("down: process {process} does not die"))));
+            note(Err(Error::refused(format!("down: process {process} did not exit after SIGKILL"))));
         }
     }
     store::stop(lab, &lock);
@@ -94,12 +94,12 @@ pub fn down(lab: &Lab) -> Result<()> {
     first_error
 }
 
-/// The lab's processes, by the words they were started with: `lockstep lab store --lab NAME …`.
+/// Finds the lab's daemons by their command lines, such as `lockstep lab store --lab NAME`.
 pub fn processes(lab: &Lab) -> Vec<Process> {
     daemons(lab, STAYING)
 }
 
-/// Those of them that were started with one of these words.
+/// Finds the lab's daemons that run one of the subcommands in `chosen`.
 fn daemons(lab: &Lab, chosen: &[&str]) -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries
@@ -114,7 +114,8 @@ fn daemons(lab: &Lab, chosen: &[&str]) -> Vec<Process> {
         .collect()
 }
 
-/// What processes made that do not see this machine's mounts.
+/// Collects the loop devices and FUSE connections of each mount namespace, other than ours, that these
+/// processes are in.
 fn leftovers(living: impl Iterator<Item = Process>) -> Vec<Leftovers> {
     let namespace = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
     let own = namespace("self");
@@ -129,7 +130,7 @@ fn leftovers(living: impl Iterator<Item = Process>) -> Vec<Leftovers> {
 }
 
 fn unbind_loops(lab: &Lab, records: &Records) -> Result<()> {
-    // A loop device on a file of a dead store's mount tells the file's name only.
+    // Once the store is dead, the kernel reports only the backing file's name, without its directory.
     let names: Vec<String> = fs::read_dir(lab.state_dir().join("volumes"))
         .into_iter()
         .flatten()
@@ -152,13 +153,13 @@ fn unbind_loops(lab: &Lab, records: &Records) -> Result<()> {
     done
 }
 
-/// Mounts below the lab's directories in this very mount namespace: none, unless a tool died in the middle.
+/// Unmounts what an interrupted command left below the lab's directories in this mount namespace.
 fn unmount_leftovers(lab: &Lab) {
     let Ok(mounts) = mountinfo::own() else { return };
     for mount in mounts.iter().rev() {
         let point = Path::new(&mount.point);
         if point.starts_with(lab.state_dir()) || point.starts_with(lab.run_dir()) {
-            // What stays is reported by the removal of its directory.
+            // A mount that remains is reported when its directory is removed.
             let _ = unmount(point, UnmountFlags::DETACH);
         }
     }
@@ -168,7 +169,7 @@ fn remove_directories(lab: &Lab, _lock: &LabLock) -> Result<()> {
     thaw(lab);
     for directory in [lab.state_dir(), lab.run_dir()] {
         place::remove(&directory)?;
-        // The directory of all labs and the one above it go with the last of them.
+        // The last lab also removes the two parent directories.
         for above in directory.ancestors().skip(1).take(2) {
             if fs::remove_dir(above).is_err() {
                 break;
@@ -178,7 +179,7 @@ fn remove_directories(lab: &Lab, _lock: &LabLock) -> Result<()> {
     Ok(())
 }
 
-/// Volumes of type raw whose power was cut cannot be removed before this.
+/// Clears the immutable flag that a power cut leaves on raw volumes, so that they can be deleted.
 fn thaw(lab: &Lab) {
     let volumes = fs::read_dir(lab.state_dir().join("volumes")).into_iter().flatten().flatten();
     volumes.for_each(|volume| disk::restore(&volume.path()));

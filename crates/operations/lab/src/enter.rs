@@ -1,4 +1,4 @@
-//! `nova ssh`: a command or a shell in a server, with this terminal.
+//! `nova ssh`: runs a command or a login shell in a server's namespaces.
 
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
@@ -22,19 +22,19 @@ use crate::state::{Init, Server};
 use crate::systemd;
 use crate::terminal;
 
-/// What ssh answers when the connection, not the command, failed.
+/// The exit status with which ssh reports a failure of the connection rather than of the command.
 const CONNECTION_LOST: u8 = 255;
 
-/// Time for a server that reboots to come back.
+/// How long to wait for a rebooting server to accept commands.
 const REBOOT_PATIENCE: Duration = Duration::from_secs(30);
 
-/// What the command's process needs, prepared before the fork.
+/// Everything that the child process needs, prepared before the fork.
 struct Command {
     /// Program and arguments, for execve.
     argv: Vec<CString>,
     /// `NAME=value`.
     environment: Vec<CString>,
-    /// Move whoever writes to them into the server's cgroups.
+    /// The open `cgroup.procs` files of the server's cgroups.
     cgroups: Vec<File>,
 }
 
@@ -59,7 +59,7 @@ impl Command {
         environment.extend(era.map(|era| format!("LOCKSTEP_ERA={era}")));
         environment.extend(clock::environment(lab, server));
         let strings = |texts: Vec<String>| -> Result<Vec<CString>> {
-            let nul = |_| Error::refused("ssh: a word contains a NUL byte");
+            let nul = |_| Error::refused("ssh: an argument contains a NUL byte");
             texts.into_iter().map(|text| CString::new(text).map_err(nul)).collect()
         };
         let open = |path: &PathBuf| {
@@ -69,7 +69,8 @@ impl Command {
         Ok(Self { argv: strings(shell)?, environment: strings(environment)?, cgroups })
     }
 
-    /// Becomes the command. Runs in the forked child, in the server's process namespace already.
+    /// Executes the command, and returns only on failure. Runs in the forked child, which is already in the
+    /// server's PID namespace.
     fn exec(self, namespaces: &OwnedFd) -> io::Error {
         let enter = || -> io::Result<()> {
             for mut cgroup in self.cgroups {
@@ -82,10 +83,11 @@ impl Command {
                 | ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME;
             move_into_thread_name_spaces(namespaces.as_fd(), rest)?;
             std::env::set_current_dir("/root").or_else(|_| std::env::set_current_dir("/"))?;
-            // The language's runtime ignores it, and a command that is not told when its reader has gone complains.
-            // SAFETY: restores the default; no handler of ours is lost.
+            // Rust's runtime ignores SIGPIPE; a command that inherited that would print errors when its
+            // reader exits.
+            // SAFETY: restores the default action; no handler is installed.
             unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
-            // A command that outlives its caller's terminal must not wait for ever on it.
+            // Hang up the command if `nova ssh` dies, as a closed connection would.
             rustix::process::set_parent_process_death_signal(Some(Signal::HUP))?;
             Ok(())
         };
@@ -102,7 +104,7 @@ impl Command {
     }
 }
 
-/// A server that ends has no root any more; one that was told to reboot still runs for a moment.
+/// Whether the server accepts commands. It does not while it shuts down, although its init still runs.
 fn takes_commands(server: &Server, life: &Life) -> bool {
     match server.init {
         Init::Systemd => systemd::takes_commands(life),
@@ -110,7 +112,8 @@ fn takes_commands(server: &Server, life: &Life) -> bool {
     }
 }
 
-/// Waits until the server is up if it is on its way, and gives its life.
+/// Waits until the server accepts commands and returns its current incarnation. Fails at once if the server
+/// is off.
 fn life_of(lab: &Lab, server: &Server, patience_ends: Instant) -> Result<Life> {
     loop {
         let life = Life::load(lab, server.id)?;
@@ -126,26 +129,26 @@ fn life_of(lab: &Lab, server: &Server, patience_ends: Instant) -> Result<Life> {
                 )));
             }
             _ if Instant::now() > patience_ends => {
-                return Err(Error::refused(format!("ssh: server {} does not come up", server.name)));
+                return Err(Error::refused(format!("ssh: timed out waiting for server {} to boot", server.name)));
             }
             _ => std::thread::sleep(Duration::from_millis(10)),
         }
     }
 }
 
-/// Makes children of this process children of the server's process 1. Gives its life, and what the other
-/// namespaces are found by.
+/// Makes future children of this process start in the server's PID namespace. Returns the incarnation and a
+/// pidfd of its init, for entering the other namespaces.
 fn enter_processes(lab: &Lab, server: &Server) -> Result<(Life, OwnedFd)> {
     let patience_ends = Instant::now() + REBOOT_PATIENCE;
     loop {
         let life = life_of(lab, server, patience_ends)?;
         let Some(namespaces) = life.init.pidfd() else { continue };
         match move_into_thread_name_spaces(namespaces.as_fd(), ThreadNameSpaceType::PROCESS_ID) {
-            // It ended in between: `life_of` tells off from rebooting.
+            // Init has just exited. The next iteration finds out whether the server is off or rebooting.
             Err(rustix::io::Errno::SRCH) => {}
             entered => {
                 entered.doing(|| format!("enter server {}", server.name))?;
-                // Nobody answers in a server that is paused.
+                // A paused systemd cannot answer.
                 let asked = server.init == Init::Systemd && !life.paused;
                 if !asked || Instant::now() > patience_ends || !is_stopping(server, &life)? {
                     return Ok((life, namespaces));
@@ -156,33 +159,30 @@ fn enter_processes(lab: &Lab, server: &Server) -> Result<(Life, OwnedFd)> {
     }
 }
 
-/// Whether the server's systemd has an order to shut down. It answers only to those whom it sees: to a child of this
-/// process, which is in the server's process namespace.
+/// Asks the server's systemd whether a shutdown is queued. systemd answers only processes in its PID
+/// namespace, so a forked child asks.
 fn is_stopping(server: &Server, life: &Life) -> Result<bool> {
     // SAFETY: this process has one thread, so the child may do all that its parent may.
     let pid = unsafe { libc::fork() };
     if pid == 0 {
-        // One that does not answer is on its way up or down; what tells that is the file that `takes_commands` sees.
+        // No answer means that systemd is starting or stopping, which `accepts_commands` detects.
         let stopping = systemd::manager::is_stopping(life).unwrap_or(false);
         // SAFETY: ends the process; no destructor of the parent's state may run in the child.
         unsafe { libc::_exit(i32::from(stopping)) }
     }
     let child = Pid::from_raw(pid).filter(|_| pid > 0).ok_or_else(|| Error::System {
-        doing: format!("ask server {}", server.name),
+        doing: format!("fork to query systemd in server {}", server.name),
         source: io::Error::last_os_error(),
     })?;
     Ok(wait_for(child)?.exit_status() == Some(1))
 }
 
-/// Runs words (joined by blanks, as ssh does) by /bin/sh in the server, or a login shell if there are none, and
-/// gives its exit status; 255 if the server was lost meanwhile.
-///
-/// # Errors
-/// The server is off, or cannot be entered.
+/// Runs `words`, joined with spaces as ssh does, with /bin/sh in the server, or a login shell if `words` is
+/// empty. Returns the exit status, or 255 if the command was killed or the server went down.
 pub fn run(lab: &Lab, server: &Server, words: &[String]) -> Result<u8> {
     let interactive = words.is_empty() && io::stdin().is_terminal() && io::stdout().is_terminal();
     let (life, namespaces) = enter_processes(lab, server)?;
-    // Only now: each life has a cgroup of its own.
+    // Prepare the command only now, because each incarnation has its own cgroups.
     let command = Command::new(lab, server, words)?;
     let status =
         if interactive { with_terminal(command, &namespaces)? } else { plain(command, &namespaces)? };
@@ -195,7 +195,7 @@ pub fn run(lab: &Lab, server: &Server, words: &[String]) -> Result<u8> {
     Ok(CONNECTION_LOST)
 }
 
-/// Forks; the child runs `child`, which returns only if it failed.
+/// Forks and runs `child` in the child process. `child` returns only if it fails to exec.
 fn fork(child: impl FnOnce() -> io::Error) -> Result<Pid> {
     // SAFETY: this process has one thread, so the child may do all that its parent may.
     let pid = unsafe { libc::fork() };
@@ -221,7 +221,7 @@ fn wait_for(child: Pid) -> Result<rustix::process::WaitStatus> {
 
 fn plain(command: Command, namespaces: &OwnedFd) -> Result<rustix::process::WaitStatus> {
     let child = fork(|| command.exec(namespaces))?;
-    // The terminal's interrupt reaches the command too; its status is what counts.
+    // The terminal sends these signals to the command too; wait for its exit status instead of dying.
     // SAFETY: ignoring signals touches no memory.
     unsafe {
         libc::signal(libc::SIGINT, libc::SIG_IGN);
@@ -230,7 +230,7 @@ fn plain(command: Command, namespaces: &OwnedFd) -> Result<rustix::process::Wait
     wait_for(child)
 }
 
-/// The command gets a terminal of the server's own; we carry bytes between it and ours.
+/// Runs the command on a pseudo-terminal in the server and relays between it and the caller's terminal.
 fn with_terminal(command: Command, namespaces: &OwnedFd) -> Result<rustix::process::WaitStatus> {
     let (ours, theirs) = UnixStream::pair().doing(|| "make a socket pair".into())?;
     let child = fork(|| match terminal::open_and_send(namespaces, &theirs) {
@@ -240,6 +240,6 @@ fn with_terminal(command: Command, namespaces: &OwnedFd) -> Result<rustix::proce
     drop(theirs);
     let carried = terminal::receive(&ours).and_then(|master| terminal::carry(master.as_fd()));
     let status = wait_for(child)?;
-    carried.doing(|| "carry the terminal".into())?;
+    carried.doing(|| "relay the terminal".into())?;
     Ok(status)
 }

@@ -1,4 +1,5 @@
-//! `lockstep lab entry`: HAProxy in one server, in front of the web heads whose mounts are healthy.
+//! `lockstep lab entry`: runs HAProxy in one server as a load balancer for the web heads whose mounts are
+//! healthy.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -19,13 +20,14 @@ const HEALTH_PORT: u16 = 24080;
 
 const HEALTH_UNIT: &str = "lockstep-mount-health.service";
 
-/// HAProxy's runtime API, in the entry.
+/// The socket of HAProxy's runtime API, inside the entry server.
 const SOCKET: &str = "/run/haproxy-entry.sock";
 
-/// For heads behind a flavor's bandwidth limit: larger windows overflow its queue, and the losses starve single responses.
+/// HAProxy tuning for heads with a bandwidth limit. Larger TCP windows overflow the limiter's queue, and the
+/// resulting losses starve individual responses.
 const SMALL_WINDOWS: &str = "    tune.rcvbuf.server 8192\n";
 
-/// For HAProxy to load a configuration and check every head once.
+/// How long HAProxy may take to load a configuration and check every head once.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 const POLL: Duration = Duration::from_millis(50);
@@ -33,9 +35,10 @@ const POLL: Duration = Duration::from_millis(50);
 /// The arguments of `lockstep lab entry`.
 #[derive(Debug, clap::Args)]
 pub struct Order {
-    /// The server that takes requests on port 80
+    /// The server that accepts requests on port 80
     server: String,
-    /// All web heads from now on; requests in progress are not disturbed. Without any, only show their state
+    /// The complete new list of web heads; requests in progress continue. If omitted, show the state of the
+    /// current heads
     #[arg(requires = "mount")]
     heads: Vec<String>,
     /// The GlusterFS mount that the heads serve from
@@ -46,25 +49,25 @@ pub struct Order {
     json: bool,
 }
 
-/// A head as HAProxy sees it.
+/// The state of one web head, as HAProxy reports it.
 #[derive(Debug, Serialize)]
 struct Head {
     name: String,
     /// `UP` or `DOWN`.
     status: String,
-    /// Since the heads were last set.
+    /// The number of requests since the list of heads was last set.
     requests: u64,
-    /// The result of the latest check; none before the first.
+    /// The result of the latest health check, or `None` before the first.
     check: Option<String>,
 }
 
-/// The path goes into a unit file, where these characters have a meaning.
+/// Validates `--mount`. Rejects characters that are special in a systemd unit file, where the path is used.
 fn mount_point(path: &str) -> std::result::Result<String, &'static str> {
     let is_plain = path.starts_with('/') && !path.contains(|c: char| c.is_control() || "\"\\$%".contains(c));
     is_plain.then(|| path.to_owned()).ok_or("expected an absolute path without \", \\, $ or %")
 }
 
-/// Sets the heads if any are named, and returns their state as it is to be printed.
+/// Reconfigures HAProxy if heads are given, and returns the state of all heads as a table or JSON.
 pub fn run(lab: &Lab, order: &Order) -> Result<String> {
     let records = Records::load(lab)?;
     let entry = records.server("entry", &order.server)?;
@@ -120,7 +123,7 @@ fn configure(lab: &Lab, entry: &Server, heads: &[&Server], mount: &str) -> Resul
     install(lab, entry, "/etc/haproxy/haproxy.cfg", &configuration, "haproxy.service")
 }
 
-/// haproxy.cfg. A head is reached over the first network that it shares with the entry.
+/// Generates haproxy.cfg. Each head is reached over the first network that it shares with the entry server.
 fn configuration(entry: &Server, heads: &[&Server]) -> Result<String> {
     let mut servers = String::new();
     let mut tuning = "";
@@ -143,14 +146,15 @@ fn configuration(entry: &Server, heads: &[&Server]) -> Result<String> {
         .replace("@SERVERS@", &servers))
 }
 
-/// Writes a file in a server and has a unit run with it, also after reboots. An unchanged unit is not restarted.
+/// Writes a file in a server, then enables and reloads the unit that uses it. If the file is unchanged, only
+/// starts the unit.
 fn install(lab: &Lab, server: &Server, path: &str, text: &str, unit: &str) -> Result<()> {
     let script = format!(
         "set -e; cat > {path}.new <<'END'\n{text}END\n\
          if cmp -s {path}.new {path}; then rm {path}.new; exec systemctl start {unit}; fi\n\
          mv {path}.new {path}; systemctl --quiet enable {unit}; systemctl reload-or-restart {unit}"
     );
-    // A process can enter one server only.
+    // A process can enter only one server, so a child process does it.
     let ssh = std::env::current_exe().and_then(|program| {
         let words = ["nova", "ssh", &server.id.to_string(), &script];
         Command::new(program).args(words).env("LOCKSTEP_LAB", lab.name()).stdin(Stdio::null()).output()
@@ -162,7 +166,7 @@ fn install(lab: &Lab, server: &Server, path: &str, text: &str, unit: &str) -> Re
     done.doing(|| format!("entry: start {unit} in {}", server.name))
 }
 
-/// The state once HAProxy, whose reload is asynchronous, has checked exactly these heads.
+/// Waits until HAProxy, which reloads asynchronously, has checked exactly the heads in `wanted`.
 fn await_checks(entry: &Life, wanted: &[&Server]) -> Result<Vec<Head>> {
     let is_current = |heads: &Vec<Head>| {
         heads.iter().map(|head| &head.name).eq(wanted.iter().map(|head| &head.name))
@@ -175,13 +179,14 @@ fn await_checks(entry: &Life, wanted: &[&Server]) -> Result<Vec<Head>> {
         }
         std::thread::sleep(POLL);
     }
-    Err(Error::refused("entry: HAProxy has not taken the heads; see `journalctl -u haproxy` in the entry"))
+    Err(Error::refused("entry: HAProxy did not load the new list of heads in time; see `journalctl -u haproxy` in the entry"))
 }
 
 fn state(entry: &Life) -> io::Result<Vec<Head>> {
     let mut socket = UnixStream::connect(entry.path_in(SOCKET.trim_start_matches('/')))?;
     socket.set_read_timeout(Some(PATIENCE))?;
-    // Every (-1) server (4) of the backend: a line `S.PROXY.SERVER.POSITION.FIELD.PROCESS:TAGS:TYPE:VALUE` per field.
+    // Lists all (-1) servers (4) of the backend, one line
+    // `S.PROXY.SERVER.POSITION.FIELD.PROCESS:TAGS:TYPE:VALUE` per field.
     socket.write_all(b"show stat heads 4 -1 typed\n")?;
     let mut text = String::new();
     socket.read_to_string(&mut text)?;

@@ -1,20 +1,20 @@
-//! What the tutorial's two distributions had for its lines to call or edit, in servers of their images.
+//! Stand-ins for the commands and files of Ubuntu 12.04 and CentOS 6.3 that the tutorial uses.
 //!
-//! A server's root is the host's, and nothing in a lab reaches a mirror of packages: the scripts answer what is true
-//! here in the words of 2013. Each is small enough to be read.
+//! A server's root is the host's, and a lab cannot reach a package mirror. Small scripts therefore report
+//! what the host has installed, in the output formats of 2013.
 
 use std::path::Path;
 
 use crate::catalog::Image;
 use crate::error::Result;
 
-/// Directory of programs that stand before the host's.
+/// The directory for the stand-in scripts, which precedes the host's programs in `PATH`.
 const SBIN: &str = "usr/local/sbin";
 
-/// Where scripts find the one table of packages.
+/// The path and contents of the package table that the scripts share.
 const PACKAGES: (&str, &str) = ("usr/local/lib/lockstep/package", include_str!("era/package"));
 
-/// Programs, by name.
+/// The name and contents of each stand-in script.
 const PROGRAMS: &[(&str, &str)] = &[
     ("apt-get", include_str!("era/apt-get")),
     ("yum", include_str!("era/yum")),
@@ -23,26 +23,27 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("sudo", include_str!("era/sudo")),
 ];
 
-/// What a distribution had at places where Debian has nothing, or something else.
+/// The files in which a distribution differs from Debian.
 #[derive(Debug)]
 pub struct Distribution {
-    /// Files by path; a server has them from its first life on, and they are its own.
+    /// Paths and contents. They are written on a server's first boot and can be edited afterwards.
     pub files: &'static [(&'static str, &'static str)],
 }
 
-/// As drbd8-utils 8.3 had it, whatever the host has.
+/// The default configuration of drbd8-utils 8.3, which replaces the host's.
 const GLOBAL_COMMON: (&str, &str) = ("etc/drbd.d/global_common.conf", include_str!("era/global_common.conf"));
 
 const SSHD_CONFIG: (&str, &str) = ("etc/ssh/sshd_config", include_str!("era/sshd_config"));
 
-/// An empty unit is one that cannot be enabled (systemd.unit(5)): the host's must not stand in for what Lockstep lacks.
+/// An empty unit file, which masks the unit (systemd.unit(5)), so that the host's unit cannot stand in for
+/// one that Lockstep lacks.
 const NOT_YET: &str = "";
 
-/// Ubuntu 12.04.
+/// The files of Ubuntu 12.04.
 pub const UBUNTU: Distribution =
     Distribution { files: &[GLOBAL_COMMON, SSHD_CONFIG, ("etc/systemd/system/pacemaker.service", NOT_YET)] };
 
-/// CentOS 6.3, with EPEL's nginx.
+/// The files of CentOS 6.3, with nginx from EPEL.
 pub const CENTOS: Distribution = Distribution {
     files: &[
         SSHD_CONFIG,
@@ -53,10 +54,8 @@ pub const CENTOS: Distribution = Distribution {
     ],
 };
 
-/// Gives a server of this image its programs. `script` writes one below the server's root.
-///
-/// # Errors
-/// The writer's.
+/// Installs the image's stand-in scripts by calling `script` with each path, relative to the server's root,
+/// and its contents.
 pub fn programs(image: &Image, mut script: impl FnMut(&Path, &str) -> Result<()>) -> Result<()> {
     if image.distribution.is_none() {
         return Ok(());

@@ -1,36 +1,33 @@
-//! What a tool of the lab says when it cannot do what it was asked.
+//! The error type of the lab's commands.
 
 use std::io;
 
-/// Why nothing was done. Printed on stderr behind the program's name; the exit status is 1.
+/// Why a command failed. It is printed on stderr after the program's name, and the exit status is 1.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The request contains a mistake; the text names it and says what would be right.
+    /// The request is invalid or cannot be carried out now. The message names the cause and the remedy.
     #[error("{0}")]
     Refused(String),
-    /// The system refused a step of ours.
+    /// A system call failed.
     #[error("{doing}: {source}")]
     System {
-        /// What was tried, with its object.
+        /// The failed operation and its object, such as `open /dev/loop3`.
         doing: String,
-        /// The system's word.
         source: io::Error,
     },
 }
 
 impl Error {
-    /// A mistake in the request.
     pub fn refused(message: impl Into<String>) -> Self {
         Self::Refused(message.into())
     }
 }
 
-/// The result of everything in this crate that can be refused.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Names the step that an operating system error belongs to.
+/// Adds the failed operation to an I/O error.
 pub trait Doing<T> {
-    /// `doing` is called only for an error.
+    /// Wraps an error in [`Error::System`]. The closure describes the operation and runs only on failure.
     fn doing(self, doing: impl FnOnce() -> String) -> Result<T>;
 }
 

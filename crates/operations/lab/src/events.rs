@@ -1,5 +1,5 @@
-//! The lab's event log: one line of JSON for each fault, heal, boot and shutdown, in the order in which they took
-//! effect. `down` removes it with the lab.
+//! The lab's event log: one JSON line for each fault, heal, boot and shutdown, in the order in which they
+//! took effect.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -11,48 +11,44 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Doing, Error, Result};
 use crate::place::Lab;
 
-/// What happened.
+/// The type of an event, which determines the meaning of [`Event::words`].
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// Something was broken; the words are those after `lockstep lab fault`.
+    /// A fault was injected. The words are the arguments of `lockstep lab fault`.
     Fault,
-    /// Something was repaired; the words are those after `lockstep lab fault`.
+    /// A fault was healed. The words are the arguments of `lockstep lab fault`.
     Heal,
-    /// A server is up; the word is its name.
+    /// A server has booted. The only word is its name.
     Boot,
-    /// A server went down in an orderly way; the words are its name and `reboot` or `poweroff`.
+    /// A server shut down cleanly. The words are its name and `reboot` or `poweroff`.
     Shutdown,
-    /// A scenario began; the words are its file and its seed.
+    /// A scenario started. The words are its file and its seed.
     Play,
 }
 
 /// One line of the log.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Event {
-    /// When it had taken effect: nanoseconds since 1970 by the host's clock.
+    /// When the event had taken effect, by the host's clock.
     pub at_unix_ns: u64,
-    /// What happened.
     pub event: Kind,
-    /// To what; the kind says how to read them.
+    /// The event's arguments, as described for each [`EventKind`].
     pub words: Vec<String>,
 }
 
-/// Where the log is.
+/// Returns the path of the lab's event log.
 pub fn path(lab: &Lab) -> PathBuf {
     lab.state_dir().join("events.jsonl")
 }
 
-/// Nanoseconds since 1970, now.
+/// Returns the wall clock time in nanoseconds since the Unix epoch.
 pub fn now_unix_ns() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Adds one line. Several tools may do so at once: a line is one write to the end of the file.
-///
-/// # Errors
-/// The system's refusal.
+/// Appends an event. Needs no lock, because each line is a single `O_APPEND` write.
 pub fn append<W: AsRef<str>>(lab: &Lab, event: Kind, words: &[W]) -> Result<()> {
     let words = words.iter().map(|word| word.as_ref().to_owned()).collect();
     let path = path(lab);
@@ -66,10 +62,7 @@ pub fn append<W: AsRef<str>>(lab: &Lab, event: Kind, words: &[W]) -> Result<()> 
     write().doing(|| format!("write {}", path.display()))
 }
 
-/// Every event so far; none of a lab that was never used.
-///
-/// # Errors
-/// An unreadable file, or a line that is none of ours.
+/// Reads all events. A lab without a log has none.
 pub fn read(lab: &Lab) -> Result<Vec<Event>> {
     let path = path(lab);
     let text = match fs::read_to_string(&path) {
@@ -79,8 +72,8 @@ pub fn read(lab: &Lab) -> Result<Vec<Event>> {
     parse(&text).map_err(|(line, error)| Error::refused(format!("{}:{line}: {error}", path.display())))
 }
 
-/// The events of a log, or the number of the first line that is none and why. A last line without its end is still
-/// being written.
+/// Parses a log, ignoring an unterminated last line, which is still being written. An error carries the line
+/// number.
 fn parse(text: &str) -> std::result::Result<Vec<Event>, (usize, serde_json::Error)> {
     let whole = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
     whole

@@ -1,7 +1,8 @@
-//! The lab's networks: bridges in a network namespace of the lab's own, one veth pair for each interface.
+//! The lab's networks: bridges in the lab's own network namespace (the fabric), with one veth pair per server
+//! interface.
 //!
-//! Invariant: no bridge has an address, not even one that IPv6 makes by itself, and no veth leads to the host's
-//! namespace, so that nothing in the lab reaches the host's networks or another lab's.
+//! Invariant: no bridge has an address, not even an IPv6 link-local one, and no veth leads to the host's
+//! namespace. A lab therefore cannot reach the host's networks or another lab.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -17,44 +18,42 @@ use crate::netns;
 use crate::place::{Lab, NETNS_ROOT};
 use crate::state::{Network, Records, Server};
 
-/// A bridge without ports: frames redirected to it are gone.
+/// A bridge without ports. Redirecting a frame to it drops the frame.
 const VOID: &str = "void";
 
-/// Name of a network's bridge; an interface's name has at most 15 characters.
+/// Returns the name of a network's bridge, within the 15 characters that an interface name may have.
 pub fn bridge(network: Uuid) -> String {
     format!("br{:08x}", network.as_fields().0)
 }
 
-/// Name of the lab's end of a server's cable.
+/// Returns the name of the fabric's end of a server's veth pair.
 pub fn port(server: Uuid, index: usize) -> String {
     format!("v{:08x}-{index}", server.as_fields().0)
 }
 
-/// Name of what measures what a server sends into its cable, if that is limited.
+/// Returns the name of the ifb device that limits what a server's interface sends.
 fn meter(server: Uuid, index: usize) -> String {
     format!("i{:08x}-{index}", server.as_fields().0)
 }
 
-/// Name of the relay's end of a bad cable, which stands in for the port (see [`crate::wire`]).
+/// Returns the name of the relay's veth, which replaces the port of an impaired link (see
+/// [`crate::link_emulation`]).
 pub fn wire_end(server: Uuid, index: usize) -> String {
     format!("w{:08x}-{index}", server.as_fields().0)
 }
 
-/// Names of all links in the fabric; none if there is no fabric.
-///
-/// # Errors
-/// What `ip` says.
+/// Returns the names of all interfaces in the fabric. Empty if the fabric does not exist.
 pub fn names(lab: &Lab) -> Result<BTreeSet<String>> {
     links(lab, &[])
 }
 
-/// Hardware address of a server's interface: locally administered, the same in every life.
+/// Returns the MAC address of a server's interface. It is locally administered and stable across reboots.
 pub fn mac(server: Uuid, index: usize) -> String {
     let [a, b, c, d, ..] = server.into_bytes();
     format!("02:{index:02x}:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
 }
 
-/// Runs `program` (ip or tc) on a script, in a named namespace.
+/// Runs `program` (`ip` or `tc`) in batch mode on `script`, in the named network namespace.
 pub fn batch(program: &str, netns: &str, script: &str) -> Result<()> {
     if script.is_empty() {
         return Ok(());
@@ -68,7 +67,7 @@ pub fn batch(program: &str, netns: &str, script: &str) -> Result<()> {
         .spawn()
         .doing(doing)?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that stopped reading has said why on stderr.
+        // If the program exits early, its stderr has the reason.
         let _ = stdin.write_all(script.as_bytes());
     }
     let output = child.wait_with_output().doing(doing)?;
@@ -79,7 +78,7 @@ pub fn batch(program: &str, netns: &str, script: &str) -> Result<()> {
     Err(Error::refused(format!("{program} in {netns}: {}", said.trim())))
 }
 
-/// Runs `ip` with these words and gives what it printed.
+/// Runs `ip` with these arguments and returns its stdout.
 fn ip(words: &[&str]) -> Result<String> {
     let output = Command::new("ip").args(words).stdin(Stdio::null()).output().doing(|| "run ip".into())?;
     if output.status.success() {
@@ -89,7 +88,8 @@ fn ip(words: &[&str]) -> Result<String> {
     Err(Error::refused(format!("ip {}: {}", words.join(" "), said.trim())))
 }
 
-/// Names of the links in the fabric, all or those of one kind; none if there is no fabric.
+/// Lists the fabric's interfaces, filtered by the `ip link show` arguments in `kind`. Empty if the fabric
+/// does not exist.
 fn links(lab: &Lab, kind: &[&str]) -> Result<BTreeSet<String>> {
     let fabric = lab.fabric();
     if !Path::new(NETNS_ROOT).join(&fabric).exists() {
@@ -108,10 +108,7 @@ fn bridges(lab: &Lab) -> Result<BTreeSet<String>> {
     links(lab, &["type", "bridge"])
 }
 
-/// Makes the fabric and the bridges of these networks if they are not there.
-///
-/// # Errors
-/// What `ip` says.
+/// Creates the fabric and the bridges of `networks` unless they exist.
 pub fn ensure<'a>(lab: &Lab, records: &Records, networks: impl Iterator<Item = &'a Network>) -> Result<()> {
     let fabric = lab.fabric();
     let path = Path::new(NETNS_ROOT).join(&fabric);
@@ -122,7 +119,7 @@ pub fn ensure<'a>(lab: &Lab, records: &Records, networks: impl Iterator<Item = &
             std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1")
         })
         .or_else(|error| if Path::new("/proc/sys/net/ipv6").exists() { Err(error) } else { Ok(()) })
-        .doing(|| format!("keep addresses out of {fabric}"))?;
+        .doing(|| format!("disable IPv6 in {fabric}"))?;
     }
     let there = bridges(lab)?;
     let mut script = String::new();
@@ -131,7 +128,8 @@ pub fn ensure<'a>(lab: &Lab, records: &Records, networks: impl Iterator<Item = &
     }
     for network in networks.filter(|network| !there.contains(&bridge(network.id))) {
         let (bridge, state) = (bridge(network.id), state_of(records, network.id));
-        // No forwarding delay: a port passes frames at once. No snooping: multicast reaches everybody.
+        // Without a forwarding delay a port passes frames at once. Without snooping, multicast reaches all
+        // ports.
         let _ = writeln!(
             script,
             "link add {bridge} type bridge stp_state 0 forward_delay 0 mcast_snooping 0\n\
@@ -141,16 +139,13 @@ pub fn ensure<'a>(lab: &Lab, records: &Records, networks: impl Iterator<Item = &
     batch("ip", &fabric, &script)
 }
 
-/// Whether a network's bridge is `up`, or `down` because it was cut.
+/// Returns the link state for a network's bridge: `down` while the network is cut, else `up`.
 fn state_of(records: &Records, network: Uuid) -> &'static str {
     if records.faults.cuts.contains(&network) { "down" } else { "up" }
 }
 
-/// Plugs a server's interfaces into the namespace of the process `pid`, where they appear as eth0, eth1, …, no faster
-/// than its flavor says, and deaf to servers it is partitioned from.
-///
-/// # Errors
-/// What `ip` or `tc` says.
+/// Creates a server's interfaces as eth0, eth1, … in the network namespace of `pid`, with its bandwidth limit
+/// and current network faults applied.
 pub fn plug(lab: &Lab, records: &Records, server: &Server, pid: i32) -> Result<()> {
     let (mut cables, mut rules) = (String::new(), String::new());
     for (index, nic) in server.nics.iter().enumerate() {
@@ -175,10 +170,7 @@ pub fn plug(lab: &Lab, records: &Records, server: &Server, pid: i32) -> Result<(
     batch("tc", &lab.fabric(), &rules)
 }
 
-/// Removes what is left of a server's cables.
-///
-/// # Errors
-/// What `ip` says.
+/// Removes what remains of a server's interfaces in the fabric.
 pub fn unplug(lab: &Lab, server: &Server) -> Result<()> {
     if server.nics.is_empty() {
         return Ok(());
@@ -193,22 +185,20 @@ pub fn unplug(lab: &Lab, server: &Server) -> Result<()> {
         return Ok(());
     }
     match batch("ip", &lab.fabric(), &script) {
-        // The kernel takes a dead server's cables away by itself, a moment later: the rest is ours to remove.
+        // The kernel removes a stopped server's veths asynchronously. Retry with those that remain.
         Err(_) if links(lab, &[])? != there => unplug(lab, server),
         done => done,
     }
 }
 
-/// Pulls or plugs the cable of one running interface.
-///
-/// # Errors
-/// What `ip` says.
+/// Sets the carrier of a running server's interface, as if its cable were plugged in or pulled.
 pub fn set_carrier(lab: &Lab, server: Uuid, index: usize, up: bool) -> Result<()> {
     let carrier = if up { "up" } else { "down" };
     batch("ip", &lab.fabric(), &format!("link set {} {carrier}\n", port(server, index)))
 }
 
-/// The rules by which a server's cable drops what comes from servers it is partitioned from.
+/// Returns the `tc` filters that drop frames to this interface from servers that are partitioned from
+/// `receiver`.
 fn silences(records: &Records, receiver: &Server, index: usize) -> String {
     let (port, network) = (port(receiver.id, index), receiver.nics[index].network);
     let mut rules = String::new();
@@ -226,10 +216,7 @@ fn silences(records: &Records, receiver: &Server, index: usize) -> String {
     rules
 }
 
-/// Makes the running servers' cables drop what comes from servers they are partitioned from, and nothing else.
-///
-/// # Errors
-/// What `tc` says.
+/// Replaces the partition filters of all running servers with those that the records call for.
 pub fn apply_partitions(lab: &Lab, records: &Records) -> Result<()> {
     let there = links(lab, &["type", "veth"])?;
     let mut rules = String::new();
@@ -243,16 +230,13 @@ pub fn apply_partitions(lab: &Lab, records: &Records) -> Result<()> {
         }
     }
     match batch("tc", &lab.fabric(), &rules) {
-        // The kernel took a dead server's cables away meanwhile.
+        // The kernel removed a stopped server's veths in the meantime.
         Err(_) if links(lab, &["type", "veth"])? != there => apply_partitions(lab, records),
         done => done,
     }
 }
 
-/// Makes the bridges of cut networks, and no others, pass no frames.
-///
-/// # Errors
-/// What `ip` says.
+/// Sets the bridges of cut networks down and all others up.
 pub fn apply_cuts(lab: &Lab, records: &Records) -> Result<()> {
     let there = bridges(lab)?;
     let script: String = records
@@ -265,10 +249,7 @@ pub fn apply_cuts(lab: &Lab, records: &Records) -> Result<()> {
     batch("ip", &lab.fabric(), &script)
 }
 
-/// Removes a network's bridge.
-///
-/// # Errors
-/// What `ip` says.
+/// Removes a network's bridge, if it exists.
 pub fn remove_bridge(lab: &Lab, network: Uuid) -> Result<()> {
     let bridge = bridge(network);
     if bridges(lab)?.contains(&bridge) {
@@ -277,10 +258,7 @@ pub fn remove_bridge(lab: &Lab, network: Uuid) -> Result<()> {
     Ok(())
 }
 
-/// Removes the fabric with everything in it.
-///
-/// # Errors
-/// What `ip` says.
+/// Removes the fabric's namespace and with it all of its interfaces.
 pub fn remove(lab: &Lab) -> Result<()> {
     let fabric = lab.fabric();
     if Path::new(NETNS_ROOT).join(&fabric).exists() {

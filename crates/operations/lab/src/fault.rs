@@ -1,7 +1,7 @@
-//! Faults that a lab can inject, and what undoes them: `lockstep lab fault …`.
+//! Fault injection: `lockstep lab fault …`.
 //!
-//! A fault is recorded before anything else sees it, so that it lasts as long as the broken part would: a pulled
-//! cable over reboots, a pause until the server's end. [`list`] tells what is in force, [`heal`] undoes it.
+//! Faults are recorded, so each lasts as long as the broken part would: a pulled cable survives reboots, and
+//! a pause ends when the server stops. [`list`] reports the active faults and [`heal`] undoes them.
 
 pub mod cable;
 pub mod clock;
@@ -18,20 +18,17 @@ use uuid::Uuid;
 use crate::error::{Error, Result};
 use crate::state::{Network, Records, Server};
 
-/// A server's cables: all of them, or those to one network.
+/// The interfaces that `SERVER[:NETWORK]` selects: all of a server's, or those on one network.
 #[derive(Debug)]
 struct Cables {
     server: Server,
     network: Option<Network>,
-    /// Which interfaces; never empty.
+    /// Indices into the server's interfaces. Never empty.
     indices: Vec<usize>,
 }
 
 impl Cables {
-    /// Those that a user means by `SERVER` or `SERVER:NETWORK`; `verb` names the command in messages.
-    ///
-    /// # Errors
-    /// No such server or network, or the server has no interface there.
+    /// Resolves `SERVER` or `SERVER:NETWORK`. `verb` names the command in error messages.
     fn named(records: &Records, verb: &str, wanted: &str) -> Result<Self> {
         let (server, network) = match wanted.split_once(':') {
             Some((server, network)) => (server, Some(network)),
@@ -54,7 +51,7 @@ impl Cables {
         Ok(Self { server, network, indices })
     }
 
-    /// As a user types it.
+    /// Formats the selection as `SERVER[:NETWORK]`.
     fn word(&self) -> String {
         match &self.network {
             Some(network) => format!("{}:{}", self.server.name, network.label),

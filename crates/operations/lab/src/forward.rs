@@ -1,8 +1,7 @@
-//! `lockstep lab forward`: a port of this machine's loopback that leads to a port of a server, so that a person's
-//! browser reaches what the lab keeps to itself.
+//! `lockstep lab forward`: forwards a port on the host's loopback interface to a port of a server.
 //!
-//! It is the only way in, and opt-in. Each forward is a process of its own, found by a file below /run that it makes
-//! and removes; the [`relay`] in it carries the connections.
+//! This is the only route from the host into a lab's networks. Each forward is a separate process, which
+//! registers itself in a file below /run and runs a [`relay`].
 
 mod relay;
 
@@ -26,51 +25,47 @@ use crate::process::Process;
 use crate::state::Records;
 use crate::supervisor::log_file;
 
-/// Time for a forward that was told to end.
+/// How long to wait for a forward to exit after SIGTERM.
 const END_PATIENCE: Duration = Duration::from_secs(10);
 
-/// What to forward, as typed.
+/// The arguments of `lockstep lab forward`.
 #[derive(Args, Debug)]
 pub struct Order {
-    /// Port of this machine, on 127.0.0.1 and ::1 only
+    /// Port on the host, bound on 127.0.0.1 and ::1 only
     #[arg(required_unless_present = "stop", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// A server and its port, as web0:80
+    /// A server and its port, such as web0:80
     #[arg(required_unless_present = "stop", value_name = "NAME:PORT")]
     target: Option<String>,
-    /// Go on without this terminal, until --stop or the lab's end
+    /// Keep running in the background until --stop or `lockstep lab down`
     #[arg(long)]
     background: bool,
-    /// End the forward of this port
+    /// Stop forwarding this port
     #[arg(long, value_name = "PORT", conflicts_with_all = ["port", "target", "background"])]
     stop: Option<u16>,
-    /// Be the process that --background leaves
+    /// Run as the process that --background starts
     #[arg(long, hide = true)]
     detached: bool,
 }
 
-/// A forward that runs.
+/// The registration of a running forward.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Forward {
-    /// Port of this machine's loopback.
+    /// The port on the host's loopback interface.
     pub port: u16,
-    /// Name of the server that it leads to, there or not.
+    /// The name of the target server, which may have been deleted since.
     pub server: String,
-    /// Port of that server.
     pub server_port: u16,
-    /// The process that carries the connections.
+    /// The process that relays the connections.
     pub process: Process,
 }
 
-/// Does what was typed; a forward in the foreground runs until a signal ends it.
-///
-/// # Errors
-/// No such server, a port that is taken, or nothing to stop.
+/// Starts or stops a forward. In the foreground, runs until a signal arrives.
 pub fn run(lab: &Lab, order: &Order) -> Result<()> {
     let (port, target) = match (order.stop, order.port, &order.target) {
         (Some(port), ..) => return stop(lab, port),
         (None, Some(port), Some(target)) => (port, target),
-        _ => return Err(Error::refused("forward: say PORT and NAME:PORT")),
+        _ => return Err(Error::refused("forward: the arguments PORT and NAME:PORT are required")),
     };
     let (server, server_port) = parsed(target)?;
     let server = Records::load(lab)?.server("forward", server)?.name.clone();
@@ -86,7 +81,7 @@ fn parsed(target: &str) -> Result<(&str, u16)> {
         .rsplit_once(':')
         .and_then(|(server, text)| Some((server, port(text)?)))
         .filter(|(server, _)| !server.is_empty())
-        .ok_or_else(|| Error::refused(format!("forward: {target:?} is no NAME:PORT; write it as web0:80")))
+        .ok_or_else(|| Error::refused(format!("forward: {target:?} is not of the form NAME:PORT; write it as web0:80")))
 }
 
 fn directory(lab: &Lab) -> PathBuf {
@@ -97,13 +92,13 @@ fn record(lab: &Lab, port: u16) -> PathBuf {
     directory(lab).join(format!("{port}.json"))
 }
 
-/// The lab's forwards that run, by port.
+/// Lists the lab's running forwards, sorted by port.
 pub fn all(lab: &Lab) -> Vec<Forward> {
     let entries = fs::read_dir(directory(lab)).into_iter().flatten().flatten();
     let mut all: Vec<Forward> = entries
         .map(|entry| entry.path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "json"))
-        // One that ends at this very moment is none.
+        // A forward that is just exiting may have removed its file.
         .filter_map(|path| read_json::<Forward>(&path).ok().flatten())
         .filter(|forward| forward.process.is_alive())
         .collect();
@@ -111,7 +106,7 @@ pub fn all(lab: &Lab) -> Vec<Forward> {
     all
 }
 
-/// Ends the forward of a port.
+/// Stops the forward of `port` and waits for its process to exit.
 fn stop(lab: &Lab, port: u16) -> Result<()> {
     let running = all(lab);
     let Some(forward) = running.iter().find(|forward| forward.port == port) else {
@@ -129,22 +124,19 @@ fn end(forward: &Forward) -> Result<()> {
     if forward.process.wait_gone(END_PATIENCE) {
         return Ok(());
     }
-    Err(Error::refused(format!("forward: process {} of port {} does not end", forward.process, forward.port)))
+    Err(Error::refused(format!("forward: process {} of port {} did not exit after SIGTERM", forward.process, forward.port)))
 }
 
-/// Ends every forward of a lab that goes down.
-///
-/// # Errors
-/// One that does not end.
+/// Stops all of the lab's forwards, and returns the first failure.
 pub fn end_all(lab: &Lab, _lock: &LabLock) -> Result<()> {
     all(lab).iter().map(end).fold(Ok(()), Result::and)
 }
 
-/// Starts the process that goes on alone, and waits until it listens.
+/// Starts a forward in the background and waits until it listens.
 fn detach(lab: &Lab, port: u16, target: &str) -> Result<()> {
     fs::create_dir_all(directory(lab)).doing(|| format!("create {}", directory(lab).display()))?;
     let log = directory(lab).join(format!("{port}.log"));
-    // What an earlier one said has been read, or will not be.
+    // Discard the log of an earlier forward on this port.
     let _ = fs::remove_file(&log);
     let mut child = Command::new("/proc/self/exe")
         .arg0("lockstep")
@@ -157,7 +149,7 @@ fn detach(lab: &Lab, port: u16, target: &str) -> Result<()> {
         .doing(|| "start the forward".into())?;
     let mut line = String::new();
     if let Some(stdout) = child.stdout.take() {
-        BufReader::new(stdout).read_line(&mut line).doing(|| "listen to the forward".into())?;
+        BufReader::new(stdout).read_line(&mut line).doing(|| "read the forward's status".into())?;
     }
     if !line.is_empty() {
         print!("{line}");
@@ -169,17 +161,17 @@ fn detach(lab: &Lab, port: u16, target: &str) -> Result<()> {
     Err(Error::refused(said.trim().trim_start_matches("lockstep lab: ").to_owned()))
 }
 
-/// Listens and carries until a signal ends it.
+/// Listens and relays connections until a signal arrives.
 fn serve(lab: &Lab, port: u16, server: String, server_port: u16, detached: bool) -> Result<()> {
     if detached {
-        // Whoever started this must be able to leave with its terminal.
+        // Detach from the caller's terminal, so that closing it does not stop the forward.
         let _ = rustix::process::setsid();
     }
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP]).doing(|| "wait for signals".into())?;
-    let process = Process::of(std::process::id() as i32).doing(|| "find myself".into())?;
+    let process = Process::of(std::process::id() as i32).doing(|| "read this process's /proc entry".into())?;
     let path = record(lab, port);
     let listeners = {
-        // So that the lab does not go down in between, and leave this behind.
+        // The lock keeps `down` from running before this forward is registered.
         let _lock = lab.lock()?;
         let name = &server;
         Records::load(lab)?.server("forward", name)?;
@@ -192,7 +184,7 @@ fn serve(lab: &Lab, port: u16, server: String, server_port: u16, detached: bool)
     announce(&format!("{} lead to {server}:{server_port}", places.join(" and ")), detached);
     relay::start(lab, listeners, server, server_port)?;
     signals.forever().next();
-    // Gone with the lab's directory: the same result.
+    // `down` may have removed the file already.
     let _ = fs::remove_file(&path);
     if detached {
         let _ = fs::remove_file(path.with_extension("log"));
@@ -200,16 +192,17 @@ fn serve(lab: &Lab, port: u16, server: String, server_port: u16, detached: bool)
     Ok(())
 }
 
-/// Says that it listens; to a starter that goes on alone, once.
+/// Prints the listening addresses. A background forward then closes stdout, which releases the command that
+/// started it.
 fn announce(text: &str, detached: bool) {
-    let more = if detached { "" } else { "; Ctrl-C ends it" };
+    let more = if detached { "" } else { "; press Ctrl-C to stop" };
     let _ = writeln!(io::stdout(), "{text}{more}");
     if let (true, Ok(null)) = (detached, File::options().write(true).open("/dev/null")) {
         let _ = rustix::stdio::dup2_stdout(&null);
     }
 }
 
-/// Listens on both loopback addresses; on one only where this machine has no IPv6.
+/// Listens on 127.0.0.1 and, if the host has IPv6, on ::1.
 fn listen(port: u16) -> Result<Vec<TcpListener>> {
     let mut listeners = Vec::new();
     for address in [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)] {
@@ -227,13 +220,13 @@ fn taken(address: IpAddr, port: u16) -> Error {
     let ours = Lab::all().into_iter().find_map(|lab| {
         let forward = all(&lab).into_iter().find(|forward| forward.port == port)?;
         Some(format!(
-            "; it leads to {}:{}, `lockstep lab --lab {} forward --stop {port}` ends that",
+            "; it leads to {}:{}, `lockstep lab --lab {} forward --stop {port}` stops that forward",
             forward.server,
             forward.server_port,
             lab.name()
         ))
     });
-    let why = ours.unwrap_or_else(|| "; another program has it, choose another port".to_owned());
+    let why = ours.unwrap_or_else(|| "; another program is using it, choose another port".to_owned());
     Error::refused(format!("forward: port {port} of {address} is in use{why}"))
 }
 

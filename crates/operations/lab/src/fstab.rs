@@ -1,8 +1,8 @@
-//! Lines of a server's /etc/fstab that systemd leaves out in containers, as mount units.
+//! A systemd generator for the /etc/fstab entries that systemd skips in containers.
 //!
-//! systemd's own generator makes no units of devices where /sys is read-only, as no udev tells it when they come. A
-//! server's volumes are there before it boots, so these units wait for no device. Those on mirrored devices wait for
-//! `drbd.service`, and are unmounted before it ends.
+//! systemd-fstab-generator ignores block devices when /sys is read-only, because no udev announces them. A
+//! server's volumes exist before it boots, so these units do not wait for a device. Mounts of DRBD devices
+//! are ordered after `drbd.service`, and are therefore unmounted before it stops.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -12,21 +12,19 @@ use std::process::Command;
 
 use crate::error::{Doing, Result};
 
-/// One line of fstab(5) that names a device.
+/// An fstab(5) entry for a block device.
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Line {
     /// `/dev/…`, `UUID=…` or `LABEL=…`.
     what: String,
-    /// Mount point.
     point: String,
     /// File system type.
     kind: String,
-    /// Mount options.
     options: Vec<String>,
 }
 
 impl Line {
-    /// A line that systemd's generator would leave out; none for all others.
+    /// Parses an entry that systemd's generator would skip. Returns `None` for all other lines.
     fn parse(line: &str) -> Option<Self> {
         let fields: Vec<String> =
             line.split('#').next()?.split_ascii_whitespace().map(unescape).take(4).collect();
@@ -34,7 +32,7 @@ impl Line {
         let options = fields.get(3).map_or("defaults", String::as_str);
         let identified = ["UUID=", "LABEL=", "PARTUUID=", "PARTLABEL="].iter().any(|p| what.starts_with(p));
         let left_out = (what.starts_with("/dev/") || identified) && point.starts_with('/');
-        // The root is mounted, and servers swap with their host.
+        // The root is already mounted, and servers use the host's swap.
         if !left_out || point == "/" || kind == "swap" {
             return None;
         }
@@ -51,12 +49,12 @@ impl Line {
             .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit() || c == '/'))
     }
 
-    /// A mirrored device cannot be there before the network is.
+    /// Whether the mount needs the network, as a DRBD device does.
     fn is_remote(&self) -> bool {
         self.is_mirrored() || self.has("_netdev")
     }
 
-    /// The target that waits for it.
+    /// Returns the systemd target that pulls in this mount.
     fn target(&self) -> &'static str {
         if self.is_remote() { "remote-fs.target" } else { "local-fs.target" }
     }
@@ -84,7 +82,7 @@ impl Line {
         let mut options: Vec<&str> = self.options.iter().map(String::as_str).collect();
         options.retain(|option| !for_systemd.contains(option) && !option.starts_with("x-systemd."));
         if self.is_remote() && !self.has("_netdev") {
-            // What systemd knows a file system by that needs the network.
+            // `_netdev` tells systemd that the mount needs the network.
             options.push("_netdev");
         }
         if !options.is_empty() {
@@ -94,17 +92,17 @@ impl Line {
     }
 }
 
-/// Blanks and tabs are written as three octal digits.
+/// Decodes fstab's octal escapes for space, tab and backslash.
 fn unescape(field: &str) -> String {
     field.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\")
 }
 
-/// A percent sign begins a specifier in units.
+/// Escapes `%`, which starts a specifier in unit files.
 fn percent(text: &str) -> String {
     text.replace('%', "%%")
 }
 
-/// A path as part of a unit's name: systemd.unit(5), "String Escaping for Inclusion in Unit Names".
+/// Escapes a path for use in a unit name (systemd.unit(5), "String Escaping for Inclusion in Unit Names").
 fn escape(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let mut name = String::new();
@@ -121,8 +119,8 @@ fn escape(path: &str) -> String {
     name
 }
 
-/// The device that is identified so, among those that are the server's: mount(8) would take any loop device that the
-/// kernel knows, other servers' too.
+/// Resolves `UUID=…` or `LABEL=…` among the server's own devices. mount(8) would consider all loop devices,
+/// including those of other servers.
 fn identified(what: &str) -> Option<String> {
     let devices = fs::read_dir("/dev").ok()?.flatten();
     let own = devices.filter(|entry| {
@@ -134,10 +132,7 @@ fn identified(what: &str) -> Option<String> {
     String::from_utf8_lossy(&found.stdout).lines().next().map(str::to_owned)
 }
 
-/// Runs as a generator (systemd.generator(7)): writes units for the server's /etc/fstab to `directory`.
-///
-/// # Errors
-/// The system's refusal.
+/// Writes mount units for the server's /etc/fstab to `directory` (systemd.generator(7)).
 pub fn generate(directory: &Path) -> Result<()> {
     let text = fs::read_to_string("/etc/fstab").unwrap_or_default();
     for line in text.lines().filter_map(Line::parse) {
@@ -152,7 +147,7 @@ pub fn generate(directory: &Path) -> Result<()> {
         let wants = directory.join(format!("{}.{strength}", line.target()));
         fs::create_dir_all(&wants).doing(|| format!("create {}", wants.display()))?;
         let link = wants.join(line.unit_name());
-        // A point that is there twice is mounted by its last line.
+        // If a mount point is listed twice, its last entry wins.
         if !link.is_symlink() {
             symlink(&path, &link).doing(|| format!("link {}", link.display()))?;
         }

@@ -1,4 +1,5 @@
-//! Process 1 of a server: makes the server's root and addresses, reaps, and ends it in an orderly way.
+//! A server's process 1. It sets up the root file system and the addresses, and then either executes systemd
+//! or acts as a minimal init that reaps children and shuts down cleanly.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,30 +22,30 @@ use crate::state::{Init, Records};
 use crate::systemd;
 use block::mountinfo::{self, Mount};
 
-/// Exit status of an init that wants to be booted again.
+/// The exit status with which init requests a reboot.
 pub const REBOOT: u8 = 3;
 
-/// In the server: says that it goes down, as systemd's file of that name does.
+/// The file that marks a server as shutting down, as under systemd.
 pub const NOLOGIN: &str = "/run/nologin";
 
-/// Time for the command that asked for the reboot to end with its own exit status.
+/// The delay before a shutdown, which lets the command that requested it exit normally.
 const FAREWELL: Duration = Duration::from_millis(100);
 
-/// Time that processes get between SIGTERM and SIGKILL.
+/// The grace period between SIGTERM and SIGKILL.
 const TERM_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What ends a server in an orderly way.
+/// The kind of a clean shutdown.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum End {
-    /// It boots again.
     Reboot,
-    /// It stays off.
     PowerOff,
 }
 
 impl End {
-    /// How a process 1 ended; none if it was killed. Our own tells by its exit status; reboot(2) in a pid namespace
-    /// ends process 1 by a signal of its own for each: reboot(2), "Behavior inside PID namespaces".
+    /// Decodes the wait status of a server's process 1. Returns `None` if it was killed.
+    ///
+    /// The minimal init uses its exit status. systemd calls reboot(2), which in a PID namespace terminates
+    /// process 1 with SIGHUP for a reboot or SIGINT for a power-off.
     pub fn of(status: WaitStatus) -> Option<Self> {
         match (status.exit_status(), status.terminating_signal()) {
             (Some(status), _) if status == i32::from(REBOOT) => Some(Self::Reboot),
@@ -54,7 +55,7 @@ impl End {
         }
     }
 
-    /// The signal that tells init, from inside or from the host.
+    /// Returns the signal that requests this shutdown from init.
     pub fn signal(self) -> Signal {
         match self {
             Self::Reboot => Signal::INT,
@@ -63,19 +64,17 @@ impl End {
     }
 }
 
-/// Runs as process 1 until the server ends, or becomes systemd; the supervisor is at the other end of `supervisor`.
-///
-/// # Errors
-/// The step of booting that was refused.
+/// Boots the server as its process 1, in step with the supervisor on the socket `supervisor`. Then executes
+/// systemd, or reaps children until a shutdown is requested.
 pub fn run(lab: &Lab, server_id: uuid::Uuid, supervisor: UnixStream) -> Result<End> {
     let records = Records::load(lab)?;
     let server = records
         .server_by_id(server_id)
         .ok_or_else(|| Error::refused(format!("no server {server_id} in lab {}", lab.name())))?;
-    // The kernel must not choose init when the server's memory runs out.
+    // Keep the OOM killer away from init.
     let _ = fs::write("/proc/self/oom_score_adj", "-1000");
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    // Seen from the host: the server has none of its mounts.
+    // Detect this before `root::enter`, which hides the host's cgroup mounts.
     let tracking = cgroup::tracking();
     root::enter(lab, server)?;
     rustix::system::sethostname(server.name.as_bytes()).doing(|| "set the host name".into())?;
@@ -85,7 +84,7 @@ pub fn run(lab: &Lab, server_id: uuid::Uuid, supervisor: UnixStream) -> Result<E
     let told_to_go = |talk: &mut BufReader<UnixStream>| -> Result<()> {
         let mut line = String::new();
         talk.read_line(&mut line).map_err(told)?;
-        if line == "go\n" { Ok(()) } else { Err(Error::refused("the supervisor gave this boot up")) }
+        if line == "go\n" { Ok(()) } else { Err(Error::refused("the supervisor aborted the boot")) }
     };
     told_to_go(&mut talk)?;
     interfaces::set_up(&records, server)?;
@@ -95,7 +94,7 @@ pub fn run(lab: &Lab, server_id: uuid::Uuid, supervisor: UnixStream) -> Result<E
     }
     let signals = (!with_systemd).then(blocked_signals);
     talk.get_mut().write_all(b"up\n").map_err(told)?;
-    // Its limits are on.
+    // The second `go` means that the flavor's limits are applied.
     told_to_go(&mut talk)?;
     drop(talk);
     let Some(signals) = signals else { return Err(systemd::exec(server, tracking)) };
@@ -104,7 +103,7 @@ pub fn run(lab: &Lab, server_id: uuid::Uuid, supervisor: UnixStream) -> Result<E
     Ok(end)
 }
 
-/// Blocks what init waits for. A blocked signal reaches process 1 even without a handler.
+/// Blocks the signals that init waits for. Process 1 receives a blocked signal even without a handler.
 fn blocked_signals() -> libc::sigset_t {
     // SAFETY: the set is initialised by sigemptyset before use; all pointers are to live locals.
     unsafe {
@@ -124,7 +123,7 @@ fn reap() {
 
 fn reap_until_told(signals: &libc::sigset_t) -> End {
     loop {
-        // SAFETY: both pointers may be used as given: a live set, and no place for details.
+        // SAFETY: the set is valid, and the pointer for the signal's details may be null.
         match unsafe { libc::sigwaitinfo(signals, std::ptr::null_mut()) } {
             libc::SIGINT => return End::Reboot,
             libc::SIGTERM => return End::PowerOff,
@@ -133,10 +132,10 @@ fn reap_until_told(signals: &libc::sigset_t) -> End {
     }
 }
 
-/// Ends everything in the order of a real shutdown: programs, file systems, then our own daemons, which may serve
-/// the block devices below those file systems.
+/// Shuts down in the usual order: programs, file systems, and last Lockstep's daemons, which may serve the
+/// block devices below those file systems.
 fn go_down() {
-    // So that nobody enters while it goes down; on a read-only or full /run they just may.
+    // Keeps `nova ssh` out during the shutdown. This is best effort, as /run may be full or read-only.
     let _ = fs::write(NOLOGIN, "System is going down.\n");
     std::thread::sleep(FAREWELL);
     end_processes(|pid| !is_ours(pid));
@@ -145,7 +144,8 @@ fn go_down() {
     let_go();
 }
 
-/// Unmounts all that is not the server's base, and unbinds loop devices that its processes left.
+/// Unmounts everything except the server's base mounts, and unbinds the loop devices that its processes left
+/// behind.
 pub fn let_go() {
     unmount_all();
     if let Err(error) = Leftovers::of(1).clear() {
@@ -153,7 +153,7 @@ pub fn let_go() {
     }
 }
 
-/// Whether a process runs this very program.
+/// Whether a process runs the same executable as this one.
 fn is_ours(pid: i32) -> bool {
     let program = |pid: &str| {
         fs::metadata(format!("/proc/{pid}/exe")).map(|file| {
@@ -175,7 +175,7 @@ fn end_processes(chosen: impl Fn(i32) -> bool) {
     };
     for signal in [Signal::TERM, Signal::KILL] {
         for pid in alive() {
-            // It may have ended meanwhile.
+            // The process may have exited already.
             let _ = Pid::from_raw(pid).map(|pid| kill_process(pid, signal));
         }
         let patience_ends = Instant::now() + TERM_PATIENCE;
@@ -185,17 +185,18 @@ fn end_processes(chosen: impl Fn(i32) -> bool) {
     }
 }
 
-/// Unmounts every file system on a block device, and leaves systemd what it lives on.
+/// Unmounts all file systems on block devices, which leaves those that systemd itself needs.
 pub fn unmount_disks() {
     unmount_where(|mount| mount.device.0 != 0);
 }
 
-/// Unmounts everything but the server's own base.
+/// Unmounts everything except the server's base mounts and overlays.
 fn unmount_all() {
     unmount_where(|mount| mount.kind != "overlay");
 }
 
-/// Unmounts what is chosen and not the server's own base, last mounted first; what is busy stays for the next round.
+/// Unmounts the selected mounts, newest first, sparing the base mounts. Repeats until a pass makes no
+/// progress.
 fn unmount_where(chosen: impl Fn(&Mount) -> bool) {
     let base =
         ["/", "/proc", "/sys", "/dev", "/dev/pts", "/dev/shm", "/run", root::PROGRAM, "/var/lib/lockstep"];
@@ -213,10 +214,8 @@ fn unmount_where(chosen: impl Fn(&Mount) -> bool) {
     }
 }
 
-/// `reboot`, `poweroff`, `halt` and `shutdown` typed in a server.
-///
-/// # Errors
-/// Not in a server: this word must never end the host.
+/// Implements `reboot`, `poweroff`, `halt` and `shutdown` in a server with the minimal init. Refuses to run
+/// anywhere else, so that it can never stop the host.
 pub fn ask(word: &str, words: &[String]) -> Result<()> {
     let cmdline = fs::read("/proc/1/cmdline").unwrap_or_default();
     if !cmdline.split(|&b| b == 0).any(|word| word == b"server-init") {
@@ -227,5 +226,5 @@ pub fn ask(word: &str, words: &[String]) -> Result<()> {
     fs::write(Path::new(NOLOGIN), "System is going down.\n").doing(|| format!("write {NOLOGIN}"))?;
     test_kill_process(Pid::INIT)
         .and_then(|()| kill_process(Pid::INIT, end.signal()))
-        .doing(|| "tell init".into())
+        .doing(|| "signal init".into())
 }

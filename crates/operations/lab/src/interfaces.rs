@@ -1,4 +1,4 @@
-//! A server's interfaces: which it gets, with which addresses, and how they come up inside.
+//! A server's network interfaces: parsing of `--nic`, address assignment, and configuration at boot.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -12,10 +12,10 @@ use crate::error::{Doing, Error, Result};
 use crate::networks;
 use crate::state::{Network, Nic, PUBLIC, Records, SERVICE, Server};
 
-/// Interfaces of one server that an order may name.
+/// The maximum number of `--nic` options.
 const NICS_MAX: usize = 8;
 
-/// What `nova boot` was told about interfaces.
+/// The network options of `nova boot`.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish<'a> {
     /// `net-id=ID[,v4-fixed-ip=A][,v6-fixed-ip=A]`, in the order of the interfaces.
@@ -26,7 +26,7 @@ pub struct Wish<'a> {
     pub no_service_net: bool,
 }
 
-/// One `--nic`, as typed.
+/// A parsed `--nic` option.
 #[derive(Debug, Eq, PartialEq)]
 struct Typed<'a> {
     network: &'a str,
@@ -41,26 +41,23 @@ fn typed(nic: &str) -> Result<Typed<'_>> {
         match part.split_once('=') {
             Some(("net-id", id)) => network = Some(id),
             Some(("v4-fixed-ip", text)) => {
-                v4 = Some(text.parse().map_err(|_| mistake(&format!("{text:?} is no IPv4 address")))?);
+                v4 = Some(text.parse().map_err(|_| mistake(&format!("{text:?} is not an IPv4 address")))?);
             }
             Some(("v6-fixed-ip", text)) => {
-                v6 = Some(text.parse().map_err(|_| mistake(&format!("{text:?} is no IPv6 address")))?);
+                v6 = Some(text.parse().map_err(|_| mistake(&format!("{text:?} is not an IPv6 address")))?);
             }
             _ => return Err(mistake("write it as net-id=ID[,v4-fixed-ip=ADDRESS][,v6-fixed-ip=ADDRESS]")),
         }
     }
-    let network = network.ok_or_else(|| mistake("net-id=ID says which network, and is missing"))?;
+    let network = network.ok_or_else(|| mistake("net-id=ID is missing; it selects the network"))?;
     Ok(Typed { network, v4, v6 })
 }
 
-/// The interfaces of a new server: the cloud's networks unless they are left out, then those that were ordered. Two
-/// may be on one network. Networks of the cloud's own that are not there yet are added to the records.
-///
-/// # Errors
-/// A mistake in the order, or no address is left.
+/// Plans a new server's interfaces: `public` and `private` unless omitted, then one for each `--nic`. Two may
+/// share a network. Adds missing built-in networks to `records`.
 pub fn ordered(records: &mut Records, server: &str, wish: &Wish<'_>) -> Result<Vec<Nic>> {
     if wish.nics.len() > NICS_MAX {
-        return Err(Error::refused(format!("boot: {} interfaces, the most is {NICS_MAX}", wish.nics.len())));
+        return Err(Error::refused(format!("boot: {} interfaces exceed the limit of {NICS_MAX}", wish.nics.len())));
     }
     let typed = wish.nics.iter().map(|nic| typed(nic)).collect::<Result<Vec<_>>>()?;
     for network in networks::built_in() {
@@ -91,8 +88,8 @@ pub fn ordered(records: &mut Records, server: &str, wish: &Wish<'_>) -> Result<V
     Ok(nics)
 }
 
-/// What `nova list` says of a server's networks: `drbd0=172.16.16.4; public=203.0.113.4, 2001:db8:4800::4`. Users'
-/// networks come first, as in the tutorial's listing.
+/// Formats a server's addresses for `nova list`: `drbd0=172.16.16.4; public=203.0.113.4, 2001:db8:4800::4`.
+/// Tenant networks come first, as in the tutorial.
 pub fn listing(records: &Records, server: &Server) -> String {
     let mut networks: Vec<Uuid> = Vec::new();
     for nic in &server.nics {
@@ -100,7 +97,7 @@ pub fn listing(records: &Records, server: &Server) -> String {
             networks.push(nic.network);
         }
     }
-    // Stable: users' networks stay in the order of their interfaces.
+    // The sort is stable, so tenant networks stay in interface order.
     networks.sort_by_key(|&id| match id {
         PUBLIC => 1,
         SERVICE => 2,
@@ -121,10 +118,7 @@ pub fn listing(records: &Records, server: &Server) -> String {
     texts.join("; ")
 }
 
-/// Inside the server, by its process 1: sets every interface up with its addresses, and the loopback.
-///
-/// # Errors
-/// What `ip` says.
+/// Assigns addresses and brings all interfaces up. Runs in the server's process 1.
 pub fn set_up(records: &Records, server: &Server) -> Result<()> {
     let mut ip = Command::new("ip")
         .args(["-batch", "-"])
@@ -132,7 +126,7 @@ pub fn set_up(records: &Records, server: &Server) -> Result<()> {
         .spawn()
         .doing(|| "run ip in the server".into())?;
     if let Some(mut stdin) = ip.stdin.take() {
-        stdin.write_all(script(records, server).as_bytes()).doing(|| "talk to ip".into())?;
+        stdin.write_all(script(records, server).as_bytes()).doing(|| "send commands to ip".into())?;
     }
     let status = ip.wait().doing(|| "wait for ip".into())?;
     if status.success() { Ok(()) } else { Err(Error::refused("ip could not set the server's addresses")) }
@@ -146,7 +140,8 @@ fn script(records: &Records, server: &Server) -> String {
         let _ = writeln!(script, "addr add {}/{prefix} brd + dev eth{index}", nic.address);
         if let Some(v6) = nic.address_v6 {
             let prefix = network.and_then(|network| network.cidr_v6).map_or(128, |cidr| cidr.prefix_len());
-            // Nobody else has the address, and a program that binds it at once must not be told to wait.
+            // Skip duplicate address detection: the address is unique, and programs must be able to bind it
+            // at once.
             let _ = writeln!(script, "addr add {v6}/{prefix} dev eth{index} nodad");
         }
         let _ = writeln!(script, "link set eth{index} up");
@@ -173,7 +168,7 @@ mod tests {
     }
 
     fn server(records: &mut Records, name: &str, wish: &Wish<'_>) -> Server {
-        let nics = ordered(records, name, wish).expect("nothing is wrong with it");
+        let nics = ordered(records, name, wish).expect("valid options");
         let id = Uuid::new_v4();
         Server {
             id,
@@ -221,9 +216,9 @@ mod tests {
     fn a_mistaken_nic_says_what_would_be_right() {
         for (nic, says) in [
             ("drbd0", "net-id=ID["),
-            ("v4-fixed-ip=10.0.0.2", "net-id=ID says which network"),
-            ("net-id=drbd0,v4-fixed-ip=10.0.0", "no IPv4 address"),
-            ("net-id=drbd0,v6-fixed-ip=10.0.0.2", "no IPv6 address"),
+            ("v4-fixed-ip=10.0.0.2", "net-id=ID is missing"),
+            ("net-id=drbd0,v4-fixed-ip=10.0.0", "not an IPv4 address"),
+            ("net-id=drbd0,v6-fixed-ip=10.0.0.2", "not an IPv6 address"),
         ] {
             let said = typed(nic).expect_err(nic).to_string();
             assert!(said.contains(says), "{nic}: {said}");

@@ -1,4 +1,4 @@
-//! `lockstep lab ps`: what labs there are on this machine, and what of them runs.
+//! `lockstep lab ps`: lists all labs on this machine with their processes and volumes.
 
 use serde_json::{Value, json};
 
@@ -11,10 +11,10 @@ use crate::state::Records;
 use crate::store;
 use crate::table::render;
 
-/// What another version of this program made.
+/// The status shown for a record that cannot be read, usually because another version wrote it.
 const UNREADABLE: &str = "UNREADABLE";
 
-/// One line a server and a volume, of every lab.
+/// Returns a table with one row for each store, server, forward and volume of every lab.
 pub fn table() -> String {
     let mut rows = Vec::new();
     for lab in Lab::all() {
@@ -75,7 +75,7 @@ pub fn table() -> String {
     render(&["Lab", "Kind", "Name", "Status", "PID", "Details"], &rows)
 }
 
-/// The same as JSON, with every process of each lab.
+/// Returns all labs as JSON, including the ids of their daemons.
 pub fn json() -> Value {
     let mut labs = Vec::new();
     for lab in Lab::all() {

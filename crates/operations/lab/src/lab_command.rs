@@ -21,7 +21,7 @@ use crate::{api, down, entry, fault, forward, fstab, inventory, record, scenario
 #[derive(Debug, Parser)]
 #[command(name = "lockstep lab", disable_help_subcommand = true)]
 pub struct LabCommand {
-    /// The lab
+    /// Name of the lab
     #[arg(long, env = "LOCKSTEP_LAB", default_value = "default", global = true)]
     lab: String,
     #[command(subcommand)]
@@ -36,30 +36,30 @@ enum Verb {
         #[arg(long)]
         json: bool,
     },
-    /// Show what is plugged into what, and what of it is broken
+    /// Show the lab's topology and its active faults
     Show(topology::Order),
-    /// Remove the lab and all that it made
+    /// Remove the lab and everything that it created
     Down {
-        /// Every lab on this machine
+        /// Remove every lab on this machine
         #[arg(long)]
         all: bool,
     },
-    /// Break something
+    /// Inject, list or heal faults
     Fault(FaultCommand),
-    /// Play a timeline of faults from a file; lockstep-scenario(5) tells its language
+    /// Play a timeline of faults from a file; see lockstep-scenario(5)
     Play(PlayCommand),
-    /// Record frames, consoles and events into a directory, until a command ends or Ctrl-C
+    /// Record frames, consoles and events into a directory, until a command exits or Ctrl-C
     Record(record::Order),
-    /// Let a port of this machine's loopback lead to a port of a server
+    /// Forward a port on the host's loopback interface to a port of a server
     Forward(forward::Order),
     /// Balance HTTP over web heads with HAProxy, leaving out those whose GlusterFS mount is degraded
     Entry(entry::Order),
-    /// Let every server reach the cloud that it is in, to turn others off and on: for fence agents
+    /// Serve an OpenStack API in every server, so that fence agents can power servers off and on
     Api(api::Order),
     /// Serve the lab's volumes
     #[command(hide = true)]
     Store,
-    /// Carry frames over bad cables
+    /// Relay frames over impaired links
     #[command(hide = true)]
     Wires,
     /// Boot a server, and again after each reboot
@@ -68,22 +68,22 @@ enum Verb {
         #[arg(long)]
         id: Uuid,
     },
-    /// Be process 1 of a server
+    /// Run as process 1 of a server
     #[command(hide = true)]
     ServerInit {
         #[arg(long)]
         id: Uuid,
     },
-    /// In a server: units for lines of /etc/fstab
+    /// In a server: generate mount units from /etc/fstab
     #[command(hide = true)]
     ServerFstab { directory: PathBuf },
-    /// In a server: unmount what is on block devices
+    /// In a server: unmount all file systems on block devices
     #[command(hide = true)]
     ServerUnmount,
-    /// In a server: unmount and unbind what its processes left
+    /// In a server: remove leftover mounts and loop devices
     #[command(hide = true)]
     ServerLast,
-    /// In a server: ask its process 1 to end it
+    /// In a server: ask process 1 to shut down or reboot
     #[command(hide = true)]
     ServerPower {
         word: String,
@@ -92,10 +92,7 @@ enum Verb {
     },
 }
 
-/// Runs one command of `lockstep lab`.
-///
-/// # Errors
-/// What was refused.
+/// Runs a parsed `lockstep lab` command.
 pub fn run(command: LabCommand) -> Result<ExitCode> {
     let lab = Lab::named(&command.lab)?;
     match command.verb {
@@ -125,28 +122,29 @@ pub fn run(command: LabCommand) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes to stdout; a reader that has gone away is no fault of ours.
+/// Writes to stdout, ignoring a closed pipe.
 fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
-/// Process 1 tells its supervisor why it gives up, if it does.
+/// Runs as a server's process 1, and reports a failed boot to the supervisor.
 fn be_init(lab: &Lab, id: Uuid) -> Result<ExitCode> {
     rustix::io::fcntl_getfd(
         // SAFETY: only asks whether the descriptor is open; it is not used beyond this call.
         unsafe { std::os::fd::BorrowedFd::borrow_raw(INIT_SOCKET) },
     )
     .doing(|| "find the supervisor; `nova boot` starts servers".into())?;
-    // SAFETY: open, as just seen, given to this process by its supervisor, and nobody else's here.
+    // SAFETY: the descriptor is open, was inherited from the supervisor, and has no other owner in this
+    // process.
     let socket = unsafe { UnixStream::from_raw_fd(INIT_SOCKET) };
     rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)
-        .doing(|| "keep the supervisor's socket".into())?;
-    let mut to_supervisor = socket.try_clone().doing(|| "keep the supervisor's socket".into())?;
+        .doing(|| "set up the supervisor's socket".into())?;
+    let mut to_supervisor = socket.try_clone().doing(|| "set up the supervisor's socket".into())?;
     match init::run(lab, id, socket) {
         Ok(End::Reboot) => Ok(ExitCode::from(init::REBOOT)),
         Ok(End::PowerOff) => Ok(ExitCode::SUCCESS),
         Err(error) => {
-            // Gone: then nobody waits for the reason.
+            // The supervisor may have exited already.
             let _ = writeln!(to_supervisor, "{}", error.to_string().replace('\n', "; "));
             Err(error)
         }

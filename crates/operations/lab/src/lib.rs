@@ -1,13 +1,16 @@
-//! A cloud in a box: servers, networks and volumes on one machine.
+//! A small OpenStack-like cloud on one machine, for trying and testing storage clusters.
 //!
-//! A server is a container over the host's own root ([`root`]), a network a bridge in a namespace of the lab's own
-//! ([`fabric`]), a volume a sparse file behind a loop device ([`disk`]), most often through the lab's own store
-//! ([`store`]), so that a power cut ([`power`]) loses what a disk would lose. What was asked for is on disk
-//! ([`state`]), what runs is below /run ([`life`]); every tool takes the lab's lock ([`place`]), changes both and
-//! goes. Two kinds of process stay: a supervisor for each running server, and one store for each lab.
+//! A server is a container over the host's root file system ([`root`]), a network is a bridge in the lab's
+//! own network namespace ([`fabric`]), and a volume is a sparse file behind a loop device ([`disk`]). Most
+//! volumes pass through the lab's FUSE daemon ([`store`]), so that a power cut ([`power`]) loses what a real
+//! disk would lose.
 //!
-//! Entry points are [`nova`] (as the tutorial types it) and [`lab`] (what a cloud does not offer: faults, an
-//! overview, removal). A server is not a security boundary: root in it is root.
+//! The entry points are [`nova`], a subset of python-novaclient, and [`lab`], which adds fault injection,
+//! recording and removal. Each command takes the lab's lock ([`layout`]), updates the persistent
+//! configuration ([`state`]) and the runtime records below /run ([`incarnation`]), and exits. One supervisor
+//! per running server and one store per lab keep running.
+//!
+//! A server is not a security boundary: root in a server is root on the host.
 
 pub mod addresses;
 mod api;
@@ -63,10 +66,10 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 
-/// Exit status of something that was refused or failed.
+/// Exit status of a command that was refused or failed.
 const REFUSED: u8 = 1;
 
-/// Exit status of a command line that cannot be understood.
+/// Exit status of an invalid command line.
 const USAGE: u8 = 2;
 
 /// Runs `nova` with the arguments after its name.
@@ -79,7 +82,7 @@ pub fn lab(args: Vec<OsString>) -> ExitCode {
     run("lockstep lab", args, lab_command::run)
 }
 
-/// The language of scenarios, for its manual page.
+/// The description of the scenario language, for lockstep-scenario(5).
 pub const SCENARIO_MANUAL: &str = scenario::MANUAL;
 
 /// The command line of `nova`, for its manual page.
@@ -100,7 +103,7 @@ fn run<P: Parser>(name: &str, args: Vec<OsString>, command: fn(P) -> error::Resu
             ExitCode::from(REFUSED)
         }),
         Err(error) => {
-            // Help goes to stdout and is no mistake; a closed stdout is nobody's.
+            // Printing fails only if the stream is closed, and then the error cannot be reported either.
             let _ = error.print();
             if error.use_stderr() { ExitCode::from(USAGE) } else { ExitCode::SUCCESS }
         }

@@ -1,4 +1,4 @@
-//! What runs: the life of a server between two boots, kept below /run so that it ends with the machine.
+//! The runtime record of a booted server. It is kept below /run, so it disappears when the host reboots.
 
 use std::path::PathBuf;
 
@@ -13,50 +13,51 @@ use crate::process::Process;
 const MAGIC: &str = "lockstep-life";
 const VERSION: u32 = 2;
 
-/// A volume that is bound to a loop device because the server that has it runs.
+/// A volume that is bound to a loop device in a running server.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Disk {
-    /// The volume.
     pub volume: Uuid,
-    /// Name below the server's /dev.
+    /// The device's name below the server's /dev.
     pub device: String,
-    /// Number of the loop device.
     pub loop_index: u32,
 }
 
-/// One life of a server.
+/// One run of a server, from boot to shutdown. Changed only under the lab's lock.
+///
+/// The record can outlive the processes that it names, so use [`Incarnation::status`] to learn whether the
+/// server runs.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Life {
     magic: String,
     version: u32,
-    /// Waits for the server's init and boots it anew after a reboot that was asked for inside.
+    /// The process that waits for init and boots the server again after a reboot.
     pub supervisor: Process,
-    /// Process 1 of the server, by its id on the host.
+    /// The server's process 1, with its id in the host's PID namespace.
     pub init: Process,
-    /// Whether it has booted: addresses set, devices there.
+    /// Whether the boot has completed: addresses are assigned and devices exist.
     pub up: bool,
-    /// Whether its processes are stopped (`lockstep lab fault pause`).
+    /// Whether the server is frozen by `lockstep lab fault pause`.
     pub paused: bool,
-    /// The volumes it has now.
+    /// The volumes that are currently attached.
     pub disks: Vec<Disk>,
-    /// What became of its flavor; none before it is up.
+    /// The applied resource limits, or `None` until the boot has completed.
     pub limits: Option<Limits>,
 }
 
-/// As `nova list` says it.
+/// A server's status, as `nova list` shows it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Status {
-    /// It runs.
+    /// The server has booted and its init is running.
     Active,
-    /// Its supervisor lives, its init does not yet or no more.
+    /// The supervisor is running, but the server is booting or between two boots.
     Reboot,
-    /// It is off.
+    /// The server is powered off.
     Shutoff,
 }
 
 impl Status {
-    /// The word.
+    /// Returns the status as `nova list` prints it.
     pub fn word(self) -> &'static str {
         match self {
             Self::Active => "ACTIVE",
@@ -71,7 +72,7 @@ fn path(lab: &Lab, server: Uuid) -> PathBuf {
 }
 
 impl Life {
-    /// A life that begins.
+    /// Creates the record of a server that is starting to boot.
     pub fn new(supervisor: Process, init: Process) -> Self {
         Self {
             magic: MAGIC.into(),
@@ -85,43 +86,34 @@ impl Life {
         }
     }
 
-    /// The server's life as recorded, which may have ended since; none after an orderly end.
-    ///
-    /// # Errors
-    /// A file that cannot be read or is not ours.
+    /// Reads a server's record, whose processes may have exited since. Returns `None` after a clean
+    /// power-off.
     pub fn load(lab: &Lab, server: Uuid) -> Result<Option<Self>> {
         let path = path(lab, server);
         match read_json::<Self>(&path)? {
             Some(life) if life.magic != MAGIC || life.version != VERSION => {
-                Err(Error::refused(format!("{}: not a record of this version", path.display())))
+                Err(Error::refused(format!("{}: the record was written by another version of Lockstep", path.display())))
             }
             life => Ok(life),
         }
     }
 
-    /// The server's life if it runs and has booted.
-    ///
-    /// # Errors
-    /// As [`Life::load`].
+    /// Reads a server's record if the server has booted and is still running.
     pub fn running(lab: &Lab, server: Uuid) -> Result<Option<Self>> {
         Ok(Self::load(lab, server)?.filter(|life| life.up && life.init.is_alive()))
     }
 
-    /// Records this life as the server's.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Atomically replaces the server's record.
     pub fn save(&self, lab: &Lab, server: Uuid, _lock: &LabLock) -> Result<()> {
         write_json(&path(lab, server), self)
     }
 
-    /// Forgets the server's life.
+    /// Deletes the server's record, if there is one.
     pub fn forget(lab: &Lab, server: Uuid, _lock: &LabLock) {
-        // Not there: the same result.
         let _ = std::fs::remove_file(path(lab, server));
     }
 
-    /// What this life is now.
+    /// Derives a server's status by checking which of the recorded processes are alive.
     pub fn status(life: Option<&Self>) -> Status {
         match life {
             Some(life) if life.up && life.init.is_alive() => Status::Active,
@@ -130,7 +122,7 @@ impl Life {
         }
     }
 
-    /// A file or directory of the server, as the host reaches it.
+    /// Translates a path inside the server into one that the host can open, through /proc/PID/root.
     pub fn path_in(&self, inside: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root/{}", self.init.pid, inside.trim_start_matches('/')))
     }

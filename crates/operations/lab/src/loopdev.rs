@@ -1,4 +1,4 @@
-//! Loop devices: `linux/loop.h` and the partition calls of `linux/blkpg.h`.
+//! Loop devices (`linux/loop.h`) and their partitions (`linux/blkpg.h`).
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -22,7 +22,7 @@ const BLKPG: libc::Ioctl = 0x1269;
 const BLKPG_ADD_PARTITION: libc::c_int = 1;
 const BLKPG_DEL_PARTITION: libc::c_int = 2;
 
-/// Somebody else may take the free device that we were told of: so many attempts.
+/// How often to retry when another process takes the free loop device first.
 const BIND_ATTEMPTS_MAX: u32 = 64;
 
 /// `struct loop_info64`.
@@ -83,30 +83,29 @@ struct BlkpgArg {
     data: *mut BlkpgPartition,
 }
 
-/// An ioctl whose argument is a pointer to `argument`.
+/// Issues an ioctl whose argument is a pointer to `argument`.
 fn ioctl<T>(fd: RawFd, request: libc::Ioctl, argument: &mut T) -> io::Result<libc::c_int> {
     // SAFETY: each request of this file takes a pointer to the very structure its caller passes.
     let rc = unsafe { libc::ioctl(fd, request, std::ptr::from_mut(argument)) };
     if rc < 0 { Err(io::Error::last_os_error()) } else { Ok(rc) }
 }
 
-/// A loop device of this machine, by number.
+/// A loop device on the host, identified by its number.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct LoopDevice(pub u32);
 
-/// A partition as the kernel has it.
+/// A partition that the kernel currently has on a device.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct KernelPartition {
-    /// Number, from 1 on.
+    /// The partition number, starting at 1.
     pub number: u32,
-    /// Where it lies on the disk.
     pub sectors: SectorRange,
-    /// Major and minor number of its node.
+    /// The major and minor device number.
     pub device: (u32, u32),
 }
 
 impl LoopDevice {
-    /// Every loop device that is bound to a file now, with the file's path as the kernel tells it.
+    /// Lists all bound loop devices with the paths of their backing files.
     pub fn bound() -> Vec<(Self, PathBuf)> {
         fs::read_dir("/sys/block")
             .into_iter()
@@ -118,12 +117,10 @@ impl LoopDevice {
     }
 
     /// Binds a free loop device to `file`.
-    ///
-    /// # Errors
-    /// The system's refusal, such as no access to /dev/loop-control.
     pub fn bind(file: &File, direct_io: bool) -> io::Result<Self> {
         let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;
-        // The lab reads tables itself, with patience: a kernel that does would wait for a disk that hangs.
+        // The lab reads partition tables itself, with a timeout. A scan by the kernel would block on a hung
+        // disk.
         let partscan = if partitions_need_partscan() { LO_FLAGS_PARTSCAN } else { 0 };
         let flags = partscan | if direct_io { LO_FLAGS_DIRECT_IO } else { 0 };
         let mut attempts = 0;
@@ -149,7 +146,7 @@ impl LoopDevice {
         }
     }
 
-    /// Its node on the host.
+    /// Returns the path of the device node on the host.
     pub fn node(self) -> PathBuf {
         PathBuf::from(format!("/dev/loop{}", self.0))
     }
@@ -158,45 +155,32 @@ impl LoopDevice {
         PathBuf::from(format!("/sys/block/loop{}", self.0))
     }
 
-    /// Opens the device.
-    ///
-    /// # Errors
-    /// The system's refusal.
     pub fn open(self, write: bool) -> io::Result<File> {
         OpenOptions::new().read(true).write(write).open(self.node())
     }
 
-    /// Major and minor number of the whole disk.
-    ///
-    /// # Errors
-    /// The device is not there.
+    /// Returns the major and minor number of the whole disk.
     pub fn device(self) -> io::Result<(u32, u32)> {
         device_number(&self.sysfs().join("dev"))
     }
 
-    /// The path of the file it is bound to, if it is bound.
+    /// Returns the path of the backing file, or `None` if the device is unbound.
     pub fn backing_file(self) -> Option<PathBuf> {
         let path = fs::read_to_string(self.sysfs().join("loop/backing_file")).ok()?;
         Some(PathBuf::from(path.trim_end_matches('\n')))
     }
 
-    /// `st_dev` of the file system that the file it is bound to lies in.
-    ///
-    /// # Errors
-    /// Not bound, or the system's refusal.
+    /// Returns the `st_dev` of the file system that holds the backing file.
     pub fn backing_device(self) -> io::Result<u64> {
         let mut info = Info64::zeroed();
         ioctl(self.open(false)?.as_raw_fd(), LOOP_GET_STATUS64, &mut info)?;
         Ok(info.device)
     }
 
-    /// From now on the kernel reads its table too when it is asked to: fdisk(8) ends with that, and fails without it.
-    /// Waits for the disk. Does nothing if it is not bound to `volume`'s file.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Sets `LO_FLAGS_PARTSCAN`, without which the `BLKRRPART` at the end of fdisk(8) fails. Blocks on disk
+    /// I/O. Does nothing unless the device is bound to `volume`.
     pub fn let_kernel_read_tables(self, volume: uuid::Uuid) -> io::Result<()> {
-        // As long as it is open, it is not bound to another file.
+        // An open device cannot be rebound, so the check below stays valid.
         let node = self.open(false)?;
         let file = self.backing_file().unwrap_or_default();
         if !file.to_string_lossy().contains(&volume.to_string()) {
@@ -211,7 +195,7 @@ impl LoopDevice {
         ioctl(node.as_raw_fd(), LOOP_SET_STATUS64, &mut info).map(drop)
     }
 
-    /// Whether nobody has it or one of its partitions mounted or claimed otherwise.
+    /// Whether neither the device nor any of its partitions is mounted or otherwise opened exclusively.
     pub fn is_unclaimed(self) -> bool {
         let nodes = self.partitions().into_iter().map(|p| format!("/dev/loop{}p{}", self.0, p.number));
         nodes.chain([self.node().display().to_string()]).all(|node| {
@@ -220,10 +204,10 @@ impl LoopDevice {
         })
     }
 
-    /// Unbinds it, and waits until nobody holds it any more and its page cache is gone.
+    /// Unbinds the device and waits until its last user has closed it and its page cache is dropped.
     ///
     /// # Errors
-    /// `ResourceBusy` if it is still held after `patience`; it will be unbound by whoever closes it last.
+    /// `ResourceBusy` if it is still open after the timeout. It is then unbound on its last close.
     pub fn unbind(self, patience: Duration) -> io::Result<()> {
         let bound_to = self.backing_file();
         if bound_to.is_none() {
@@ -231,7 +215,7 @@ impl LoopDevice {
         }
         self.abandon()?;
         let patience_ends = Instant::now() + patience;
-        // Another binding may have taken the number already: then ours is gone too.
+        // A different backing file means that our binding is gone and the number was reused.
         while self.backing_file() == bound_to {
             if Instant::now() > patience_ends {
                 return Err(io::Error::from(io::ErrorKind::ResourceBusy));
@@ -241,10 +225,7 @@ impl LoopDevice {
         Ok(())
     }
 
-    /// Unbinds it as soon as nobody holds it, and does not wait for that.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Marks the device to be unbound on its last close, without waiting.
     pub fn abandon(self) -> io::Result<()> {
         let node = self.open(false)?;
         // SAFETY: LOOP_CLR_FD takes no argument.
@@ -257,10 +238,7 @@ impl LoopDevice {
         Ok(())
     }
 
-    /// Takes the size that its file has now.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Updates the device's size from its backing file.
     pub fn take_size(self) -> io::Result<()> {
         let node = self.open(false)?;
         // SAFETY: LOOP_SET_CAPACITY takes no argument.
@@ -270,7 +248,7 @@ impl LoopDevice {
         Ok(())
     }
 
-    /// The partitions that the kernel has on it.
+    /// Lists the device's partitions from sysfs.
     pub fn partitions(self) -> Vec<KernelPartition> {
         let number = |directory: &Path, file: &str| -> Option<u64> {
             fs::read_to_string(directory.join(file)).ok()?.trim().parse().ok()
@@ -290,18 +268,12 @@ impl LoopDevice {
             .collect()
     }
 
-    /// Adds a partition.
-    ///
-    /// # Errors
-    /// The kernel's refusal: an overlap, or a number that is taken.
+    /// Adds a partition. Fails if it overlaps another or its number is in use.
     pub fn add_partition(self, number: u32, sectors: SectorRange) -> io::Result<()> {
         self.blkpg(BLKPG_ADD_PARTITION, number, sectors)
     }
 
-    /// Removes a partition.
-    ///
-    /// # Errors
-    /// `ResourceBusy` while somebody holds it.
+    /// Removes a partition. Fails with `ResourceBusy` while it is open.
     pub fn remove_partition(self, number: u32) -> io::Result<()> {
         self.blkpg(BLKPG_DEL_PARTITION, number, SectorRange::new(0, 0))
     }
@@ -322,7 +294,8 @@ impl LoopDevice {
     }
 }
 
-/// Before Linux 5.19 a loop device took partitions only if the kernel also looked for them.
+/// Whether the kernel is older than 5.19, where a loop device can have partitions only with
+/// `LO_FLAGS_PARTSCAN`.
 fn partitions_need_partscan() -> bool {
     let release = rustix::system::uname().release().to_string_lossy().into_owned();
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse().unwrap_or(0));

@@ -1,4 +1,4 @@
-//! Doing a thing in a network namespace: sockets made there stay there.
+//! Runs closures in another network namespace. Sockets that they create stay in that namespace.
 
 use std::fs::File;
 use std::io;
@@ -8,10 +8,7 @@ use std::thread;
 
 use rustix::thread::{LinkNameSpaceType, ThreadNameSpaceType, move_into_link_name_space};
 
-/// Runs `work` in the network namespace of the process that `pidfd` names, on a thread of its own, which ends with it.
-///
-/// # Errors
-/// The process is gone, or what `work` says.
+/// Runs `work` on a temporary thread in the network namespace of the process `pidfd`.
 pub fn inside<T: Send>(pidfd: BorrowedFd<'_>, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     on_a_thread(|| {
         rustix::thread::move_into_thread_name_spaces(pidfd, ThreadNameSpaceType::NETWORK)?;
@@ -19,10 +16,7 @@ pub fn inside<T: Send>(pidfd: BorrowedFd<'_>, work: impl FnOnce() -> io::Result<
     })
 }
 
-/// Runs `work` in the network namespace that is kept at `path`, on a thread of its own, which ends with it.
-///
-/// # Errors
-/// No namespace is there, or what `work` says.
+/// Runs `work` on a temporary thread in the network namespace that is mounted at `path`.
 pub fn inside_path<T: Send>(path: &Path, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let namespace = File::open(path)?;
     on_a_thread(|| {
@@ -34,6 +28,6 @@ pub fn inside_path<T: Send>(path: &Path, work: impl FnOnce() -> io::Result<T> + 
 fn on_a_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
         let thread = thread::Builder::new().spawn_scoped(scope, work)?;
-        thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread in the namespace broke off")))
+        thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread in the network namespace panicked")))
     })
 }

@@ -1,4 +1,4 @@
-//! `nova network-*`, and the two networks that every lab has.
+//! The `nova network-*` commands, and the two built-in networks.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -10,16 +10,18 @@ use crate::fabric;
 use crate::place::Lab;
 use crate::state::{Network, NetworkKind, PUBLIC, Records, SERVICE};
 
-/// Larger prefixes leave no two addresses for servers.
+/// The longest IPv4 prefix that leaves addresses for two servers.
 const PREFIX_LEN_MAX: u8 = 30;
 
-/// The same of IPv6, where the first address is the routers' (RFC 4291, 2.6.1) and none is a broadcast.
+/// The longest IPv6 prefix that leaves addresses for two servers. The first address is the subnet-router
+/// anycast address (RFC 4291, 2.6.1).
 const PREFIX_LEN_V6_MAX: u8 = 126;
 
 const LABEL_CHARS_MAX: usize = 255;
 
-/// The cloud's own networks, made with the first server that is on them. Their addresses are those that are kept
-/// for documents (RFC 5737, RFC 3849), and of the tutorial's service net.
+/// Returns the networks `public` and `private`, which are created with the first server that uses them.
+/// `public` has documentation addresses (RFC 5737, RFC 3849), and `private` those of the tutorial's service
+/// net.
 pub fn built_in() -> [Network; 2] {
     let v4 = |a, b, c, d, len| Ipv4Net::new_assert(Ipv4Addr::new(a, b, c, d), len);
     [
@@ -33,10 +35,10 @@ pub fn built_in() -> [Network; 2] {
     ]
 }
 
-/// A user's IPv4 network.
+/// Parses and validates the IPv4 range of a tenant network.
 fn v4_network(cidr: &str) -> std::result::Result<Ipv4Net, String> {
     let Ok(cidr) = cidr.parse::<Ipv4Net>() else {
-        return Err(format!("{cidr:?} is no IPv4 network; write it as 172.16.16.0/24"));
+        return Err(format!("{cidr:?} is not an IPv4 network; write it as 172.16.16.0/24"));
     };
     if cidr.trunc() != cidr {
         return Err(format!("{cidr} is an address in a network; the network is {}", cidr.trunc()));
@@ -54,10 +56,10 @@ fn v4_network(cidr: &str) -> std::result::Result<Ipv4Net, String> {
     Ok(cidr)
 }
 
-/// A user's IPv6 network.
+/// Parses and validates the IPv6 prefix of a tenant network.
 fn v6_network(cidr: &str) -> std::result::Result<Ipv6Net, String> {
     let Ok(cidr) = cidr.parse::<Ipv6Net>() else {
-        return Err(format!("{cidr:?} is no IPv6 network; write it as fd00:16::/64"));
+        return Err(format!("{cidr:?} is not an IPv6 network; write it as fd00:16::/64"));
     };
     if cidr.trunc() != cidr {
         return Err(format!("{cidr} is an address in a network; the network is {}", cidr.trunc()));
@@ -74,10 +76,10 @@ fn v6_network(cidr: &str) -> std::result::Result<Ipv6Net, String> {
     Ok(cidr)
 }
 
-/// Makes a network, with IPv6 beside IPv4 if there is a prefix for it.
+/// Creates a tenant network, with IPv6 if `cidr_v6` is given.
 ///
 /// # Errors
-/// A label or addresses that are taken, or a CIDR that is none.
+/// A range is invalid, or the label or a range conflicts with another network.
 pub fn create(lab: &Lab, label: &str, cidr: &str, cidr_v6: Option<&str>) -> Result<Network> {
     let refused = |mistake: String| Error::refused(format!("network-create: {mistake}"));
     let cidr = v4_network(cidr).map_err(refused)?;
@@ -88,7 +90,7 @@ pub fn create(lab: &Lab, label: &str, cidr: &str, cidr_v6: Option<&str>) -> Resu
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
     let network = Network { id: Uuid::new_v4(), label: label.to_owned(), cidr, cidr_v6 };
-    // The cloud's own have their labels and addresses before the first server is on them.
+    // The built-in networks reserve their labels and addresses even before they are created.
     let built_in = built_in();
     let others = built_in.iter().chain(records.networks.iter());
     others.into_iter().try_for_each(|other| clash(&network, other)).map_err(refused)?;
@@ -98,7 +100,7 @@ pub fn create(lab: &Lab, label: &str, cidr: &str, cidr_v6: Option<&str>) -> Resu
     Ok(network)
 }
 
-/// Why two networks cannot be in one lab, if so.
+/// Fails if two networks have the same label or overlapping addresses.
 fn clash(new: &Network, other: &Network) -> std::result::Result<(), String> {
     let Network { id, label, cidr, cidr_v6 } = other;
     if *label == new.label {
@@ -118,10 +120,7 @@ fn clash(new: &Network, other: &Network) -> std::result::Result<(), String> {
     }
 }
 
-/// Removes a network that no server is on.
-///
-/// # Errors
-/// No such network, one of the cloud's own, or servers on it.
+/// Deletes a tenant network. Fails while a server is attached to it.
 pub fn delete(lab: &Lab, wanted: &str) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
@@ -152,18 +151,18 @@ mod tests {
     #[test]
     fn networks_that_cannot_be_are_refused_with_what_would_be_right() {
         for (cidr, says) in [
-            ("172.16.16.0", "no IPv4 network"),
+            ("172.16.16.0", "not an IPv4 network"),
             ("172.16.16.4/24", "the network is 172.16.16.0/24"),
             ("172.16.16.0/31", "/30"),
             ("127.0.0.0/8", "not for servers"),
             ("224.0.0.0/24", "not for servers"),
-            ("fd00::/64", "no IPv4 network"),
+            ("fd00::/64", "not an IPv4 network"),
         ] {
             let said = v4_network(cidr).expect_err(cidr);
             assert!(said.contains(says), "{cidr}: {said}");
         }
         for (cidr, says) in [
-            ("172.16.16.0/24", "no IPv6 network"),
+            ("172.16.16.0/24", "not an IPv6 network"),
             ("fd00::1/64", "the network is fd00::/64"),
             ("fd00::/127", "/126"),
             ("fe80::/64", "not for servers"),

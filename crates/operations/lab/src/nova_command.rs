@@ -1,4 +1,4 @@
-//! The command line of `nova`, as far as the tutorial needs it.
+//! The command line of `nova`: the subset of python-novaclient that the tutorial needs.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -22,7 +22,7 @@ use crate::{bandwidth, enter, interfaces, networks, snapshots, systemd, volumes}
 #[derive(Debug, Parser)]
 #[command(name = "nova", disable_help_subcommand = true)]
 pub struct Nova {
-    /// The lab
+    /// Name of the lab
     #[arg(long, env = "LOCKSTEP_LAB", default_value = "default")]
     lab: String,
     #[command(subcommand)]
@@ -38,32 +38,32 @@ struct Listing {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Make a private network
+    /// Create a private network
     NetworkCreate {
-        /// Its name
+        /// Name of the network
         name: String,
-        /// Its IPv4 range, such as 172.16.16.0/24
+        /// IPv4 range, such as 172.16.16.0/24
         cidr: String,
-        /// Addresses beside those, such as fd00:16::/64
+        /// Additional IPv6 prefix, such as fd00:16::/64
         #[arg(long, value_name = "PREFIX")]
         cidr_v6: Option<String>,
     },
     /// List networks
     NetworkList(Listing),
-    /// Remove a network that no server is on
+    /// Delete a network that has no servers
     NetworkDelete {
         /// Name or id of the network
         network: String,
     },
     /// Create a volume
     VolumeCreate {
-        /// Its name
+        /// Name of the volume
         #[arg(long, default_value = "")]
         display_name: String,
         /// How the volume is stored
         #[arg(long, default_value = "SATA", ignore_case = true)]
         volume_type: VolumeKind,
-        /// Begin with the bytes of this snapshot
+        /// Initialize the volume from this snapshot
         #[arg(long)]
         snapshot_id: Option<String>,
         /// Size in GB
@@ -72,7 +72,7 @@ enum Verb {
     },
     /// List volumes
     VolumeList(Listing),
-    /// Give a volume to a server as a block device
+    /// Attach a volume to a server as a block device
     VolumeAttach {
         /// Name or id of the server
         server: String,
@@ -81,9 +81,9 @@ enum Verb {
         /// /dev/xvdb to /dev/xvdz, or auto
         device: String,
     },
-    /// Take a volume from a server
+    /// Detach a volume from a server
     VolumeDetach {
-        /// As if its cable were pulled: whoever uses it gets errors
+        /// Detach even if the volume is in use; its users get I/O errors
         #[arg(long)]
         force: bool,
         /// Name or id of the server
@@ -95,15 +95,15 @@ enum Verb {
     VolumeExtend {
         /// Name or id of the volume
         volume: String,
-        /// Size in GB
+        /// New size in GB
         size: String,
     },
-    /// Copy a volume as it is now
+    /// Take a point-in-time snapshot of a volume
     VolumeSnapshotCreate {
-        /// Even of an attached volume: its writes wait meanwhile
+        /// Allow an attached volume; its writes are suspended during the copy
         #[arg(long, value_name = "True|False", default_value = "False", ignore_case = true)]
         force: PythonBool,
-        /// Its name
+        /// Name of the snapshot
         #[arg(long, default_value = "")]
         display_name: String,
         /// Name or id of the volume
@@ -111,17 +111,17 @@ enum Verb {
     },
     /// List snapshots
     VolumeSnapshotList(Listing),
-    /// Remove a snapshot
+    /// Delete a snapshot
     VolumeSnapshotDelete {
         /// Name or id of the snapshot
         snapshot: String,
     },
-    /// Remove a volume that no server has
+    /// Delete a volume that is not attached
     VolumeDelete {
         /// Name or id of the volume
         volume: String,
     },
-    /// Make a server and boot it
+    /// Create a server and boot it
     Boot {
         /// Name or id of the image
         #[arg(long)]
@@ -129,25 +129,25 @@ enum Verb {
         /// Name or id of the flavor
         #[arg(long)]
         flavor: String,
-        /// Process 1: the system's systemd, or one that starts nothing and is faster
+        /// Process 1: the host's systemd, or a faster minimal init that starts no services
         #[arg(long)]
         init: Option<Init>,
         /// net-id=ID[,v4-fixed-ip=ADDRESS][,v6-fixed-ip=ADDRESS]; once for each interface, from eth2 on
         #[arg(long = "nic")]
         nics: Vec<String>,
-        /// Without eth0 on the network public
+        /// Omit eth0, the interface on the network `public`
         #[arg(long)]
         no_public: bool,
-        /// Without eth1 on the network private, the service net
+        /// Omit eth1, the interface on the network `private` (the service net)
         #[arg(long)]
         no_service_net: bool,
-        /// Do not slow the public interface down to the flavor's bandwidth
+        /// Do not limit the public interface to the flavor's bandwidth
         #[arg(long)]
         no_limits: bool,
         /// PATH-IN-THE-SERVER=PATH-HERE; once for each file
         #[arg(long = "file")]
         files: Vec<String>,
-        /// Its name
+        /// Name of the server, which is also its host name
         name: String,
     },
     /// List servers
@@ -159,7 +159,7 @@ enum Verb {
         #[command(flatten)]
         listing: Listing,
     },
-    /// Remove servers
+    /// Delete servers
     Delete {
         /// Names or ids of the servers
         #[arg(required = true)]
@@ -172,17 +172,17 @@ enum Verb {
     },
     /// Reboot a server
     Reboot {
-        /// Cut its power instead of asking it
+        /// Cut the power instead of shutting down cleanly
         #[arg(long)]
         hard: bool,
         /// Name or id of the server
         server: String,
     },
-    /// Run words in a server by /bin/sh, or a login shell
+    /// Run a command in a server with /bin/sh, or start a login shell
     Ssh {
         /// Name or id of the server
         server: String,
-        /// The command
+        /// The command and its arguments
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<String>,
     },
@@ -192,7 +192,7 @@ enum Verb {
     FlavorList(Listing),
 }
 
-/// As python-novaclient spells it.
+/// A boolean in python-novaclient's spelling.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 enum PythonBool {
     #[value(name = "True")]
@@ -201,10 +201,7 @@ enum PythonBool {
     False,
 }
 
-/// Runs one command of `nova`.
-///
-/// # Errors
-/// What was refused.
+/// Runs a parsed `nova` command.
 pub fn run(nova: Nova) -> Result<ExitCode> {
     let lab = Lab::named(&nova.lab)?;
     match nova.verb {
@@ -282,7 +279,7 @@ pub fn run(nova: Nova) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What a server boots if nobody said.
+/// Returns the default init: systemd if the host has it, else the minimal init, with a warning.
 fn systemd_if_there() -> Init {
     match systemd::available() {
         Ok(()) => Init::Systemd,
@@ -293,12 +290,12 @@ fn systemd_if_there() -> Init {
     }
 }
 
-/// Writes to stdout; a reader that has gone away is no fault of ours.
+/// Writes to stdout, ignoring a closed pipe.
 fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
-/// Prints rows as a table, or the same things as JSON.
+/// Prints `things` as JSON if `--json` was given, else `rows` as a table.
 fn print_listing<T: Serialize>(listing: &Listing, things: &T, header: &[&str], rows: &[Vec<String>]) {
     if listing.json {
         let text = serde_json::to_string_pretty(things).unwrap_or_default();
@@ -382,7 +379,7 @@ fn snapshot_list(lab: &Lab, listing: &Listing) -> Result<()> {
     Ok(())
 }
 
-/// A server with what runs of it, for JSON.
+/// Describes a server's configuration and runtime state as JSON.
 fn server_json(lab: &Lab, records: &Records, server: &Server) -> Result<serde_json::Value> {
     let life = Life::load(lab, server.id)?;
     let status = Life::status(life.as_ref());

@@ -1,4 +1,4 @@
-//! Partition tables, read by the lab because a kernel need not: MBR with logical partitions, and GPT.
+//! Partition table parsing (MBR with logical partitions, and GPT), because the host's kernel may lack it.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -8,29 +8,25 @@ use units::{SECTOR_BYTES, SectorRange};
 
 use crate::loopdev::{KernelPartition, LoopDevice};
 
-/// At most so many partitions of a disk appear: as many minors as the kernel reserves for one.
+/// The maximum number of partitions per disk, which is the kernel's limit.
 pub const PARTITIONS_MAX: usize = 255;
 
-/// `sys` of the entry that a GPT puts into the MBR to guard itself.
+/// The partition type of a GPT's protective MBR entry.
 const PROTECTIVE: u8 = 0xEE;
 
 /// Number of the first logical partition.
 const FIRST_LOGICAL: u32 = 5;
 
-/// A partition as a table has it.
+/// An entry of a partition table.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Slice {
-    /// Number, from 1 on.
+    /// The partition number, starting at 1.
     pub number: u32,
-    /// Where it lies on the disk.
     pub sectors: SectorRange,
 }
 
-/// The partitions of a disk of `disk_sectors`. A disk without a table, or with one that does not hold
-/// together, has none: a boot sector that merely looks like a table must not cut a file system into pieces.
-///
-/// # Errors
-/// Only what reading the disk gives.
+/// Reads the partition table. A missing or inconsistent table yields no partitions, so that a boot sector
+/// that only resembles one is ignored. Fails only on I/O errors.
 pub fn read_table<D: Read + Seek>(disk: &mut D, disk_sectors: u64) -> io::Result<Vec<Slice>> {
     let Some(header) = header_at(disk, 0)? else { return Ok(Vec::new()) };
     let entries = [&header.partition_1, &header.partition_2, &header.partition_3, &header.partition_4];
@@ -46,7 +42,8 @@ pub fn read_table<D: Read + Seek>(disk: &mut D, disk_sectors: u64) -> io::Result
         }
         if entry.is_extended() {
             extended = Some(sectors);
-            // As the kernel shows it: just enough to hold a boot loader, so that nobody writes across its inside.
+            // Like the kernel, expose only enough for a boot loader, so that writes cannot damage the logical
+            // partitions.
             slices.push(Slice { number, sectors: SectorRange::new(sectors.start, sectors.count.min(2)) });
         } else {
             slices.push(Slice { number, sectors });
@@ -62,7 +59,7 @@ pub fn read_table<D: Read + Seek>(disk: &mut D, disk_sectors: u64) -> io::Result
     Ok(slices)
 }
 
-/// The MBR, or the boot record of a logical partition, at this sector; none if it has no signature.
+/// Reads the MBR or extended boot record at `sector`. Returns `None` if it has no signature.
 fn header_at<D: Read + Seek>(disk: &mut D, sector: u64) -> io::Result<Option<MBRHeader>> {
     let mut bytes = [0; SECTOR_BYTES as usize];
     disk.seek(SeekFrom::Start(sector * SECTOR_BYTES))?;
@@ -88,7 +85,7 @@ fn logical_slices<D: Read + Seek>(
             number += 1;
         }
         let next = extended.start + u64::from(header.partition_2.starting_lba);
-        // Records follow each other: a chain that turns back would never end.
+        // Require ascending positions, so that a cyclic chain ends.
         if !header.partition_2.is_used() || next <= record || next >= extended.end() {
             break;
         }
@@ -113,12 +110,12 @@ fn gpt_slices<D: Read + Seek>(disk: &mut D, disk_sectors: u64) -> Vec<Slice> {
         .collect()
 }
 
-/// The crate asks for a device that it could write; it is opened read-only, and nothing here writes.
+/// Adapts a reader to the `gpt` crate, which demands `Write`. All writes fail.
 struct Seekable<'a, D>(&'a mut D);
 
 impl<D> std::fmt::Debug for Seekable<'_, D> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Seekable")
+        f.write_str("ReadOnly")
     }
 }
 
@@ -144,36 +141,33 @@ impl<D> io::Write for Seekable<'_, D> {
     }
 }
 
-/// What the table of a loop device says now. May take as long as the disk does.
-///
-/// # Errors
-/// The disk cannot be read.
+/// Reads a loop device's partition table. Blocks if the disk hangs.
 pub fn table_of(device: LoopDevice) -> io::Result<Vec<Slice>> {
     let mut disk: File = device.open(false)?;
     let disk_sectors = disk.seek(SeekFrom::End(0))? / SECTOR_BYTES;
     read_table(&mut disk, disk_sectors)
 }
 
-/// Makes the kernel's partitions of a loop device those of its table, and gives what it has then. A partition
-/// that is in use stays as it is. Does not wait for the disk.
+/// Makes the kernel's partitions of `device` match `wanted`, and returns the result. Partitions in use stay
+/// unchanged. Does no disk I/O.
 pub fn reconcile(device: LoopDevice, wanted: &[Slice]) -> Vec<KernelPartition> {
     let is_wanted = |p: &KernelPartition| wanted.contains(&Slice { number: p.number, sectors: p.sectors });
     for stale in device.partitions().iter().filter(|p| !is_wanted(p)) {
-        // Held by somebody: the old one stays until the next time the disk is closed.
+        // A partition in use stays until the table is read again.
         let _ = device.remove_partition(stale.number);
     }
     let there: Vec<u32> = device.partitions().iter().map(|p| p.number).collect();
     for slice in wanted.iter().filter(|slice| !there.contains(&slice.number)) {
-        // Overlaps one that is held: the same.
+        // This fails if the new partition overlaps one in use.
         let _ = device.add_partition(slice.number, slice.sectors);
     }
     device.partitions()
 }
 
-/// Removes the kernel's partitions of a loop device that goes away.
+/// Removes the kernel's partitions of a loop device that is about to be unbound.
 pub fn clear(device: LoopDevice) {
     for partition in device.partitions() {
-        // One that is held goes with the device.
+        // A partition in use disappears with the device.
         let _ = device.remove_partition(partition.number);
     }
 }
@@ -189,7 +183,7 @@ mod tests {
 
     const DISK_SECTORS: u64 = 1 << 16;
 
-    /// An MBR entry as fdisk writes it: status, CHS, type, CHS, start, count.
+    /// Encodes an MBR entry as fdisk writes it: status, CHS, type, CHS, start, count.
     fn entry(sys: u8, start: u32, count: u32) -> Vec<u8> {
         [&[0, 0, 2, 0, sys, 0, 3, 0][..], &start.to_le_bytes(), &count.to_le_bytes()].concat()
     }

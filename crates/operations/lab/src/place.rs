@@ -1,4 +1,4 @@
-//! Where a lab keeps what it has, and the lock that one tool at a time holds on it.
+//! The layout of a lab's files, and the lock that serializes commands on a lab.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -15,31 +15,31 @@ use uuid::Uuid;
 use crate::error::{Doing, Error, Result};
 use block::mountinfo;
 
-/// What outlives the machine: every lab's records, server roots and volumes.
+/// The directory for persistent state: each lab's records, server roots and volumes.
 pub const STATE_ROOT: &str = "/var/lib/lockstep/lab";
 
-/// What does not: process ids, sockets, mount points.
+/// The directory for runtime state: process ids, sockets and mount points.
 pub const RUN_ROOT: &str = "/run/lockstep/lab";
 
-/// Named network namespaces, as `ip netns` knows them.
+/// The directory in which `ip netns` keeps named network namespaces.
 pub const NETNS_ROOT: &str = "/run/netns";
 
-/// Begins every name that is visible outside the lab's directories (namespaces, cgroups).
+/// The prefix of all host-wide names, such as those of namespaces and cgroups.
 pub const PREFIX: &str = "lockstep-";
 
 const NAME_CHARS_MAX: usize = 32;
 
-/// A lab by its name. Knows paths and names only; what is in it is in [`crate::state`].
+/// A validated lab name, from which all of the lab's paths derive. The contents are in [`crate::state`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Lab {
     name: String,
 }
 
 impl Lab {
-    /// The lab of this name, there or not.
+    /// Validates a lab's name. The lab need not exist.
     ///
     /// # Errors
-    /// A name that could not be a path component and part of a namespace's name.
+    /// The name is unsafe as a path component or as part of a namespace's name.
     pub fn named(name: &str) -> Result<Self> {
         let fits = (1..=NAME_CHARS_MAX).contains(&name.len())
             && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
@@ -53,7 +53,7 @@ impl Lab {
         }
     }
 
-    /// Every lab that left a trace on this machine: records, runtime files or a network namespace.
+    /// Lists every lab that has records, runtime files or a network namespace on this machine.
     pub fn all() -> Vec<Self> {
         let directories = [(STATE_ROOT, ""), (RUN_ROOT, ""), (NETNS_ROOT, PREFIX)];
         let mut names: Vec<String> = directories
@@ -70,37 +70,36 @@ impl Lab {
         names.iter().filter_map(|name| Self::named(name).ok()).collect()
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Directory of records, server roots and volumes.
+    /// Returns the directory of the lab's records, server roots and volumes.
     pub fn state_dir(&self) -> PathBuf {
         Path::new(STATE_ROOT).join(&self.name)
     }
 
-    /// Directory of runtime files.
+    /// Returns the lab's directory below /run.
     pub fn run_dir(&self) -> PathBuf {
         Path::new(RUN_ROOT).join(&self.name)
     }
 
-    /// Directory with one server's root file system and log.
+    /// Returns the directory of a server's root file system and console log.
     pub fn server_dir(&self, server: Uuid) -> PathBuf {
         self.state_dir().join("servers").join(server.to_string())
     }
 
-    /// The file that holds a volume's bytes.
+    /// Returns the path of a volume's backing file.
     pub fn volume_file(&self, volume: Uuid) -> PathBuf {
         self.state_dir().join("volumes").join(format!("{volume}.img"))
     }
 
-    /// The file that holds a snapshot's bytes.
+    /// Returns the path of a snapshot's backing file.
     pub fn snapshot_file(&self, snapshot: Uuid) -> PathBuf {
         self.state_dir().join("snapshots").join(format!("{snapshot}.img"))
     }
 
-    /// Where the store's FUSE file system is mounted.
+    /// Returns the mount point of the store's FUSE file system.
     pub fn store_mount(&self) -> PathBuf {
         self.run_dir().join("store")
     }
@@ -115,22 +114,16 @@ impl Lab {
         format!("{PREFIX}{}", self.name)
     }
 
-    /// Takes the lab's lock, waiting for whoever has it. Creates the runtime directory.
-    ///
-    /// # Errors
-    /// The system's refusal; without root above all.
+    /// Takes the lab's lock, waiting as long as necessary. Creates the runtime directory. Requires root.
     pub fn lock(&self) -> Result<LabLock> {
         let lock = self.lock_within(None)?;
         lock.ok_or_else(|| Error::refused(format!("lab {} is in use", self.name)))
     }
 
-    /// The same, for no longer than `patience`; none if somebody had it all the time.
-    ///
-    /// # Errors
-    /// As [`Lab::lock`].
+    /// Takes the lab's lock, or returns `None` if it stays held for the whole timeout. Requires root.
     pub fn lock_within(&self, patience: Option<Duration>) -> Result<Option<LabLock>> {
         if !rustix::process::geteuid().is_root() {
-            return Err(Error::refused("a lab needs root: namespaces, loop devices and mounts"));
+            return Err(Error::refused("a lab needs root to create namespaces, loop devices and mounts"));
         }
         let path = self.run_dir().join("lock");
         loop {
@@ -143,7 +136,7 @@ impl Lab {
             if !wait_for(&file, patience).doing(|| format!("lock {}", path.display()))? {
                 return Ok(None);
             }
-            // A lock on a file that `down` has unlinked meanwhile excludes nobody.
+            // `down` may have unlinked the file in the meantime, and then the lock excludes no other command.
             let ours = file.metadata().doing(|| format!("stat {}", path.display()))?;
             if fs::metadata(&path).is_ok_and(|there| there.ino() == ours.ino() && there.dev() == ours.dev()) {
                 return Ok(Some(LabLock { _file: file }));
@@ -152,7 +145,7 @@ impl Lab {
     }
 }
 
-/// Takes a lock; false if it was not to be had in time.
+/// Takes an exclusive flock on `file`. Returns false on timeout.
 fn wait_for(file: &File, patience: Option<Duration>) -> io::Result<bool> {
     let Some(patience) = patience else {
         flock(file, FlockOperation::LockExclusive)?;
@@ -168,17 +161,14 @@ fn wait_for(file: &File, patience: Option<Duration>) -> io::Result<bool> {
     }
 }
 
-/// Proof that no other tool changes this lab. Released on drop.
+/// Proof that this process holds the lab's lock. Released on drop.
 #[derive(Debug)]
 pub struct LabLock {
     _file: File,
 }
 
-/// Writes `value` as JSON so that a reader finds either the old file or the whole new one. Nothing is flushed:
-/// a crash of the machine ends the lab's servers anyhow, and must not make every tool wait for its disk before.
-///
-/// # Errors
-/// The system's refusal.
+/// Atomically replaces a file with `value` as JSON. Does not fsync: a host crash stops all servers anyway,
+/// and every command would wait for the disk.
 pub fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<()> {
     let write = || -> io::Result<()> {
         if let Some(directory) = path.parent() {
@@ -192,10 +182,7 @@ pub fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<()> {
     write().doing(|| format!("write {}", path.display()))
 }
 
-/// Reads a JSON file; none if it is not there.
-///
-/// # Errors
-/// An unreadable file, or one that is not what was expected.
+/// Reads a JSON file, or returns `None` if it does not exist.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -203,14 +190,11 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     };
     serde_json::from_slice(&bytes)
         .map(Some)
-        .map_err(|error| Error::refused(format!("{}: not a file of this lab: {error}", path.display())))
+        .map_err(|error| Error::refused(format!("{}: not a valid lab file: {error}", path.display())))
 }
 
-/// Removes a directory with all that is in it, and nothing that is only mounted there: a mount may show any place of
-/// this machine.
-///
-/// # Errors
-/// Something is mounted in it, and nothing has been removed; or the system's refusal.
+/// Removes a directory tree. Removes nothing if anything is mounted below it, because a mount can expose any
+/// part of the host.
 pub fn remove(directory: &Path) -> Result<()> {
     let mounts = mountinfo::own().doing(|| "list the mounts".into())?;
     if let Some(mount) = mounts.iter().find(|mount| Path::new(&mount.point).starts_with(directory)) {

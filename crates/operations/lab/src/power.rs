@@ -1,8 +1,8 @@
-//! A server's end that nobody announced, and what is left of a server when it is off.
+//! Abrupt server stops, and the cleanup after any stop.
 //!
-//! A power cut is not a SIGKILL: the kernel outlives the server and would write its page cache back. So the
-//! volumes stop taking writes first, then the server is killed, then its loop devices go with their page
-//! cache, and only then do the volumes take writes again.
+//! SIGKILL alone is not a power cut, because the host's kernel would still write back the server's page
+//! cache. So the volumes first stop accepting writes, then the server is killed, then its loop devices are
+//! unbound, which drops their page cache, and only then do the volumes accept writes again.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -24,29 +24,30 @@ use crate::store;
 use crate::wire;
 use block::mountinfo::{self, Mount};
 
-/// Time for killed processes to be gone before the FUSE connections they may hang in are aborted.
+/// How long to wait for killed processes to exit before aborting the FUSE connections that they may be
+/// blocked on.
 const KILL_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Time for a supervisor to notice that its server is dead.
+/// How long to wait for a supervisor to exit after its server has died.
 const REAP_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Time after that for the killed processes.
+/// How long to wait for killed processes to exit after their FUSE connections were aborted.
 const ABORT_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Ends a running server without telling it. It stays off.
+/// Stops a running server without a shutdown. It stays off.
 ///
 /// # Errors
-/// It is off already, or something of it could not be stopped; then its volumes stay cut.
+/// The server is already off, or it could not be stopped; in that case its volumes keep rejecting writes.
 pub fn end(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, fall: Fall) -> Result<()> {
     let life = Life::load(lab, server.id)?.filter(|life| Life::status(Some(life)) != Status::Shutoff);
     let Some(life) = life else {
         return Err(Error::refused(format!("server {} is off already", server.name)));
     };
     if !life.init.is_alive() {
-        // Between two lives: we have the lock that its supervisor needs for the next one.
+        // The server is between two boots. Its supervisor cannot boot it again while we hold the lock.
         return bury(lab, lock, records, server, &life);
     }
-    // A process that waits for a disk that hangs does not die: the disk must fail.
+    // A process that is blocked on a hung disk cannot be killed, so make such disks fail.
     let volumes =
         records.volumes_of(server.id).filter(|(volume, _)| fall == Fall::PowerCut || volume.hangs());
     for (volume, _) in volumes {
@@ -56,13 +57,13 @@ pub fn end(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, fall: 
     }
     let left = Leftovers::of(life.init.pid);
     life.init.signal(Signal::KILL);
-    // A stopped server dies only when it goes on. One that was not is not changed by this.
+    // A frozen server handles SIGKILL only once it is thawed.
     let _ = cgroup::freeze(lab, server.id, false);
     if !life.init.wait_gone(KILL_PATIENCE) {
         left.abort_fuse(lab);
         if !life.init.wait_gone(ABORT_PATIENCE) {
             return Err(Error::refused(format!(
-                "process {} of server {} does not die",
+                "process {} of server {} did not exit after SIGKILL",
                 life.init, server.name
             )));
         }
@@ -71,9 +72,9 @@ pub fn end(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, fall: 
     bury(lab, lock, records, server, &life)
 }
 
-/// The last of a server whose init is dead: nobody may boot it again, nothing may be left.
+/// Stops the supervisor of a server whose init is dead, so that it cannot reboot the server, and cleans up.
 fn bury(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, life: &Life) -> Result<()> {
-    // It reaps init and ends by itself, unless it wants to boot the server again.
+    // The supervisor exits by itself unless it is about to reboot the server.
     if !life.supervisor.wait_gone(REAP_PATIENCE) {
         life.supervisor.signal(Signal::KILL);
         life.supervisor.wait_gone(KILL_PATIENCE);
@@ -83,18 +84,15 @@ fn bury(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, life: &Li
     Ok(())
 }
 
-/// Removes what a dead server left outside itself: cables, loop devices, its cgroup. Its volumes take writes
-/// again. The caller has the lab's lock.
-///
-/// # Errors
-/// Something that is still held.
+/// Removes a stopped server's interfaces, loop devices and cgroups, and lets its volumes accept writes again.
+/// The caller must hold the lab's lock.
 pub fn clean_up(lab: &Lab, server: &Server, records: &Records) -> Result<()> {
     store::refresh_if_running(lab)?;
     fabric::unplug(lab, server)?;
     wire::apply(lab, records)?;
     for (volume, _) in records.volumes_of(server.id) {
         if volume.hangs() {
-            // What the kernel would still write back would wait, and everybody with it.
+            // Otherwise the kernel's writeback would block, and this cleanup with it.
             store::cut(lab, volume.id)?;
         }
         disk::unbind(volume)?;
@@ -104,8 +102,8 @@ pub fn clean_up(lab: &Lab, server: &Server, records: &Records) -> Result<()> {
     cgroup::remove(lab, server.id)
 }
 
-/// What a server's own processes made in the kernel that could outlive them: loop devices on its files, and FUSE
-/// connections.
+/// Kernel objects that a server's processes created and that can outlive them: loop devices on the server's
+/// files, and FUSE connections.
 #[derive(Debug)]
 pub struct Leftovers {
     loops: Vec<LoopDevice>,
@@ -113,10 +111,10 @@ pub struct Leftovers {
 }
 
 impl Leftovers {
-    /// What the server has now whose process 1 has this id.
+    /// Collects the objects that belong to the mount namespace of the process `init`.
     pub fn of(init: i32) -> Self {
         let mounts = mountinfo::of(init).unwrap_or_default();
-        // File systems without a block device (overlay, tmpfs, FUSE) are this server's alone.
+        // File systems without a block device (overlay, tmpfs, FUSE) belong to this server alone.
         let private = |mount: &&Mount| mount.device.0 == 0;
         let devices: BTreeSet<u64> = mounts
             .iter()
@@ -132,13 +130,13 @@ impl Leftovers {
         Self { loops, fuse_minors }
     }
 
-    /// Fails every request on the server's FUSE file systems, so that whoever waits for one can die.
+    /// Aborts the server's FUSE connections, so that processes blocked on them can exit.
     fn abort_fuse(&self, lab: &Lab) {
         let connections = lab.run_dir().join("connections");
         let mounted = fs::create_dir_all(&connections).is_ok()
             && mount("fusectl", &connections, "fusectl", MountFlags::empty(), None).is_ok();
         for minor in &self.fuse_minors {
-            // Gone already: what was wanted.
+            // The connection may be closed already.
             let _ = fs::write(connections.join(minor.to_string()).join("abort"), "1");
         }
         if mounted {
@@ -146,15 +144,12 @@ impl Leftovers {
         }
     }
 
-    /// Unbinds the loop devices.
-    ///
-    /// # Errors
-    /// One that is still held.
+    /// Unbinds the loop devices. Fails if one stays open.
     pub fn clear(&self) -> Result<()> {
         for device in &self.loops {
             device.unbind(KILL_PATIENCE).map_err(|error| {
                 Error::refused(format!(
-                    "{} of the dead server is still held: {error}",
+                    "{} of the stopped server is still in use: {error}",
                     device.node().display()
                 ))
             })?;

@@ -1,4 +1,4 @@
-//! Processes named so that a recycled process id is never taken for the one that was meant.
+//! Process handles that stay correct when the kernel reuses a process id.
 
 use std::fmt;
 use std::fs;
@@ -13,44 +13,42 @@ use serde::{Deserialize, Serialize};
 /// A process by id and start time (`/proc/PID/stat`, field 22, in clock ticks since boot).
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Process {
-    /// Process id as the host sees it.
+    /// The id in the host's PID namespace.
     pub pid: i32,
-    /// Clock ticks between the system's start and this process's.
+    /// The start time, in clock ticks since the host booted.
     pub start_ticks: u64,
 }
 
 impl Process {
-    /// The process that has this id now.
-    ///
-    /// # Errors
-    /// `NotFound` if none has, or if it is dead and only waits to be reaped.
+    /// Identifies the process that currently has this id. Fails with `NotFound` if there is none or it is a
+    /// zombie.
     pub fn of(pid: i32) -> io::Result<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let gone = || io::Error::new(io::ErrorKind::NotFound, format!("process {pid} is gone"));
         Ok(Self { pid, start_ticks: start_of_living(&stat).ok_or_else(gone)? })
     }
 
-    /// Whether it lives. A zombie does not.
+    /// Whether the process is still running. A zombie is not.
     pub fn is_alive(self) -> bool {
         Self::of(self.pid).is_ok_and(|now| now == self)
     }
 
-    /// A descriptor of this very process, or none if it is gone.
+    /// Opens a pidfd for the process, or returns `None` if it has exited.
     pub fn pidfd(self) -> Option<OwnedFd> {
         let pidfd = pidfd_open(Pid::from_raw(self.pid)?, PidfdFlags::empty()).ok()?;
-        // Checked after opening: from here on the descriptor names this process whatever becomes of the id.
+        // Check after opening: from then on the pidfd is immune to reuse of the id.
         self.is_alive().then_some(pidfd)
     }
 
     /// Sends a signal; nothing happens if the process is gone.
     pub fn signal(self, signal: Signal) {
         if let Some(pidfd) = self.pidfd() {
-            // The process may end in between: then there is nobody to tell.
+            // The process may exit between the two calls.
             let _ = pidfd_send_signal(pidfd, signal);
         }
     }
 
-    /// Waits until it has ended (reaped or not); false if it has not after `timeout`.
+    /// Waits until the process has exited, reaped or not. Returns false on timeout.
     pub fn wait_gone(self, timeout: Duration) -> bool {
         let Some(pidfd) = self.pidfd() else { return true };
         let timeout = Timespec { tv_sec: timeout.as_secs() as i64, tv_nsec: timeout.subsec_nanos().into() };
@@ -64,12 +62,12 @@ impl Process {
     }
 }
 
-/// When the process of a `/proc/PID/stat` began; none if it is dead.
+/// Extracts the start time from the contents of `/proc/PID/stat`. Returns `None` for a dead process.
 fn start_of_living(stat: &str) -> Option<u64> {
-    // The command's name may contain blanks and parentheses: fields count from behind the last one.
+    // The command name may contain spaces and parentheses, so count fields from the last `)`.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
     let (&state, &threads, start) = (fields.first()?, fields.get(17)?, fields.get(19)?);
-    // The first thread may be gone before the others: until they are, the process's files are open.
+    // The main thread can be a zombie while other threads still keep the process's files open.
     let dead = matches!(state, "Z" | "X") && matches!(threads, "0" | "1");
     (!dead).then(|| start.parse().ok())?
 }

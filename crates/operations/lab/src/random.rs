@@ -1,11 +1,11 @@
-//! Chance that a seed decides: the same seed gives the same faults.
+//! A seeded random number generator, so that the same seed gives the same faults.
 
-/// The generator of Steele, Lea and Flood (2014): any seed will do.
+/// The SplitMix64 generator (Steele, Lea and Flood, 2014). Every seed is valid.
 #[derive(Clone, Debug)]
 pub struct SplitMix64(pub u64);
 
 impl SplitMix64 {
-    /// 64 bits.
+    /// Returns the next 64 random bits.
     pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -14,15 +14,15 @@ impl SplitMix64 {
         z ^ (z >> 31)
     }
 
-    /// A number from 0 to below 1.
+    /// Returns a uniform number in `[0, 1)`.
     pub fn unit(&mut self) -> f64 {
-        // 53 bits are what a double holds exactly.
+        // An `f64` holds 53 bits exactly.
         (self.bits() >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// A number from 0 to below `end`; 0 if `end` is 0.
+    /// Returns a number in `0..end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
-        // The high half of the product: as even as 64 bits can be.
+        // Multiply-shift reduction, whose bias is negligible with 64 bits.
         ((u128::from(self.bits()) * u128::from(end)) >> 64) as u64
     }
 }

@@ -1,8 +1,7 @@
-//! `lockstep lab record`: keeps in one directory what went over the lab's cables, what its servers said, what was
-//! done to them, and when.
+//! `lockstep lab record`: saves packet captures, console logs, journals and lab events in one directory.
 //!
-//! What happened before the recording began is not in it. Memory is bounded: frames wait in the socket's queue, and
-//! those that do not fit are counted.
+//! Only what happens during the recording is saved. Memory use is bounded: frames wait in the socket's queue,
+//! and overflows are counted.
 
 mod cables;
 mod follow;
@@ -33,38 +32,38 @@ use cables::{Cables, Summary};
 use follow::Follower;
 use journal::Journal;
 
-/// Directory of the captures, below the recording's.
+/// The subdirectory for packet captures.
 const CAPTURES: &str = "captures";
 
-/// Directory of what servers said on their consoles.
+/// The subdirectory for console logs.
 const CONSOLES: &str = "consoles";
 
-/// Directory of the journals of servers that have systemd.
+/// The subdirectory for systemd journals.
 const JOURNALS: &str = "journals";
 
-/// How often logs are looked at, and whether the command has ended.
+/// The interval at which logs and the command's status are polled.
 const TURN: Duration = Duration::from_millis(50);
 
-/// What to record, as typed.
+/// The arguments of `lockstep lab record`.
 #[derive(Args, Debug)]
 pub struct Order {
-    /// A directory that is empty or not there yet
+    /// Output directory; must be empty or not exist
     directory: PathBuf,
-    /// Only cables of this network; once for each
+    /// Capture only interfaces on this network; may be repeated
     #[arg(long = "network")]
     networks: Vec<String>,
-    /// Only cables and consoles of this server; once for each
+    /// Record only this server; may be repeated
     #[arg(long = "server")]
     servers: Vec<String>,
-    /// Most MiB of each file
+    /// Size limit of each file, in MiB
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     limit_mib: u64,
-    /// What to run meanwhile, with its arguments; without it the recording ends by Ctrl-C
+    /// Command to run during the recording; without one, record until Ctrl-C
     #[arg(last = true)]
     command: Vec<String>,
 }
 
-/// Which cables are recorded: those of all networks and servers that are named, or all if none is.
+/// The `--network` and `--server` options. An empty list matches everything.
 #[derive(Clone, Debug)]
 struct Choice {
     networks: Vec<String>,
@@ -83,23 +82,22 @@ impl Choice {
     }
 }
 
-/// Set by Ctrl-C, and by whoever asks this program to end.
+/// Flags that the SIGINT and SIGTERM handlers set.
 struct Told {
     interrupted: Arc<AtomicBool>,
     terminated: Arc<AtomicBool>,
 }
 
-/// Records until the command has ended, or without one until Ctrl-C. Gives the command's exit status.
+/// Records until the command exits or, without a command, until Ctrl-C. Returns the command's exit status.
 ///
 /// # Errors
-/// A mistake in the order; then nothing was written. Or the system's refusal in the middle: the files are whole up
-/// to it.
+/// Invalid arguments leave no files. After an I/O error, the files are valid up to that point.
 pub fn run(lab: &Lab, order: Order) -> Result<ExitCode> {
     if !rustix::process::geteuid().is_root() {
-        return Err(Error::refused("record: listening to a lab needs root"));
+        return Err(Error::refused("record: capturing a lab's traffic needs root"));
     }
     let records = Records::load(lab)?;
-    // A command may make what it is asked to record.
+    // A command may create the networks and servers later.
     if order.command.is_empty() {
         order.networks.iter().try_for_each(|wanted| records.network("record", wanted).map(drop))?;
         order.servers.iter().try_for_each(|wanted| records.server("record", wanted).map(drop))?;
@@ -114,7 +112,8 @@ pub fn run(lab: &Lab, order: Order) -> Result<ExitCode> {
     match child {
         Ok((recording, child)) => recording.until_end(&told, child),
         Err(error) => {
-            // The next try must find what this one found; what cannot be removed is named by that try.
+            // Restore the directory, so that the command can be retried. A retry reports anything that
+            // remains.
             let _ = fs::remove_dir_all(&order.directory);
             if was_there {
                 let _ = fs::create_dir(&order.directory);
@@ -124,28 +123,28 @@ pub fn run(lab: &Lab, order: Order) -> Result<ExitCode> {
     }
 }
 
-/// Makes the directory; whether it was there, and empty.
+/// Creates the directory if necessary and checks that it is empty. Returns whether it existed.
 fn make_empty(directory: &Path) -> Result<bool> {
     let was_there = directory.exists();
     fs::create_dir_all(directory).doing(|| format!("create {}", directory.display()))?;
     let mut entries = fs::read_dir(directory).doing(|| format!("list {}", directory.display()))?;
     if entries.next().is_some() {
         return Err(Error::refused(format!(
-            "record: {} is not empty; name a directory that is, or one that is not there yet",
+            "record: {} is not empty; give an empty or new directory",
             directory.display()
         )));
     }
     Ok(was_there)
 }
 
-/// Starts the command; the lab is its default one.
+/// Starts the command, if there is one, with `LOCKSTEP_LAB` set to this lab.
 fn start(lab: &Lab, command: &[String]) -> Result<Option<Child>> {
     let [program, arguments @ ..] = command else { return Ok(None) };
     let started = Command::new(program).args(arguments).env("LOCKSTEP_LAB", lab.name()).spawn();
     started.map(Some).doing(|| format!("run {program}"))
 }
 
-/// A file name that no other in its directory has.
+/// Returns a file name that is not in `taken`, adding a number if necessary, and inserts it there.
 fn file_name(taken: &mut HashSet<String>, wanted: &str, extension: &str) -> String {
     let mut name = format!("{wanted}.{extension}");
     let mut number = 2;
@@ -169,22 +168,22 @@ impl Told {
     }
 }
 
-/// What is being written.
+/// A recording in progress. A separate thread captures frames; the owner polls the logs.
 struct Recording {
     lab: Lab,
     directory: PathBuf,
     choice: Choice,
     limit_bytes: u64,
-    /// run.json, as far as it is known at the start.
+    /// The contents of run.json, which are completed at the end.
     about: Value,
     end_cables: Arc<AtomicBool>,
     cables: Option<JoinHandle<Result<Summary>>>,
     cables_failed: Receiver<()>,
     events: Follower,
-    /// Console logs by server.
+    /// The id, name and console follower of each server.
     consoles: Vec<(Uuid, String, Follower)>,
     console_files: HashSet<String>,
-    /// Journals by server.
+    /// The id, file name and journal of each server with systemd.
     journals: Vec<(Uuid, String, Journal)>,
 }
 
@@ -232,7 +231,7 @@ impl Recording {
         Ok(recording)
     }
 
-    /// Follows the consoles of servers that are not followed yet.
+    /// Starts to follow the consoles of newly created servers.
     fn look_for_consoles(
         &mut self,
         records: &Records,
@@ -250,11 +249,11 @@ impl Recording {
         Ok(())
     }
 
-    /// Goes on until there is a reason to end, and closes the files.
+    /// Records until the command exits or a signal arrives, then closes the files.
     fn until_end(mut self, told: &Told, mut child: Option<Child>) -> Result<ExitCode> {
         let waited = self.wait(told, child.as_mut());
         if let (Err(_), Some(child)) = (&waited, &mut child) {
-            // What it does goes on being of use without us.
+            // The recording has failed, but let the command finish.
             let _ = child.wait();
         }
         let closed = self.close(waited.as_ref().ok().copied().flatten());
@@ -273,7 +272,7 @@ impl Recording {
                     if let Some(status) = child.try_wait().doing(|| "wait for the command".into())? {
                         return Ok(Some(status));
                     }
-                    // A terminal's interrupt reaches the command too; this does not.
+                    // The terminal delivers SIGINT to the command itself. SIGTERM must be forwarded.
                     if stop && !passed_on {
                         passed_on = true;
                         let _ = rustix::process::Pid::from_raw(child.id() as i32)
@@ -299,14 +298,14 @@ impl Recording {
         self.consoles.iter_mut().try_for_each(|(.., console)| console.catch_up())
     }
 
-    /// Follows the journals that have appeared: systemd makes them, some time after the boot began.
+    /// Starts to follow new journals. systemd creates them some time into the boot.
     fn look_for_journals(&mut self) -> Result<()> {
         for (server, name, console) in &self.consoles {
             if self.journals.iter().any(|(id, ..)| id == server) {
                 continue;
             }
             let Some(source) = journal::directory(&self.lab.server_dir(*server), *server) else { continue };
-            // Named as the console's log, which no other server's has.
+            // Reuse the console log's name, which is unique.
             let file = console.target().file_name().unwrap_or(name.as_ref());
             let target = self.directory.join(JOURNALS).join(file);
             let begin_unix_ns = self.about["begin_unix_ns"].as_u64().unwrap_or_default();
@@ -320,11 +319,11 @@ impl Recording {
         self.end_cables.store(true, Ordering::Relaxed);
         match self.cables.take().map(JoinHandle::join) {
             Some(Ok(summary)) => summary,
-            _ => Err(Error::refused("record: the capture ended by a bug of its own")),
+            _ => Err(Error::refused("record: the capture thread panicked")),
         }
     }
 
-    /// Ends the captures, takes the rest of the logs, and says in run.json what there is.
+    /// Stops the captures, copies the rest of the logs, and completes run.json.
     fn close(mut self, status: Option<ExitStatus>) -> Result<()> {
         let end_unix_ns = events::now_unix_ns();
         let captured = self.stop_cables();
@@ -363,7 +362,7 @@ impl Recording {
         );
         let named = [self.choice.networks.as_slice(), &self.choice.servers].concat().join(", ");
         if summary.cables.is_empty() && !named.is_empty() {
-            eprintln!("no cable was that of {named}; `lockstep lab show` tells what there is");
+            eprintln!("no interface matched {named}; `lockstep lab show` lists the servers and networks");
         }
         followed
     }
@@ -380,7 +379,7 @@ fn record_in_thread(
         .doing(|| "start a thread".into())
 }
 
-/// As a shell says it: the status, or 128 and the signal.
+/// Converts an exit status as a shell does: the exit code, or 128 plus the signal number.
 fn code(status: ExitStatus) -> u8 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)) as u8
 }

@@ -1,7 +1,7 @@
-//! A server's view of the file system: an overlay over the host's root, and what must not be the host's on it.
+//! A server's file system: an overlay over the host's root, plus its own /proc, /sys, /dev, /run and /tmp.
 //!
-//! What servers write to the overlay survives their reboots and power cuts, as it lies in the host's page cache;
-//! power cuts are about volumes.
+//! Writes to the overlay survive reboots and power cuts, because they go to the host's page cache. Power cuts
+//! affect only volumes.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -25,20 +25,21 @@ use crate::state::{Init, Server};
 use crate::systemd;
 use block::mountinfo::{self, Mount};
 
-/// Where servers find this program.
+/// The path of the `lockstep` executable inside a server.
 pub const PROGRAM: &str = "/usr/local/bin/lockstep";
 
-/// Device nodes that every server has: name, major, minor.
+/// The name, major and minor number of the character devices in every server.
 const CHARACTER_DEVICES: &[(&str, u32, u32)] =
     &[("null", 1, 3), ("zero", 1, 5), ("full", 1, 7), ("random", 1, 8), ("urandom", 1, 9), ("tty", 5, 0)];
 
-/// Device nodes that a server has if the host has them; the numbers are the host's.
+/// The device nodes that are copied from the host if it has them.
 const HOST_DEVICES: &[&str] = &["fuse", "loop-control", "net/tun", "ublk-control"];
 
-/// Loop devices for what servers mount themselves and for block devices served in user space.
+/// The number of loop device nodes in a server, for its own mounts and for block devices served in user
+/// space.
 const LOOP_DEVICES: u32 = 256;
 
-/// Words that end a server, and the scripts of that name in it.
+/// The shutdown commands that are replaced with scripts under the minimal init.
 const POWER_WORDS: &[&str] = &["reboot", "poweroff", "halt", "shutdown"];
 
 fn mkdir(path: &Path) -> Result<()> {
@@ -52,11 +53,8 @@ fn mount_new(kind: &str, target: &Path, flags: MountFlags, data: &str) -> Result
         .doing(|| format!("mount {kind} on {}", target.display()))
 }
 
-/// Makes the calling process's mount namespace that of `server` and its root the server's. The process must be
-/// the first in new mount and pid namespaces.
-///
-/// # Errors
-/// The step that the system refused.
+/// Builds the server's file system and pivots into it. The caller must be the first process in new mount and
+/// PID namespaces.
 pub fn enter(lab: &Lab, server: &Server) -> Result<()> {
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     mount_change("/", private).doing(|| "make mounts private".into())?;
@@ -70,7 +68,7 @@ pub fn enter(lab: &Lab, server: &Server) -> Result<()> {
     }
     let own = directory.join("lockstep");
     mkdir(&own)?;
-    // Other servers' roots and volumes lie here on the host: the server sees its own directory instead.
+    // On the host this directory holds all servers' roots and volumes. Hide it behind the server's own.
     let shared = root.join("var/lib/lockstep");
     mkdir(&shared)?;
     mount_bind(&own, &shared).doing(|| format!("bind {}", shared.display()))?;
@@ -85,15 +83,16 @@ pub fn enter(lab: &Lab, server: &Server) -> Result<()> {
     }
     std::env::set_current_dir(&root).doing(|| format!("enter {}", root.display()))?;
     rustix::process::pivot_root(".", ".").doing(|| "pivot_root".into())?;
-    unmount(".", UnmountFlags::DETACH).doing(|| "leave the host's root".into())?;
+    unmount(".", UnmountFlags::DETACH).doing(|| "unmount the host's root".into())?;
     std::env::set_current_dir("/").doing(|| "enter /".into())?;
-    // As systemd has it on a machine of its own: what is unmounted is gone for services with mounts of their own, too.
+    // Use shared propagation, as systemd does on a real machine, so that unmounts reach services with their
+    // own mount namespace.
     let shared = MountPropagationFlags::SHARED | MountPropagationFlags::REC;
-    mount_change("/", shared).doing(|| "let services see what is unmounted".into())?;
+    mount_change("/", shared).doing(|| "make mounts shared".into())?;
     links(server)
 }
 
-/// Mounts the host's file system at `lower` on `target`, where changes go to `directory`.
+/// Mounts an overlay of `lower` on `target`, with its upper and work directories in `directory`.
 fn overlay(lower: &Path, directory: &Path, target: &Path) -> Result<()> {
     let (upper, work) = (directory.join("upper"), directory.join("work"));
     mkdir(&upper)?;
@@ -103,14 +102,14 @@ fn overlay(lower: &Path, directory: &Path, target: &Path) -> Result<()> {
     mount_new("overlay", target, MountFlags::empty(), &layers)
 }
 
-/// Where the host has further disks mounted that belong to its system, such as /usr or /var, in mount order. An
-/// overlay shows one file system only, so each needs its own.
+/// Lists the host's separately mounted system directories, such as /usr or /var, in mount order. An overlay
+/// covers one file system, so each needs its own.
 fn host_disks() -> Result<Vec<PathBuf>> {
     let mounts = mountinfo::own().doing(|| "list the host's mounts".into())?;
     let mut points: Vec<PathBuf> = Vec::new();
     for mount in mounts.iter().filter(|mount| is_of_the_system(mount)) {
         let point = PathBuf::from(&mount.point);
-        // In containers files are mounted too.
+        // In a container, single files can be mount points too.
         if !points.contains(&point) && point.is_dir() {
             points.push(point);
         }
@@ -121,14 +120,14 @@ fn host_disks() -> Result<Vec<PathBuf>> {
 fn is_of_the_system(mount: &Mount) -> bool {
     const SYSTEM: [&str; 7] = ["/usr", "/var", "/opt", "/home", "/srv", "/etc", "/root"];
     let point = Path::new(&mount.point);
-    // Whoever serves a file system in user space may be dead, and no server would start.
+    // Skip FUSE mounts: if their daemon is dead, no server could boot.
     let on_a_disk = mount.device.0 != 0 && !mount.kind.starts_with("fuse");
-    // A colon, comma or backslash would end or change the overlay's option.
+    // These characters are special in overlay's mount options.
     let plain = !mount.point.contains([':', ',', '\\']);
     on_a_disk && plain && !point.starts_with(STATE_ROOT) && SYSTEM.iter().any(|top| point.starts_with(top))
 }
 
-/// Pins the very file that runs, so that a rebuild on the host does not change a running server.
+/// Bind-mounts the running executable into the server, so that a rebuild on the host does not affect it.
 fn bind_program(root: &Path) -> Result<()> {
     let target = root.join(PROGRAM.trim_start_matches('/'));
     mkdir(target.parent().unwrap_or(root))?;
@@ -137,7 +136,7 @@ fn bind_program(root: &Path) -> Result<()> {
     }
     let running = fs::read_link("/proc/self/exe").doing(|| "find the running program".into())?;
     if mount_bind(&running, &target).is_err() {
-        // Replaced on the host since it started: a copy has the same bytes.
+        // The file was replaced on the host since this process started, so copy the running image.
         let copy = || -> io::Result<()> {
             fs::copy("/proc/self/exe", &target)?;
             fs::set_permissions(&target, fs::Permissions::from_mode(0o755))
@@ -147,7 +146,8 @@ fn bind_program(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Shows the server's block daemons the ways out of its limits, where they look for them.
+/// Bind-mounts the `cgroup.procs` files through which block device daemons leave the server's limits into
+/// /run/lockstep.
 fn offer_outside(lab: &Lab, server: &Server, root: &Path) -> Result<()> {
     for (name, procs) in cgroup::outside(lab, server.id) {
         let target = root.join("run/lockstep").join(name);
@@ -162,7 +162,7 @@ fn kernel_file_systems(root: &Path) -> Result<()> {
     let plain = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     let no_devices = MountFlags::NOSUID | MountFlags::NODEV;
     mount_new("proc", &root.join("proc"), plain, "")?;
-    // By it whoever is root switches the whole machine off.
+    // Through this file, root in a server could power off the host.
     let trigger = root.join("proc/sysrq-trigger");
     if trigger.exists() {
         mount_bind(&trigger, &trigger)
@@ -183,10 +183,7 @@ fn kernel_file_systems(root: &Path) -> Result<()> {
     mkdir(&root.join("run/lock"))
 }
 
-/// Makes a device node; one of the same name and numbers may be there.
-///
-/// # Errors
-/// The system's refusal.
+/// Creates a device node, replacing any other file of that name. An identical block device node is kept.
 pub fn make_node(path: &Path, kind: FileType, device: (u32, u32), mode: u32) -> Result<()> {
     if let Ok(there) = fs::symlink_metadata(path) {
         if there.rdev() == makedev(device.0, device.1) && there.file_type().is_block_device() {
@@ -196,7 +193,7 @@ pub fn make_node(path: &Path, kind: FileType, device: (u32, u32), mode: u32) -> 
     }
     mknodat(CWD, path, kind, Mode::from_raw_mode(mode), makedev(device.0, device.1))
         .doing(|| format!("make {}", path.display()))?;
-    // mknod's mode went through our umask.
+    // mknod applied the umask to the mode.
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).doing(|| format!("chmod {}", path.display()))
 }
 
@@ -227,7 +224,7 @@ fn devices(root: &Path) -> Result<()> {
     })
 }
 
-/// Writes what a server has of its own from its first life on, once.
+/// On a server's first boot, writes its host name, default configuration and injected files.
 fn first_life(directory: &Path, root: &Path, server: &Server) -> Result<()> {
     let done = directory.join("born");
     if done.exists() {
@@ -262,7 +259,7 @@ fn first_life(directory: &Path, root: &Path, server: &Server) -> Result<()> {
     File::create(&done).map(drop).doing(|| format!("create {}", done.display()))
 }
 
-/// Copies an injected file to its place. New directories below /root are root's alone, as ssh demands.
+/// Copies an injected file into the server. New directories below /root get mode 0700, as ssh requires.
 fn inject(source: &Path, root: &Path, inside: &str, mode: u32) -> Result<()> {
     let target = root.join(inside.trim_start_matches('/'));
     let mut missing: Vec<PathBuf> =
@@ -283,13 +280,14 @@ fn inject(source: &Path, root: &Path, inside: &str, mode: u32) -> Result<()> {
     copy().doing(|| format!("write {inside} in the server"))
 }
 
-/// Puts Lockstep's names before the host's programs: the program tells which names it has (`lockstep --names`,
-/// lines of a name and the directory below an installation's prefix); mount(8) looks in /sbin only, and cluster managers in /usr/lib/ocf.
+/// Installs symlinks so that Lockstep's commands take precedence over the host's. `lockstep --names` lists
+/// each name with its directory. mount(8) searches only /sbin and cluster managers only /usr/lib/ocf, so
+/// helpers and agents are linked there too.
 fn links(server: &Server) -> Result<()> {
     if server.image == catalog::ORIGINALS {
         return power_words(server);
     }
-    // First: what Lockstep itself has replaces what only says that it has not.
+    // Install the stand-in scripts first, so that Lockstep's real commands replace them.
     if let Some(image) = image(server) {
         era::programs(image, |path, text| script(&Path::new("/").join(path), text))?;
     }
@@ -297,7 +295,7 @@ fn links(server: &Server) -> Result<()> {
     for line in String::from_utf8_lossy(&listing.stdout).lines() {
         let Some((name, directory)) = line.split_once(' ') else { continue };
         if name == "nova" {
-            // Labs are the host's.
+            // Labs are managed from the host only.
             continue;
         }
         let directory = Path::new("/usr/local").join(directory);
@@ -318,12 +316,12 @@ fn links(server: &Server) -> Result<()> {
     power_words(server)
 }
 
-/// The image that the server was booted from.
+/// Returns the image that the server was booted from.
 fn image(server: &Server) -> Option<&'static catalog::Image> {
     catalog::IMAGES.iter().find(|image| image.id == server.image)
 }
 
-/// A server that systemd runs has systemd's words.
+/// Installs `reboot` and the other shutdown commands for the minimal init. systemd brings its own.
 fn power_words(server: &Server) -> Result<()> {
     if server.init == Init::Systemd {
         return Ok(());
@@ -334,10 +332,10 @@ fn power_words(server: &Server) -> Result<()> {
     })
 }
 
-/// Writes a program of the server's own, found before the host's of that name.
+/// Writes an executable script in the server.
 fn script(path: &Path, text: &str) -> Result<()> {
     mkdir(path.parent().unwrap_or(Path::new("/")))?;
-    // Never through a link: it may lead to this very program, which is the host's.
+    // Never write through a symlink: it may point to the host's `lockstep` executable.
     if fs::symlink_metadata(path).is_ok_and(|there| there.is_symlink()) {
         fs::remove_file(path).doing(|| format!("replace {}", path.display()))?;
     }

@@ -1,13 +1,13 @@
-//! `lockstep lab play`: a timeline of faults, from a file and a seed.
+//! `lockstep lab play`: injects faults on a timeline, from a scenario file and a seed.
 //!
-//! [`parser`] reads the file, [`plan`] draws every time and every choice from the seed before anything starts, and
-//! [`play`] follows the plan. So the same file and seed give the same plan, whatever the lab does meanwhile.
+//! [`parser`] reads the file, [`plan`] draws all times and choices from the seed in advance, and [`play`]
+//! executes the plan. The same file and seed therefore give the same plan, whatever happens in the lab.
 
 pub mod parser;
 pub mod plan;
 pub mod play;
 
-/// The language, for the manual.
+/// The description of the scenario language, for lockstep-scenario(5).
 pub const MANUAL: &str = include_str!("scenario/manual.txt");
 
 use std::fs;
@@ -16,13 +16,10 @@ use std::path::Path;
 use crate::error::{Doing, Error, Result};
 use parser::Script;
 
-/// A file of a person's is not larger.
+/// The size limit of a scenario file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Reads a scenario's file.
-///
-/// # Errors
-/// A file that cannot be read, or its first mistake with its line.
+/// Reads and parses a scenario file. A syntax error names the file and line.
 pub fn load(path: &Path) -> Result<Script> {
     let doing = || format!("read {}", path.display());
     let size = fs::metadata(path).doing(doing)?.len();
@@ -36,7 +33,7 @@ pub fn load(path: &Path) -> Result<Script> {
     parser::parse(&text).map_err(|mistake| at(path, mistake.line, &mistake.what))
 }
 
-/// A mistake in a line of a file.
+/// Creates an error that points to a line of a scenario file.
 fn at(path: &Path, line: usize, what: &str) -> Error {
     Error::refused(format!("{}:{line}: {what}", path.display()))
 }

@@ -1,4 +1,4 @@
-//! `nova boot`, `delete`, `reboot`, `start`.
+//! The commands `nova boot`, `delete`, `reboot` and `start`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -18,38 +18,33 @@ use crate::state::{Init, Injected, Records, Server};
 use crate::supervisor;
 use crate::systemd;
 
-/// Time for an orderly reboot: programs get seconds to end, file systems are written back.
+/// How long each half of a clean reboot may take, including stopping programs and writing back file systems.
 const REBOOT_PATIENCE: Duration = Duration::from_secs(60);
 
-/// The longest host name that Linux takes (`__NEW_UTS_LEN`) is 64; DNS labels end at 63.
+/// The longest server name: the limit of a DNS label, one below Linux's `__NEW_UTS_LEN`.
 const NAME_CHARS_MAX: usize = 63;
 
-/// Size of a file that `--file` may bring.
+/// The size limit of a file passed with `--file`.
 const INJECTED_BYTES_MAX: u64 = 16 << 20;
 
-/// What `nova boot` was given, as typed.
+/// The arguments of `nova boot`, not yet validated.
 #[derive(Debug)]
 pub struct Order<'a> {
-    /// Id or name.
+    /// The image's id or name.
     pub image: &'a str,
-    /// Number or name.
+    /// The flavor's number or name.
     pub flavor: &'a str,
-    /// What process 1 is to be.
     pub init: Init,
-    /// Its interfaces.
     pub nics: Wish<'a>,
-    /// Lets the public interface be as fast as this machine.
+    /// Disables the flavor's bandwidth limit on the public interface.
     pub no_limits: bool,
-    /// `DST=SRC`.
+    /// The files to inject, each as `DST=SRC`.
     pub files: &'a [String],
-    /// Display and host name.
+    /// The display name, which is also the host name.
     pub name: &'a str,
 }
 
-/// Makes a server and boots it.
-///
-/// # Errors
-/// A mistake in the order, or why it did not boot; then there is no such server.
+/// Creates a server and boots it. If the boot fails, the server is deleted again.
 pub fn boot(lab: &Lab, order: &Order<'_>) -> Result<Server> {
     let image = catalog::image(order.image)?;
     let flavor = catalog::flavor(order.flavor)?;
@@ -73,7 +68,7 @@ pub fn boot(lab: &Lab, order: &Order<'_>) -> Result<Server> {
         let inject = lab.server_dir(id).join("inject");
         fs::create_dir_all(&inject).doing(|| format!("create {}", inject.display()))?;
         for (index, (_, bytes)) in files.iter().enumerate() {
-            fs::write(inject.join(index.to_string()), bytes).doing(|| "keep an injected file".into())?;
+            fs::write(inject.join(index.to_string()), bytes).doing(|| "save an injected file".into())?;
         }
         let inject = files.into_iter().map(|(file, _)| file).collect();
         let no_limits = order.no_limits;
@@ -119,7 +114,7 @@ fn injected(file: &str) -> Result<(Injected, Vec<u8>)> {
         return refused("write it as PATH-IN-THE-SERVER=PATH-HERE".into());
     };
     if !target.starts_with('/') || target.ends_with('/') || target.split('/').any(|part| part == "..") {
-        return refused(format!("{target:?} is no absolute path of a file in the server"));
+        return refused(format!("{target:?} is not an absolute path of a file in the server"));
     }
     let read = || -> std::io::Result<(u64, u32, Vec<u8>)> {
         let about = fs::metadata(source)?;
@@ -128,14 +123,14 @@ fn injected(file: &str) -> Result<(Injected, Vec<u8>)> {
     };
     match read() {
         Ok((size, ..)) if size > INJECTED_BYTES_MAX => {
-            refused(format!("{source} has {size} bytes, the most is {INJECTED_BYTES_MAX}"))
+            refused(format!("{source} has {size} bytes; the limit is {INJECTED_BYTES_MAX}"))
         }
         Ok((_, mode, bytes)) => Ok((Injected { path: target.to_owned(), mode }, bytes)),
         Err(error) => refused(format!("{source}: {error}")),
     }
 }
 
-/// Forgets a server that is off, with its root.
+/// Deletes a stopped server's records and root file system, and detaches its volumes.
 fn forget(lab: &Lab, lock: &crate::place::LabLock, server: &Server) -> Result<()> {
     let mut records = Records::load(lab)?;
     power::clean_up(lab, server, &records)?;
@@ -149,10 +144,7 @@ fn forget(lab: &Lab, lock: &crate::place::LabLock, server: &Server) -> Result<()
     records.save(lab, lock)
 }
 
-/// Ends a server as a power cut does and forgets it. Its volumes are free.
-///
-/// # Errors
-/// No such server, or something of it that is still held.
+/// Cuts a server's power if it is running, and deletes it. Its volumes are detached and kept.
 pub fn delete(lab: &Lab, wanted: &str) -> Result<()> {
     let lock = lab.lock()?;
     let records = Records::load(lab)?;
@@ -163,23 +155,17 @@ pub fn delete(lab: &Lab, wanted: &str) -> Result<()> {
     forget(lab, &lock, &server)
 }
 
-/// Boots a server that is off.
-///
-/// # Errors
-/// It runs, or why it does not boot.
+/// Boots a server that is off. `verb` names the command in error messages.
 pub fn start(lab: &Lab, verb: &str, wanted: &str) -> Result<()> {
     let server = Records::load(lab)?.server(verb, wanted)?.clone();
     match Life::status(Life::load(lab, server.id)?.as_ref()) {
         Status::Shutoff => bring_up(lab, &server),
-        Status::Active => Err(Error::refused(format!("{verb}: server {} runs", server.name))),
-        Status::Reboot => Err(Error::refused(format!("{verb}: server {} boots", server.name))),
+        Status::Active => Err(Error::refused(format!("{verb}: server {} is already running", server.name))),
+        Status::Reboot => Err(Error::refused(format!("{verb}: server {} is already booting", server.name))),
     }
 }
 
-/// Reboots a server: in an orderly way, or `hard` by a power cut. One that is off is booted.
-///
-/// # Errors
-/// No such server, or why it does not come back.
+/// Reboots a server cleanly, or with `hard` by a power cut. A server that is off is booted.
 pub fn reboot(lab: &Lab, wanted: &str, hard: bool) -> Result<()> {
     let server = Records::load(lab)?.server("reboot", wanted)?.clone();
     let life = Life::load(lab, server.id)?;
@@ -192,17 +178,17 @@ pub fn reboot(lab: &Lab, wanted: &str, hard: bool) -> Result<()> {
     }
     life.init.signal(End::Reboot.signal());
     if !life.init.wait_gone(REBOOT_PATIENCE) {
-        return Err(Error::refused(format!("reboot: server {} does not go down; try --hard", server.name)));
+        return Err(Error::refused(format!("reboot: server {} did not shut down in time; try --hard", server.name)));
     }
     let patience_ends = Instant::now() + REBOOT_PATIENCE;
     loop {
         match Life::status(Life::load(lab, server.id)?.as_ref()) {
             Status::Active if server.init == Init::Systemd => return systemd::wait_until_up(lab, &server),
             Status::Active => return Ok(()),
-            // Its supervisor was killed, and nobody else boots it.
+            // The supervisor was killed, so it will not boot the server again.
             Status::Shutoff => return bring_up(lab, &server),
             Status::Reboot if Instant::now() > patience_ends => {
-                return Err(Error::refused(format!("reboot: server {} does not come up", server.name)));
+                return Err(Error::refused(format!("reboot: server {} did not boot in time", server.name)));
             }
             Status::Reboot => std::thread::sleep(Duration::from_millis(5)),
         }

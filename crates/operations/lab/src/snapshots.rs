@@ -1,8 +1,8 @@
-//! `nova volume-snapshot-*`: copies of volumes.
+//! The `nova volume-snapshot-*` commands.
 //!
-//! A snapshot holds what was written up to one instant, flushed or not, as a storage system's does: what a server's
-//! kernel had not written yet is not in it. While an attached volume is copied its writes wait; where the host's file
-//! system shares blocks that takes no time.
+//! A snapshot holds everything that had reached the volume at one instant, flushed or not, but not what was
+//! still in a server's page cache. Writes to an attached volume are suspended during the copy, which is
+//! instantaneous if the host's file system supports reflinks.
 
 use std::fs;
 use std::io;
@@ -16,10 +16,10 @@ use crate::state::{Records, Snapshot, VolumeKind};
 use crate::store;
 use crate::volumes;
 
-/// Makes a snapshot. The lab's lock is held meanwhile.
+/// Takes a snapshot, holding the lab's lock throughout.
 ///
 /// # Errors
-/// An attached volume without `force`, or of type raw; a name that is taken; the system's refusal.
+/// The name is in use, or the volume is attached and either raw or `force` is not set.
 pub fn create(lab: &Lab, wanted: &str, name: &str, force: bool) -> Result<Snapshot> {
     let refused = |mistake: String| Err(Error::refused(format!("volume-snapshot-create: {mistake}")));
     volumes::display_name("volume-snapshot-create", name)?;
@@ -31,14 +31,13 @@ pub fn create(lab: &Lab, wanted: &str, name: &str, force: bool) -> Result<Snapsh
     }
     if volume.attachment.is_some() && !force {
         return refused(format!(
-            "volume {} is attached; --force True makes a snapshot as a power cut of a disk that keeps everything would \
-             leave it",
+            "volume {} is attached; --force True takes a crash-consistent snapshot",
             volume.called()
         ));
     }
     if volume.attachment.is_some() && volume.kind == VolumeKind::Raw {
         return refused(format!(
-            "volume {} is of type raw and attached: nobody can let its writes wait; detach it first",
+            "volume {} is of type raw and attached, so its writes cannot be suspended; detach it first",
             volume.called()
         ));
     }
@@ -53,10 +52,7 @@ pub fn create(lab: &Lab, wanted: &str, name: &str, force: bool) -> Result<Snapsh
     Ok(snapshot)
 }
 
-/// Removes a snapshot. Volumes made of it are their own.
-///
-/// # Errors
-/// No such snapshot, or the system's refusal.
+/// Deletes a snapshot. Volumes that were created from it are independent and stay.
 pub fn delete(lab: &Lab, wanted: &str) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;

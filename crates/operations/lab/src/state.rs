@@ -1,4 +1,4 @@
-//! A lab's records: networks, volumes and servers as they were asked for, whether or not they run.
+//! A lab's persistent records (lab.json): its networks, volumes and servers, whether or not they are running.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -15,26 +15,26 @@ use crate::volume_fault::{self, VolumeFault};
 const MAGIC: &str = "lockstep-lab";
 const VERSION: u32 = 2;
 
-/// Id of the network `public`, the one that it had in the tutorial's cloud.
+/// The id of the network `public`, as in the tutorial's cloud.
 pub const PUBLIC: Uuid = Uuid::nil();
 
-/// Id of the network `private`, the tutorial's "service net", as in that cloud.
+/// The id of the network `private`, the "service net" of the tutorial's cloud.
 pub const SERVICE: Uuid = uuid!("11111111-1111-1111-1111-111111111111");
 
-/// Whose a network is.
+/// The role of a network.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NetworkKind {
-    /// The cloud's, to the world: every server's eth0 unless it was left out.
+    /// The built-in network `public`, on eth0 by default.
     Public,
-    /// The cloud's own between its servers: every server's eth1 unless it was left out.
+    /// The built-in network `private`, on eth1 by default.
     Service,
-    /// A user's.
+    /// A network created with `nova network-create`.
     Tenant,
 }
 
 impl NetworkKind {
-    /// What the network of this id is.
+    /// Classifies a network by its id.
     pub fn of(id: Uuid) -> Self {
         match id {
             PUBLIC => Self::Public,
@@ -47,34 +47,33 @@ impl NetworkKind {
 /// A layer-2 segment.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Network {
-    /// Its id.
     pub id: Uuid,
-    /// Its name.
+    /// The name by which commands refer to the network.
     pub label: String,
-    /// Addresses that servers on it get.
+    /// The IPv4 range from which servers get addresses.
     pub cidr: Ipv4Net,
-    /// IPv6 addresses that they get beside those; none if the network has only IPv4.
+    /// The IPv6 prefix, if the network has one.
     pub cidr_v6: Option<Ipv6Net>,
 }
 
-/// How a volume's bytes are kept, and what a power cut does to them.
+/// How a volume is stored, and what a power cut does to it.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum VolumeKind {
-    /// Served by the lab's store; what reached the store survives a power cut.
+    /// Served by the lab's store; writes that reached the store survive a power cut.
     #[value(name = "SATA", alias = "sata")]
     Sata,
-    /// The same as SATA; a name that the tutorial uses.
+    /// An alias of SATA that the tutorial uses.
     #[value(name = "SSD", alias = "ssd")]
     Ssd,
-    /// A plain loop device on the file, for speed.
+    /// A plain loop device on the backing file, for speed.
     Raw,
-    /// Served by the store; a power cut also loses a seeded choice of the writes that no flush followed.
+    /// Served by the store; a power cut also loses a seeded random subset of the unflushed writes.
     Volatile,
 }
 
 impl VolumeKind {
-    /// The word that users type and read.
+    /// Returns the volume type as `nova` accepts and prints it.
     pub fn word(self) -> &'static str {
         match self {
             Self::Sata => "SATA",
@@ -85,82 +84,78 @@ impl VolumeKind {
     }
 }
 
-/// Where a volume is plugged in.
+/// The server and device to which a volume is attached.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Attachment {
-    /// The server that has it.
     pub server: Uuid,
-    /// Name below /dev, such as `xvdb`.
+    /// The device's name below /dev, such as `xvdb`.
     pub device: String,
 }
 
-/// A disk that servers can have, one at a time.
+/// A block device that can be attached to one server at a time.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Volume {
-    /// Its id.
     pub id: Uuid,
-    /// Display name; may be empty.
+    /// The display name, which may be empty.
     pub name: String,
-    /// Size in GiB.
     pub size_gib: u64,
-    /// How its bytes are kept.
     pub kind: VolumeKind,
-    /// Chooses what a `volatile` volume loses.
+    /// The seed that selects which writes a `volatile` volume loses in a power cut.
     pub seed: u64,
-    /// The server that has it, if one has.
+    /// Where the volume is attached, or `None` if it is available.
     pub attachment: Option<Attachment>,
-    /// What is wrong with it (`lockstep lab fault volume`).
+    /// The faults injected with `lockstep lab fault volume`.
     pub faults: Vec<VolumeFault>,
-    /// How often it was pulled out under power: what still holds an earlier plug must not reach it any more.
+    /// The number of forced detaches. Each generation is a separate file in the store, so that a loop device
+    /// left over from an earlier one cannot reach the volume.
     pub plug: u32,
 }
 
 impl Volume {
-    /// Whether requests to it may wait for ever.
+    /// Whether the volume has a `hang` fault, which can block requests indefinitely.
     pub fn hangs(&self) -> bool {
         self.faults.iter().any(|fault| fault.kind == volume_fault::Kind::Hang)
     }
 
-    /// Display name, or the id of a volume that has none.
+    /// Returns the volume's name, or its id if the name is empty.
     pub fn called(&self) -> String {
         if self.name.is_empty() { self.id.to_string() } else { self.name.clone() }
     }
 }
 
-/// A copy of a volume's bytes as they were at one instant.
+/// A point-in-time copy of a volume.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Snapshot {
-    /// Its id.
     pub id: Uuid,
-    /// Display name; may be empty.
+    /// The display name, which may be empty.
     pub name: String,
-    /// The volume that it was made of.
+    /// The id of the source volume.
     pub volume: Uuid,
-    /// Size of that in GiB.
+    /// The source volume's size when the snapshot was taken.
     pub size_gib: u64,
 }
 
 impl Snapshot {
-    /// Display name, or the id of one that has none.
+    /// Returns the snapshot's name, or its id if the name is empty.
     pub fn called(&self) -> String {
         if self.name.is_empty() { self.id.to_string() } else { self.name.clone() }
     }
 }
 
-/// A server's interface; the first of a server is its eth0.
+/// A server's network interface.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Nic {
-    /// The network it is plugged into.
+    /// The id of the network that the interface is attached to.
     pub network: Uuid,
-    /// Its address.
     pub address: Ipv4Addr,
-    /// Its IPv6 address, if the network has a prefix.
+    /// The IPv6 address, if the network has a prefix.
     pub address_v6: Option<Ipv6Addr>,
-    /// Whether its cable was pulled (`lockstep lab fault link-down`).
+    /// Whether `lockstep lab fault link-down` has removed the carrier.
     pub unplugged: bool,
 }
 
-/// A file that `boot --file` brought; the bytes wait in the server's directory until its first life.
+/// A file from `nova boot --file`. Its contents are kept in the server's directory and copied in on the first
+/// boot.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Injected {
     /// Absolute path in the server.
@@ -169,47 +164,47 @@ pub struct Injected {
     pub mode: u32,
 }
 
-/// What a server's process 1 is.
+/// The program that runs as a server's process 1.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Init {
-    /// The system's own systemd.
+    /// The host's systemd.
     Systemd,
-    /// Reaps, and ends everything in order; starts nothing.
+    /// A minimal init that reaps children and shuts down cleanly, but starts no services.
     Tiny,
 }
 
-/// A server.
+/// A server's persistent configuration.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Server {
-    /// Its id.
     pub id: Uuid,
-    /// Display name and host name.
+    /// The display name, which is also the host name.
     pub name: String,
     /// Id of an image in [`crate::catalog::IMAGES`].
     pub image: Uuid,
     /// Id of a flavor in [`crate::catalog::FLAVORS`].
     pub flavor: u32,
-    /// What its process 1 is.
     pub init: Init,
-    /// Interfaces, eth0 first.
+    /// The interfaces, starting with eth0.
     pub nics: Vec<Nic>,
-    /// Whether its public interface is as fast as this machine (`boot --no-limits`), not as its flavor says.
+    /// Whether `nova boot --no-limits` disabled the flavor's bandwidth limit.
     pub no_limits: bool,
-    /// Files to write in its first life, in order; file `n` lies in `inject/n`.
+    /// The files to write on the first boot. The contents of entry `n` are in `inject/n` in the server's
+    /// directory.
     pub inject: Vec<Injected>,
 }
 
 impl Server {
-    /// The address that its own name stands for inside: on a user's network if it is on one, since clusters find
-    /// each other by names.
+    /// Returns the address that the server's own name resolves to in its /etc/hosts. Prefers a tenant
+    /// network, because cluster software identifies nodes by name.
     pub fn own_address(&self) -> Option<Ipv4Addr> {
         let tenants = self.nics.iter().find(|nic| NetworkKind::of(nic.network) == NetworkKind::Tenant);
         tenants.or(self.nics.first()).map(|nic| nic.address)
     }
 }
 
-/// Everything a lab was asked for.
+/// The complete configuration of a lab, stored in lab.json. Reading needs no lock, because the file is
+/// replaced atomically; saving requires the lab's lock.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Records {
     magic: String,
@@ -222,7 +217,7 @@ pub struct Records {
     pub snapshots: Vec<Snapshot>,
     /// Servers, oldest first.
     pub servers: Vec<Server>,
-    /// What was broken and lasts (`lockstep lab fault`).
+    /// The injected faults that persist across reboots.
     pub faults: Faults,
 }
 
@@ -241,14 +236,11 @@ impl Default for Records {
 }
 
 impl Records {
-    /// The lab's records as they are; a lab that was never used has none.
-    ///
-    /// # Errors
-    /// Records that cannot be read, or of a version that is not ours.
+    /// Reads the lab's records, which are empty for a new lab. Fails if they have another format version.
     pub fn load(lab: &Lab) -> Result<Self> {
         let path = lab.state_dir().join("lab.json");
         let Some(bytes) = read_json::<Value>(&path)? else { return Ok(Self::default()) };
-        // Fields of another version are not ours to judge.
+        // Check the version first, because another version may have other fields.
         let (magic, version) = (&bytes["magic"], &bytes["version"]);
         if magic != MAGIC || version != VERSION {
             return Err(Error::refused(format!(
@@ -259,20 +251,18 @@ impl Records {
             )));
         }
         let records = serde_json::from_value(bytes).map_err(|error| {
-            Error::refused(format!("{}: not a file of this lab: {error}", path.display()))
+            Error::refused(format!("{}: not a valid lab file: {error}", path.display()))
         })?;
         Ok(records)
     }
 
-    /// Replaces the lab's records; the lock shows that nobody else does.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Atomically replaces the lab's records.
     pub fn save(&self, lab: &Lab, _lock: &LabLock) -> Result<()> {
         write_json(&lab.state_dir().join("lab.json"), self)
     }
 
-    /// What kind of thing an id or name belongs to, for messages: `f91f… is the id of server drbd0`.
+    /// If `wanted` names an object of a kind other than `not`, says so, for an error message: `f91f… is the
+    /// id of server drbd0`.
     fn other_kind(&self, wanted: &str, not: &str) -> Option<String> {
         let things = (self.servers.iter().map(|s| ("server", s.id, s.name.clone())))
             .chain(self.volumes.iter().map(|v| ("volume", v.id, v.called())))
@@ -301,10 +291,7 @@ impl Records {
         Error::refused(format!("{verb}: {mistake}; {known}"))
     }
 
-    /// The server that a user means by id or name; `verb` names the command in the message.
-    ///
-    /// # Errors
-    /// No such server; says what the word names instead, if anything.
+    /// Finds a server by id or name. The error starts with `verb` and lists the existing servers.
     pub fn server(&self, verb: &str, wanted: &str) -> Result<&Server> {
         self.servers.iter().find(|s| s.id.to_string() == wanted || s.name == wanted).ok_or_else(|| {
             let known = self.servers.iter().map(|s| format!("{} ({})", s.id, s.name)).collect();
@@ -312,10 +299,7 @@ impl Records {
         })
     }
 
-    /// The volume that a user means by id or display name.
-    ///
-    /// # Errors
-    /// No such volume; says what the word names instead, if anything.
+    /// Finds a volume by id or name. The error starts with `verb` and lists the existing volumes.
     pub fn volume(&self, verb: &str, wanted: &str) -> Result<&Volume> {
         let named = |v: &&Volume| v.id.to_string() == wanted || (!v.name.is_empty() && v.name == wanted);
         self.volumes.iter().find(named).ok_or_else(|| {
@@ -324,10 +308,7 @@ impl Records {
         })
     }
 
-    /// The snapshot that a user means by id or display name.
-    ///
-    /// # Errors
-    /// No such snapshot; says what the word names instead, if anything.
+    /// Finds a snapshot by id or name. The error starts with `verb` and lists the existing snapshots.
     pub fn snapshot(&self, verb: &str, wanted: &str) -> Result<&Snapshot> {
         let named = |s: &&Snapshot| s.id.to_string() == wanted || (!s.name.is_empty() && s.name == wanted);
         self.snapshots.iter().find(named).ok_or_else(|| {
@@ -336,10 +317,7 @@ impl Records {
         })
     }
 
-    /// The network that a user means by id or label.
-    ///
-    /// # Errors
-    /// No such network; says what the word names instead, if anything.
+    /// Finds a network by id or label. The error starts with `verb` and lists the existing networks.
     pub fn network(&self, verb: &str, wanted: &str) -> Result<&Network> {
         self.networks.iter().find(|n| n.id.to_string() == wanted || n.label == wanted).ok_or_else(|| {
             let known = self.networks.iter().map(|n| format!("{} ({})", n.id, n.label)).collect();
@@ -347,7 +325,7 @@ impl Records {
         })
     }
 
-    /// The volumes that a server has, with their device names.
+    /// Iterates over a server's attached volumes and their device names.
     pub fn volumes_of(&self, server: Uuid) -> impl Iterator<Item = (&Volume, &str)> {
         self.volumes.iter().filter_map(move |volume| {
             let attachment = volume.attachment.as_ref().filter(|a| a.server == server)?;
@@ -355,17 +333,14 @@ impl Records {
         })
     }
 
-    /// The network of this id, which a record refers to.
     pub fn network_by_id(&self, id: Uuid) -> Option<&Network> {
         self.networks.iter().find(|network| network.id == id)
     }
 
-    /// The server of this id, to be changed.
     pub fn server_mut(&mut self, id: Uuid) -> Option<&mut Server> {
         self.servers.iter_mut().find(|server| server.id == id)
     }
 
-    /// The server of this id, which a record refers to.
     pub fn server_by_id(&self, id: Uuid) -> Option<&Server> {
         self.servers.iter().find(|server| server.id == id)
     }

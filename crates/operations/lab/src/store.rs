@@ -1,8 +1,9 @@
-//! The lab's store: one daemon a lab that serves volumes as files of a FUSE file system, which loop devices are
-//! bound to, and watches the disks of running servers for new partition tables.
+//! The client side of the store, a daemon that each lab runs. The store serves volumes as files of a FUSE
+//! file system, to which loop devices are bound, and watches the disks of running servers for new partition
+//! tables.
 //!
-//! This file is the tools' side. Invariant: after [`cut`] has returned, nothing that was on its way to the volume
-//! reaches its bytes.
+//! Invariant: once [`cut`] has returned, no write that was in flight reaches the volume. Most requests do
+//! nothing if the store is not running.
 
 mod daemon;
 mod faults;
@@ -31,73 +32,68 @@ use crate::process::Process;
 use crate::state::Volume;
 use crate::supervisor::log_file;
 
-/// Time for the daemon to take a connection.
+/// How long to wait for the store to accept a connection.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Time for a killed daemon to be gone.
+/// How long to wait for the store to exit after SIGKILL.
 const KILL_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What tools ask of the daemon.
+/// A request on the store's control socket. All requests are idempotent.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// Look at the records again: device nodes and partitions follow what runs now.
+    /// Reread the records, and update device nodes and partitions to match the running servers.
     Refresh,
-    /// The volume takes no more writes. One of type `volatile` loses what its seed says.
+    /// Fail all further I/O to the volume. A `volatile` volume also loses some unflushed writes.
     Cut(Uuid),
-    /// The volume, as it is plugged in now, takes writes again.
+    /// Accept I/O again for this generation of the volume.
     Restore {
-        /// The volume.
         volume: Uuid,
-        /// Which of its plugs.
         plug: u32,
     },
-    /// The volume is deleted.
+    /// Close the volume's file, because the volume is being deleted.
     Close(Uuid),
-    /// Look at the volume's faults in the records again.
+    /// Reload the volume's faults from the records.
     ReadFaults(Uuid),
-    /// Writes to the volume wait while a tool lives, or until it is thawed.
+    /// Suspend writes to the volume until `Thaw` or until the requesting process exits.
     Freeze {
-        /// The volume.
         volume: Uuid,
-        /// Who asks.
+        /// The requesting process.
         tool: Process,
     },
-    /// Writes to the volume go on.
+    /// Resume writes after `Freeze`.
     Thaw(Uuid),
-    /// The volume's file has another size.
+    /// Pick up the new size of the volume's backing file.
     Resize(Uuid),
-    /// Replace one byte of the volume's medium if it is as expected.
+    /// Compare and swap one byte of the volume.
     ExchangeByte {
-        /// The volume.
         volume: Uuid,
-        /// Which byte.
+        /// The byte's offset.
         at: u64,
-        /// What it must be.
         expected: u8,
-        /// What it becomes.
         new: u8,
     },
 }
 
-/// The daemon's answer: false where a byte was not as expected; the text says why not.
+/// The store's reply. `Ok(false)` means that `ExchangeByte` found another value.
 pub type Reply = std::result::Result<bool, String>;
 
 fn process_file(lab: &Lab) -> PathBuf {
     lab.run_dir().join("store.json")
 }
 
-/// The name of the file that a volume appears as; no other volume's and no earlier plug's name contains it.
+/// Returns the volume's file name in the store's mount. It is not a substring of the name of any other volume
+/// or generation.
 pub fn file_name(volume: &Volume) -> String {
     files::name(volume.id, volume.plug)
 }
 
-/// The file that a volume of the store appears as.
+/// Returns the volume's path in the store's mount.
 pub fn file(lab: &Lab, volume: &Volume) -> PathBuf {
     lab.store_mount().join(file_name(volume))
 }
 
-/// Connects; none if no daemon runs.
+/// Connects to the store, or returns `None` if it is not running.
 fn connect(lab: &Lab) -> Result<Option<Client>> {
     match Client::connect(&lab.store_socket(), CONNECT_PATIENCE) {
         Err(ControlError::NotRunning { .. }) => Ok(None),
@@ -109,11 +105,11 @@ fn said(lab: &Lab, error: &ControlError) -> Error {
     Error::refused(format!("store of lab {}: {error}", lab.name()))
 }
 
-/// Sends a request; none if no daemon runs.
+/// Sends a request, or returns `None` if the store is not running.
 fn ask_if_running(lab: &Lab, request: &Request) -> Result<Option<bool>> {
     let Some(mut client) = connect(lab)? else { return Ok(None) };
     let reply: Reply = match client.call(request) {
-        // The serving process was killed in the middle; its successor is asked. Everything may be asked twice.
+        // The worker was killed during the request. Requests are idempotent, so repeat it to the new worker.
         Err(ControlError::Closed { .. } | ControlError::Transfer { .. }) => {
             let Some(mut successor) = connect(lab)? else { return Ok(None) };
             successor.call(request).map_err(|error| said(lab, &error))?
@@ -125,53 +121,36 @@ fn ask_if_running(lab: &Lab, request: &Request) -> Result<Option<bool>> {
 
 fn ask(lab: &Lab, request: &Request) -> Result<bool> {
     ask_if_running(lab, request)?
-        .ok_or_else(|| Error::refused(format!("the store of lab {} does not run", lab.name())))
+        .ok_or_else(|| Error::refused(format!("the store of lab {} is not running", lab.name())))
 }
 
-/// Makes devices and partitions follow the records; returns when they do.
-///
-/// # Errors
-/// The daemon does not run, or says why not.
+/// Updates device nodes and partitions to match the records, and waits for that. Fails if the store is not
+/// running.
 pub fn refresh(lab: &Lab) -> Result<()> {
     ask(lab, &Request::Refresh).map(drop)
 }
 
-/// The same, where a daemon that does not run has nothing to follow.
-///
-/// # Errors
-/// What the daemon says.
+/// Like [`refresh`], but succeeds if the store is not running.
 pub fn refresh_if_running(lab: &Lab) -> Result<()> {
     ask_if_running(lab, &Request::Refresh).map(drop)
 }
 
-/// Makes a volume take no more writes.
-///
-/// # Errors
-/// The daemon does not run, or says why not. Without a daemon no write reaches the volume either.
+/// Makes a volume fail all I/O. If the store is not running, no write can reach the volume anyway.
 pub fn cut(lab: &Lab, volume: Uuid) -> Result<()> {
     ask_if_running(lab, &Request::Cut(volume)).map(drop)
 }
 
-/// Makes a volume that nobody has take writes again.
-///
-/// # Errors
-/// What the daemon says.
+/// Lets an unused volume accept I/O again after [`cut`].
 pub fn restore(lab: &Lab, volume: &Volume) -> Result<()> {
     ask_if_running(lab, &Request::Restore { volume: volume.id, plug: volume.plug }).map(drop)
 }
 
-/// Makes the daemon look at a volume's faults in the records.
-///
-/// # Errors
-/// What the daemon says.
+/// Makes the store reload a volume's faults from the records.
 pub fn read_faults(lab: &Lab, volume: Uuid) -> Result<()> {
     ask_if_running(lab, &Request::ReadFaults(volume)).map(drop)
 }
 
-/// Replaces one byte of a volume's medium; false if it is not as expected.
-///
-/// # Errors
-/// What the daemon says; from the file.
+/// Replaces the byte at offset `at` if it equals `expected`, and returns whether it did.
 pub fn exchange_byte(lab: &Lab, volume: Uuid, at: u64, expected: u8, new: u8) -> Result<bool> {
     if let Some(done) = ask_if_running(lab, &Request::ExchangeByte { volume, at, expected, new })? {
         return Ok(done);
@@ -184,48 +163,33 @@ pub fn exchange_byte(lab: &Lab, volume: Uuid, at: u64, expected: u8, new: u8) ->
     exchange().doing(|| format!("change a byte of {}", path.display()))
 }
 
-/// Lets writes to a volume wait until [`thaw`], or until this process ends.
-///
-/// # Errors
-/// What the daemon says.
+/// Suspends writes to a volume until [`thaw`] is called or this process exits.
 pub fn freeze(lab: &Lab, volume: Uuid) -> Result<()> {
-    let tool = Process::of(std::process::id() as i32).doing(|| "find myself".into())?;
+    let tool = Process::of(std::process::id() as i32).doing(|| "read this process's /proc entry".into())?;
     ask_if_running(lab, &Request::Freeze { volume, tool }).map(drop)
 }
 
-/// Lets writes to a volume go on.
-///
-/// # Errors
-/// What the daemon says.
+/// Resumes writes to a volume after [`freeze`].
 pub fn thaw(lab: &Lab, volume: Uuid) -> Result<()> {
     ask_if_running(lab, &Request::Thaw(volume)).map(drop)
 }
 
-/// Tells the daemon, and through it the kernel, that a volume's file has another size.
-///
-/// # Errors
-/// What the daemon says.
+/// Notifies the store, and through it the kernel, that a volume's backing file has grown.
 pub fn resize(lab: &Lab, volume: Uuid) -> Result<()> {
     ask_if_running(lab, &Request::Resize(volume)).map(drop)
 }
 
-/// Makes the daemon let go of a volume that is deleted.
-///
-/// # Errors
-/// What the daemon says.
+/// Makes the store close the file of a deleted volume.
 pub fn close(lab: &Lab, volume: Uuid) -> Result<()> {
     ask_if_running(lab, &Request::Close(volume)).map(drop)
 }
 
-/// Starts the daemon if it does not run.
-///
-/// # Errors
-/// Why it does not start.
+/// Starts the store unless it is running.
 pub fn ensure(lab: &Lab, lock: &LabLock) -> Result<()> {
     if Client::connect(&lab.store_socket(), CONNECT_PATIENCE).is_ok() {
         return Ok(());
     }
-    // It may hang, or have died and left its mount.
+    // A previous store may be hung, or may have died and left its mount behind.
     stop(lab, lock);
     let mut child = Command::new("/proc/self/exe")
         .arg0("lockstep")
@@ -237,30 +201,30 @@ pub fn ensure(lab: &Lab, lock: &LabLock) -> Result<()> {
         .doing(|| "start the lab's store".into())?;
     let mut line = String::new();
     if let Some(stdout) = child.stdout.take() {
-        BufReader::new(stdout).read_line(&mut line).doing(|| "listen to the lab's store".into())?;
+        BufReader::new(stdout).read_line(&mut line).doing(|| "read the status of the lab's store".into())?;
     }
     if line.trim() != "up" {
-        let why = if line.trim().is_empty() { "it ended; see store.log" } else { line.trim() };
-        return Err(Error::refused(format!("the store of lab {} does not start: {why}", lab.name())));
+        let why = if line.trim().is_empty() { "it exited; see store.log" } else { line.trim() };
+        return Err(Error::refused(format!("the store of lab {} failed to start: {why}", lab.name())));
     }
     let process = Process::of(child.id() as i32).doing(|| "find the lab's store".into())?;
     write_json(&process_file(lab), &process)
 }
 
-/// Ends the daemon, running or not, and its mount.
+/// Kills the store if it is running, and removes its mount and runtime files.
 pub fn stop(lab: &Lab, _lock: &LabLock) {
     if let Ok(Some(process)) = read_json::<Process>(&process_file(lab)) {
         process.signal(Signal::KILL);
         process.wait_gone(KILL_PATIENCE);
     }
-    // Not mounted: nothing to do. A daemon that was started twice by hand: the lower mount too.
+    // Loop, because starting the store by hand can stack several mounts.
     while fuse::detach(&lab.store_mount()).is_ok() {}
     for path in [process_file(lab), lab.store_socket()] {
         let _ = std::fs::remove_file(path);
     }
 }
 
-/// The daemon, if it runs.
+/// Returns the store's supervisor process, if it is running.
 pub fn process(lab: &Lab) -> Option<Process> {
     read_json::<Process>(&process_file(lab)).ok().flatten().filter(|process| process.is_alive())
 }

@@ -1,4 +1,5 @@
-//! The process beside a server: boots it, waits for its end, boots it again if that was a reboot.
+//! A server's supervisor process: boots the server, waits for its init to exit, and boots it again after a
+//! reboot.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -25,16 +26,14 @@ use crate::state::{Records, Server};
 use crate::store;
 use crate::{disk, power, wire};
 
-/// Where init finds its end of the line to its supervisor.
+/// The descriptor on which init inherits its socket to the supervisor.
 pub const INIT_SOCKET: RawFd = 3;
 
-/// Time for each step of a boot; a healthy one takes a few milliseconds.
+/// The timeout of each boot step, which normally takes a few milliseconds.
 const BOOT_PATIENCE: Duration = Duration::from_secs(30);
 
-/// Starts a supervisor for a server that is off, and waits until the server is up. The caller must not hold the lock.
-///
-/// # Errors
-/// Why the server did not come up.
+/// Starts a supervisor for a server that is off, and waits until the server is up. The caller must not hold
+/// the lab's lock.
 pub fn start(lab: &Lab, server: &Server) -> Result<()> {
     let directory = lab.server_dir(server.id);
     std::fs::create_dir_all(&directory).doing(|| format!("create {}", directory.display()))?;
@@ -49,7 +48,7 @@ pub fn start(lab: &Lab, server: &Server) -> Result<()> {
         .doing(|| "start the supervisor".into())?;
     let mut line = String::new();
     if let Some(stdout) = child.stdout.take() {
-        BufReader::new(stdout).read_line(&mut line).doing(|| "listen to the supervisor".into())?;
+        BufReader::new(stdout).read_line(&mut line).doing(|| "read the supervisor's status".into())?;
     }
     match line.trim() {
         "up" => Ok(()),
@@ -62,20 +61,15 @@ pub fn start(lab: &Lab, server: &Server) -> Result<()> {
     }
 }
 
-/// A file for what a daemon says, kept across its lives.
-///
-/// # Errors
-/// The system's refusal.
+/// Opens a daemon's log file for appending.
 pub fn log_file(path: &std::path::Path) -> Result<File> {
     File::options().create(true).append(true).open(path).doing(|| format!("open {}", path.display()))
 }
 
-/// Runs as the supervisor. Says `up`, or why not, as one line on stdout, which it then closes.
-///
-/// # Errors
-/// The boot that failed.
+/// Runs the supervisor. Prints `up` or an error as one line on stdout after the first boot, and then closes
+/// stdout.
 pub fn run(lab: &Lab, server_id: Uuid) -> Result<()> {
-    // Whoever started this must be able to leave with its terminal.
+    // Detach from the caller's terminal.
     let _ = rustix::process::setsid();
     let mut first = true;
     loop {
@@ -92,7 +86,7 @@ pub fn run(lab: &Lab, server_id: Uuid) -> Result<()> {
                 _ => return Ok(()),
             }
         };
-        // Killed: whoever cut its power cleans up, in the order that a power cut needs.
+        // Init was killed. The command that did so cleans up, in the order that a power cut requires.
         let Some(end) = End::of(status) else { return Ok(()) };
         let lock = lab.lock()?;
         let records = Records::load(lab)?;
@@ -109,27 +103,27 @@ pub fn run(lab: &Lab, server_id: Uuid) -> Result<()> {
     }
 }
 
-/// The starter waits for this line, and then for nothing more of us.
+/// Reports the result of the first boot to the waiting command, and closes stdout.
 fn announce(booted: std::result::Result<(), &Error>) {
     let line = match booted {
         Ok(()) => "up".to_owned(),
         Err(error) => error.to_string().replace('\n', "; "),
     };
-    // A starter that was interrupted does not read it.
+    // The command may have been interrupted.
     let _ = writeln!(std::io::stdout(), "{line}");
     if let Ok(null) = File::options().write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdout(&null);
     }
 }
 
-/// Boots the server: namespaces, root, cables, disks. On an error nothing of it is left.
+/// Boots the server: namespaces, root, interfaces and disks. Cleans up on failure.
 fn boot(lab: &Lab, lock: &LabLock, server_id: Uuid) -> Result<Process> {
     let records = Records::load(lab)?;
     let Some(server) = records.server_by_id(server_id) else {
-        return Err(Error::refused("it was deleted meanwhile"));
+        return Err(Error::refused("it was deleted during the boot"));
     };
     if Life::load(lab, server_id)?.is_some_and(|life| life.init.is_alive()) {
-        return Err(Error::refused("it runs already"));
+        return Err(Error::refused("it is already running"));
     }
     power::clean_up(lab, server, &records)?;
     fabric::ensure(
@@ -145,7 +139,7 @@ fn boot(lab: &Lab, lock: &LabLock, server_id: Uuid) -> Result<Process> {
         .doing(|| "find the server's init".into())
         .and_then(|init| plug_in(lab, lock, &records, server, init, BufReader::new(ours)).map(|()| init));
     if booted.is_err() {
-        // Not yet reaped, so the id is still its own.
+        // Init has not been reaped, so its id cannot have been reused.
         let _ =
             Pid::from_raw(pid).map(|pid| rustix::process::kill_process(pid, rustix::process::Signal::KILL));
         let _ = waitpid(Pid::from_raw(pid), WaitOptions::empty());
@@ -171,7 +165,7 @@ fn plug_in(
     cgroup::track(lab, server.id, init.pid);
     expect(&mut talk, "rooted")?;
     fabric::plug(lab, records, server, init.pid)?;
-    let supervisor = Process::of(std::process::id() as i32).doing(|| "find myself".into())?;
+    let supervisor = Process::of(std::process::id() as i32).doing(|| "read this process's /proc entry".into())?;
     let mut life = Life::new(supervisor, init);
     store::ensure(lab, lock)?;
     for (volume, device) in records.volumes_of(server.id) {
@@ -190,18 +184,18 @@ fn plug_in(
     events::append(lab, Kind::Boot, &[&server.name])
 }
 
-/// Reads init's next word.
+/// Reads a line from init. Any line other than `word` is an error message.
 fn expect(talk: &mut BufReader<UnixStream>, word: &str) -> Result<()> {
     let mut line = String::new();
     talk.read_line(&mut line).doing(|| format!("wait for {word:?} from the server's init"))?;
     if line.trim() == word {
         return Ok(());
     }
-    let said = if line.is_empty() { "the server's init ended; see its console.log" } else { line.trim() };
+    let said = if line.is_empty() { "the server's init exited; see its console.log" } else { line.trim() };
     Err(Error::refused(said))
 }
 
-/// Starts process 1 in namespaces of its own, by its id here.
+/// Starts the server's process 1 in new namespaces, and returns its id on the host.
 fn spawn_init(lab: &Lab, server: Uuid, socket: &UnixStream) -> Result<i32> {
     let words = ["lockstep", "lab", "server-init", "--lab", lab.name(), "--id", &server.to_string()];
     let words: Vec<CString> = words.iter().map(|word| CString::new(*word).unwrap_or_default()).collect();
@@ -221,9 +215,9 @@ fn spawn_init(lab: &Lab, server: Uuid, socket: &UnixStream) -> Result<i32> {
         let pid = libc::syscall(libc::SYS_clone, libc::c_long::from(flags), 0, 0, 0, 0);
         if pid == 0 {
             if libc::dup2(socket.as_raw_fd(), INIT_SOCKET) == INIT_SOCKET {
-                // dup2 to itself keeps close-on-exec: take it off in either case.
+                // dup2 onto the same descriptor leaves close-on-exec set, so always clear it.
                 libc::fcntl(INIT_SOCKET, libc::F_SETFD, 0);
-                // Our stdout is the starter's to read; init has only the log.
+                // Our stdout is the pipe to the waiting command. Init writes only to the console log.
                 libc::dup2(libc::STDERR_FILENO, libc::STDOUT_FILENO);
                 libc::execve(c"/proc/self/exe".as_ptr(), argv.as_ptr(), envp.as_ptr());
             }

@@ -1,7 +1,8 @@
-//! Servers that systemd runs: what it finds in them, how it is started, and when it is up.
+//! Servers with systemd: preparing their root, starting systemd, and waiting for the boot.
 //!
-//! The host's programs and units are the server's, but what the host had enabled is not; what makes no sense without
-//! hardware is masked. Units for commands from the host and for the last steps of a shutdown are ours.
+//! A server has the host's programs and unit files, but none of the host's services is enabled, and units
+//! that need hardware are masked. The lab adds units for `nova ssh` sessions and for the last steps of a
+//! shutdown.
 
 pub mod manager;
 
@@ -25,22 +26,23 @@ use crate::place::Lab;
 use crate::root::PROGRAM;
 use crate::state::Server;
 
-/// Where systemd is, on Debian and its kin.
+/// The path of systemd on Debian and its derivatives.
 pub const PROGRAM_FILE: &str = "/lib/systemd/systemd";
 
-/// In the server: there as long as commands from the host are taken.
+/// A file in the server that exists while it accepts `nova ssh` commands.
 pub const SESSIONS_FILE: &str = "/run/lockstep/sessions";
 
-/// Units that are found before the distribution's.
+/// The unit directory that takes precedence over the distribution's.
 const UNITS: &str = "usr/local/lib/systemd/system";
 
-/// Time for a server to take commands. It boots programs from a disk, beside others that do.
+/// How long a server may take to accept commands. Generous, because many servers may boot from one disk at
+/// once.
 const SESSIONS_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Seconds that `nova boot` waits for what is still being started, such as a mirror that waits for its peer.
+/// How long `nova boot` waits for services that are still starting, such as DRBD waiting for its peer.
 const RUNNING_PATIENCE_S: u32 = 10;
 
-/// Units that are for hardware, for other people's terminals, or for what belongs to the host's kernel.
+/// The units to mask: those for hardware, login terminals, and settings of the host's kernel.
 const MASKED: &[&str] = &[
     "console-getty.service",
     "dev-hugepages.mount",
@@ -81,7 +83,7 @@ const MASKED: &[&str] = &[
     "systemd-udevd.service",
 ];
 
-/// Mounts that a shutdown leaves alone: its last steps need them.
+/// The mounts that must stay until the last steps of a shutdown.
 const BASE_MOUNTS: &[&str] = &[
     "run-lockstep-cgroup.procs.mount",
     "run-lockstep-cgroup.cpu.procs.mount",
@@ -89,7 +91,7 @@ const BASE_MOUNTS: &[&str] = &[
     "var-lib-lockstep.mount",
 ];
 
-/// Files of ours in every server that systemd runs: path in it, mode, text.
+/// The path, mode and contents of the files that the lab adds to every server with systemd.
 const FILES: &[(&str, u32, &str)] = &[
     (
         "usr/local/lib/systemd/system/lab-sessions.service",
@@ -110,7 +112,7 @@ const FILES: &[(&str, u32, &str)] = &[
     ("run/systemd/journald.conf.d/lab.conf", 0o644, include_str!("systemd/journald.conf")),
 ];
 
-/// What is started whatever is enabled, and by what: ours, and what every installation has enabled.
+/// The units that are always enabled, each with the target that wants it.
 const STARTED: &[(&str, &str)] = &[
     ("/usr/local/lib/systemd/system/lab-sessions.service", "multi-user.target"),
     ("/usr/local/lib/systemd/system/lab-sessions-end.service", "multi-user.target"),
@@ -118,10 +120,7 @@ const STARTED: &[(&str, &str)] = &[
     ("/lib/systemd/system/remote-fs.target", "multi-user.target"),
 ];
 
-/// Whether this system has what servers with systemd need; why not.
-///
-/// # Errors
-/// What is missing.
+/// Checks that systemd is installed on the host.
 pub fn available() -> Result<()> {
     if Path::new(PROGRAM_FILE).exists() {
         return Ok(());
@@ -129,10 +128,7 @@ pub fn available() -> Result<()> {
     Err(Error::refused(format!("no {PROGRAM_FILE} here; install systemd, or boot with --init tiny")))
 }
 
-/// Removes what the host has enabled from the root of a server that lives for the first time.
-///
-/// # Errors
-/// The step that the system refused.
+/// On a server's first boot, disables the host's services, empties /etc/fstab and sets the machine id.
 pub fn first_life(root: &Path, server: &Server) -> Result<()> {
     let enabled = root.join("etc/systemd/system");
     for entry in fs::read_dir(&enabled).into_iter().flatten().flatten() {
@@ -162,10 +158,8 @@ pub fn first_life(root: &Path, server: &Server) -> Result<()> {
     fs::create_dir_all(&journal).doing(|| format!("create {}", journal.display()))
 }
 
-/// Writes what each life of the server needs; its file systems of the kernel are mounted below `root`.
-///
-/// # Errors
-/// The step that the system refused.
+/// Writes the lab's units, masks and drop-ins before each boot. /proc, /sys and /run must be mounted below
+/// `root`.
 pub fn furnish(root: &Path, server: &Server) -> Result<()> {
     for (path, mode, text) in FILES {
         write(root, path, *mode, text)?;
@@ -184,7 +178,8 @@ pub fn furnish(root: &Path, server: &Server) -> Result<()> {
         let path = format!("run/systemd/system/{mount}.d/lab.conf");
         write(root, &path, 0o644, "[Unit]\nDefaultDependencies=no\n")?;
     }
-    // A file system that cannot be mounted leaves a server that can be repaired from the host: it has no console.
+    // A failed mount must not start emergency mode: the server has no console, and is repaired with `nova
+    // ssh`.
     write(root, "run/systemd/system/local-fs.target.d/lab.conf", 0o644, "[Unit]\nOnFailure=\n")?;
     for (unit, target) in STARTED {
         let wants = root.join(format!("run/systemd/system/{target}.wants"));
@@ -195,12 +190,12 @@ pub fn furnish(root: &Path, server: &Server) -> Result<()> {
     read_only(root)
 }
 
-/// systemd takes no device for its own if it cannot write to /sys, and leaves the kernel's settings, which are the
-/// host's, as they are. Those of the network are the server's own.
+/// Makes /sys and /proc/sys read-only, so that systemd neither manages devices nor changes the host's kernel
+/// settings. /proc/sys/net stays writable, because it belongs to the server's namespace.
 fn read_only(root: &Path) -> Result<()> {
     let settings = root.join("proc/sys");
     let network = settings.join("net");
-    // The journal tells lives apart by this; the kernel's own is that of the host's life.
+    // The journal separates boots by this id. The kernel's own changes only when the host reboots.
     let boot_id = root.join("run/lockstep/boot_id");
     write(root, "run/lockstep/boot_id", 0o444, &format!("{}\n", Uuid::new_v4()))?;
     mount_bind(&boot_id, settings.join("kernel/random/boot_id"))
@@ -215,11 +210,7 @@ fn read_only(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Installs Lockstep's own units, which the program lists and prints (`--units`), before the distribution's. In the
-/// server.
-///
-/// # Errors
-/// The step that the system refused.
+/// Installs the units that `lockstep --units` lists, ahead of the distribution's. Runs inside the server.
 pub fn install_units() -> Result<()> {
     let run = |words: &[&str]| -> Result<Vec<u8>> {
         let output = Command::new(PROGRAM).args(words).output();
@@ -237,7 +228,7 @@ fn write(root: &Path, path: &str, mode: u32, text: &str) -> Result<()> {
     let path = root.join(path);
     let put = || -> io::Result<()> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        // A file of the host's may be read-only, and a link may lead anywhere.
+        // Replace the file: the host's may be read-only, or a symlink to anywhere.
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -248,11 +239,8 @@ fn write(root: &Path, path: &str, mode: u32, text: &str) -> Result<()> {
     put().doing(|| format!("write {}", path.display()))
 }
 
-/// Makes a cgroup namespace of the server's own and mounts it where systemd looks. In the server, as its process 1,
-/// which is in its cgroups already.
-///
-/// # Errors
-/// The step that the system refused.
+/// Creates the server's cgroup namespace and mounts it on /sys/fs/cgroup. Runs in process 1, which must
+/// already be in the server's cgroups.
 pub fn own_cgroups(tracking: Option<Tracking>) -> Result<()> {
     // SAFETY: a namespace of this process's own; nothing of memory or descriptors is shared or unshared by it.
     if unsafe { libc::unshare(libc::CLONE_NEWCGROUP) } != 0 {
@@ -278,7 +266,7 @@ pub fn own_cgroups(tracking: Option<Tracking>) -> Result<()> {
     mount("cgroup", &named, "cgroup", flags, Some(c"none,name=systemd")).doing(|| "mount name=systemd".into())
 }
 
-/// Becomes systemd; returns only if that fails.
+/// Executes systemd in this process. Returns only on failure.
 pub fn exec(server: &Server, tracking: Option<Tracking>) -> Error {
     let strings = |texts: &[String]| -> Vec<CString> {
         texts.iter().map(|text| CString::new(text.as_str()).unwrap_or_default()).collect()
@@ -291,7 +279,7 @@ pub fn exec(server: &Server, tracking: Option<Tracking>) -> Error {
     environment.extend(image.and_then(|image| image.era).map(|era| format!("LOCKSTEP_ERA={era}")));
     let mut words = vec!["systemd".to_owned()];
     if tracking == Some(Tracking::Named) {
-        // It would mount version 2 for itself, whose root is the host's.
+        // Otherwise systemd would mount cgroup v2 itself, and see the host's root cgroup.
         words.extend(
             ["unified_cgroup_hierarchy=0", "legacy_systemd_cgroup_controller=1"]
                 .map(|w| format!("systemd.{w}")),
@@ -307,15 +295,12 @@ pub fn exec(server: &Server, tracking: Option<Tracking>) -> Error {
     Error::System { doing: format!("run {PROGRAM_FILE}"), source: io::Error::last_os_error() }
 }
 
-/// Whether a life of a server takes commands from the host.
+/// Whether the server currently accepts `nova ssh` commands.
 pub fn takes_commands(life: &Life) -> bool {
     life.path_in(SESSIONS_FILE).exists()
 }
 
-/// Waits until a server that was just started takes commands, and for a moment until all that it starts runs.
-///
-/// # Errors
-/// It ended, or hangs.
+/// Waits until a booting server accepts commands, and then up to ten seconds for its services.
 pub fn wait_until_up(lab: &Lab, server: &Server) -> Result<()> {
     let patience_ends = Instant::now() + SESSIONS_PATIENCE;
     loop {
@@ -323,32 +308,32 @@ pub fn wait_until_up(lab: &Lab, server: &Server) -> Result<()> {
         match life {
             Some(life) if life.init.is_alive() && takes_commands(&life) => break,
             life if Life::status(life.as_ref()) == Status::Shutoff => {
-                return Err(did_not(lab, server, "it ended"));
+                return Err(did_not(lab, server, "systemd exited"));
             }
             _ if Instant::now() > patience_ends => {
                 return Err(did_not(
                     lab,
                     server,
-                    &format!("it takes no commands after {SESSIONS_PATIENCE:?}"),
+                    &format!("it accepts no commands after {SESSIONS_PATIENCE:?}"),
                 ));
             }
             _ => std::thread::sleep(Duration::from_millis(10)),
         }
     }
     let wait = format!("timeout {RUNNING_PATIENCE_S} systemctl is-system-running --wait >/dev/null 2>&1");
-    // Degraded or still starting: it is there, and systemctl in it says what is missing.
+    // Ignore a degraded or unfinished boot: the server is usable, and `systemctl` in it shows the details.
     enter::run(lab, server, &[wait]).map(drop)
 }
 
 fn did_not(lab: &Lab, server: &Server, why: &str) -> Error {
     let log: PathBuf = lab.server_dir(server.id).join("console.log");
-    // What systemd says before it gives up; it knows which limit of the host was met.
+    // systemd's last console line usually names the host limit that it hit.
     let console = fs::read(&log).unwrap_or_default();
     let said = last_line(&console).map_or(String::new(), |line| format!(" ({line})"));
     Error::refused(format!("server {} did not boot: {why}{said}; see {}", server.name, log.display()))
 }
 
-/// The last line of a console with something in it, without what moves and colours a terminal.
+/// Returns the last non-empty line of a console log, without terminal control sequences.
 fn last_line(console: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(console);
     let plain = |line: &str| -> String {

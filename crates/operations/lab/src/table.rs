@@ -1,8 +1,8 @@
-//! Tables in novaclient's shape.
+//! ASCII tables in the format of python-novaclient.
 
 use std::fmt::Write;
 
-/// Rows under a header, bordered with `+`, `-` and `|`, cells left-aligned.
+/// Renders a table with left-aligned cells and borders of `+`, `-` and `|`.
 pub fn render(header: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         rows.iter()
@@ -40,7 +40,7 @@ pub fn properties(pairs: &[(&str, String)]) -> String {
 mod tests {
     use super::render;
 
-    /// The tutorial's `nova volume-list | egrep "drbd|^\+"`, its header line added.
+    /// Expects the tutorial's output of `nova volume-list | egrep "drbd|^\+"`, plus the header line.
     #[test]
     fn volume_list_is_the_tutorials() {
         let row = |id: &str, name: &str| {

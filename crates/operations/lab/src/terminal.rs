@@ -1,4 +1,4 @@
-//! A terminal in a server, carried to the terminal of whoever called.
+//! A pseudo-terminal inside a server, relayed to the caller's terminal.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -16,11 +16,8 @@ use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};
 
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// In the command's process: opens a terminal in the server's own /dev/pts, makes it the controlling one and
-/// standard input and output, and sends its other end to the caller.
-///
-/// # Errors
-/// The system's refusal.
+/// Opens a pseudo-terminal in the server's /dev/pts, makes it this process's controlling terminal and
+/// standard streams, and sends the master to `caller`. Runs in the forked child.
 pub fn open_and_send(namespaces: &OwnedFd, caller: &UnixStream) -> io::Result<()> {
     move_into_thread_name_spaces(namespaces.as_fd(), ThreadNameSpaceType::MOUNT)?;
     let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
@@ -43,10 +40,7 @@ pub fn open_and_send(namespaces: &OwnedFd, caller: &UnixStream) -> io::Result<()
     Ok(())
 }
 
-/// The terminal that the command's process sends.
-///
-/// # Errors
-/// It failed before it sent one.
+/// Receives the pseudo-terminal's master from the child. Fails if the child exits first.
 pub fn receive(command: &UnixStream) -> io::Result<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
@@ -62,7 +56,7 @@ pub fn receive(command: &UnixStream) -> io::Result<OwnedFd> {
     Err(io::Error::from(io::ErrorKind::UnexpectedEof))
 }
 
-/// Our terminal without line editing, echo and signals; put back on drop.
+/// Keeps the caller's terminal in raw mode, and restores it on drop.
 struct Raw {
     before: Termios,
 }
@@ -79,15 +73,13 @@ impl Raw {
 
 impl Drop for Raw {
     fn drop(&mut self) {
-        // Nobody is left to tell.
+        // A failure cannot be reported from `drop`.
         let _ = tcsetattr(rustix::stdio::stdin(), OptionalActions::Flush, &self.before);
     }
 }
 
-/// Carries bytes and window sizes between our terminal and the server's until nobody has that one open.
-///
-/// # Errors
-/// Our own terminal failed.
+/// Relays data and window size changes between the caller's terminal and `master`, until the last process in
+/// the server closes the terminal.
 pub fn carry(master: BorrowedFd<'_>) -> io::Result<()> {
     let _raw = Raw::new()?;
     let resized = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
@@ -98,7 +90,7 @@ pub fn carry(master: BorrowedFd<'_>) -> io::Result<()> {
         if resized.swap(false, std::sync::atomic::Ordering::Relaxed)
             && let Ok(size) = tcgetwinsize(rustix::stdio::stdin())
         {
-            // The command may be gone: the next read says so.
+            // If the command has exited, the next read reports it.
             let _ = tcsetwinsize(master, size);
         }
         let stdin = rustix::stdio::stdin();
@@ -122,7 +114,7 @@ pub fn carry(master: BorrowedFd<'_>) -> io::Result<()> {
         if input {
             match rustix::io::read(stdin, &mut chunk)? {
                 0 => stdin_open = false,
-                // EIO here too: the next read of the terminal ends the loop.
+                // Ignore EIO: the next read from the master ends the loop.
                 count => drop(write_all(master, &chunk[..count])),
             }
         }

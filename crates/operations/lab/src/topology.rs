@@ -1,7 +1,7 @@
-//! `lockstep lab show`: what is plugged into what, and what of it is broken, as text, JSON or a drawing.
+//! `lockstep lab show`: the lab's topology and active faults, as text, JSON or SVG.
 //!
-//! [`Topology::of`] gathers; [`text`] and [`svg`] draw and know nothing but what it gathered, so that one lab always
-//! gives one drawing.
+//! [`Topology::of`] collects all data. [`text`] and [`svg`] depend only on that, so their output is
+//! deterministic.
 
 mod svg;
 mod text;
@@ -28,33 +28,33 @@ use crate::life::{Life, Status};
 use crate::place::Lab;
 use crate::state::{Network, NetworkKind, Records, Server, Volume};
 
-/// How to show it, as typed.
+/// The arguments of `lockstep lab show`.
 #[derive(Args, Debug)]
 pub struct Order {
     /// Print JSON
     #[arg(long, conflicts_with = "svg")]
     json: bool,
-    /// Write an SVG drawing into a file, or print it
+    /// Write an SVG drawing to FILE, or to stdout
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     svg: Option<Option<PathBuf>>,
 }
 
-/// A lab as it is now.
+/// A snapshot of a lab, which is also the schema of `--json`.
 #[derive(Debug, Serialize)]
 struct Topology {
     lab: String,
-    /// The cloud's own first, then users', oldest first.
+    /// The built-in networks, then the tenant networks in order of creation.
     networks: Vec<Segment>,
-    /// Oldest first.
+    /// The servers, in order of creation.
     servers: Vec<Machine>,
-    /// Volumes that no server has, oldest first.
+    /// The unattached volumes, in order of creation.
     volumes: Vec<Disk>,
     forwards: Vec<Forward>,
-    /// Everything that is broken; parts refer to it by number.
+    /// All active faults. Components refer to them by number.
     faults: Vec<Fault>,
 }
 
-/// A network.
+/// A network and the numbers of its faults.
 #[derive(Debug, Serialize)]
 struct Segment {
     id: Uuid,
@@ -62,17 +62,17 @@ struct Segment {
     kind: NetworkKind,
     cidr: Ipv4Net,
     cidr_v6: Option<Ipv6Net>,
-    /// Whether it passes no frames.
+    /// Whether `lockstep lab fault cut` blocks the network.
     cut: bool,
     faults: Vec<usize>,
 }
 
-/// A server.
+/// A server with its interfaces, volumes and fault numbers.
 #[derive(Debug, Serialize)]
 struct Machine {
     id: Uuid,
     name: String,
-    /// As `nova list` says it, or `PAUSED`.
+    /// The status from `nova list`, or `PAUSED`.
     status: &'static str,
     flavor: &'static str,
     interfaces: Vec<Interface>,
@@ -80,49 +80,46 @@ struct Machine {
     faults: Vec<usize>,
 }
 
-/// A server's interface.
+/// A server's interface and the numbers of its faults.
 #[derive(Debug, Serialize)]
 struct Interface {
     name: String,
-    /// Place of its network in [`Topology::networks`].
+    /// The index of the interface's network in [`Topology::networks`].
     #[serde(skip)]
     segment: usize,
-    /// Label of its network.
+    /// The network's label.
     network: String,
     address: Ipv4Addr,
     address_v6: Option<Ipv6Addr>,
-    /// None if it is as fast as the machine.
+    /// The bandwidth limit, if there is one.
     mbit_per_s: Option<u32>,
     unplugged: bool,
     faults: Vec<usize>,
 }
 
-/// A volume.
+/// A volume and the numbers of its faults.
 #[derive(Debug, Serialize)]
 struct Disk {
     id: Uuid,
-    /// Display name, or the id.
+    /// The display name, or the id if the volume has no name.
     name: String,
     size_gib: u64,
     kind: &'static str,
-    /// Path in the server that has it.
+    /// The device path in the server, if the volume is attached.
     device: Option<String>,
     faults: Vec<usize>,
 }
 
-/// Something that is broken.
+/// An active fault, numbered for cross-references.
 #[derive(Debug, Serialize)]
 struct Fault {
-    /// From 1 on.
+    /// The fault's number, starting at 1.
     number: usize,
     words: Vec<String>,
     meaning: String,
 }
 
-/// Shows the lab as it was asked for.
-///
-/// # Errors
-/// Records that cannot be read, or a file that cannot be written.
+/// Prints or writes the lab's topology in the requested format.
 pub fn show(lab: &Lab, order: &Order) -> Result<()> {
     let topology = Topology::of(lab)?;
     let text = match &order.svg {
@@ -133,16 +130,13 @@ pub fn show(lab: &Lab, order: &Order) -> Result<()> {
         None if order.json => serde_json::to_string_pretty(&topology).unwrap_or_default() + "\n",
         None => text::draw(&topology),
     };
-    // A reader that has gone away is no fault of ours.
+    // Ignore a closed pipe.
     let _ = io::stdout().write_all(text.as_bytes());
     Ok(())
 }
 
 impl Topology {
-    /// What the lab's records and lives say.
-    ///
-    /// # Errors
-    /// Records that cannot be read.
+    /// Reads the lab's current topology from its persistent and runtime records.
     fn of(lab: &Lab) -> Result<Self> {
         let records = Records::load(lab)?;
         let lives =
@@ -151,7 +145,7 @@ impl Topology {
         Ok(Self::gathered(lab.name(), &records, &statuses, forward::all(lab), &list::in_force(lab)?))
     }
 
-    /// From records, the servers' statuses in their order, and what is broken.
+    /// Builds a topology. `statuses` has one entry per server, in the order of `records`.
     fn gathered(
         lab: &str,
         records: &Records,
@@ -218,7 +212,7 @@ impl Topology {
         }
     }
 
-    /// `2 networks, 1 server, no volumes`.
+    /// Returns a summary such as `2 networks, 1 server, no volumes`.
     fn summary(&self) -> String {
         let count = |count: usize, what: &str| match count {
             0 => format!("no {what}s"),
@@ -264,7 +258,7 @@ fn interfaces(server: &Server, networks: &[&Network], in_force: &[InForce]) -> V
     .collect()
 }
 
-/// Numbers of the faults that broke this part.
+/// Returns the numbers of the faults that affect a component.
 fn numbers(in_force: &[InForce], part: Part) -> Vec<usize> {
     (1..).zip(in_force).filter(|(_, fault)| fault.parts.contains(&part)).map(|(number, _)| number).collect()
 }

@@ -1,28 +1,30 @@
-//! The host's udev: it must neither probe nor hold what belongs to servers.
+//! udev rules that keep the host from probing or opening the lab's volumes.
 //!
-//! `cargo xtask install` puts the rules where they stay. Without an installation they are in /run while there are labs.
+//! `cargo xtask install` installs the rules permanently. Otherwise they are placed in /run while any lab
+//! exists.
 
 use std::fs;
 use std::io;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// The rules, for udev(7).
+/// The contents of the rules file (udev(7)).
 const RULES: &str = include_str!("../udev/50-lockstep-lab.rules");
 
 const FILE_NAME: &str = "50-lockstep-lab.rules";
 
-/// Where rules are that end with the machine; of two files of one name the one here counts.
+/// The directory for temporary rules. A file here overrides one of the same name in /usr/lib.
 const DIRECTORY: &str = "/run/udev/rules.d";
 
-/// There while udevd runs.
+/// udevd's control socket, which exists while udevd is running.
 const CONTROL: &str = "/run/udev/control";
 
-/// Directories of rules that stay.
+/// The directories for permanently installed rules.
 const INSTALLED: &[&str] =
     &["/etc/udev/rules.d", "/usr/local/lib/udev/rules.d", "/usr/lib/udev/rules.d", "/lib/udev/rules.d"];
 
-/// Before the first volume of a lab becomes a block device: udev, where it runs, learns to leave it alone.
+/// Installs temporary rules if udevd is running and lacks them. Call this before binding a volume to a loop
+/// device.
 pub fn hide_volumes() {
     if !Path::new(CONTROL).exists() || is_installed() {
         return;
@@ -37,14 +39,14 @@ pub fn hide_volumes() {
     };
     match put() {
         Ok(()) => reload(),
-        Err(error) => eprintln!("{}: {error}; udev may look into the lab's volumes", path.display()),
+        Err(error) => eprintln!("{}: {error}; udev may probe the lab's volumes", path.display()),
     }
 }
 
-/// After the last lab.
+/// Removes the temporary rules. Call this after the last lab is removed.
 pub fn forget() {
     if fs::remove_file(Path::new(DIRECTORY).join(FILE_NAME)).is_ok() {
-        // Not empty: not ours alone.
+        // This fails if the directory has other rules.
         let _ = fs::remove_dir(DIRECTORY);
         reload();
     }
@@ -56,7 +58,7 @@ fn is_installed() -> bool {
     })
 }
 
-/// udevd looks for new rules by itself, but only every few seconds.
+/// Reloads udevd's rules now. By itself it checks for changes only every few seconds.
 fn reload() {
     let reload = Command::new("udevadm")
         .args(["control", "--reload"])
@@ -64,6 +66,6 @@ fn reload() {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status();
-    // Without udevadm the rules count a moment later.
+    // Without udevadm, the rules take effect a few seconds later.
     let _ = reload;
 }

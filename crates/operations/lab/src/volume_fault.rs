@@ -1,7 +1,7 @@
-//! Faults of volumes: `lockstep lab fault volume …`.
+//! Volume faults: `lockstep lab fault volume …`.
 //!
-//! A fault is part of the volume's record, so it outlives the store, the server and every attachment until it is
-//! healed. The store does what it says ([`crate::store`]); only a flipped bit is on the medium itself.
+//! A fault is part of the volume's record, so it survives store restarts, reboots and reattachment until it
+//! is healed. The [`crate::store`] applies it to each request; only a bit flip changes the stored data.
 
 mod command;
 
@@ -21,22 +21,21 @@ use crate::random::SplitMix64;
 use crate::state::{Records, Volume, VolumeKind};
 use crate::store;
 
-/// Faults that one volume may have at a time: each request looks at all of them.
+/// The maximum number of faults per volume. Every request is checked against all of them.
 pub const FAULTS_MAX: usize = 32;
 
-/// The longest that `slow` may make a request take.
+/// The longest delay that `slow` accepts.
 pub const SLOW_US_MAX: u64 = 600_000_000;
 
-/// Bytes of a volume, the end not included.
+/// A half-open range of byte offsets in a volume.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ByteRange {
-    /// First byte.
     pub from: u64,
-    /// The byte after the last.
+    /// The offset after the last byte.
     pub to: u64,
 }
 
-/// What is wrong.
+/// The effect of a volume fault.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Kind {
@@ -44,47 +43,46 @@ pub enum Kind {
     Error,
     /// Requests wait until the fault is healed or the server's power is cut.
     Hang,
-    /// Requests take longer, each by itself.
+    /// Requests are delayed, independently of each other.
     Slow {
-        /// By so many microseconds.
+        /// The delay in microseconds.
         us: u64,
     },
-    /// Writes to parts that hold no data yet fail with ENOSPC.
+    /// Writes to unallocated ranges fail with ENOSPC.
     Full,
-    /// Writes fail with EROFS, which a loop device tells as EIO.
+    /// Writes fail with EROFS, which the loop device reports as EIO.
     ReadOnly,
-    /// A bit of the medium is not what was written.
+    /// One stored bit is inverted.
     Flip {
-        /// Byte of the volume.
+        /// The byte's offset in the volume.
         at: u64,
-        /// Which of its bits, 0 to 7.
+        /// The bit's number, 0 to 7.
         bit: u8,
-        /// What the byte was before.
+        /// The byte's value before the flip.
         was: u8,
     },
 }
 
-/// One fault of a volume.
+/// A fault of a volume, with the requests that it applies to.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct VolumeFault {
-    /// What is wrong.
     #[serde(flatten)]
     pub kind: Kind,
-    /// Whether reads meet it.
+    /// Whether the fault applies to reads.
     pub reads: bool,
-    /// Whether writes, discards and flushes meet it.
+    /// Whether the fault applies to writes, discards and flushes.
     pub writes: bool,
-    /// Which part of the volume has it; none: all of it, and flushes too.
+    /// The affected range. `None` means the whole volume, including flushes.
     pub range: Option<ByteRange>,
 }
 
-/// As people write it: 20, 0.2.
+/// Converts microseconds to milliseconds, for display.
 fn milliseconds(us: u64) -> f64 {
     us as f64 / 1000.0
 }
 
 impl fmt::Display for VolumeFault {
-    /// The words behind `fault volume NAME` that make it again.
+    /// Writes the arguments of `fault volume NAME` that reproduce this fault.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
             Kind::Error => f.write_str("error"),
@@ -106,7 +104,7 @@ impl fmt::Display for VolumeFault {
 }
 
 impl VolumeFault {
-    /// What it means for the volume of this name, in a sentence.
+    /// Describes the fault's effect on the named volume in one sentence.
     pub fn meaning(&self, volume: &str) -> String {
         let requests = match (self.reads, self.writes) {
             (true, false) => "reads",
@@ -128,16 +126,14 @@ impl VolumeFault {
     }
 }
 
-/// Adds a fault to a volume.
-///
-/// # Errors
-/// A volume of type raw, too many faults, or what the store says; then the volume is as before.
+/// Adds a fault to a volume's record and activates it. Fails for a raw volume, or one with [`FAULTS_MAX`]
+/// faults.
 pub fn add(lab: &Lab, lock: &LabLock, records: &mut Records, volume: Uuid, fault: VolumeFault) -> Result<()> {
     let record = record(records, volume)?;
     refuse_raw(record)?;
     if record.faults.len() >= FAULTS_MAX {
         return Err(Error::refused(format!(
-            "fault volume: volume {} has {FAULTS_MAX} faults, the most there may be; heal some",
+            "fault volume: volume {} has {FAULTS_MAX} faults, which is the limit; heal it first",
             record.called()
         )));
     }
@@ -145,11 +141,8 @@ pub fn add(lab: &Lab, lock: &LabLock, records: &mut Records, volume: Uuid, fault
     apply(lab, lock, records, volume)
 }
 
-/// Undoes the faults of one volume, or of all, and gives how many there were. A flipped bit is put back unless its
-/// byte was written since.
-///
-/// # Errors
-/// What the store or a volume's file says.
+/// Heals the faults of one volume or of all, and returns their number. A flipped bit is restored unless its
+/// byte has changed since.
 pub fn heal(lab: &Lab, lock: &LabLock, records: &mut Records, only: Option<Uuid>) -> Result<usize> {
     let chosen: Vec<Volume> = (records.volumes.iter())
         .filter(|volume| !volume.faults.is_empty() && only.is_none_or(|only| only == volume.id))
@@ -179,19 +172,20 @@ fn refuse_raw(volume: &Volume) -> Result<()> {
         return Ok(());
     }
     Err(Error::refused(format!(
-        "fault volume: volume {} is of type raw: its loop device is on the file itself, and nobody is in between to \
-         break it; use a volume of type SATA, SSD or volatile",
+        "fault volume: volume {} is of type raw: its I/O bypasses the store, which injects \
+         the faults; use a volume of type SATA, SSD or volatile",
         volume.called()
     )))
 }
 
-/// Records first: a store that starts now reads them.
+/// Saves the records and then notifies the store. In this order, a store that is just starting also sees the
+/// change.
 fn apply(lab: &Lab, lock: &LabLock, records: &Records, volume: Uuid) -> Result<()> {
     records.save(lab, lock)?;
     store::read_faults(lab, volume)
 }
 
-/// A place for a bit to flip, chosen by `seed`: where the volume holds data, if it holds any in `range`.
+/// Picks a byte and a bit to flip from `seed`, preferring allocated parts of `range`.
 fn choose(lab: &Lab, volume: &Volume, range: Option<ByteRange>, seed: u64) -> Result<(u64, u8)> {
     let path = lab.volume_file(volume.id);
     let file = File::open(&path).doing(|| format!("open {}", path.display()))?;
@@ -202,7 +196,7 @@ fn choose(lab: &Lab, volume: &Volume, range: Option<ByteRange>, seed: u64) -> Re
         parts.push(range);
     }
     let total: u64 = parts.iter().map(|part| part.to - part.from).sum();
-    // Two numbers of one seed: the generator's first and second.
+    // The generator's first value selects the byte, and its second the bit.
     let mut random = SplitMix64(seed);
     let mut offset = random.bits() % total.max(1);
     for part in parts {
@@ -215,7 +209,7 @@ fn choose(lab: &Lab, volume: &Volume, range: Option<ByteRange>, seed: u64) -> Re
     Ok((range.from, 0))
 }
 
-/// The parts of a sparse file that hold data.
+/// Returns the data extents of a sparse file within `range`.
 fn data(file: &File, range: ByteRange) -> Vec<ByteRange> {
     let mut parts = Vec::new();
     let mut at = range.from;
@@ -232,14 +226,14 @@ fn data(file: &File, range: ByteRange) -> Vec<ByteRange> {
     parts
 }
 
-/// Flips a bit of the volume, and gives what the byte was.
+/// Flips a bit of the volume and returns the byte's previous value.
 fn flip(lab: &Lab, volume: Uuid, at: u64, bit: u8) -> Result<u8> {
     let path = lab.volume_file(volume);
     let mut byte = [0];
     let file = OpenOptions::new().read(true).open(&path).doing(|| format!("open {}", path.display()))?;
     loop {
         file.read_exact_at(&mut byte, at).doing(|| format!("read {} at {at}", path.display()))?;
-        // Somebody may write it at this moment: then what it was is to be asked again.
+        // A concurrent write can change the byte. In that case, read it again.
         if store::exchange_byte(lab, volume, at, byte[0], byte[0] ^ (1 << bit))? {
             return Ok(byte[0]);
         }
@@ -271,7 +265,7 @@ mod tests {
         file.set_len(1 << 24).expect("16 MiB");
         file.write_all_at(&[1; 8192], 1 << 20).expect("write");
         let found = data(&file, ByteRange { from: 0, to: 1 << 24 });
-        // A file system without holes has one part: the whole.
+        // A file system without hole detection reports one extent for the whole file.
         assert!(found.iter().any(|part| part.from <= 1 << 20 && part.to >= (1 << 20) + 8192), "{found:?}");
         let half = data(&file, ByteRange { from: (1 << 20) + 4096, to: 1 << 24 });
         assert!(half.first().is_some_and(|part| part.from == (1 << 20) + 4096), "{half:?}");

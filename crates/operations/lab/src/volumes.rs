@@ -1,4 +1,4 @@
-//! `nova volume-*`.
+//! The `nova volume-*` commands.
 
 use uuid::Uuid;
 
@@ -11,7 +11,7 @@ use crate::place::{Lab, LabLock};
 use crate::state::{Attachment, Records, Snapshot, Volume, VolumeKind};
 use crate::store;
 
-/// What a file on ext4 with blocks of 4 KiB can hold, less a margin.
+/// The largest volume: slightly below the file size limit of ext4 with 4 KiB blocks.
 const SIZE_GIB_MAX: u64 = 16_000;
 
 const NAME_CHARS_MAX: usize = 255;
@@ -19,7 +19,7 @@ const NAME_CHARS_MAX: usize = 255;
 fn size_gib(verb: &str, size: &str) -> Result<u64> {
     let refused = |mistake: String| Err(Error::refused(format!("{verb}: {mistake}")));
     let Ok(size_gib) = size.parse::<u64>() else {
-        return refused(format!("size {size:?} is no number of GB"));
+        return refused(format!("size {size:?} is not a number of GB"));
     };
     if !(1..=SIZE_GIB_MAX).contains(&size_gib) {
         return refused(format!("a size of {size_gib} GB; sizes are 1 to {SIZE_GIB_MAX}"));
@@ -27,10 +27,7 @@ fn size_gib(verb: &str, size: &str) -> Result<u64> {
     Ok(size_gib)
 }
 
-/// Refuses what could not be shown as a name.
-///
-/// # Errors
-/// Says what would be right.
+/// Rejects a display name that is too long or contains control characters.
 pub fn display_name(verb: &str, name: &str) -> Result<()> {
     if name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
         return Err(Error::refused(format!(
@@ -40,10 +37,7 @@ pub fn display_name(verb: &str, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Makes a volume, empty or with a snapshot's bytes.
-///
-/// # Errors
-/// A size that is none or less than the snapshot's, a name that is taken, no such snapshot, or the system's refusal.
+/// Creates a volume, empty or from a snapshot. `size` is in GiB and must be at least the snapshot's size.
 pub fn create(lab: &Lab, name: &str, kind: VolumeKind, size: &str, snapshot: Option<&str>) -> Result<Volume> {
     let refused = |mistake: String| Err(Error::refused(format!("volume-create: {mistake}")));
     let size_gib = size_gib("volume-create", size)?;
@@ -80,7 +74,7 @@ pub fn create(lab: &Lab, name: &str, kind: VolumeKind, size: &str, snapshot: Opt
         Some(snapshot) => {
             copying::copy(&lab.snapshot_file(snapshot.id), &lab.volume_file(id))?;
             if let Err(error) = disk::extend(lab, &volume, size_gib) {
-                // The first error is what counts.
+                // Report the original error.
                 let _ = disk::remove(lab, id);
                 return Err(error);
             }
@@ -91,10 +85,7 @@ pub fn create(lab: &Lab, name: &str, kind: VolumeKind, size: &str, snapshot: Opt
     Ok(volume)
 }
 
-/// Removes a volume that no server has.
-///
-/// # Errors
-/// No such volume, or it is attached.
+/// Deletes a volume. Fails if it is attached or has snapshots.
 pub fn delete(lab: &Lab, wanted: &str) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
@@ -124,10 +115,7 @@ pub fn delete(lab: &Lab, wanted: &str) -> Result<()> {
     disk::remove(lab, volume.id)
 }
 
-/// Gives a volume more room, attached or not; a server that runs sees it at once. Partitions stay as they are.
-///
-/// # Errors
-/// No such volume, no larger size, or the system's refusal.
+/// Grows a volume. A running server sees the new size at once; partitions are unchanged.
 pub fn extend(lab: &Lab, wanted: &str, size: &str) -> Result<()> {
     let size_gib = size_gib("volume-extend", size)?;
     let lock = lab.lock()?;
@@ -151,7 +139,7 @@ fn server_name(records: &Records, attachment: &Attachment) -> String {
     records.server_by_id(attachment.server).map_or_else(|| attachment.server.to_string(), |s| s.name.clone())
 }
 
-/// The name below /dev that a user wrote; `xvda` would be the server's own root disk.
+/// Validates a device path and returns its name below /dev. Rejects `xvda`, the server's root disk.
 fn device_name(wanted: &str) -> Result<String> {
     let name = wanted.strip_prefix("/dev/").unwrap_or_default();
     let letter = ["xvd", "sd", "vd"].iter().find_map(|prefix| name.strip_prefix(prefix));
@@ -161,15 +149,12 @@ fn device_name(wanted: &str) -> Result<String> {
             "volume-attach: {wanted} is the server's own root disk; use /dev/xvdb to /dev/xvdz, or auto"
         ))),
         _ => Err(Error::refused(format!(
-            "volume-attach: {wanted:?} is no device name; use /dev/xvdb to /dev/xvdz, or auto"
+            "volume-attach: {wanted:?} is not a valid device name; use /dev/xvdb to /dev/xvdz, or auto"
         ))),
     }
 }
 
-/// Attaches a volume to a server, running or not, and gives the device name.
-///
-/// # Errors
-/// Unknown ids, a device that is taken, a volume that is attached already, or the system's refusal.
+/// Attaches a volume to a running or stopped server. Returns the server's id and the updated volume.
 pub fn attach(lab: &Lab, server: &str, volume: &str, device: &str) -> Result<(Uuid, Volume)> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
@@ -211,7 +196,7 @@ pub fn attach(lab: &Lab, server: &str, volume: &str, device: &str) -> Result<(Uu
     with.disks.push(Disk { volume: volume.id, device, loop_index: loop_device.0 });
     let plugged = with.save(lab, server.id, &lock).and_then(|()| store::refresh(lab));
     if let Err(error) = plugged.and_then(|()| records.save(lab, &lock)) {
-        // As it was before; what cannot be undone now is undone when the server goes off.
+        // Roll back. Anything that remains is cleaned up when the server stops.
         life.save(lab, server.id, &lock)?;
         let _ = store::refresh(lab);
         let _ = disk::unbind(&volume);
@@ -220,10 +205,7 @@ pub fn attach(lab: &Lab, server: &str, volume: &str, device: &str) -> Result<(Uu
     Ok((server.id, volume))
 }
 
-/// Takes a volume from a server; `force` as if its cable were pulled under power.
-///
-/// # Errors
-/// Unknown ids, not attached there, or in use: with `force` only of type raw.
+/// Detaches a volume. It must be unused unless `force` is set; a raw volume must always be unused.
 pub fn detach(lab: &Lab, server: &str, volume: &str, force: bool) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
@@ -252,7 +234,7 @@ pub fn detach(lab: &Lab, server: &str, volume: &str, force: bool) -> Result<()> 
         }
         if let Some(holder) = holder {
             let what_helps = match volume.kind {
-                VolumeKind::Raw if force => "; of type raw, it cannot be pulled out",
+                VolumeKind::Raw if force => "; --force does not work for volumes of type raw",
                 _ => "",
             };
             return Err(Error::refused(format!(
@@ -264,12 +246,12 @@ pub fn detach(lab: &Lab, server: &str, volume: &str, force: bool) -> Result<()> 
         }
         if volume.hangs() {
             return Err(Error::refused(format!(
-                "volume-detach: volume {} hangs, so that what was written last could not be kept; heal it, or use \
+                "volume-detach: volume {} hangs, so its last writes cannot be flushed; heal it, or use \
                  --force",
                 volume.called()
             )));
         }
-        // What was written through the node and not yet flushed is the volume's.
+        // Flush data that was written through the device node.
         LoopDevice(disk.loop_index)
             .open(true)
             .and_then(|node| node.sync_all())
@@ -285,8 +267,8 @@ pub fn detach(lab: &Lab, server: &str, volume: &str, force: bool) -> Result<()> 
     records.save(lab, &lock)
 }
 
-/// Pulls a volume out of a running server. Whoever holds it there gets errors; what he had not flushed may be lost, as
-/// in a power cut. From the next plug on nothing of this one reaches the volume.
+/// Forcibly detaches a volume from a running server. Its users get I/O errors, and unflushed data may be lost
+/// as in a power cut. The generation is incremented, so the old loop device can never reach the volume again.
 fn pull(lab: &Lab, lock: &LabLock, records: &mut Records, mut life: Life, volume: &Volume) -> Result<()> {
     let Some(attachment) = volume.attachment.clone() else { return Ok(()) };
     store::cut(lab, volume.id)?;

@@ -1,14 +1,15 @@
-//! Bad cables: loss, delay, jitter and a limited rate, in user space, since not every kernel has netem.
+//! Link emulation in user space (loss, delay, jitter and rate limits), because not every kernel has netem.
 //!
-//! Where a cable is bad, the lab's end of it is taken off its bridge, and one process a lab ([`relay`]) carries frames
-//! between it and another veth that stands on the bridge in its place:
+//! The port of an impaired link is removed from its bridge. The lab's [`relay`] process forwards frames
+//! between the port and a second veth pair, which takes the port's place:
 //!
 //! ```text
 //! server eth0 == port v…  <relay>  w… == x… | bridge
 //! ```
 //!
-//! Frames pass as they are, with checksums that are still to be filled in. Offloaded segments are cut into frames before
-//! they reach the relay, so that a loss is one frame. A VLAN tag is not carried. This file is the tools' side.
+//! Frames pass unchanged, with offloaded checksums still unfilled. Segmentation offload is disabled, so each
+//! loss affects one frame. VLAN tags are not forwarded. This module is the client side, which configures the
+//! relay.
 
 mod lane;
 pub mod quality;
@@ -38,49 +39,47 @@ use crate::state::Records;
 use crate::supervisor::log_file;
 use quality::{Quality, Wire};
 
-/// Name of the process's control socket, in the lab's runtime directory.
+/// The name of the relay's control socket in the lab's runtime directory.
 const SOCKET: &str = "wires.sock";
 
-/// Time for the process to take a connection, and for a killed one to be gone.
+/// How long to wait for the relay to accept a connection, or to exit after SIGKILL.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What the kernel segments by itself: nothing, so that every frame is one.
+/// The `gso_max_segs` of an impaired link, which disables segmentation offload.
 const GSO_SEGMENTS_ON_A_WIRE: u32 = 1;
 
-/// The kernel's own choice.
+/// The kernel's default `gso_max_segs`.
 const GSO_SEGMENTS: u32 = 65535;
 
-/// One wire, as the process is told of it.
+/// The configuration of one impaired link, as sent to the relay.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Cable {
-    /// The interface on the server's side.
+    /// The name of the interface on the server's side.
     pub port: String,
-    /// The relay's interface on the network's side.
+    /// The name of the relay's interface on the bridge's side.
     pub end: String,
-    /// Decides which frames are lost.
+    /// The seed that selects which frames are lost.
     pub seed: u64,
-    /// What the server receives.
+    /// The impairments of frames that the server receives.
     pub inbound: Quality,
-    /// What it sends.
+    /// The impairments of frames that the server sends.
     pub outbound: Quality,
 }
 
-/// The process's answer; the text says why not.
+/// The relay's reply to a new configuration. An error is a message for the user.
 pub type Reply = std::result::Result<(), String>;
 
 fn process_file(lab: &Lab) -> PathBuf {
     lab.run_dir().join("wires.json")
 }
 
-/// The process, if it runs.
+/// Returns the relay process, if it is running.
 pub fn process(lab: &Lab) -> Option<Process> {
     read_json::<Process>(&process_file(lab)).ok().flatten().filter(|process| process.is_alive())
 }
 
-/// Makes the running servers' cables as bad as the records say, and no worse. The caller has the lab's lock.
-///
-/// # Errors
-/// What `ip` or the process says.
+/// Makes the links of running servers match the recorded impairments, starting or stopping the relay as
+/// needed. The caller must hold the lab's lock.
 pub fn apply(lab: &Lab, records: &Records) -> Result<()> {
     if records.faults.wires.is_empty() && !process_file(lab).exists() {
         return Ok(());
@@ -115,10 +114,11 @@ pub fn apply(lab: &Lab, records: &Records) -> Result<()> {
     order(lab, &wires.into_iter().filter_map(|wire| cable(records, wire)).collect::<Vec<_>>())
 }
 
-/// Lines for `ip -batch`: a wire takes the place of its port on the bridge.
+/// Returns the `ip -batch` commands that put the relay's veth on the bridge in place of `port`.
 fn rules(port: &str, end: &str, bridge: &str) -> String {
     let on_bridge = format!("x{}", &end[1..]);
-    // The longest frames that a server may have been told to send fit; the bridge drops what its other ports do not take.
+    // The maximal MTU fits any frame that a server sends. The bridge drops frames that are too long for other
+    // ports.
     format!(
         "link add {end} mtu 65535 type veth peer name {on_bridge} mtu 65535\n\
          link set {on_bridge} gso_max_segs {GSO_SEGMENTS_ON_A_WIRE}\n\
@@ -127,13 +127,13 @@ fn rules(port: &str, end: &str, bridge: &str) -> String {
     )
 }
 
-/// Whether the server's interface may leave the cutting of segments to whoever comes next.
+/// Enables or disables segmentation offload on a server's interface.
 fn offload(lab: &Lab, server: uuid::Uuid, index: usize, may: bool) {
     let segments = if may { GSO_SEGMENTS } else { GSO_SEGMENTS_ON_A_WIRE }.to_string();
     let Ok(Some(pidfd)) = Life::load(lab, server).map(|life| life.and_then(|life| life.init.pidfd())) else {
         return;
     };
-    // An interface that was renamed keeps its offload: then what is lost is a whole segment, and all else works.
+    // This fails if the interface was renamed. The only effect is that a loss drops a whole segment.
     let _ = netns::inside(pidfd.as_fd(), || {
         Command::new("ip")
             .args(["link", "set", &format!("eth{index}"), "gso_max_segs", &segments])
@@ -142,13 +142,14 @@ fn offload(lab: &Lab, server: uuid::Uuid, index: usize, may: bool) {
     });
 }
 
-/// The seed of a cable is that of its place in the lab, the same in every life.
+/// Builds a link's relay configuration. The seed derives from the server's name and the interface's index, so
+/// it is stable across reboots.
 fn cable(records: &Records, wire: &Wire) -> Option<Cable> {
     let server = records.server_by_id(wire.server)?;
     let seed =
         server.name.bytes().fold(wire.index as u64, |seed, byte| seed.wrapping_mul(31) + u64::from(byte));
     let mut outbound = wire.outbound;
-    // What the relay takes never comes to where the flavor's limit is kept.
+    // Relayed frames bypass the ifb device, so the relay must enforce the flavor's limit.
     if let Some(limit) = bandwidth::limit(server, server.nics.get(wire.index)?).map(f64::from)
         && (outbound.rate_mbit == 0.0 || outbound.rate_mbit > limit)
     {
@@ -159,13 +160,13 @@ fn cable(records: &Records, wire: &Wire) -> Option<Cable> {
 }
 
 fn order(lab: &Lab, cables: &[Cable]) -> Result<()> {
-    let said = |error: ControlError| Error::refused(format!("wires of lab {}: {error}", lab.name()));
+    let said = |error: ControlError| Error::refused(format!("link relay of lab {}: {error}", lab.name()));
     let mut client = Client::connect(&lab.run_dir().join(SOCKET), PATIENCE).map_err(said)?;
     let reply: Reply = client.call(&cables).map_err(said)?;
-    reply.map_err(|why| Error::refused(format!("wires of lab {}: {why}", lab.name())))
+    reply.map_err(|why| Error::refused(format!("link relay of lab {}: {why}", lab.name())))
 }
 
-/// Starts the process if it does not run.
+/// Starts the relay unless it is running.
 fn start(lab: &Lab) -> Result<()> {
     if process(lab).is_some() {
         return Ok(());
@@ -177,23 +178,20 @@ fn start(lab: &Lab) -> Result<()> {
         .stdout(Stdio::piped())
         .stderr(log_file(&lab.run_dir().join("wires.log"))?)
         .spawn()
-        .doing(|| "start the lab's wires".into())?;
+        .doing(|| "start the link relay".into())?;
     let mut line = String::new();
     if let Some(stdout) = child.stdout.take() {
-        BufReader::new(stdout).read_line(&mut line).doing(|| "listen to the lab's wires".into())?;
+        BufReader::new(stdout).read_line(&mut line).doing(|| "read the link relay's status".into())?;
     }
     if line.trim() != "up" {
-        let why = if line.trim().is_empty() { "the process ended; see wires.log" } else { line.trim() };
-        return Err(Error::refused(format!("the wires of lab {} do not start: {why}", lab.name())));
+        let why = if line.trim().is_empty() { "it exited; see wires.log" } else { line.trim() };
+        return Err(Error::refused(format!("the link relay of lab {} failed to start: {why}", lab.name())));
     }
-    let process = Process::of(child.id() as i32).doing(|| "find the lab's wires".into())?;
+    let process = Process::of(child.id() as i32).doing(|| "find the link relay's process".into())?;
     write_json(&process_file(lab), &process)
 }
 
-/// Starts the process again if it should run and does not; gives whether it had to. The caller has the lab's lock.
-///
-/// # Errors
-/// As [`apply`].
+/// Restarts the relay if it has died, and returns whether it had. The caller must hold the lab's lock.
 pub fn revive(lab: &Lab, records: &Records) -> Result<bool> {
     let died = process_file(lab).exists() && process(lab).is_none();
     if died {
@@ -202,14 +200,14 @@ pub fn revive(lab: &Lab, records: &Records) -> Result<bool> {
     Ok(died)
 }
 
-/// Ends the process, if it runs.
+/// Kills the relay if it is running, and removes its runtime files.
 pub fn stop(lab: &Lab) {
     if let Some(process) = process(lab) {
         process.signal(Signal::KILL);
         process.wait_gone(PATIENCE);
     }
     for path in [process_file(lab), lab.run_dir().join(SOCKET)] {
-        // Not there: what was wanted.
+        // The file may not exist.
         let _ = std::fs::remove_file(path);
     }
 }

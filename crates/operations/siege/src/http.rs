@@ -1,5 +1,5 @@
-//! One request on a connection of its own. `ureq-proto` speaks the protocol; the socket is ours because siege's timeout
-//! limits silence, not the whole transfer.
+//! An HTTP client that opens a new connection for each request. `ureq-proto` implements the protocol; this
+//! module owns the socket, because siege's timeout limits inactivity rather than the whole transfer.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -13,7 +13,7 @@ use ureq_proto::http::{Response, Uri};
 /// siege's default `timeout`.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// Read at once; also the limit of a response's header.
+/// The size of each read, which also limits the size of a response's header.
 const BUFFER_BYTES: usize = 128 << 10;
 
 pub type Error = Box<dyn std::error::Error>;
@@ -25,7 +25,7 @@ pub struct Fetched {
     pub redirect: Option<Call<Redirect>>,
 }
 
-/// One user's buffers.
+/// An HTTP client for one simulated user, whose buffers are reused across requests.
 pub struct Client {
     input: Vec<u8>,
     /// The part of `input` that is received and not parsed.
@@ -33,7 +33,7 @@ pub struct Client {
     output: Vec<u8>,
 }
 
-/// Host and port of a URL that can be requested.
+/// Returns the host and port of an `http://` URL.
 pub fn address(url: &Uri) -> Result<(&str, u16), &'static str> {
     let authority =
         url.authority().filter(|_| url.scheme_str() == Some("http")).ok_or("only http:// is supported")?;

@@ -33,7 +33,7 @@ pub fn command_line() -> clap::Command {
     Bench::command()
 }
 
-/// The personality `bench`.
+/// Runs `lockstep bench` with the arguments after its name.
 pub fn bench(args: Vec<OsString>) -> ExitCode {
     let Bench::Siege(options) = Bench::parse_from([OsString::from("lockstep bench")].into_iter().chain(args));
     siege(&options).map_or_else(

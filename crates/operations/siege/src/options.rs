@@ -36,7 +36,7 @@ pub struct Options {
     /// Requests per user; `once` is one per URL
     #[arg(short, long, value_name = "NUM|once", value_parser = repetitions)]
     pub reps: Option<Repetitions>,
-    /// Pause randomly for up to so many seconds between requests
+    /// Pause randomly for up to this many seconds between requests
     #[arg(short, long, value_name = "NUM", default_value = "0", value_parser = seconds)]
     pub delay: Duration,
     /// No pauses, whatever --delay says
@@ -71,7 +71,7 @@ pub struct Options {
     pub json_output: bool,
 }
 
-/// `--reps`.
+/// The value of `--reps`: a number of requests per user, or one request per URL.
 #[derive(Clone, Copy, Debug)]
 pub enum Repetitions {
     Count(usize),
@@ -83,7 +83,7 @@ impl Options {
         self.quiet || self.json_output
     }
 
-    /// At least one.
+    /// Returns the URL from the command line, or those in `--file`. The list is never empty.
     pub fn urls(&self) -> Result<Vec<Uri>, String> {
         let Some(path) = &self.file else { return Ok(self.url.iter().cloned().collect()) };
         let (name, mut text) = (path.display(), String::new());

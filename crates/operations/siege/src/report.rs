@@ -1,8 +1,8 @@
-//! siege's twelve figures.
+//! The twelve statistics of siege's final report.
 
 use std::time::Duration;
 
-/// siege's "MB".
+/// The number of bytes that siege labels "MB".
 const MIB: f64 = (1 << 20) as f64;
 
 /// Totals of a run. Requests that are unfinished at its end are not counted.
@@ -10,7 +10,7 @@ const MIB: f64 = (1 << 20) as f64;
 pub struct Report {
     /// Responses that are not failures.
     pub transactions: u64,
-    /// Those with a status below 400.
+    /// The number of transactions with a status below 400.
     pub successful: u64,
     pub failed: u64,
     pub elapsed: Duration,
@@ -58,7 +58,7 @@ impl Report {
         ]
     }
 
-    /// In siege's layout: values start at the third tab stop.
+    /// Formats the report in siege's layout, in which values start at the third tab stop.
     pub fn text(&self) -> String {
         let lines = self.figures().map(|(label, value, unit)| {
             let tabs = "\t".repeat(3 - (label.len() + 1) / 8);
@@ -67,7 +67,7 @@ impl Report {
         lines.concat()
     }
 
-    /// With siege's keys, in its order.
+    /// Formats the report as JSON, with siege's keys in siege's order.
     pub fn json(&self) -> String {
         let members = self
             .figures()

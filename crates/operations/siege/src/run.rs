@@ -1,4 +1,4 @@
-//! The users, a thread each.
+//! Runs the simulated users, one thread each.
 
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -20,7 +20,7 @@ const FAILURES_MAX: u64 = 1024;
 
 const REDIRECTS_MAX: usize = 10;
 
-/// How often the end is checked for: the resolution of the report.
+/// The interval between checks for the end of the run, which is also the report's time resolution.
 const POLL: Duration = Duration::from_millis(10);
 
 /// Why a run ended.
@@ -28,9 +28,9 @@ const POLL: Duration = Duration::from_millis(10);
 pub enum End {
     /// All repetitions are done.
     Finished,
-    /// The time is up, or a signal came.
+    /// The time limit expired, or a signal arrived.
     Lifted,
-    /// Too many failures.
+    /// The number of failures reached the limit.
     Aborted,
 }
 

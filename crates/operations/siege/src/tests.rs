@@ -1,4 +1,4 @@
-//! Against a scripted server on the loopback, with the original siege as the judge.
+//! Tests against a scripted server on the loopback interface, compared with upstream siege.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Mounted file systems.
+//! Creates and mounts the file systems that `bench gfs2` compares.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -12,29 +12,29 @@ use memory_fs::{Manner, MemoryFs};
 
 use crate::program::output;
 
-/// Bytes of every disk.
+/// The size of each contender's disk.
 const DISK_BYTES: u64 = 12 << 30;
 
 /// How long mounting may take.
 const START_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Who takes part.
+/// The file systems that are compared.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
-    /// GFS2 by `mount.gfs2`.
+    /// Lockstep's GFS2.
     Ours,
-    /// The same with requests through io_uring.
+    /// Lockstep's GFS2 with FUSE over io_uring.
     Rings,
-    /// A file system in memory on our FUSE session.
+    /// An in-memory file system on Lockstep's FUSE session.
     Floor,
     /// ext4 through FUSE.
     Fuse2fs,
-    /// The kernel's.
+    /// The kernel's ext4.
     Ext4,
 }
 
 impl Kind {
-    /// All of them, ours first.
+    /// Returns the contenders that this kernel supports, Lockstep's GFS2 first.
     pub fn all() -> Vec<Self> {
         let may_use_rings = fs::read_to_string("/sys/module/fuse/parameters/enable_uring")
             .is_ok_and(|allowed| allowed.trim() == "Y");
@@ -43,7 +43,7 @@ impl Kind {
         all
     }
 
-    /// As printed.
+    /// Returns the label in the report.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ours => "ours",
@@ -63,16 +63,16 @@ pub const EXT4: &str = "ext4";
 pub struct Contender {
     pub kind: Kind,
     directory: PathBuf,
-    /// None for one in memory.
+    /// `None` for the in-memory file system.
     disk: Option<LoopDevice>,
-    /// What serves it, if that was begun here.
+    /// The FUSE daemon, if it is a child of this process.
     server: Option<Child>,
-    /// The most that our daemons had in memory before they were unmounted.
+    /// The peak memory of the GFS2 daemons of earlier mounts.
     resident_mib: f64,
 }
 
 impl Contender {
-    /// Makes a file system and mounts it.
+    /// Creates a file system and mounts it.
     pub fn new(kind: Kind, folder: &Path) -> anyhow::Result<Self> {
         let directory = folder.join(format!("{kind:?}"));
         fs::create_dir(&directory)?;
@@ -84,7 +84,7 @@ impl Contender {
             if is_ours {
                 make.args(["mkfs.gfs2", "-O", "-p", "lock_nolock"]);
             } else {
-                // What would be done later, in the background, is done now.
+                // Initialize everything now, so that no background work disturbs the measurement.
                 make.args(["-q", "-E", "lazy_itable_init=0,lazy_journal_init=0"]);
             }
             output(make.arg(disk.path()))?;
@@ -94,7 +94,7 @@ impl Contender {
         Ok(contender)
     }
 
-    /// Where it is.
+    /// Returns the mount point.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -138,14 +138,14 @@ impl Contender {
             self.resident_mib = self.resident_mib()?;
         }
         output(Command::new("umount").arg(&self.directory))?;
-        // It may have something to write yet.
+        // The daemon may still be writing.
         self.server
             .take()
             .map_or(Ok(()), |mut server| server.wait().map(drop))
             .context("waiting for its server")
     }
 
-    /// Nothing of it is in memory afterwards, except for one that has nothing but memory.
+    /// Drops all caches and remounts, so that nothing of a disk-backed file system stays in memory.
     pub fn forget(&mut self) -> anyhow::Result<()> {
         super::forget(&self.directory)?;
         if self.disk.is_some() {
@@ -155,13 +155,13 @@ impl Contender {
         Ok(())
     }
 
-    /// The most that our daemon had in memory.
+    /// Returns the peak resident memory of the GFS2 daemon, across remounts.
     pub fn resident_mib(&self) -> anyhow::Result<f64> {
         let directory = self.directory.to_string_lossy().into_owned();
         let mut kib = 0;
         for process in fs::read_dir("/proc")? {
             let path = process?.path();
-            // Processes come and go.
+            // The process may have exited.
             let words = fs::read_to_string(path.join("cmdline")).unwrap_or_default();
             if words.contains("mount.gfs2") && words.split('\0').any(|word| word == directory) {
                 let status = fs::read_to_string(path.join("status")).unwrap_or_default();
@@ -189,10 +189,7 @@ fn disk(file: &Path) -> anyhow::Result<LoopDevice> {
     Ok(device)
 }
 
-/// The process behind `Kind::Floor`.
-///
-/// # Errors
-/// From mounting and serving.
+/// Serves the in-memory file system of [`Kind::Floor`] until it is unmounted.
 pub fn serve_floor(directory: &Path) -> anyhow::Result<()> {
     let floor = MemoryFs::new(Manner { stateless: false, writeback: true });
     let server = fuse::Server::start(MemoryFs::attach(directory)?, &floor.wishes())?;

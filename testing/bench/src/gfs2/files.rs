@@ -1,4 +1,4 @@
-//! What is done with files, and how long it takes.
+//! The file system workloads of `bench gfs2`.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -16,15 +16,15 @@ const FILE_BYTES: usize = 4096;
 const FILES_PER_DIRECTORY: usize = 200;
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// How much there is to do.
+/// The size of the workloads.
 pub struct Amount {
-    /// Directories with `FILES_PER_DIRECTORY` small files each.
+    /// The number of directories, each with [`FILES_PER_DIRECTORY`] small files.
     pub directories: usize,
-    /// MiB of the large file.
+    /// The size of the large file.
     pub large_mib: usize,
-    /// A source tree.
+    /// A tar archive of a source tree.
     pub tree: PathBuf,
-    /// Files in it.
+    /// The number of entries in the archive.
     pub tree_files: usize,
 }
 
@@ -44,7 +44,7 @@ impl Amount {
         Ok(Self { directories, large_mib, tree, tree_files })
     }
 
-    /// So many times less, and the same source tree.
+    /// Returns the sizes divided by `times`, with the same source tree.
     pub fn part(&self, times: usize) -> Self {
         Self {
             directories: self.directories.div_ceil(times),
@@ -55,20 +55,20 @@ impl Amount {
     }
 }
 
-/// One row.
+/// A workload, which becomes one row of the report.
 pub struct Step {
     pub what: &'static str,
     pub unit: &'static str,
-    /// Caches are emptied before.
+    /// Whether caches are dropped first.
     pub is_cold: bool,
     work: fn(&Path, &Amount) -> anyhow::Result<()>,
-    /// Who does not take part.
+    /// The contenders that skip this step.
     pub without: &'static [Kind],
     pub goals: &'static [(&'static str, f64)],
 }
 
 impl Step {
-    /// Of the large file, MiB a second are told.
+    /// Whether the result is a throughput rather than a duration.
     pub fn is_rate(&self) -> bool {
         self.unit == RATE
     }
@@ -90,10 +90,10 @@ const fn large(what: &'static str, is_cold: bool, work: fn(&Path, &Amount) -> an
     Step { what, unit: RATE, is_cold, work, without, goals: &[(EXT4, 0.8)] }
 }
 
-/// Of those whose work it is to wait for the daemon.
+/// The targets for workloads that are bound by round trips to the daemon.
 const SMALL: &[(&str, f64)] = &[(FLOOR, 0.6), (FUSE2FS, 2.5)];
 
-/// In this order: each finds what those before it have left.
+/// All workloads. Each depends on the files that the previous ones leave.
 pub const STEPS: &[Step] = &[
     step("create small files", false, create, SMALL),
     step("stat all", false, stat, &[(EXT4, 1.0)]),
@@ -108,7 +108,7 @@ pub const STEPS: &[Step] = &[
     large("read it, cold", true, read_large),
 ];
 
-/// Lets a contender take its turn.
+/// Runs a step on a contender, dropping caches first if the step requires it.
 pub fn measure(step: &Step, contender: &mut Contender, amount: &Amount) -> anyhow::Result<f64> {
     if step.is_cold {
         contender.forget()?;
@@ -116,12 +116,12 @@ pub fn measure(step: &Step, contender: &mut Contender, amount: &Amount) -> anyho
     take(step, contender.directory(), amount)
 }
 
-/// How long a step takes in a directory, or how fast it is.
+/// Runs a step in `directory`, and returns its duration in seconds or its rate in MiB/s.
 pub fn take(step: &Step, directory: &Path, amount: &Amount) -> anyhow::Result<f64> {
     let begun = Instant::now();
     (step.work)(directory, amount)?;
     let seconds = begun.elapsed().as_secs_f64();
-    // What it has put off is not to be paid by the next one.
+    // Flush deferred work, so that the next step does not pay for it.
     rustix::fs::syncfs(File::open(directory)?)?;
     Ok(if step.is_rate() { amount.large_mib as f64 / seconds } else { seconds })
 }
@@ -139,7 +139,7 @@ fn create(directory: &Path, amount: &Amount) -> anyhow::Result<()> {
     create_files(small_files(directory, amount))
 }
 
-/// Creates, writes and closes.
+/// Creates each file with 4 KiB of data.
 pub fn create_files(paths: impl Iterator<Item = PathBuf>) -> anyhow::Result<()> {
     for path in paths {
         File::create(path)?.write_all(&[b'x'; FILE_BYTES])?;

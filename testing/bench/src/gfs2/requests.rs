@@ -1,4 +1,4 @@
-//! How many requests the kernel sends for an operation, counted by its own tracing.
+//! Counts the FUSE requests per file operation, with the kernel's tracepoints.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -9,16 +9,16 @@ use anyhow::Context;
 use super::files::{self, Amount};
 use crate::figure::{Figure, Goal};
 
-/// Operations of one kind; their average counts.
+/// The number of operations to average over.
 const TIMES: usize = 100;
 
-/// Files in the directory that is listed.
+/// The number of files in the listed directory.
 const LISTED: usize = 20;
 
 const TRACING: &str = "/sys/kernel/tracing";
 const EVENT: &str = "events/fuse/fuse_request_send";
 
-/// A trace of one mount's requests, in a buffer of its own.
+/// A tracefs instance that records one mount's FUSE requests.
 struct Trace(PathBuf);
 
 impl Trace {
@@ -30,7 +30,7 @@ impl Trace {
         let trace = Self(Path::new(TRACING).join(format!("instances/bench-{}", std::process::id())));
         fs::create_dir(&trace.0).context("a trace")?;
         let device = directory.metadata()?.dev();
-        // In the kernel a device's number has 20 bits for the minor one.
+        // The kernel's internal `dev_t` has a 20-bit minor number.
         let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
         trace.set(
             &format!("{EVENT}/filter"),
@@ -45,7 +45,7 @@ impl Trace {
         fs::write(&path, value).with_context(|| path.display().to_string())
     }
 
-    /// Requests while something is done.
+    /// Counts the requests that are sent while `work` runs.
     fn during(&self, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<usize> {
         self.set("trace", "")?;
         self.set(&format!("{EVENT}/enable"), "1")?;
@@ -58,15 +58,12 @@ impl Trace {
 
 impl Drop for Trace {
     fn drop(&mut self) {
-        // It stays where the system's administrator sees it; nobody else can do more about it.
+        // If this fails, the instance stays visible in tracefs.
         let _ = fs::remove_dir(&self.0);
     }
 }
 
-/// Counts them.
-///
-/// # Errors
-/// Where the kernel cannot trace requests.
+/// Counts the requests for create, stat, listing and untar. Fails if the kernel lacks the FUSE tracepoints.
 pub fn count(directory: &Path, amount: &Amount) -> anyhow::Result<Vec<Figure>> {
     let trace = Trace::begin(directory)?;
     let folder = directory.join("counted");

@@ -1,4 +1,4 @@
-//! The kernel's GFS2 beside ours on the same node of User Mode Linux and the same disk, in turns.
+//! Compares the kernel's GFS2 with Lockstep's, alternating on one User Mode Linux node and disk.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -14,24 +14,21 @@ use crate::race::Race;
 
 const DISK_BYTES: u64 = 2 << 30;
 
-/// For all steps of a turn: every system call costs ten times what it costs outside.
+/// The timeout for one contender's steps. System calls are ten times slower than on the host.
 const TURN_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// Whose file system it is, and how it is mounted on `top`.
+/// Each contender's label, and its command to mount on `$top`.
 const MAKERS: [(&str, &str); 2] = [
     ("ours", "/mailbox/lockstep mount.gfs2 /dev/ubda $top"),
     ("the kernel's", "mount -i -t gfs2 /dev/ubda $top"),
 ];
 
-/// Measures both, step by step.
-///
-/// # Errors
-/// Of a node that does not do what it is told.
+/// Runs the warm-cache steps on both implementations for `rounds` rounds.
 pub fn race(segment: &Segment, rounds: usize, folder: &Path, amount: &Amount) -> anyhow::Result<Vec<Race>> {
     let (disk, shelf) = (folder.join("uml.img"), folder.join("uml"));
     File::create(&disk)?.set_len(DISK_BYTES)?;
     let mut node = Node::boot(segment, Seat::First, &shelf, &disk)?;
-    // Not every path of the host's is one of the node's.
+    // The node cannot see all of the host's paths.
     fs::copy(interop::program_under_test(), shelf.join("lockstep"))?;
     fs::copy(std::env::current_exe()?, shelf.join("bench"))?;
     fs::copy(&amount.tree, shelf.join("tree.tar"))?;
@@ -56,10 +53,7 @@ pub fn race(segment: &Segment, rounds: usize, folder: &Path, amount: &Amount) ->
     Ok(races)
 }
 
-/// What runs on the node: prints a line for each step that needs no cold caches.
-///
-/// # Errors
-/// From the file system.
+/// Runs each step that needs no cold cache in `directory`, and prints one result per line.
 pub fn measure(directory: &Path, amount: &Amount) -> anyhow::Result<()> {
     for step in STEPS.iter().filter(|step| !step.is_cold) {
         println!("{}", files::take(step, directory, amount).context(step.what)?);

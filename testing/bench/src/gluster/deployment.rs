@@ -1,4 +1,4 @@
-//! A client that has one contender at /mnt/webData.
+//! One contender of the GlusterFS benchmarks, mounted on a client at /mnt/webData.
 
 use std::time::{Duration, Instant};
 
@@ -9,25 +9,26 @@ use super::steps::{COLD, Measure, STEPS, Step};
 use crate::Effort;
 use crate::fio::{self, Subject};
 
-/// As many as the tutorial has.
+/// The number of servers, as in the tutorial.
 const SERVERS: usize = 4;
 
 const HEAL_TIME_MAX: Duration = Duration::from_secs(150);
 
-/// The pids of a server's bricks and of the client's mount, whoever made them. The brackets keep the shell itself out.
+/// Sets `$pids` to a server's brick processes, of either implementation. The brackets keep the shell itself
+/// from matching.
 const BRICKS: &str = "pids=$(grep -lE '(^|/)glusterfs[d]' /proc/[0-9]*/cmdline | cut -d / -f 3)";
 const MOUNT: &str = "pids=$(grep -lE 'glusterf[s]' /proc/[0-9]*/cmdline | cut -d / -f 3)";
 
 const RESIDENT_KIB: &str = "grep VmRSS /proc/$pid/status | tr -dc '0-9\\n'";
 
-/// What is measured.
+/// The file system that a deployment mounts.
 #[derive(Clone, Copy, Debug)]
 pub enum Contender {
-    /// One brick's file system, mounted by the client itself.
+    /// A local ext4 on the client.
     Disk,
-    /// A file system in memory behind FUSE.
+    /// An in-memory FUSE file system.
     Floor,
-    /// Four servers of one make.
+    /// A volume on four servers, with the given server and client implementations.
     Volume { servers: Maker, client: Maker },
 }
 
@@ -37,7 +38,8 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// `at_servers` is typed at each before it gets its brick below /srv.
+    /// Deploys a contender. `at_servers` is a script that runs on each server before its brick is created
+    /// below /srv.
     pub fn start(contender: Contender, at_servers: &str) -> anyhow::Result<Self> {
         let local = |mount: &str| {
             let pool = Pool::start(&[])?;
@@ -68,7 +70,7 @@ impl Deployment {
         Ok(Self { pool, contender })
     }
 
-    /// A value for each step; of a volume then the seconds for healing and for `heal info`.
+    /// Returns one result per step. For a volume, appends the seconds for a heal and for `heal info`.
     pub fn measure(&self, effort: Effort, with_client: bool) -> anyhow::Result<Vec<f64>> {
         effort.limit_mbit.map_or(Ok(()), |mbit| self.pool.limit_client(mbit))?;
         let (mut values, mut processor_s) = (Vec::new(), 0.0);
@@ -119,7 +121,7 @@ impl Deployment {
         }
     }
 
-    /// How long a script takes in the volume.
+    /// Runs a script in the mount and returns its duration.
     pub fn seconds(&self, script: &str) -> anyhow::Result<f64> {
         let timed = format!(
             "cd /mnt/webData; b=$(date +%s%N)\n{{ {script}\n}} > /run/said\necho $(($(date +%s%N) - b))"
@@ -128,8 +130,8 @@ impl Deployment {
         Ok(ns / 1e9)
     }
 
-    /// From the moment when a brick comes back until nothing is left of what it missed. The index says that; `heal info` would take
-    /// locks and time.
+    /// Returns the seconds from a brick's restart until it is fully healed. Polls the index directly, because
+    /// `heal info` takes locks and time.
     fn heal(&self) -> anyhow::Result<f64> {
         self.pool.run(1, &format!("{BRICKS}; kill -9 $pids"))?;
         self.pool.run_at_client(
@@ -148,7 +150,7 @@ impl Deployment {
         Ok(begun.elapsed().as_secs_f64())
     }
 
-    /// What all bricks have taken so far, and the client if it is compared.
+    /// Returns the CPU time used so far by all bricks, and with `with_client` also by the client.
     fn processor_s(&self, with_client: bool) -> anyhow::Result<f64> {
         const TICKS: &str = "cut -d ' ' -f 14,15 /proc/$pid/stat";
         if !matches!(self.contender, Contender::Volume { .. }) {
@@ -158,17 +160,17 @@ impl Deployment {
         Ok((self.sum(TICKS)? + client) / rustix::param::clock_ticks_per_second() as f64)
     }
 
-    /// What a brick has in memory.
+    /// Returns the average resident memory of a brick.
     pub fn resident_mib(&self) -> anyhow::Result<f64> {
         Ok(self.sum(RESIDENT_KIB)? / 1024.0 / SERVERS as f64)
     }
 
-    /// What the mount's processes have in memory.
+    /// Returns the resident memory of the mount's processes.
     pub fn client_mib(&self) -> anyhow::Result<f64> {
         Ok(self.sum_at_client(RESIDENT_KIB)? / 1024.0)
     }
 
-    /// All numbers that a command says of each brick.
+    /// Runs `command` for each brick process and sums the numbers that it prints.
     fn sum(&self, command: &str) -> anyhow::Result<f64> {
         (0..SERVERS).map(|server| total(&self.pool.run(server, &for_each(BRICKS, command))?)).sum()
     }
@@ -185,6 +187,6 @@ fn for_each(pids: &str, command: &str) -> String {
 fn total(numbers: &str) -> anyhow::Result<f64> {
     numbers
         .split_whitespace()
-        .map(|word| word.parse::<f64>().with_context(|| format!("{word:?} is no number")))
+        .map(|word| word.parse::<f64>().with_context(|| format!("{word:?} is not a number")))
         .sum()
 }

@@ -1,18 +1,18 @@
-//! The work, and the aims for it.
+//! The workloads of the GlusterFS benchmarks, and their targets.
 
 use crate::fio::{READ_16, WRITE_1, WRITE_16, Work};
 
-/// What is measured of a step.
+/// The metric that a step reports.
 pub enum Measure {
-    /// How long it takes.
+    /// The script's duration.
     Seconds,
-    /// How many of these it does in a second.
+    /// This amount divided by the script's duration, with its unit.
     Rate(f64, &'static str),
-    /// What fio does in a second, with these words beside its own. The step is what comes before.
+    /// The IOPS of an fio workload, with extra arguments.
     Fio(Work, &'static [&'static str]),
-    /// Processor time for the step before this one: of all bricks, and of the client where clients are compared.
+    /// The CPU time of the previous step: of all bricks, plus the client if clients are compared.
     Processor,
-    /// MB/s of siege, whose words the step has, at an nginx that serves the volume.
+    /// The throughput of siege against an nginx that serves the volume. The script holds siege's arguments.
     Siege,
 }
 
@@ -21,15 +21,15 @@ pub struct Goals {
     pub client: f64,
 }
 
-/// One row.
+/// A workload, which becomes one row of the report.
 pub struct Step {
     pub what: &'static str,
-    /// How many times as good as the original's best servers, and its client on them, are to be.
+    /// The target ratios to upstream's best result.
     pub goals: Goals,
     pub measure: Measure,
-    /// Done in the volume, and not measured.
+    /// A setup script that runs in the mount, untimed.
     pub before: &'static str,
-    /// Done there and measured.
+    /// The timed script, which runs in the mount.
     pub script: &'static str,
 }
 
@@ -43,22 +43,25 @@ const fn step(
     Step { what, goals: Goals { servers, client }, measure, before, script }
 }
 
-/// Forgets what kernels have read. The volume is mounted anew before it, so that the client's daemon forgets too. A file that another client,
-/// such as a self-heal daemon, has just locked is not leased for a second.
+/// A setup script that drops the kernel's caches. It also triggers a remount, which clears the client
+/// daemon's.
+///
+/// The sleep is needed because a file that another client, such as a self-heal daemon, has just locked gets
+/// no lease for a second.
 pub const COLD: &str = "sleep 1.5; sync; echo 3 > /proc/sys/vm/drop_caches";
 
-/// A tree as programs come in: 300 files in 60 directories.
+/// A setup script that creates an archive like a source tree: 300 files in 60 directories.
 const TREE: &str = "mkdir /run/tree; cd /run/tree
 for d in $(seq 60); do mkdir $d; for f in 1 2 3 4 5; do head -c $((d * f * 80)) /dev/urandom > $d/$f; done; done
 tar -cf /run/tree.tar .; cd /mnt/webData; mkdir one";
 
-/// The tutorial's file, and a web server for it.
+/// A setup script that creates the tutorial's 2 MiB file and starts nginx.
 const NGINX: &str = "head -c 2M /dev/urandom > 2mbR; chmod a+rx . 2mbR; cd /
 echo 'worker_processes auto; pid /run/nginx.pid; events {}
 http { sendfile on; access_log off; server { listen 127.0.0.1:80; root /mnt/webData; } }' > /run/nginx.conf
 nginx -e /run/nginx.log -c /run/nginx.conf";
 
-/// In the order of the table of what the original reaches, by which the goals are meant.
+/// All workloads, in running order.
 pub const STEPS: &[Step] = &[
     step(
         "sequential write, 1 MiB",

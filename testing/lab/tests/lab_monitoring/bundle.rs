@@ -5,7 +5,8 @@ use testing_lab::TestLab;
 
 use crate::PATIENCE;
 
-/// Every invented secret starts with `planted`. The generated ones go to /root/secrets, and leak into a log.
+/// Plants secrets that all start with `planted`. Generated secrets are listed in /root/secrets and leaked
+/// into a log.
 const PLANT: &str = r#"set -e; mkdir -p /etc/cluster /var/log/lockstep /root/out
 crm configure primitive ipmi stonith:fence_openstack params login=admin passwd='planted-in-cib' meta target-role=Stopped
 printf '# shared-secret\n#   "planted-in-comment";\n' > /etc/drbd.d/r0.res.bak
@@ -76,7 +77,8 @@ fn the_rest_is_there(lab: &TestLab) {
     assert_eq!(lab.inside("a", "find /root/out -type f ! -name manifest.json").lines().count(), listed);
 }
 
-/// The mount's daemon has taken the request and waits for a stopped brick, so the reader cannot even be killed.
+/// The mount's daemon has accepted the read and waits for a stopped brick, so the reader cannot even be
+/// killed.
 fn a_hung_mount_delays_it_and_an_interruption_leaves_nothing(lab: &TestLab) {
     let brick = "$(cat /run/gluster/vols/www/*.pid)";
     lab.inside(

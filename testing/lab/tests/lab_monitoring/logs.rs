@@ -7,10 +7,10 @@ use crate::PATIENCE;
 
 const LOGROTATE: &str = include_str!("../../../../crates/platform/logging/lockstep.logrotate");
 
-/// Lists the daemons' processes, holders included.
+/// A command that lists the daemons' processes, including their supervisors.
 const DAEMONS: &str = "pgrep -f '^[^ ]*(gluster|lockstep (drbd|cluster|witness|mount|gluster))'";
 
-/// `a` has the defaults; `b` writes JSON to files, DRBD's on a tiny file system.
+/// Leaves `a` with the default logging, and makes `b` write JSON to files, DRBD's on a tiny file system.
 pub fn configure(lab: &TestLab) {
     lab.inside("a", "rm -rf /var/log/glusterfs /var/log/lockstep");
     lab.inside(
@@ -46,7 +46,8 @@ fn records_have_fields(lab: &TestLab) {
 }
 
 fn sighup_reopens_and_kills_nobody(lab: &TestLab) {
-    // On `a`: three holders with their workers, the cluster, glusterd, two bricks, self-heal and rebalance.
+    // On `a`: three supervisors with their workers, the cluster daemon, glusterd, two bricks, self-heal and
+    // rebalance.
     for (server, count) in [("a", 12), ("w", 1)] {
         lab.within(PATIENCE, server, &format!("test $(cat /proc/*/task/*/comm | grep -cx log) = {count}"));
     }
@@ -60,7 +61,7 @@ fn sighup_reopens_and_kills_nobody(lab: &TestLab) {
     for server in ["w", "a"] {
         lab.inside(server, &format!("kill -HUP $({DAEMONS})"));
     }
-    // Sooner than an idle daemon would reopen its log without the signal.
+    // The timeout is shorter than the interval at which an idle daemon reopens its log by itself.
     lab.within(PATIENCE / 3, "a", "! ls -l /proc/*/fd/ | grep log.old");
     assert_eq!(
         lab.inside("a", "stat -c %a /var/log/glusterfs/*.log /var/log/glusterfs/bricks/*.log"),
@@ -85,7 +86,7 @@ fn logrotate_works_beside_the_original_configuration(lab: &TestLab) {
 fn a_stalled_journal_and_a_full_disk_block_nothing(lab: &TestLab) {
     lab.inside("b", "cd /var/log/lockstep; : > drbd.log; ! cat /dev/zero > filler");
     lab.inside("a", "systemctl kill -s STOP systemd-journald");
-    // Fills the socket's queue: the last sender gets no datagram in.
+    // Fill the socket's queue, until a sender blocks.
     let send = "echo MESSAGE=x | timeout 0.3 socat -u - UNIX-SENDTO:/run/systemd/journal/socket";
     lab.inside("a", &format!("while {send}; do :; done"));
     let work = "drbdadm pause-sync r0 && drbdadm resume-sync r0 && echo y > /mnt/shared/file && sync /mnt/shared/file";

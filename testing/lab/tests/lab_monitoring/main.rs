@@ -12,7 +12,7 @@ use testing_lab::{TestLab, can_run};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Its first sync outlasts the test.
+/// A DRBD resource whose initial sync is slow enough to outlast the test.
 const RESOURCE: &str = r#"resource r0 {
     device /dev/drbd0; disk /dev/xvdb; meta-disk internal;
     net { cram-hmac-alg sha1; shared-secret "planted-in-drbd"; }
@@ -47,7 +47,7 @@ fn start_gfs2_on_a_mirror(lab: &TestLab) {
     let witness = Witness { server: "w", address: "10.1.0.4" };
     cluster::configure_with_witness(lab, &[("a", "10.1.0.2"), ("b", "10.1.0.3")], Some(&witness));
     for server in ["a", "b", "w"] {
-        // No node is lost here, however loaded the machine is.
+        // Use a long token timeout, so that load cannot evict a node.
         lab.inside(server, "sed -i 's/token: .*/token: 3000/' /etc/corosync/corosync.conf");
     }
     cluster::daemon(lab, "w", "witness");
@@ -71,7 +71,8 @@ fn start_gfs2_on_a_mirror(lab: &TestLab) {
     );
 }
 
-/// A replicated volume that is mounted on `a`, and a distributed one whose rebalance waits for a stopped brick.
+/// Creates a replicated volume that is mounted on `a`, and a distributed one whose rebalance waits for a
+/// stopped brick.
 fn start_gluster(lab: &TestLab) {
     lab.inside("b", "mkdir -p /bricks && glusterd");
     lab.inside(

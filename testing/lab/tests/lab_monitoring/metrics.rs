@@ -39,7 +39,8 @@ pub fn check(lab: &TestLab) {
     lab.inside("a", "pkill -CONT -f '^lockstep glustershd'");
 }
 
-/// The unit's sandbox is a mount namespace, with a copy of every mount.
+/// Checks that the exporter's sandbox, a mount namespace with a copy of every mount, does not keep unmounted
+/// file systems alive.
 pub fn the_exporter_keeps_no_mount_alive(lab: &TestLab) {
     lab.within(PATIENCE, "a", "umount /mnt/www");
     lab.inside("a", "umount /mnt/shared");

@@ -1,5 +1,5 @@
 #!/bin/sh
-# The first process of the guest: a root of its own over the host's, with cgroups of version 2 as systemd mounts them.
+# The guest's process 1: creates an overlay over the host's root, and mounts cgroup v2 as systemd would.
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LC_ALL=C
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys

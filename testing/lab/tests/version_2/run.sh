@@ -1,4 +1,4 @@
-# In the guest: a server, its limits, what is outside them, and what is left of it.
+# Runs in the guest: boots a server, and checks its limits, the exempt daemons and the cleanup.
 for module in loop fuse bridge veth nf_tables tun; do modprobe $module; done
 ip link set lo up
 mkdir /sys/fs/cgroup/host
@@ -14,7 +14,7 @@ lab fault pause a
 echo "paused $(grep frozen cgroup.events)"
 lab fault resume a
 echo "resumed $(grep frozen cgroup.events)"
-# A smaller limit, as a megabyte costs time in this kernel.
+# Use a smaller limit, because filling memory is slow in this kernel.
 echo 33554432 > server/memory.max
 nova ssh a 'head -c 64M /dev/zero | tail -c 64M > /dev/null'
 echo "beyond $(grep -w oom_kill server/memory.events)"

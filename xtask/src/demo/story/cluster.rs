@@ -1,11 +1,11 @@
-//! The tutorial's second half: both are Primary, a cluster keeps them together, and both serve one tree.
+//! The tutorial's dual-primary setup: a cluster, GFS2, and two web servers on one directory tree.
 
 use anyhow::ensure;
 
 use crate::demo::story::Story;
 use crate::demo::tutorial::block;
 
-/// Each change is asked of both web servers.
+/// Changes a page fifty times, and checks each time that both web servers serve the new version.
 const CHANGES: &str = "for i in $(seq 50); do echo $i > /clustered/index.html; \
                        [ \"$(curl -s drbd0 drbd1 | xargs)\" = \"$i $i\" ] || echo \"$i is not served\"; done";
 
@@ -22,19 +22,19 @@ impl Story<'_> {
     }
 
     pub(super) fn cluster(&mut self) -> anyhow::Result<()> {
-        self.screen.chapter("A cluster, so that each knows what the other does");
+        self.screen.chapter("A cluster, to coordinate the two servers");
         self.both(block("hosts")?)?;
         self.both(block("cluster.conf")?)?;
         self.both(block("corosync.conf")?)?;
         self.screen.own(
-            "Each waits for the other, and as long as an earlier life could have a say (`token: 3000`):",
+            "Each node waits for the other, and for leases from before its start to expire (`token: 3000`):",
         );
         self.both("service cman start")?;
         self.both("service pacemaker start")?;
-        self.screen.own("After a boot all of it is to start by itself:");
+        self.screen.own("Enable everything at boot:");
         self.both("update-rc.d drbd enable && update-rc.d cman enable && update-rc.d pacemaker enable")?;
         self.typed("drbd0", block("crm")?)?;
-        // The lock manager's two names, and the dummy for fencing.
+        // Three clones: two for the DLM's daemons and one for the dummy fence device.
         self.await_success("drbd0", "test $(crm status | grep -c 'Started: . drbd0 drbd1 .') = 3")?;
         self.typed("drbd0", "crm status")?;
         self.moments.note("a cluster of two, the lock manager runs", "");

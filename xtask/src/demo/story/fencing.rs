@@ -1,4 +1,4 @@
-//! One of two Primaries is lost, turned off for good, and comes back; the other one goes on.
+//! One of two Primaries loses power, is fenced and comes back, while the other keeps serving.
 
 use std::time::{Duration, Instant};
 
@@ -8,20 +8,20 @@ use crate::demo::story::{STATE_TIME_MAX, Story, is_in_sync};
 use crate::demo::tutorial::block;
 use crate::demo::work::{Work, files_below};
 
-/// What the web servers serve while one of them is lost.
+/// The contents of the page that is served during the failure.
 const PAGE: &str = "one tree";
 
-/// Somebody who looks at a page again and again.
+/// A shell loop that requests the page continuously.
 const VISITOR: &str = "while sleep 0.02; do curl -sf -m 30 http://drbd0 || echo no answer; done";
 
-/// Enough of each writer that the cut comes in full flow.
+/// The number of files that each writer must acknowledge before the power cut.
 const FILES_MIN: usize = 30;
 
-/// Where the writers write.
+/// The directory of drbd0's writer.
 const OURS: &str = "/clustered/log0";
 const THEIRS: &str = "/clustered/log1";
 
-/// What goes on in drbd0 all the time.
+/// The workloads that run in drbd0 throughout the failure.
 pub(super) struct GoesOn {
     writer: Work,
     visitor: Work,
@@ -31,13 +31,13 @@ impl Story<'_> {
     pub(super) fn fence_device(&mut self) -> anyhow::Result<()> {
         self.screen.chapter("A way to turn a lost server off");
         self.screen.own(
-            "A server that is not heard any more may still write. The tutorial's `stonith:null` turns nobody off: the other\n\
-             one would wait until somebody has looked. The lab has what a cloud has, an API that turns servers off:",
+            "An unresponsive server may still write. The tutorial's `stonith:null` cannot fence it, so the other server\n\
+             would wait for an administrator. Like a real cloud, the lab has an API that powers servers off:",
         );
         self.screen.typed(">", "lockstep lab api &");
         self.lab.run_beside(&["lab", "api"])?;
         self.typed("drbd0", block("crm-fencing")?)?;
-        self.screen.own("And the mirror lets nobody write alone before that is done:");
+        self.screen.own("And DRBD blocks writes without the peer until it is fenced:");
         self.both(block("r0-fencing")?)?;
         self.await_success("drbd0", "crm status | grep -q 'st-cloud.*Started'")?;
         self.typed("drbd0", "crm status | grep st-cloud")?;
@@ -59,8 +59,8 @@ impl Story<'_> {
         let lines = lost.acknowledged(THEIRS)?;
 
         self.screen.own(
-            "Now drbd0 may not write: first the cluster waits three seconds for a word of drbd1 (`token: 3000`), then it has it\n\
-             turned off.",
+            "Now drbd0 may not write: first the cluster waits three seconds for a heartbeat (`token: 3000`), then it\n\
+             fences drbd1.",
         );
         let stood = writer.pause_at(self.lab, cut + Duration::from_millis(500), STATE_TIME_MAX)?;
         self.typed("drbd0", "journalctl --boot --output cat --no-pager --unit corosync | grep 'fenced'")?;
@@ -89,7 +89,7 @@ impl Story<'_> {
         let GoesOn { mut writer, visitor } = goes_on;
         self.screen.chapter("drbd1 comes back");
         self.screen.own(
-            "Nobody types anything in it: it boots, finds the cluster and its mirror, gets what it has missed, and mounts\n\
+            "No commands are needed: drbd1 boots, rejoins the cluster and its DRBD peer, resyncs, and mounts\n\
              /clustered. That takes some seconds.",
         );
         let begun = Instant::now();
@@ -112,7 +112,7 @@ impl Story<'_> {
             format!("{time:.1} s after power-on, {kib} KiB resynced"),
         );
 
-        // What still runs in drbd0 has done its part.
+        // Stop the workloads in drbd0.
         self.quiet("drbd0", "pkill -f '[u]random'; pkill -f '[w]hile sleep'")?;
         let stood = writer.longest_pause(begun).as_secs_f64();
         let files = writer.acknowledged(OURS)?;
@@ -127,7 +127,7 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// Both see the same, and the file system is sound.
+    /// Checks that both servers see the same files, and that fsck finds no errors.
     pub(super) fn compare_trees(&mut self) -> anyhow::Result<()> {
         self.screen.chapter("The same in both");
         let line = "cd /clustered && find . -type f -exec sha256sum {} + | sort | sha256sum";

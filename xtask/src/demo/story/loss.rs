@@ -1,4 +1,5 @@
-//! The Primary is lost in mid-write and taken back: what was acknowledged is there, and only what differs is sent.
+//! The Primary loses power during writes and comes back: acknowledged data survives, and only changed blocks
+//! are resynced.
 
 use std::time::Instant;
 
@@ -8,13 +9,13 @@ use crate::demo::story::{Story, is_in_sync};
 use crate::demo::tutorial::LOG;
 use crate::demo::work::{Work, files_below};
 
-/// Enough that the cut comes in full flow.
+/// The number of files that the writer must acknowledge before the power cut.
 const FILES_MIN: usize = 100;
 
-/// Where the writer writes.
+/// The writer's directory.
 const LOGGED: &str = "/drbd/log";
 
-/// What the writer acknowledged, and when the cut began.
+/// The checksums of the acknowledged files, and the time of the power cut.
 pub(super) struct Acknowledged {
     lines: Vec<String>,
     cut: Instant,
@@ -62,7 +63,7 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// Looks in drbd0 for files that a writer has acknowledged.
+    /// Verifies in drbd0 the checksums of the files that a writer acknowledged.
     pub(super) fn check_acknowledged(&self, lines: &[String]) -> anyhow::Result<()> {
         let count = lines.len();
         self.screen.typed("drbd0#", "sha256sum --quiet -c acknowledged");
@@ -94,13 +95,13 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// How much drbd1 got when it came back: not everything.
+    /// Returns the amount that drbd1 resynced when it came back. Fails if that was a full sync.
     pub(super) fn resynced_kib(&self) -> anyhow::Result<u64> {
         let line = self.quiet("drbd1", &format!("{LOG} | grep -o 'will sync [0-9]* KB' | tail -n 1"))?;
         let kib: u64 = line
             .split_whitespace()
             .find_map(|word| word.parse().ok())
-            .with_context(|| format!("drbd1's log says of no resync how much it sends: {line:?}"))?;
+            .with_context(|| format!("drbd1's log does not show the size of a resync: {line:?}"))?;
         ensure!(kib < self.usable_bytes >> 10, "drbd1 was synced in full ({kib} KiB), not by what differs");
         Ok(kib)
     }

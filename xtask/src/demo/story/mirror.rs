@@ -1,4 +1,4 @@
-//! The tutorial's part one: from nothing to a mirrored file system whose roles are swapped.
+//! The tutorial's first part: from an empty lab to a file system on DRBD whose roles are swapped.
 
 use std::time::Instant;
 
@@ -8,7 +8,7 @@ use crate::demo::moments::mib_per_s;
 use crate::demo::story::{Story, is_in_sync};
 use crate::demo::tutorial::{self, FDISK, IMAGE, RATE, SERVERS, block};
 
-/// What `files` writes as one file.
+/// The size of the large file that the demo writes.
 const BIG_MIB: u64 = 64;
 
 impl Story<'_> {
@@ -32,7 +32,7 @@ impl Story<'_> {
             self.screen.output(&table);
         }
         for server in SERVERS {
-            // A server's root begins as the host's; what the host has of this is not meant.
+            // A server's root starts as a copy of the host's, so remove any configuration that the host has.
             self.quiet(server.name, "rm -rf /drbd /clustered /etc/drbd.d/*.res /var/lib/pacemaker")?;
         }
         self.moments.note("network, two servers, a volume each", "");
@@ -132,7 +132,7 @@ impl Story<'_> {
     }
 }
 
-/// The row `id` of a table of properties.
+/// Extracts the id from a `Property | Value` table.
 fn id_in(table: &str) -> anyhow::Result<String> {
     let id = table.lines().find_map(|line| {
         let mut cells = line.split('|').map(str::trim).skip(1);
@@ -141,7 +141,7 @@ fn id_in(table: &str) -> anyhow::Result<String> {
     Ok(id.with_context(|| format!("no id in\n{table}"))?.to_owned())
 }
 
-/// The seconds in dd's last line: `67108864 bytes (67 MB, 64 MiB) copied, 0.5 s, 134 MB/s`.
+/// Extracts the seconds from dd's summary: `67108864 bytes (67 MB, 64 MiB) copied, 0.5 s, 134 MB/s`.
 fn dd_seconds(printed: &str) -> Option<f64> {
     let (_, rest) = printed.split_once(" copied, ")?;
     let (seconds, _) = rest.split_once(" s")?;

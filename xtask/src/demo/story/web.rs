@@ -1,4 +1,4 @@
-//! Part B, typed from the tables of docs/tutorial.md: a GlusterFS volume and its web heads under siege.
+//! Part B, run from the tables of docs/tutorial.md: a GlusterFS volume and its web heads under load.
 
 use std::thread;
 use std::time::Instant;
@@ -9,10 +9,10 @@ use testing_lab::tutorial::{Now, Step, parts, steps};
 use crate::demo::story::{POLL, STATE_TIME_MAX, Story};
 use crate::demo::tutorial::{self, SIEGE};
 
-/// Left out of `nova boot`: the user may have no key, and `nova ssh` needs none.
+/// The option that is removed from `nova boot`: the user may have no key, and `nova ssh` needs none.
 const KEY: &str = " --file /root/.ssh/authorized_keys=$HOME/.ssh/id_rsa.pub";
 
-/// What each siege of part B is called in the closing table.
+/// The column heading for each siege run in the closing table.
 const SIEGES: [&str; 2] = ["two heads", "growth, power cut"];
 
 impl Story<'_> {
@@ -33,7 +33,7 @@ impl Story<'_> {
         self.compare_sieges(&reports)
     }
 
-    /// Types a line and holds it to its row. Returns what the first server printed.
+    /// Runs a step and checks the output that its row expects. Returns the first server's output.
     fn step(&self, step: &Step<'_>, line: &str) -> anyhow::Result<String> {
         let (row, begun) = (step.row, Instant::now());
         let servers = row.servers();
@@ -46,15 +46,16 @@ impl Story<'_> {
             thread::sleep(POLL);
             results = self.run_step(step, line)?;
         }
-        // What a mended row says is the refusal of the tutorial's own line.
+        // In a corrected row, the expected output belongs to the original command, which the demo does not
+        // run.
         if row.now != Now::Instead {
             expected.extend(&step.says);
         }
         for (index, (succeeded, output)) in results.iter().enumerate() {
-            // A reboot may end the connection before the command does.
+            // A reboot may close the connection before the command exits.
             let succeeded = *succeeded || line.ends_with("reboot");
             let missing = expected.iter().find(|text| !output.contains(**text));
-            // Of a group the first server is shown, and nova's tables of what it has created are not.
+            // Show only the first server's output, and omit nova's property tables.
             if !succeeded || missing.is_some() || (index == 0 && !output.contains("| Property ")) {
                 self.screen.output(&tutorial::dialogue(output, &step.answers.lines().collect::<Vec<_>>()));
             }
@@ -76,7 +77,7 @@ impl Story<'_> {
             let threads: Vec<_> = servers.into_iter().map(start).collect();
             threads
                 .into_iter()
-                .map(|thread| thread.join().map_err(|_| anyhow!("`{line}` broke off"))?)
+                .map(|thread| thread.join().map_err(|_| anyhow!("the thread for `{line}` panicked"))?)
                 .collect()
         })
     }
@@ -107,7 +108,7 @@ impl Story<'_> {
     }
 }
 
-/// The number on a line of siege's report.
+/// Returns the value on the line `label` of siege's report.
 fn figure<'a>(report: &'a str, label: &str) -> Option<&'a str> {
     report.lines().find_map(|line| line.strip_prefix(label)?.strip_prefix(':')?.split_whitespace().next())
 }

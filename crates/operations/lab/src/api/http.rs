@@ -1,4 +1,4 @@
-//! As much of HTTP/1.1 (RFC 9112) as one request on a connection needs.
+//! A minimal HTTP/1.1 server side (RFC 9112) for one request per connection.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -10,32 +10,27 @@ const HEAD_BYTES_MAX: u64 = 64 << 10;
 const BODY_BYTES_MAX: u64 = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What is asked.
+/// A parsed HTTP request.
 pub struct Request {
-    /// `GET` and others.
     pub method: String,
-    /// Without a query.
+    /// The request's path, without the query string.
     pub path: String,
     head: Vec<(String, String)>,
-    /// Null if it was no JSON.
+    /// The JSON body, or null if the body is not JSON.
     pub body: Value,
 }
 
-/// What is answered.
+/// An HTTP response with a JSON body.
 pub struct Answer {
-    /// Three digits.
     pub status: u16,
-    /// `X-Subject-Token`.
+    /// The value of the `X-Subject-Token` header, if one is sent.
     pub token: Option<&'static str>,
-    /// Nothing if it is null.
+    /// The body. Null is sent as an empty body.
     pub body: Value,
 }
 
 impl Request {
-    /// Reads one.
-    ///
-    /// # Errors
-    /// It is no HTTP, too long, or comes too slowly.
+    /// Reads one request, with limits on its size and on the time per read.
     pub fn read(caller: &TcpStream) -> io::Result<Self> {
         caller.set_read_timeout(Some(PATIENCE))?;
         let mut from = BufReader::new(caller);
@@ -69,7 +64,7 @@ impl Request {
         Ok(request)
     }
 
-    /// A header's value.
+    /// Returns the value of a header, whose name is compared case-insensitively.
     pub fn header(&self, name: &str) -> Option<&str> {
         let found = self.head.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
         found.map(|(_, value)| value.as_str())
@@ -77,14 +72,11 @@ impl Request {
 }
 
 impl Answer {
-    /// Sends it, as the last on this connection.
-    ///
-    /// # Errors
-    /// The caller is gone.
+    /// Sends the response with `Connection: close`.
     pub fn write(&self, caller: &mut TcpStream) -> io::Result<()> {
         let body = if self.body.is_null() { String::new() } else { self.body.to_string() };
         let token = self.token.map(|token| format!("X-Subject-Token: {token}\r\n")).unwrap_or_default();
-        // What a status is called nobody reads.
+        // Clients ignore the reason phrase.
         let head = format!(
             "HTTP/1.1 {} -\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n{token}\r\n",
             self.status,

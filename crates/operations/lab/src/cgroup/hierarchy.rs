@@ -1,37 +1,33 @@
-//! Where this system has its cgroups mounted.
+//! Discovery of the host's cgroup mounts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The cgroup file systems of this system: version 1 has one for each controller, version 2 one for all.
+/// The mounted cgroup file systems: one per controller in cgroup v1, one for all controllers in v2.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub struct Hierarchies {
-    /// Version 1: mount points and mount options.
+    /// The mount point and mount options of each v1 hierarchy.
     v1: Vec<(PathBuf, Vec<String>)>,
-    /// Version 2.
+    /// The mount point of the v2 hierarchy.
     unified: Option<PathBuf>,
 }
 
-/// Where a controller's files are.
+/// The root of the hierarchy that has a given controller.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Seat<'a> {
-    /// In a hierarchy of its own.
     V1(&'a Path),
-    /// In the one of all controllers.
     V2(&'a Path),
 }
 
 impl Hierarchies {
-    /// Those that this process sees.
-    ///
-    /// # Errors
-    /// There is no /proc.
+    /// Reads the cgroup mounts of this process's mount namespace.
     pub fn mounted() -> Result<Self, String> {
         let mounts = fs::read_to_string("/proc/self/mounts");
         mounts.map(|text| Self::parse(&text)).map_err(|error| format!("/proc/self/mounts: {error}"))
     }
 
-    /// From lines of `cgroup /sys/fs/cgroup/cpu cgroup rw,cpu 0 0`. The first mount of a hierarchy counts.
+    /// Parses lines such as `cgroup /sys/fs/cgroup/cpu cgroup rw,cpu 0 0`. The first mount of a hierarchy
+    /// wins.
     fn parse(mounts: &str) -> Self {
         let mut found = Self::default();
         for line in mounts.lines() {
@@ -49,7 +45,8 @@ impl Hierarchies {
         found
     }
 
-    /// The hierarchy of version 1 with this controller, or of this name (`name=systemd`).
+    /// Returns the root of the v1 hierarchy with this mount option: a controller, or a name such as
+    /// `name=systemd`.
     pub fn v1(&self, option: &str) -> Option<&Path> {
         self.v1
             .iter()
@@ -57,15 +54,12 @@ impl Hierarchies {
             .map(|(path, _)| path.as_path())
     }
 
-    /// The hierarchy of version 2.
+    /// Returns the root of the v2 hierarchy, if it is mounted.
     pub fn unified(&self) -> Option<&Path> {
         self.unified.as_deref()
     }
 
-    /// Where a controller is.
-    ///
-    /// # Errors
-    /// Nowhere; why.
+    /// Finds the hierarchy that has the controller `name`. The error says why there is none.
     pub fn controller(&self, name: &str) -> Result<Seat<'_>, String> {
         if let Some(root) = self.v1(name) {
             return Ok(Seat::V1(root));
@@ -78,9 +72,11 @@ impl Hierarchies {
         Err(format!("no {name} controller in {}", root.display()))
     }
 
-    /// The roots in which servers have cgroups: of the hierarchy that tells a systemd's processes apart, and of the
-    /// controllers that limit or stop them. Where there is version 1 alone, a systemd uses all controllers but cpuset,
-    /// whose cgroups take no process before they are told which processors they have.
+    /// Returns the hierarchies in which servers get cgroups: the v2 hierarchy, and the v1 memory, cpu and
+    /// freezer hierarchies.
+    ///
+    /// Without v2, systemd uses every v1 hierarchy, so all are returned except cpuset, whose cgroups accept
+    /// no process until CPUs are assigned.
     pub fn roots(&self) -> Vec<&Path> {
         let has = |options: &[String], wanted: &[&str]| options.iter().any(|o| wanted.contains(&o.as_str()));
         let needed = |options: &[String]| match self.unified {
@@ -97,7 +93,7 @@ mod tests {
     use super::{Hierarchies, Seat};
     use std::path::Path;
 
-    /// `/proc/self/mounts` of a Debian 10: both versions.
+    /// `/proc/self/mounts` of Debian 10, which mounts both cgroup versions.
     const HYBRID: &str = "tmpfs /sys/fs/cgroup tmpfs ro,nosuid,nodev,noexec,mode=755 0 0
 cgroup2 /sys/fs/cgroup/unified cgroup2 rw,nosuid,nodev,noexec,relatime,nsdelegate 0 0
 cgroup /sys/fs/cgroup/systemd cgroup rw,nosuid,nodev,noexec,relatime,xattr,name=systemd 0 0

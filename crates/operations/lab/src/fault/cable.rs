@@ -1,4 +1,4 @@
-//! Bad cables: frames that are lost or late, and how many pass in a time.
+//! Link impairments: packet loss, delay and rate limits.
 
 use super::Cables;
 use crate::error::Result;
@@ -8,14 +8,13 @@ use crate::state::Records;
 use crate::wire;
 use crate::wire::quality::{Quality, Wire};
 
-/// Which frames a fault is about.
+/// The direction of the traffic that an impairment affects.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Way {
-    /// What the server receives.
+    /// Frames that the server receives.
     In,
-    /// What it sends.
+    /// Frames that the server sends.
     Out,
-    /// All.
     Both,
 }
 
@@ -29,19 +28,19 @@ impl Way {
     }
 }
 
-/// One property of a cable. 0 undoes it.
+/// One impairment of a link. A value of 0 removes it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Ailment {
-    /// Percent of the frames.
+    /// The percentage of frames to drop.
     Loss(f64),
-    /// Milliseconds, and how far they vary.
+    /// The delay and its jitter, in milliseconds.
     Delay(f64, f64),
-    /// Megabits per second.
+    /// The rate limit, in megabits per second.
     Rate(f64),
 }
 
 impl Ailment {
-    /// The words after `lockstep lab fault` that bring it about.
+    /// Returns the arguments of `lockstep lab fault` that set this impairment.
     fn words(self, cables: &str, way: Option<&str>) -> Vec<String> {
         let mut words = match self {
             Self::Loss(percent) => vec!["loss".to_owned(), cables.to_owned(), percent.to_string()],
@@ -70,7 +69,7 @@ impl Ailment {
         }
     }
 
-    /// What ails a way.
+    /// Lists the nonzero impairments in `quality`.
     fn all(quality: &Quality) -> Vec<Self> {
         let all = [
             Self::Loss(quality.loss_percent),
@@ -90,10 +89,7 @@ impl Ailment {
     }
 }
 
-/// Gives the cables `SERVER[:NETWORK]` a bad property, or takes it from them. Lasts over reboots.
-///
-/// # Errors
-/// No such server or network, the server has no interface there, or what the system says.
+/// Sets or removes an impairment on the interfaces `SERVER[:NETWORK]`. It persists across reboots.
 pub fn set(lab: &Lab, wanted: &str, ailment: Ailment, way: Way) -> Result<()> {
     let lock = lab.lock()?;
     let before = Records::load(lab)?;
@@ -111,7 +107,7 @@ pub fn set(lab: &Lab, wanted: &str, ailment: Ailment, way: Way) -> Result<()> {
     }
     records.faults.wires.retain(|wire| !wire.inbound.is_perfect() || !wire.outbound.is_perfect());
     if let Err(error) = wire::apply(lab, &records).and_then(|()| records.save(lab, &lock)) {
-        // As it was; why not is what the first error says.
+        // Roll back, and report the original error.
         let _ = wire::apply(lab, &before);
         return Err(error);
     }
@@ -119,7 +115,7 @@ pub fn set(lab: &Lab, wanted: &str, ailment: Ailment, way: Way) -> Result<()> {
     events::append(lab, kind, &ailment.words(&cables.word(), way.word()))
 }
 
-/// What ails a cable, each as its words and its meaning.
+/// Lists a link's impairments, each as its command arguments and a description.
 pub fn in_force(cable: &str, wire: &Wire) -> Vec<(Vec<String>, String)> {
     let (inbound, outbound) = (Ailment::all(&wire.inbound), Ailment::all(&wire.outbound));
     let both: Vec<Ailment> = inbound.iter().copied().filter(|ailment| outbound.contains(ailment)).collect();

@@ -1,4 +1,4 @@
-//! Clocks that jump.
+//! `lockstep lab fault clock`: makes a server's wall clock jump.
 
 use crate::clock;
 use crate::error::{Error, Result};
@@ -6,25 +6,22 @@ use crate::events::{self, Kind};
 use crate::place::Lab;
 use crate::state::Records;
 
-/// Units of time, the largest first: their word, and milliseconds.
+/// The suffix and the length in milliseconds of each time unit, largest first.
 const UNITS: [(&str, i64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
-/// No clock is further off: a thousand years.
+/// The largest clock offset: a thousand years.
 const AHEAD_MS_MAX: i64 = 365_250 * 86_400_000;
 
-/// What becomes of a clock.
+/// A change to a server's clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Jump {
-    /// It jumps by so many milliseconds.
+    /// Add this many milliseconds to the current offset.
     By(i64),
-    /// It shows the machine's time again.
+    /// Return to the host's time.
     True,
 }
 
-/// Reads `+1h`, `-30s`, `+250ms` or `true`.
-///
-/// # Errors
-/// What would be right.
+/// Parses `+1h`, `-30s`, `+250ms` or `true`.
 pub fn jump(text: &str) -> std::result::Result<Jump, String> {
     if text == "true" {
         return Ok(Jump::True);
@@ -40,17 +37,14 @@ pub fn jump(text: &str) -> std::result::Result<Jump, String> {
     Ok(Jump::By(if text.starts_with('-') { -ms } else { ms }))
 }
 
-/// As [`jump`] reads it, in the largest unit that says it exactly.
+/// Formats an offset for [`parse_jump`], in the largest unit that represents it exactly.
 fn text(ms: i64) -> String {
     let sign = if ms < 0 { '-' } else { '+' };
     let exact = UNITS.into_iter().find(|(_, unit_ms)| ms % unit_ms == 0);
     exact.map_or_else(String::new, |(word, unit_ms)| format!("{sign}{}{word}", (ms / unit_ms).unsigned_abs()))
 }
 
-/// Lets a server's clock jump, from what it shows now. Lasts over reboots.
-///
-/// # Errors
-/// No such server, libfaketime is not installed, a clock too far off, or the system's refusal.
+/// Applies a jump to a server's clock. The offset persists across reboots.
 pub fn set(lab: &Lab, wanted: &str, jump: Jump) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
@@ -62,7 +56,7 @@ pub fn set(lab: &Lab, wanted: &str, jump: Jump) -> Result<()> {
     };
     if ahead_ms.abs() > AHEAD_MS_MAX {
         return Err(Error::refused(format!(
-            "fault clock: the clock of {} would be {} wrong; {} is the most",
+            "fault clock: the clock of {} would be off by {}; the limit is {}",
             server.name,
             text(ahead_ms),
             text(AHEAD_MS_MAX)
@@ -73,7 +67,7 @@ pub fn set(lab: &Lab, wanted: &str, jump: Jump) -> Result<()> {
         records.faults.clocks.push((server.id, ahead_ms));
     }
     if let Err(error) = clock::set(lab, &server, ahead_ms).and_then(|()| records.save(lab, &lock)) {
-        // As it was; why not is what the first error says.
+        // Roll back, and report the original error.
         let _ = clock::set(lab, &server, before_ms);
         return Err(error);
     }
@@ -83,7 +77,7 @@ pub fn set(lab: &Lab, wanted: &str, jump: Jump) -> Result<()> {
     }
 }
 
-/// A wrong clock, as its words and its meaning.
+/// Returns the command arguments and the description of a clock offset.
 pub fn in_force(server: &str, ahead_ms: i64) -> ([String; 3], String) {
     let text = text(ahead_ms);
     let (amount, way) = (&text[1..], if ahead_ms < 0 { "behind" } else { "ahead" });

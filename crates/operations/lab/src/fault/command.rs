@@ -1,4 +1,4 @@
-//! The words after `lockstep lab fault`: the one definition that the command line and scenarios are read by.
+//! The arguments of `lockstep lab fault`. Scenario files are parsed with the same definitions.
 
 use clap::{Args, Subcommand};
 
@@ -13,160 +13,160 @@ use crate::state::Records;
 use crate::volume_fault::{self, VolumeFaultCommand};
 use crate::wire;
 
-/// A longer delay loses the connections that it is to slow down.
+/// The longest delay. A longer one would break the connections that it is meant to slow down.
 const DELAY_MS_MAX: f64 = 60_000.0;
 
-/// No wire of ours is faster.
+/// The highest rate limit, well above what the relay can forward.
 const RATE_MBIT_MAX: f64 = 100_000.0;
 
-/// The command line.
+/// The arguments of `lockstep lab fault`.
 #[derive(Debug, Args)]
 pub struct FaultCommand {
-    /// Print as JSON what is in force afterwards
+    /// Print the active faults as JSON afterwards
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
     fault: Fault,
 }
 
-/// One fault, or what undoes some.
+/// A command that injects, lists or heals faults.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Fault {
-    /// Cut a server's power: what its volumes had not been told to flush is lost. It stays off
+    /// Cut a server's power: unflushed writes to its volumes are lost, and it stays off
     PowerCut {
-        /// Name or id
+        /// Name or id of the server
         server: String,
     },
     /// Boot a server that is off
     PowerOn {
-        /// Name or id
+        /// Name or id of the server
         server: String,
     },
-    /// Kill a server's process 1, and with it all others. The kernel still writes back what they wrote. It stays off
+    /// Kill all of a server's processes; the kernel still writes back their data, and the server stays off
     Kill {
-        /// Name or id
+        /// Name or id of the server
         server: String,
     },
-    /// Stop every process of a server where it is
+    /// Freeze all of a server's processes
     Pause {
-        /// Name or id
+        /// Name or id of the server
         server: String,
     },
-    /// Let a paused server go on
+    /// Resume a paused server
     Resume {
-        /// Name or id
+        /// Name or id of the server
         server: String,
     },
-    /// Let the wall clock of a server jump; needs libfaketime. Programs see it that nova ssh or systemd started after the
-    /// server's first jump, later jumps at once; monotonic clocks go on
+    /// Make a server's wall clock jump; needs libfaketime. Affects programs that nova ssh or systemd starts
+    /// after the server's first jump, and those see later jumps at once. Monotonic clocks are unaffected
     Clock {
-        /// Name or id
+        /// Name or id of the server
         server: String,
-        /// How far from what it shows now, or `true` for the machine's time again
+        /// Offset from the server's current time, or `true` to return to the host's time
         #[arg(value_name = "+1h|-30s|true", value_parser = clock::jump, allow_hyphen_values = true)]
         jump: Jump,
     },
-    /// Pull a server's cables, all or those to one network; it sees its carrier go
+    /// Unplug a server's interfaces, all or those on one network; they lose their carrier
     LinkDown {
-        /// Whose, and to which network
+        /// The server, and optionally one of its networks
         #[arg(value_name = "SERVER[:NETWORK]")]
         cables: String,
-        /// The network, as a word of its own
+        /// The network, as a separate argument
         #[arg(hide = true)]
         network: Option<String>,
     },
-    /// Plug a server's cables in again
+    /// Plug a server's interfaces in again
     LinkUp {
-        /// Whose, and to which network
+        /// The server, and optionally one of its networks
         #[arg(value_name = "SERVER[:NETWORK]")]
         cables: String,
-        /// The network, as a word of its own
+        /// The network, as a separate argument
         #[arg(hide = true)]
         network: Option<String>,
     },
-    /// Lose a part of the frames on a server's cables; 0 ends that
+    /// Drop a percentage of a server's frames; 0 removes the fault
     Loss {
-        /// Whose cables, and to which network
+        /// The server, and optionally one of its networks
         #[arg(value_name = "SERVER[:NETWORK]")]
         cables: String,
-        /// Of a hundred frames, chosen by chance
+        /// Percentage of frames to drop at random
         #[arg(value_parser = percent)]
         percent: f64,
-        /// Which frames
+        /// Direction of the affected frames
         #[command(flatten)]
         way: WayArgs,
     },
-    /// Let frames on a server's cables come late; 0 ends that
+    /// Delay a server's frames; 0 removes the fault
     Delay {
-        /// Whose cables, and to which network
+        /// The server, and optionally one of its networks
         #[arg(value_name = "SERVER[:NETWORK]")]
         cables: String,
-        /// Milliseconds, each way
+        /// Delay in milliseconds, in each direction
         #[arg(value_parser = milliseconds)]
         ms: f64,
-        /// Vary the delay by up to so many milliseconds, up and down; frames stay in order
+        /// Vary the delay by up to this many milliseconds in either direction; frames stay in order
         #[arg(long, value_name = "MS", value_parser = milliseconds, default_value = "0")]
         jitter: f64,
-        /// Which frames
+        /// Direction of the affected frames
         #[command(flatten)]
         way: WayArgs,
     },
-    /// Limit how much passes on a server's cables; 0 ends that
+    /// Limit a server's bandwidth; 0 removes the fault
     Rate {
-        /// Whose cables, and to which network
+        /// The server, and optionally one of its networks
         #[arg(value_name = "SERVER[:NETWORK]")]
         cables: String,
-        /// Megabits per second, each way
+        /// Megabits per second, in each direction
         #[arg(value_parser = megabits)]
         mbit: f64,
-        /// Which frames
+        /// Direction of the affected frames
         #[command(flatten)]
         way: WayArgs,
     },
-    /// Let two servers no longer hear each other, on any network
+    /// Drop all traffic between two servers, on every network
     Partition {
-        /// Name or id
+        /// Name or id of the first server
         server: String,
-        /// Name or id
+        /// Name or id of the second server
         other: String,
-        /// OTHER does not hear SERVER; SERVER still hears OTHER
+        /// Drop only the traffic from SERVER to OTHER
         #[arg(long)]
         one_way: bool,
     },
-    /// Let a network pass no more frames, between whichever servers
+    /// Drop all traffic on a network
     Cut {
-        /// Name or id
+        /// Name or id of the network
         network: String,
     },
-    /// Let a network pass frames again
+    /// Restore a network that was cut
     Mend {
-        /// Name or id
+        /// Name or id of the network
         network: String,
     },
-    /// Break a volume, all of it or a range of bytes, attached or not
+    /// Inject a fault into a volume or a byte range of it, attached or not
     Volume(VolumeFaultCommand),
-    /// List the faults that are in force
+    /// List the active faults
     List,
-    /// End all partitions, or those between two servers, or with --all every fault
+    /// Remove all partitions, those between two servers, or with --all every fault
     Heal {
-        /// Name or id
+        /// Name or id of the first server
         #[arg(requires = "other")]
         server: Option<String>,
-        /// Name or id
+        /// Name or id of the second server
         other: Option<String>,
-        /// Every fault there is; servers that a fault ended are booted
+        /// Heal every fault, and boot the servers that a fault stopped
         #[arg(long, conflicts_with = "server")]
         all: bool,
     },
 }
 
-/// Which frames; both ways without a word.
+/// The direction of the affected frames. The default is both.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct WayArgs {
-    /// Only what the server receives
+    /// Only frames that the server receives
     #[arg(long = "in", conflicts_with = "outbound")]
     inbound: bool,
-    /// Only what the server sends
+    /// Only frames that the server sends
     #[arg(long = "out")]
     outbound: bool,
 }
@@ -201,10 +201,7 @@ fn megabits(text: &str) -> std::result::Result<f64, String> {
 }
 
 impl Fault {
-    /// Does it, and gives what a person should be told.
-    ///
-    /// # Errors
-    /// What was refused; then nothing has changed.
+    /// Executes the command and returns the text to print.
     pub fn run(&self, lab: &Lab) -> Result<String> {
         match self {
             Self::PowerCut { server } => server::fell(lab, Fall::PowerCut, "fault power-cut", server)?,
@@ -241,10 +238,8 @@ impl Fault {
         Ok(String::new())
     }
 
-    /// Whether the lab knows what it names, and its numbers go together: what can be told before it is its turn.
-    ///
-    /// # Errors
-    /// What is wrong with it.
+    /// Validates names and numbers without changing anything, so that a scenario can be checked before it
+    /// starts.
     pub fn check(&self, records: &Records) -> Result<()> {
         match self {
             Self::PowerCut { server }
@@ -276,36 +271,33 @@ impl Fault {
     }
 }
 
-/// Nothing arrives before it was sent.
+/// Rejects a jitter larger than the delay, which would deliver frames before they were sent.
 fn fits(ms: f64, jitter_ms: f64) -> Result<()> {
     if jitter_ms <= ms {
         return Ok(());
     }
     Err(Error::refused(format!(
-        "fault delay: a jitter of {jitter_ms} ms around {ms} ms; use at most the delay itself"
+        "fault delay: a jitter of {jitter_ms} ms exceeds the delay of {ms} ms; use at most the delay itself"
     )))
 }
 
-/// A relay that died is noticed by whoever looks at the faults.
+/// Restarts the link relay if it has died, and reports that on stderr.
 fn revive_wires(lab: &Lab) -> Result<()> {
     let _lock = lab.lock()?;
     if wire::revive(lab, &Records::load(lab)?)? {
         eprintln!(
-            "the process that carries frames over bad cables had died: nothing passed there; it runs again"
+            "the relay for impaired links had died, so they passed no frames; it has been restarted"
         );
     }
     Ok(())
 }
 
-/// `SERVER NETWORK` is `SERVER:NETWORK`.
+/// Joins the arguments `SERVER NETWORK` into `SERVER:NETWORK`.
 fn joined(server: &str, network: Option<&str>) -> String {
     network.map_or_else(|| server.to_owned(), |network| format!("{server}:{network}"))
 }
 
-/// Runs one command of `lockstep lab fault`, and gives what to print.
-///
-/// # Errors
-/// What was refused.
+/// Runs `lockstep lab fault` and returns the text to print.
 pub fn run(lab: &Lab, command: &FaultCommand) -> Result<String> {
     let said = command.fault.run(lab)?;
     if !command.json {

@@ -1,4 +1,4 @@
-//! `lockstep lab fault heal`: the undoing of faults.
+//! `lockstep lab fault heal`: removes faults.
 
 use crate::cgroup;
 use crate::clock;
@@ -12,10 +12,7 @@ use crate::supervisor;
 use crate::volume_fault;
 use crate::wire;
 
-/// Ends every partition, or those of the two servers named.
-///
-/// # Errors
-/// No such servers.
+/// Removes all partitions, or only those between the two named servers.
 pub fn partitions(lab: &Lab, between: Option<(&str, &str)>) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
@@ -32,10 +29,10 @@ pub fn partitions(lab: &Lab, between: Option<(&str, &str)>) -> Result<()> {
     events::append(lab, Kind::Heal, &words.collect::<Vec<_>>())
 }
 
-/// Undoes every fault, and boots the servers that a fault ended. Gives the names of those.
+/// Heals every fault and boots the servers that a fault stopped. Returns the names of those servers.
 ///
 /// # Errors
-/// The first thing that could not be undone; all else is.
+/// Returns the first failure after attempting the remaining steps.
 pub fn all(lab: &Lab) -> Result<Vec<String>> {
     let (mut done, fallen) = {
         let lock = lab.lock()?;

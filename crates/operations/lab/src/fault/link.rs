@@ -1,4 +1,4 @@
-//! A server's cables: pulled and plugged in again.
+//! `lockstep lab fault link-down` and `link-up`.
 
 use super::Cables;
 use crate::error::Result;
@@ -8,10 +8,7 @@ use crate::life::Life;
 use crate::place::Lab;
 use crate::state::Records;
 
-/// Pulls (`up` false) or plugs in the cables `SERVER[:NETWORK]`. The server sees its carrier go. Lasts over reboots.
-///
-/// # Errors
-/// No such server or network, or the server has no interface there.
+/// Sets the carrier of the interfaces `SERVER[:NETWORK]`. The state persists across reboots.
 pub fn set(lab: &Lab, wanted: &str, up: bool) -> Result<()> {
     let (kind, word) = if up { (Kind::Heal, "link-up") } else { (Kind::Fault, "link-down") };
     let lock = lab.lock()?;

@@ -1,4 +1,4 @@
-//! `lockstep lab fault list`: what is in force.
+//! `lockstep lab fault list`: the active faults.
 
 use serde::Serialize;
 use uuid::Uuid;
@@ -9,47 +9,40 @@ use crate::place::Lab;
 use crate::state::{Records, Server};
 use crate::table;
 
-/// A part of the lab that can be broken.
+/// A component of the lab that a fault can affect.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Part {
-    /// A network.
     Network(Uuid),
-    /// A server.
     Server(Uuid),
-    /// An interface of a server, by its number.
+    /// A server's id and the index of one of its interfaces.
     Interface(Uuid, usize),
-    /// A volume.
     Volume(Uuid),
 }
 
-/// One fault that is in force.
+/// An active fault, described for display.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub struct InForce {
-    /// The words after `lockstep lab fault` that bring it about.
+    /// The arguments of `lockstep lab fault` that inject this fault.
     pub words: Vec<String>,
-    /// What that means now, in a sentence.
+    /// A one-sentence description of the effect.
     pub meaning: String,
-    /// What is broken, for whoever draws it.
+    /// The affected components, which `lockstep lab show` marks.
     #[serde(skip)]
     pub parts: Vec<Part>,
 }
 
 impl InForce {
-    /// From its words and its meaning.
     pub fn new<W: Into<String>>(words: impl IntoIterator<Item = W>, meaning: String) -> Self {
         Self { words: words.into_iter().map(Into::into).collect(), meaning, parts: Vec::new() }
     }
 
-    /// The same, of these parts.
+    /// Sets the affected components.
     pub fn of(self, parts: impl IntoIterator<Item = Part>) -> Self {
         Self { parts: parts.into_iter().collect(), ..self }
     }
 }
 
-/// Every fault of the lab that is in force.
-///
-/// # Errors
-/// Records that cannot be read.
+/// Lists all active faults of the lab.
 pub fn in_force(lab: &Lab) -> Result<Vec<InForce>> {
     let records = Records::load(lab)?;
     let mut all = Vec::new();
@@ -80,7 +73,7 @@ fn partitions(records: &Records) -> Vec<InForce> {
     let name = |id| records.server_by_id(id).map_or("?", |server| &server.name);
     let mut all = Vec::new();
     for (place, silence) in records.faults.silences.iter().enumerate() {
-        // Of a pair, the first is as it was typed.
+        // List a two-way partition once, by its first rule, which has the order that the user typed.
         if records.faults.silences[..place].contains(&silence.back()) {
             continue;
         }
@@ -135,7 +128,7 @@ fn of_server(records: &Records, server: &Server, paused: bool) -> Vec<InForce> {
     all
 }
 
-/// As a table for people; nothing but a word if all is well.
+/// Formats faults as a table, or as a one-line note if there are none.
 pub fn text(all: &[InForce]) -> String {
     if all.is_empty() {
         return "no fault is in force\n".to_owned();
@@ -145,7 +138,7 @@ pub fn text(all: &[InForce]) -> String {
     table::render(&["Fault", "In force"], &rows)
 }
 
-/// As JSON for programs.
+/// Formats faults as a JSON array.
 pub fn json(all: &[InForce]) -> String {
     serde_json::to_string_pretty(all).unwrap_or_default() + "\n"
 }

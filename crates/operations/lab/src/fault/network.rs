@@ -1,4 +1,4 @@
-//! Silence: between two servers, or on a whole network. Nobody sees a carrier go; frames are just gone.
+//! Network partitions and cuts. Frames are dropped silently; interfaces keep their carrier.
 
 use super::record::Silence;
 use crate::error::{Error, Result};
@@ -7,18 +7,15 @@ use crate::fabric;
 use crate::place::Lab;
 use crate::state::Records;
 
-/// Lets two servers no longer hear each other on any network, or with `one_way` the second no longer the first.
-/// Lasts over reboots.
-///
-/// # Errors
-/// No such servers, or one server twice.
+/// Drops all traffic between servers `a` and `b`, or with `one_way` only from `a` to `b`. The partition
+/// persists across reboots.
 pub fn partition(lab: &Lab, a: &str, b: &str, one_way: bool) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
     let (a, b) =
         (records.server("fault partition", a)?.clone(), records.server("fault partition", b)?.clone());
     if a.id == b.id {
-        return Err(Error::refused(format!("fault partition: {} is one server, name two", a.name)));
+        return Err(Error::refused(format!("fault partition: both arguments name {}; give two different servers", a.name)));
     }
     let there = Silence { from: a.id, to: b.id };
     let back = Silence { from: b.id, to: a.id };
@@ -34,10 +31,7 @@ pub fn partition(lab: &Lab, a: &str, b: &str, one_way: bool) -> Result<()> {
     events::append(lab, Kind::Fault, &words.collect::<Vec<_>>())
 }
 
-/// Cuts a network: its switch passes no more frames, between whichever servers; or mends it. Lasts over reboots.
-///
-/// # Errors
-/// No such network.
+/// Cuts or restores a whole network. The state persists across reboots.
 pub fn set_cut(lab: &Lab, wanted: &str, cut: bool) -> Result<()> {
     let (kind, word) = if cut { (Kind::Fault, "cut") } else { (Kind::Heal, "mend") };
     let lock = lab.lock()?;

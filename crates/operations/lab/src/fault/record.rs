@@ -1,4 +1,4 @@
-//! What the lab's records say is broken.
+//! The persistent record of active faults.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -6,23 +6,24 @@ use uuid::Uuid;
 use super::server::Fall;
 use crate::wire::quality::{Quality, Wire};
 
-/// Everything that is broken and lasts over reboots, but for pulled cables, which are the interfaces' own.
+/// The faults that persist across reboots. Pulled cables and volume faults are recorded with their interface
+/// or volume instead.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Faults {
-    /// Who does not hear whom.
+    /// One rule for each blocked direction between two servers.
     pub silences: Vec<Silence>,
-    /// Networks that pass no frames.
+    /// The ids of the networks that are cut.
     pub cuts: Vec<Uuid>,
-    /// Servers that a fault ended; the next boot takes one off.
+    /// The servers that a fault stopped. A server is removed from the list when it boots.
     pub fallen: Vec<(Uuid, Fall)>,
-    /// Bad cables.
+    /// The links with loss, delay or a rate limit.
     pub wires: Vec<Wire>,
-    /// Wrong clocks: the server, and milliseconds that its clock is ahead.
+    /// The id and the clock offset, in milliseconds, of each server with a wrong clock.
     pub clocks: Vec<(Uuid, i64)>,
 }
 
 impl Faults {
-    /// Drops what is about a server or a network that is no more.
+    /// Removes all faults that refer to a deleted server or network.
     pub fn forget(&mut self, gone: Uuid) {
         self.silences.retain(|silence| silence.from != gone && silence.to != gone);
         self.cuts.retain(|&network| network != gone);
@@ -31,12 +32,12 @@ impl Faults {
         self.clocks.retain(|&(server, _)| server != gone);
     }
 
-    /// Milliseconds that a server's clock is ahead.
+    /// Returns a server's clock offset, which is negative if the clock is behind.
     pub fn clock_ahead_ms(&self, server: Uuid) -> i64 {
         self.clocks.iter().find(|&&(other, _)| other == server).map_or(0, |&(_, ahead_ms)| ahead_ms)
     }
 
-    /// What is wrong with a cable, to be changed; nothing yet.
+    /// Returns the impairments of an interface, adding an empty entry if there is none.
     pub fn wire_mut(&mut self, server: Uuid, index: usize) -> &mut Wire {
         let there = self.wires.iter().position(|wire| (wire.server, wire.index) == (server, index));
         let place = there.unwrap_or_else(|| {
@@ -47,28 +48,28 @@ impl Faults {
         &mut self.wires[place]
     }
 
-    /// Whether a server does not hear another.
+    /// Whether traffic from `from` to `to` is dropped.
     pub fn silent(&self, from: Uuid, to: Uuid) -> bool {
         self.silences.contains(&Silence { from, to })
     }
 }
 
-/// One server does not hear another, on any network.
+/// A rule that drops all traffic from one server to another, on every network.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Silence {
-    /// Whose frames are gone.
+    /// The sending server.
     pub from: Uuid,
-    /// Who does not get them.
+    /// The receiving server.
     pub to: Uuid,
 }
 
 impl Silence {
-    /// The same the other way.
+    /// Returns the rule for the opposite direction.
     pub fn back(self) -> Self {
         Self { from: self.to, to: self.from }
     }
 
-    /// Whether it is between these two, one way or the other.
+    /// Whether the rule applies to these two servers, in either direction.
     pub fn is_between(self, a: Uuid, b: Uuid) -> bool {
         [(a, b), (b, a)].contains(&(self.from, self.to))
     }

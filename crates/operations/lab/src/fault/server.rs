@@ -1,4 +1,4 @@
-//! What befalls a server as a whole: its power cut, its process 1 killed, or all of it stopped for a while.
+//! Faults that affect a whole server: power cut, kill and pause.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,18 +10,18 @@ use crate::place::Lab;
 use crate::power;
 use crate::state::Records;
 
-/// How a server falls.
+/// How a fault stops a server.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fall {
-    /// Its volumes stop taking writes first: what was not flushed is lost.
+    /// The volumes stop accepting writes before the processes die, so unflushed data is lost.
     PowerCut,
-    /// Its processes die; what it had written is written back by the kernel that outlives it.
+    /// The processes die, and the host's kernel still writes back their dirty pages.
     Kill,
 }
 
 impl Fall {
-    /// As a user types it.
+    /// Returns the name of the `lockstep lab fault` subcommand.
     pub fn word(self) -> &'static str {
         match self {
             Self::PowerCut => "power-cut",
@@ -30,10 +30,7 @@ impl Fall {
     }
 }
 
-/// Ends a running server. It stays off until somebody boots it, or `heal --all` does.
-///
-/// # Errors
-/// No such server, it is off, or something of it that could not be stopped.
+/// Stops a running server without a shutdown. It stays off until it is booted or `heal --all` runs.
 pub fn fell(lab: &Lab, fall: Fall, verb: &str, wanted: &str) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
@@ -44,11 +41,11 @@ pub fn fell(lab: &Lab, fall: Fall, verb: &str, wanted: &str) -> Result<()> {
     events::append(lab, Kind::Fault, &[fall.word(), &server.name])
 }
 
-/// Stops every process of a running server where it is, or lets them go on. Its peers hear nothing of it meanwhile; its
-/// kernel still answers pings. Ends with the server.
+/// Freezes or thaws all processes of a running server. The kernel still answers pings. A pause ends when the
+/// server stops.
 ///
 /// # Errors
-/// No such server, it is off or boots, or it is paused (runs) already.
+/// The server is unknown, off or booting, or already in the requested state.
 pub fn set_paused(lab: &Lab, wanted: &str, paused: bool) -> Result<()> {
     let (kind, word) = if paused { (Kind::Fault, "pause") } else { (Kind::Heal, "resume") };
     let verb = format!("fault {word}");
@@ -58,7 +55,7 @@ pub fn set_paused(lab: &Lab, wanted: &str, paused: bool) -> Result<()> {
     let life = Life::load(lab, server.id)?;
     let status = Life::status(life.as_ref());
     let (Some(mut life), Status::Active) = (life, status) else {
-        let what = if status == Status::Reboot { "boots" } else { "is off" };
+        let what = if status == Status::Reboot { "is booting" } else { "is off" };
         return Err(Error::refused(format!("{verb}: server {} {what}", server.name)));
     };
     if life.paused == paused {

@@ -1,4 +1,5 @@
-//! The connections of one forward: each is met on the host's loopback and begun anew in the server's network.
+//! Relays a forward's connections: accepts on the host's loopback interface and connects from inside the
+//! server's network namespace.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, Shutdown, TcpListener, TcpStream};
@@ -13,13 +14,13 @@ use crate::netns;
 use crate::place::Lab;
 use crate::state::Records;
 
-/// Connections that are carried at once; further ones wait.
+/// The maximum number of concurrent connections. Further ones wait.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Time for each address of the server to answer.
+/// The connect timeout for each of the server's addresses.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Time before trying again when this process can open no more sockets for the moment.
+/// The pause after a failed accept, for example when descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 struct Relay {
@@ -28,11 +29,11 @@ struct Relay {
     server_port: u16,
     carried: Mutex<usize>,
     place_is_free: Condvar,
-    /// Why the last connection was refused; said once, not for each of a browser's many.
+    /// The last connection error. Repeats are not printed, because a browser opens many connections.
     said: Mutex<String>,
 }
 
-/// One of the places; given back when the connection ends, however it does.
+/// One of the [`CONNECTIONS_MAX`] connection slots, released on drop.
 struct Place(Arc<Relay>);
 
 impl Place {
@@ -53,10 +54,7 @@ impl Drop for Place {
     }
 }
 
-/// Carries what comes to these listeners, on threads of its own, until the process ends.
-///
-/// # Errors
-/// No thread could be started.
+/// Starts threads that relay connections from `listeners` until the process exits.
 pub fn start(lab: &Lab, listeners: Vec<TcpListener>, server: String, server_port: u16) -> Result<()> {
     let relay = Arc::new(Relay {
         lab: lab.clone(),
@@ -82,7 +80,7 @@ fn accept(relay: &Arc<Relay>, listener: &TcpListener) {
             continue;
         };
         let place = Place::wait(relay);
-        // Without a thread the connection ends at once, and its place is free again.
+        // If no thread can be started, the connection closes and its slot is released.
         let _ = thread::Builder::new().spawn(move || {
             let relay = &place.0;
             let why = match relay.reach() {
@@ -100,15 +98,15 @@ fn accept(relay: &Arc<Relay>, listener: &TcpListener) {
     }
 }
 
-/// Ends a connection so that the other side sees it was refused, not that it was answered with nothing.
+/// Makes the connection end with a reset, so that the client sees a failure rather than an empty response.
 fn refuse(client: &TcpStream) {
-    // Closing it then sends a reset.
+    // With a zero linger time, close sends RST.
     let _ = rustix::net::sockopt::set_socket_linger(client, Some(Duration::ZERO));
 }
 
 impl Relay {
-    /// Connects inside the server's network to the first of its addresses that takes it. Loopback is none of them:
-    /// what a server offers there is not for others.
+    /// Connects to the first of the server's addresses that accepts. Loopback is not tried, because services
+    /// there are private to the server.
     fn reach(&self) -> Result<TcpStream> {
         let Self { lab, server: name, server_port, .. } = self;
         let records = Records::load(lab)?;
@@ -120,7 +118,7 @@ impl Relay {
         let v6 = server.nics.iter().filter_map(|nic| nic.address_v6.map(IpAddr::V6));
         let addresses: Vec<IpAddr> = v4.chain(v6).collect();
         let connect = || {
-            let mut last = io::Error::other("it has no interface");
+            let mut last = io::Error::other("the server has no interface");
             for &address in &addresses {
                 match TcpStream::connect_timeout(&(address, *server_port).into(), CONNECT_PATIENCE) {
                     Ok(stream) => return Ok(stream),
@@ -136,14 +134,14 @@ impl Relay {
     fn say(&self, why: String) {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         if !why.is_empty() && *said != why {
-            // A terminal that has gone away needs no message.
+            // The terminal may be closed.
             let _ = writeln!(io::stderr(), "{why}");
         }
         *said = why;
     }
 }
 
-/// Carries bytes both ways until both ways have ended. One that ends does not end the other.
+/// Copies data in both directions until both have ended. A half-close is passed on.
 fn carry(client: &TcpStream, server: &TcpStream) {
     thread::scope(|scope| {
         let back = thread::Builder::new().spawn_scoped(scope, || one_way(server, client));
@@ -158,7 +156,7 @@ fn one_way(mut from: &TcpStream, mut to: &TcpStream) {
         let _ = to.shutdown(Shutdown::Write);
         return;
     }
-    // One side is gone: nothing that the other still sends would be heard.
+    // One side has failed, so close both directions.
     for stream in [from, to] {
         let _ = stream.shutdown(Shutdown::Both);
     }

@@ -1,4 +1,4 @@
-//! One capture for each cable: what a server's interface sends and hears, as its bridge sees it.
+//! Packet capture: one pcapng file per server interface, taken at the interface's bridge port.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -19,34 +19,34 @@ use crate::fabric;
 use crate::place::Lab;
 use crate::state::Records;
 
-/// How long frames wait for the file at most, and how often it is looked whether the fabric is still the same.
+/// The poll timeout. It bounds how long frames stay unflushed and a recreated fabric goes unnoticed.
 const TURN: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
-/// Frames that are taken in one turn, so that a flood does not keep the end from being noticed.
+/// The number of frames to read per iteration, so that a flood cannot starve the loop's other work.
 const FRAMES_PER_TURN: usize = 4096;
 
-/// What became of one cable's frames, as run.json says it.
+/// The statistics of one capture, as written to run.json.
 #[derive(Debug, Serialize)]
 pub struct Captured {
-    /// Path of the capture below the recording's directory.
+    /// The capture's path, relative to the recording's directory.
     file: String,
     server: String,
     interface: String,
     network: String,
-    /// Frames in the file.
+    /// The number of frames written.
     pub frames: u64,
-    /// Bytes of the file.
+    /// The file's size.
     bytes: u64,
-    /// Frames that came when the file had reached its limit.
+    /// The number of frames discarded after the file reached its size limit.
     pub left_out_frames: u64,
 }
 
-/// What became of all of them.
+/// The statistics of all captures, as written to run.json.
 #[derive(Debug, Default, Serialize)]
 pub struct Summary {
-    /// Frames of all cables that the kernel dropped because this program was too slow.
+    /// The number of frames that the kernel dropped because the recorder was too slow.
     pub dropped_frames: u64,
-    /// One for each cable that was there at some time, frames or not.
+    /// One entry for each interface that existed during the recording, even if it was idle.
     pub cables: Vec<Captured>,
 }
 
@@ -57,16 +57,16 @@ struct Cable {
     begin_unix_ns: u64,
 }
 
-/// The captures of a lab's cables, all from one socket.
+/// Captures all selected interfaces through one packet socket in the fabric.
 pub struct Cables {
     lab: Lab,
     choice: Choice,
     directory: PathBuf,
     limit_bytes: u64,
     socket: Option<Socket>,
-    /// Interfaces of the fabric that were met, and whose cable each is.
+    /// Maps a fabric ifindex to its index in `captures`, or to `None` if it is not recorded.
     met: HashMap<u32, Option<usize>>,
-    /// Cables by the name of the fabric's end, which a server's next life has again.
+    /// Maps a port's name, which is stable across reboots, to its index in `captures`.
     by_port: HashMap<String, usize>,
     cables: Vec<Cable>,
     files: HashSet<String>,
@@ -74,11 +74,8 @@ pub struct Cables {
 }
 
 impl Cables {
-    /// Begins to listen if the lab has a fabric; else it will when there is one. A capture is made for every cable
-    /// of the choice that is in the lab's records.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Creates a capture file for each selected interface and opens the socket. If the fabric does not exist
+    /// yet, the socket is opened later.
     pub fn open(lab: &Lab, choice: &Choice, directory: &Path, limit_bytes: u64) -> Result<Self> {
         let mut cables = Self {
             lab: lab.clone(),
@@ -96,10 +93,8 @@ impl Cables {
         Ok(cables)
     }
 
-    /// Records until `end` is set, and then what still waits. Says on `failed` if it cannot go on.
-    ///
-    /// # Errors
-    /// The system's refusal; the files are whole up to it.
+    /// Captures until `end` is set and the socket is drained. On an error, notifies `failed` and leaves the
+    /// files valid up to that point.
     pub fn run(mut self, end: &AtomicBool, failed: &Sender<()>) -> Result<Summary> {
         let mut buffer = vec![0; FRAME_BYTES_MAX as usize];
         let recorded = loop {
@@ -116,7 +111,7 @@ impl Cables {
             self.wait();
         };
         if recorded.is_err() {
-            // Nobody listens any more: then the recording ends anyhow.
+            // If the receiver is gone, the recording is ending anyway.
             let _ = failed.send(());
         }
         self.leave_fabric();
@@ -125,7 +120,7 @@ impl Cables {
         recorded.and(finished).map(|()| Summary { dropped_frames: self.dropped_frames, cables })
     }
 
-    /// Takes what waits, up to a turn's frames; whether there was any.
+    /// Processes one batch of queued frames, and returns whether there were any.
     fn turn(&mut self, buffer: &mut [u8]) -> Result<bool> {
         let mut taken = 0;
         while taken < FRAMES_PER_TURN {
@@ -148,13 +143,13 @@ impl Cables {
 
     fn wait(&self) {
         match &self.socket {
-            // Interrupted or not: the turn after it looks at everything.
+            // The result does not matter: the next iteration checks everything.
             Some(socket) => drop(poll(&mut [PollFd::new(socket.as_fd(), PollFlags::IN)], Some(&TURN))),
             None => std::thread::sleep(std::time::Duration::from_nanos(TURN.tv_nsec as u64)),
         }
     }
 
-    /// Goes on in the lab's new fabric if it has one.
+    /// Reopens the socket if the lab's fabric was created or recreated.
     fn follow_fabric(&mut self) -> Result<()> {
         if self.socket.as_ref().is_some_and(|socket| socket.is_current(&self.lab)) {
             return Ok(());
@@ -171,12 +166,12 @@ impl Cables {
         self.met.clear();
     }
 
-    /// The cable that an interface of the fabric is the end of; none if it is not one that was chosen.
+    /// Returns the index of the capture for a fabric ifindex, or `None` if it is not recorded.
     fn cable_of(&mut self, interface: u32) -> Result<Option<usize>> {
         if let Some(&known) = self.met.get(&interface) {
             return Ok(known);
         }
-        // A frame can be read when its interface is gone already: then nobody can tell whose it was.
+        // The interface may be gone by the time its frame is read, and then the frame cannot be attributed.
         let Some(name) = self.socket.as_ref().and_then(|socket| socket.name_of(interface)) else {
             return Ok(None);
         };
@@ -188,7 +183,7 @@ impl Cables {
         Ok(cable)
     }
 
-    /// Begins a capture for every cable of the choice that has none.
+    /// Creates a capture for each selected interface that has none yet.
     fn look_for_cables(&mut self) -> Result<()> {
         let records = Records::load(&self.lab)?;
         for server in &records.servers {

@@ -1,4 +1,4 @@
-//! Follows files that grow, and keeps what they gain.
+//! Copies what is appended to a log file, like `tail -F`.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Doing, Result};
 
-/// A copy of what is added to a file from now on, until its limit.
+/// Copies data that is appended to a file, up to a size limit.
 #[derive(Debug)]
 pub struct Follower {
     source: PathBuf,
@@ -15,17 +15,14 @@ pub struct Follower {
     target: PathBuf,
     copy: File,
     limit_bytes: u64,
-    /// Bytes in the copy.
+    /// The number of bytes copied.
     pub kept_bytes: u64,
-    /// Bytes that came after the limit.
+    /// The number of bytes discarded after the limit was reached.
     pub left_out_bytes: u64,
 }
 
 impl Follower {
-    /// Begins behind what `source` has now; it need not be there yet.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Starts at the current end of `source`, which need not exist yet.
     pub fn from_now_on(source: &Path, target: &Path, limit_bytes: u64) -> Result<Self> {
         let mut follower = Self::from_the_start(source, target, limit_bytes)?;
         if let Some(open) = &mut follower.open {
@@ -34,10 +31,7 @@ impl Follower {
         Ok(follower)
     }
 
-    /// Begins with the first byte of `source`; it need not be there yet.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Starts at the beginning of `source`, which need not exist yet.
     pub fn from_the_start(source: &Path, target: &Path, limit_bytes: u64) -> Result<Self> {
         Ok(Self {
             source: source.to_owned(),
@@ -50,16 +44,13 @@ impl Follower {
         })
     }
 
-    /// The copy.
+    /// Returns the path of the copy.
     pub fn target(&self) -> &Path {
         &self.target
     }
 
-    /// Copies what was added since the last call. A file that was removed is read to its end; one that takes its
-    /// place is read from its start.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Copies what was appended since the last call. If the file was replaced, finishes the old one and then
+    /// reads the new one from its start.
     pub fn catch_up(&mut self) -> Result<()> {
         self.drain()?;
         if self.was_replaced() {
@@ -69,7 +60,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Whether another file lies where ours lay, or the first one does now.
+    /// Whether the source path now names a file other than the open one, if any.
     fn was_replaced(&self) -> bool {
         let Ok(there) = fs::metadata(&self.source) else { return false };
         let ours = self.open.as_ref().and_then(|open| open.metadata().ok());
@@ -114,7 +105,7 @@ mod tests {
         let mut follower = Follower::from_now_on(&source, &target, 12).expect("a follower");
         add("one\n");
         follower.catch_up().expect("copied");
-        // Removed and begun anew between two looks: what was added to the old one is there, and the new one.
+        // The file is replaced between two polls: both the old file's tail and the new file must be copied.
         add("two\n");
         fs::remove_file(&source).expect("removed");
         add("three\n");

@@ -1,7 +1,7 @@
-//! What systemd and its services said in a server: its journal as text, read on the host.
+//! Exports a server's systemd journal as text.
 //!
-//! The files are read below the overlay's upper directory: whoever had them open through the server's own root would
-//! keep that root alive when the server's power is cut.
+//! The journal files are read from the overlay's upper directory. Opening them through the server's root
+//! would keep that root mounted after a power cut.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -15,29 +15,30 @@ use uuid::Uuid;
 
 use crate::error::{Doing, Result};
 
-/// A server's journal from the beginning of the recording on.
+/// Exports a server's journal entries since the start of the recording.
 #[derive(Debug)]
 pub struct Journal {
     source: PathBuf,
     target: PathBuf,
     since: String,
     limit_bytes: u64,
-    /// Writes while the server may yet be deleted, and its journal with it.
+    /// A `journalctl --follow`, which saves the entries in case the server is deleted before the recording
+    /// ends.
     follower: Option<Child>,
 }
 
-/// What became of it, as run.json says it.
+/// The statistics of an exported journal, as written to run.json.
 #[derive(Debug, Serialize)]
 pub struct Kept {
-    /// Bytes of text in the file.
+    /// The size of the exported text.
     bytes: u64,
-    /// Whether text is missing behind it because of the limit.
+    /// Whether the text was truncated at the size limit.
     cut_off: bool,
 }
 
-/// Where the journal of a server is; none if it keeps none, as without systemd.
+/// Finds a server's journal directory on the host. Returns `None` if there is none, as without systemd.
 pub fn directory(server_directory: &Path, server: Uuid) -> Option<PathBuf> {
-    // The host may have /var or /var/log on a disk of its own, which then has an overlay of its own.
+    // If /var or /var/log is a separate file system on the host, it has its own overlay.
     let uppers = fs::read_dir(server_directory.join("disks")).into_iter().flatten().flatten();
     let below = ["var/log/journal", "log/journal", "journal"];
     std::iter::once(server_directory.join("upper"))
@@ -47,10 +48,7 @@ pub fn directory(server_directory: &Path, server: Uuid) -> Option<PathBuf> {
 }
 
 impl Journal {
-    /// Begins to write down what comes after `begin_unix_ns`.
-    ///
-    /// # Errors
-    /// The system's refusal; without journalctl above all.
+    /// Starts journalctl to export entries newer than `begin_unix_ns`.
     pub fn follow(source: &Path, target: &Path, begin_unix_ns: u64, limit_bytes: u64) -> Result<Self> {
         let since =
             format!("--since=@{}.{:06}", begin_unix_ns / 1_000_000_000, begin_unix_ns % 1_000_000_000 / 1000);
@@ -72,7 +70,7 @@ impl Journal {
         command
     }
 
-    /// Stops writing if the limit is reached.
+    /// Stops the export if the file has reached its size limit.
     pub fn mind_limit(&mut self) {
         if fs::metadata(&self.target).is_ok_and(|about| about.len() >= self.limit_bytes) {
             self.stop();
@@ -81,16 +79,14 @@ impl Journal {
 
     fn stop(&mut self) {
         if let Some(mut follower) = self.follower.take() {
-            // It may have ended by an interrupt of its own.
+            // Ctrl-C may have stopped journalctl already.
             let _ = follower.kill();
             let _ = follower.wait();
         }
     }
 
-    /// Ends with everything that is in the journal now; of a server that was deleted, with what was seen before.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Rewrites the export from the complete journal. If the server was deleted, keeps what was exported so
+    /// far.
     pub fn close(&mut self) -> Result<Kept> {
         self.stop();
         let doing = || format!("write {}", self.target.display());
@@ -99,7 +95,7 @@ impl Journal {
             let mut child = journalctl.stdout(Stdio::piped()).spawn().doing(|| "run journalctl".into())?;
             let mut file = File::create(&self.target).doing(doing)?;
             if let Some(text) = child.stdout.take() {
-                // One byte more tells that there is more.
+                // Read one extra byte to detect truncation.
                 io::copy(&mut text.take(self.limit_bytes + 1), &mut file).doing(doing)?;
             }
             child.wait().doing(|| "wait for journalctl".into())?;

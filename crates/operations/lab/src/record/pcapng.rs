@@ -1,4 +1,4 @@
-//! A writer of pcapng, with one interface a file (draft-ietf-opsawg-pcapng; the numbers are its own).
+//! A pcapng writer with one interface per file (draft-ietf-opsawg-pcapng).
 
 use std::io::{self, Write};
 
@@ -7,7 +7,7 @@ const INTERFACE_DESCRIPTION: u32 = 1;
 const INTERFACE_STATISTICS: u32 = 5;
 const ENHANCED_PACKET: u32 = 6;
 
-/// Tells a reader the order of bytes; this writer's is little-endian on every machine.
+/// Identifies the file's byte order. This writer always uses little-endian.
 const BYTE_ORDER_MAGIC: u32 = 0x1A2B_3C4D;
 
 /// `LINKTYPE_ETHERNET`.
@@ -16,7 +16,7 @@ const ETHERNET: u16 = 1;
 /// `if_tsresol`: units of 10^-9 s.
 const NANOSECONDS: u8 = 9;
 
-/// `shb_userappl`, and the other options by their own names.
+/// `shb_userappl`. This and the following option codes are named as in the specification.
 const SHB_USERAPPL: u16 = 4;
 const IF_NAME: u16 = 2;
 const IF_DESCRIPTION: u16 = 3;
@@ -26,12 +26,10 @@ const ISB_STARTTIME: u16 = 2;
 const ISB_ENDTIME: u16 = 3;
 const ISB_USRDELIV: u16 = 8;
 
-/// Which way a frame went, as the interface's owner sees it (the low bits of `epb_flags`).
+/// A frame's direction from the server's point of view (the low bits of `epb_flags`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Direction {
-    /// To the owner.
     Inbound,
-    /// From the owner.
     Outbound,
 }
 
@@ -44,31 +42,30 @@ impl Direction {
     }
 }
 
-/// One frame.
+/// A captured frame with its metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame<'a> {
-    /// Nanoseconds since 1970.
+    /// The capture time, in nanoseconds since the Unix epoch.
     pub at_unix_ns: u64,
-    /// Which way.
     pub direction: Direction,
-    /// Its length in bytes before it was cut to `bytes`.
+    /// The original length, which exceeds that of `bytes` if the frame was truncated.
     pub wire_bytes: u32,
-    /// From the Ethernet header on.
+    /// The frame's contents, starting with the Ethernet header.
     pub bytes: &'a [u8],
 }
 
-/// What one interface is called in the file.
+/// The contents of the Interface Description Block.
 #[derive(Clone, Copy, Debug)]
 pub struct Interface<'a> {
     /// `if_name`.
     pub name: &'a str,
     /// `if_description`.
     pub description: &'a str,
-    /// The longest frame that is kept whole, in bytes.
+    /// The snapshot length: longer frames are truncated.
     pub frame_bytes_max: u32,
 }
 
-/// A capture of one interface.
+/// Writes the capture of one interface.
 #[derive(Debug)]
 pub struct Writer<W> {
     out: W,
@@ -77,10 +74,7 @@ pub struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins the file.
-    ///
-    /// # Errors
-    /// The writer's.
+    /// Writes the Section Header Block and the Interface Description Block.
     pub fn new(out: W, program: &str, interface: &Interface<'_>) -> io::Result<Self> {
         let mut writer = Self { out, block: Vec::new(), written_bytes: 0 };
         writer.block(SECTION_HEADER, |body| {
@@ -103,10 +97,7 @@ impl<W: Write> Writer<W> {
         Ok(writer)
     }
 
-    /// Adds a frame.
-    ///
-    /// # Errors
-    /// The writer's.
+    /// Writes a frame as an Enhanced Packet Block.
     pub fn frame(&mut self, frame: &Frame<'_>) -> io::Result<()> {
         self.block(ENHANCED_PACKET, |body| {
             body.extend([0; 4]);
@@ -119,10 +110,7 @@ impl<W: Write> Writer<W> {
         })
     }
 
-    /// Closes the file with when it began and ended and how many frames it has.
-    ///
-    /// # Errors
-    /// The writer's.
+    /// Writes the Interface Statistics Block and flushes.
     pub fn finish(&mut self, begin_unix_ns: u64, end_unix_ns: u64, frames: u64) -> io::Result<()> {
         self.block(INTERFACE_STATISTICS, |body| {
             body.extend([0; 4]);
@@ -138,20 +126,17 @@ impl<W: Write> Writer<W> {
         self.flush()
     }
 
-    /// Hands what was written so far to the file: whole blocks, which a reader can use.
-    ///
-    /// # Errors
-    /// The writer's.
+    /// Flushes the output, which then ends on a block boundary.
     pub fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
     }
 
-    /// Bytes of the file so far.
+    /// Returns the file's size so far, including buffered output.
     pub fn written_bytes(&self) -> u64 {
         self.written_bytes
     }
 
-    /// A block: its type and length before, the length again behind.
+    /// Writes a block: its type, its length, the body from `fill`, and the length again.
     fn block(&mut self, kind: u32, fill: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
         self.block.clear();
         self.block.extend(kind.to_le_bytes());
@@ -165,20 +150,20 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// The two halves of a time, the high one first.
+/// Appends a timestamp as two 32-bit halves, the high one first.
 fn timestamp(body: &mut Vec<u8>, at_unix_ns: u64) {
     body.extend(((at_unix_ns >> 32) as u32).to_le_bytes());
     body.extend((at_unix_ns as u32).to_le_bytes());
 }
 
-/// Bytes, and zeroes up to a multiple of four.
+/// Appends `bytes`, padded with zeros to a multiple of four.
 fn padded(body: &mut Vec<u8>, bytes: &[u8]) {
     body.extend(bytes);
     body.resize(body.len().next_multiple_of(4), 0);
 }
 
 fn option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
-    // A name that is too long for the field is cut, not wrapped around.
+    // Truncate a value that does not fit the 16-bit length field.
     let value = &value[..value.len().min(usize::from(u16::MAX))];
     body.extend(code.to_le_bytes());
     body.extend((value.len() as u16).to_le_bytes());
@@ -193,7 +178,7 @@ fn end_of_options(body: &mut Vec<u8>) {
 mod tests {
     use super::{Direction, Frame, Interface, Writer};
 
-    /// Block types with their bodies; fails on anything that is not a sequence of whole blocks.
+    /// Splits a file into block types and bodies. Panics unless it consists of complete blocks.
     fn blocks(mut file: &[u8]) -> Vec<(u32, Vec<u8>)> {
         let word = |at: &[u8]| u32::from_le_bytes(at[..4].try_into().expect("four bytes"));
         let mut blocks = Vec::new();

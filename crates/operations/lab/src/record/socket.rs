@@ -1,4 +1,4 @@
-//! A packet socket that hears every cable of the lab's fabric.
+//! A packet socket that receives the frames of every interface in the lab's fabric.
 
 use std::fs::File;
 use std::io;
@@ -13,28 +13,28 @@ use super::pcapng::Direction;
 use crate::error::{Doing, Result};
 use crate::place::{Lab, NETNS_ROOT};
 
-/// Frames that wait for us in the kernel, in bytes; what comes when it is full is dropped and counted.
+/// The size of the socket's receive buffer. The kernel drops and counts frames that do not fit.
 const QUEUE_BYTES: libc::c_int = 32 << 20;
 
-/// The longest frame that is kept whole; what servers send at once for the kernel to cut is at most 64 KiB.
+/// The snapshot length. It exceeds the 64 KiB that segmentation offload can produce.
 pub const FRAME_BYTES_MAX: u32 = 128 << 10;
 
-/// A frame as the socket gives it; its bytes are in the caller's buffer.
+/// The metadata of a received frame, whose contents are in the caller's buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrival {
-    /// The fabric's interface.
+    /// The ifindex of the fabric's interface.
     pub interface: u32,
-    /// Nanoseconds since 1970, by the kernel.
+    /// The kernel's timestamp, in nanoseconds since the Unix epoch.
     pub at_unix_ns: u64,
-    /// As the server at the other end of the cable sees it.
+    /// The direction from the server's point of view.
     pub direction: Direction,
-    /// Bytes in the buffer.
+    /// The number of bytes stored in the buffer.
     pub kept_bytes: usize,
-    /// Length before it was cut to the buffer.
+    /// The frame's original length.
     pub wire_bytes: u32,
 }
 
-/// The socket, and which namespace it is in: a lab that goes down and comes up again has another one.
+/// A packet socket in the fabric. It remembers its namespace, so that a recreated lab can be detected.
 #[derive(Debug)]
 pub struct Socket {
     descriptor: OwnedFd,
@@ -51,15 +51,12 @@ fn namespace(lab: &Lab) -> Option<(u64, u64)> {
 }
 
 impl Socket {
-    /// Listens in the lab's fabric; none if the lab has none at the moment.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Opens a socket in the lab's fabric, or returns `None` if the fabric does not exist.
     pub fn open(lab: &Lab) -> Result<Option<Self>> {
-        // Between `ip netns add`'s two steps the name is a plain file.
+        // While `ip netns add` runs, the path is briefly a plain file, which cannot be entered.
         let Ok(fabric) = File::open(namespace_path(lab)) else { return Ok(None) };
         let Some(namespace) = namespace(lab) else { return Ok(None) };
-        let home = File::open("/proc/thread-self/ns/net").doing(|| "find our own namespace".into())?;
+        let home = File::open("/proc/thread-self/ns/net").doing(|| "open this thread's network namespace".into())?;
         if move_into_link_name_space(fabric.as_fd(), Some(LinkNameSpaceType::Network)).is_err() {
             return Ok(None);
         }
@@ -70,20 +67,17 @@ impl Socket {
         Ok(Some(Self { descriptor, namespace }))
     }
 
-    /// Whether the lab's fabric is still the one that this socket hears.
+    /// Whether the socket's namespace is still the lab's fabric.
     pub fn is_current(&self, lab: &Lab) -> bool {
         namespace(lab) == Some(self.namespace)
     }
 
-    /// The descriptor, to wait on.
+    /// Returns the descriptor, for polling.
     pub fn as_fd(&self) -> &OwnedFd {
         &self.descriptor
     }
 
-    /// The next frame that waits, if one does.
-    ///
-    /// # Errors
-    /// The system's; a cable that is pulled is none.
+    /// Receives a frame without blocking. Returns `None` if none is queued or an interface went down.
     pub fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<Arrival>> {
         // SAFETY: all-zero bytes are valid values of these C structures.
         let (mut from, mut message) = unsafe { (zeroed::<libc::sockaddr_ll>(), zeroed::<libc::msghdr>()) };
@@ -109,14 +103,14 @@ impl Socket {
         Ok(Some(Arrival {
             interface: from.sll_ifindex as u32,
             at_unix_ns: timestamp(&message),
-            // What leaves the bridge arrives at the server.
+            // A frame that leaves the bridge port is inbound for the server.
             direction: if outgoing { Direction::Inbound } else { Direction::Outbound },
             kept_bytes: (length as usize).min(buffer.len()),
             wire_bytes: length as u32,
         }))
     }
 
-    /// The name of an interface in the fabric; none if it is gone.
+    /// Returns the name of a fabric interface, or `None` if it no longer exists.
     pub fn name_of(&self, interface: u32) -> Option<String> {
         // SAFETY: all-zero bytes are a valid value of this C structure.
         let mut request = unsafe { zeroed::<libc::ifreq>() };
@@ -128,7 +122,7 @@ impl Socket {
         (done == 0).then(|| String::from_utf8_lossy(&name).into_owned())
     }
 
-    /// Frames that were dropped since the last call because the queue was full.
+    /// Returns and resets the number of frames dropped because the receive buffer was full.
     pub fn take_dropped(&self) -> u64 {
         // SAFETY: all-zero bytes are a valid value of this C structure.
         let mut statistics = unsafe { zeroed::<libc::tpacket_stats>() };
@@ -155,7 +149,7 @@ fn packet_socket() -> io::Result<OwnedFd> {
     if raw < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: a descriptor that was just made, and nobody else's.
+    // SAFETY: the descriptor was just created and has no other owner.
     let socket = unsafe { OwnedFd::from_raw_fd(raw) };
     let options = [(libc::SO_TIMESTAMPNS, 1), (libc::SO_RCVBUFFORCE, QUEUE_BYTES)];
     for (option, value) in options {
@@ -177,7 +171,7 @@ fn packet_socket() -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// The kernel's time of a message; 0 if it gave none.
+/// Returns a message's `SCM_TIMESTAMPNS` in nanoseconds, or 0 if it has none.
 fn timestamp(message: &libc::msghdr) -> u64 {
     // SAFETY: recvmsg filled `message` in; the macros stay within its control buffer, which is aligned for them.
     unsafe {

@@ -1,4 +1,4 @@
-//! The text of a scenario, line by line.
+//! The line-based parser of scenario files.
 
 use std::time::Duration;
 
@@ -6,75 +6,70 @@ use clap::Parser;
 
 use crate::fault::command::Fault;
 
-/// The longest time that a line may name.
+/// The largest time that a scenario may contain.
 const TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Rounds of one `repeat`.
+/// The maximum number of rounds of one `repeat`.
 const ROUNDS_MAX: u32 = 10_000;
 
-/// A mistake, and what would be right.
+/// A syntax error in a scenario.
 #[derive(Debug, Eq, PartialEq)]
 pub struct Mistake {
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// In words.
+    /// What is wrong and how to write it correctly.
     pub what: String,
 }
 
-/// What is wrong with a line, whose number its caller knows.
+/// The result of parsing part of a line. The caller adds the line number to an error.
 type Parsed<T> = std::result::Result<T, String>;
 
-/// A time between two, both included.
+/// An inclusive range from which a time is drawn.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Span {
-    /// At this time or later.
     pub earliest: Duration,
-    /// At this time or earlier.
     pub latest: Duration,
 }
 
-/// A fault with its time.
+/// An `at` or `within` line: a fault and its time.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Its line, counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// When.
     pub when: Span,
-    /// What `$1` may be; none if it does not occur.
+    /// The `one-of` values for `$1`. Empty if the line has no `one-of`.
     pub choices: Vec<String>,
-    /// As after `lockstep lab fault`, with `$1`.
+    /// The arguments of `lockstep lab fault`, before `$1` is substituted.
     pub words: Vec<String>,
 }
 
-/// What stands at the outer level of the file.
+/// A top-level statement of a scenario.
 #[derive(Clone, Debug)]
 pub enum Item {
-    /// One fault.
     Once(Entry),
-    /// Rounds of faults.
+    /// A `repeat` block.
     Repeat {
-        /// How many.
         rounds: u32,
-        /// When the first begins.
+        /// The start of the first round.
         from: Span,
-        /// From the beginning of one to that of the next.
+        /// The interval between the starts of consecutive rounds.
         every: Span,
-        /// Times count from the beginning of the round.
+        /// The faults of each round, with times relative to its start.
         entries: Vec<Entry>,
     },
 }
 
-/// A scenario's file.
+/// A parsed scenario file.
 #[derive(Clone, Debug, Default)]
 pub struct Script {
-    /// What the file says.
+    /// The value of the `seed` line, if there is one.
     pub seed: Option<u64>,
-    /// In the file's order.
+    /// The statements, in file order.
     pub items: Vec<Item>,
 }
 
 impl Script {
-    /// Every fault, once.
+    /// Iterates over all fault lines. A line in a `repeat` appears once.
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.items.iter().flat_map(|item| match item {
             Item::Once(entry) => std::slice::from_ref(entry),
@@ -83,7 +78,7 @@ impl Script {
     }
 }
 
-/// A fault's words alone.
+/// A clap parser for the arguments of `lockstep lab fault` alone.
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
 struct Words {
@@ -91,13 +86,10 @@ struct Words {
     fault: Fault,
 }
 
-/// Reads words as `lockstep lab fault` would.
-///
-/// # Errors
-/// What is wrong with them.
+/// Parses a fault's arguments as `lockstep lab fault` would, but rejects `list`.
 pub fn fault(words: &[String]) -> Parsed<Fault> {
     match Words::try_parse_from(words) {
-        Ok(Words { fault: Fault::List }) => Err("list breaks nothing; leave it out".to_owned()),
+        Ok(Words { fault: Fault::List }) => Err("`list` is not a fault; remove this line".to_owned()),
         Ok(Words { fault }) => Ok(fault),
         Err(error) => {
             let text = error.to_string();
@@ -108,10 +100,7 @@ pub fn fault(words: &[String]) -> Parsed<Fault> {
     }
 }
 
-/// Reads a scenario.
-///
-/// # Errors
-/// Its first mistake.
+/// Parses a scenario, stopping at the first error.
 pub fn parse(text: &str) -> std::result::Result<Script, Mistake> {
     let mut script = Script::default();
     let mut open: Option<usize> = None;
@@ -130,7 +119,7 @@ pub fn parse(text: &str) -> std::result::Result<Script, Mistake> {
                 }
             }
             "repeat" if open.is_some() => {
-                return Err(mistake("a repeat in a repeat; `end` the first".into()));
+                return Err(mistake("repeats cannot be nested; close the first with `end`".into()));
             }
             "repeat" => {
                 script.items.push(repeat(rest).map_err(mistake)?);
@@ -151,7 +140,7 @@ pub fn parse(text: &str) -> std::result::Result<Script, Mistake> {
     }
 }
 
-/// The words of a line, without its comment.
+/// Splits a line into words, honoring quotes and dropping a `#` comment.
 fn split(line: &str) -> Parsed<Vec<String>> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -170,7 +159,7 @@ fn split(line: &str) -> Parsed<Vec<String>> {
         }
     }
     if let Some(quote) = quote {
-        return Err(format!("a quotation without its end; close it with {quote}"));
+        return Err(format!("unterminated quotation; close it with {quote}"));
     }
     words.extend(word);
     Ok(words)
@@ -178,11 +167,11 @@ fn split(line: &str) -> Parsed<Vec<String>> {
 
 fn set_seed(script: &mut Script, rest: &[String]) -> Parsed<()> {
     if script.seed.is_some() || !script.items.is_empty() {
-        return Err("the seed stands once, before all else".to_owned());
+        return Err("`seed` may appear only once, before all other lines".to_owned());
     }
     let [number] = rest else { return Err("write it as: seed 7".to_owned()) };
     let number =
-        number.parse().map_err(|_| format!("seed {number:?} is no number from 0 to {}", u64::MAX))?;
+        number.parse().map_err(|_| format!("seed {number:?} is not a number from 0 to {}", u64::MAX))?;
     script.seed = Some(number);
     Ok(())
 }
@@ -210,7 +199,7 @@ fn entry(line: usize, first: &str, rest: &[String]) -> Parsed<Entry> {
     if uses_choice == entry.choices.is_empty() {
         return Err("`one-of A B:` and $1 go together: at 6s one-of drbd0 drbd1: power-cut $1".to_owned());
     }
-    // Each of the choices, since any of them may come.
+    // Validate every alternative, because the seed may pick any.
     for words in entry.alternatives() {
         fault(&words)?;
     }
@@ -218,12 +207,12 @@ fn entry(line: usize, first: &str, rest: &[String]) -> Parsed<Entry> {
 }
 
 impl Entry {
-    /// Its words with this choice for `$1`.
+    /// Returns the arguments with `choice` substituted for `$1`.
     pub fn with(&self, choice: &str) -> Vec<String> {
         self.words.iter().map(|word| word.replace("$1", choice)).collect()
     }
 
-    /// All that its words can be.
+    /// Returns the arguments for each possible choice.
     pub fn alternatives(&self) -> Vec<Vec<String>> {
         if self.choices.is_empty() {
             return vec![self.words.clone()];
@@ -232,7 +221,7 @@ impl Entry {
     }
 }
 
-/// `one-of A B: FAULT`: the choices, and the fault.
+/// Splits `one-of A B: FAULT` into the choices and the fault's arguments.
 fn choices(words: &[String]) -> Parsed<(Vec<String>, Vec<String>)> {
     let Some((_, rest)) = words.split_first().filter(|(first, _)| *first == "one-of") else {
         return Ok((Vec::new(), words.to_vec()));
@@ -248,7 +237,7 @@ fn choices(words: &[String]) -> Parsed<(Vec<String>, Vec<String>)> {
     Ok((choices, rest[last + 1..].to_vec()))
 }
 
-/// `N from TIME every TIME`.
+/// Parses `N from TIME every TIME`.
 fn repeat(words: &[String]) -> Parsed<Item> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let [rounds, "from", from, "every", every] = words.as_slice() else {
@@ -261,7 +250,7 @@ fn repeat(words: &[String]) -> Parsed<Item> {
     Ok(Item::Repeat { rounds, from: span(from)?, every: span(every)?, entries: Vec::new() })
 }
 
-/// `TIME` or `TIME..TIME`.
+/// Parses `TIME` or `TIME..TIME`.
 fn span(text: &str) -> Parsed<Span> {
     let (earliest, latest) = text.split_once("..").unwrap_or((text, text));
     let span = Span { earliest: time(earliest)?, latest: time(latest)? };
@@ -271,9 +260,9 @@ fn span(text: &str) -> Parsed<Span> {
     Ok(span)
 }
 
-/// A number with its unit; whole milliseconds.
+/// Parses a number with a unit, rounded to milliseconds.
 fn time(text: &str) -> Parsed<Duration> {
-    let wrong = || format!("{text:?} is no time; write it as 250ms, 2s, 1.5s or 3m");
+    let wrong = || format!("{text:?} is not a time; write it as 250ms, 2s, 1.5s or 3m");
     let digits = text.find(|letter: char| letter != '.' && !letter.is_ascii_digit()).ok_or_else(wrong)?;
     let (number, unit) = text.split_at(digits);
     let number: f64 = number.parse().map_err(|_| wrong())?;
@@ -298,7 +287,7 @@ mod tests {
         for (line, says) in [
             ("on 2s heal", "a line begins with seed, at, within, repeat or end"),
             ("at 2 heal --all", "write it as 250ms, 2s, 1.5s or 3m"),
-            ("at 2h heal --all", "no time"),
+            ("at 2h heal --all", "not a time"),
             ("at 2s", "a fault is missing"),
             ("at 2s..3s heal --all", "write `within 2s..3s`"),
             ("within 2s heal --all", "or `at 2s`"),
@@ -306,13 +295,13 @@ mod tests {
             ("at 2s explode drbd0", "unrecognized subcommand 'explode'"),
             ("at 2s loss drbd0 101", "from 0 to 100"),
             ("at 2s power-cut", "<SERVER>"),
-            ("at 2s list", "list breaks nothing"),
+            ("at 2s list", "`list` is not a fault"),
             ("at 2s power-cut $1", "go together"),
             ("at 2s one-of a b: heal --all", "go together"),
             ("at 2s one-of a b power-cut $1", "write it as: one-of"),
             ("at 2s power-cut 'drbd0", "close it with '"),
-            ("seed 8", "once, before all else"),
-            ("seed x", "once, before all else"),
+            ("seed 8", "once, before all other lines"),
+            ("seed x", "once, before all other lines"),
             ("repeat 0 from 1s every 1s", "from 1 to"),
             ("repeat 2 every 1s", "repeat 5 from 30s every 10s..20s"),
             ("end", "ends a repeat"),

@@ -1,4 +1,4 @@
-//! What happens when: drawn from the seed, before anything happens.
+//! Turns a scenario and a seed into a fixed schedule of faults.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -9,36 +9,36 @@ use super::parser::{self, Entry, Item, Script, Span};
 use crate::fault::command::Fault;
 use crate::random::SplitMix64;
 
-/// Faults of one play.
+/// The maximum number of faults in a plan.
 const STEPS_MAX: usize = 100_000;
 
-/// One fault of the plan.
+/// A fault with its scheduled time.
 #[derive(Clone, Debug, Serialize)]
 pub struct Step {
-    /// Milliseconds after the beginning.
+    /// The time since the start of the scenario.
     pub at_ms: u64,
-    /// The line it comes from.
+    /// The line of the scenario file that produced this step.
     pub line: usize,
-    /// The words after `lockstep lab fault`.
+    /// The arguments of `lockstep lab fault`.
     pub words: Vec<String>,
-    /// The same, understood.
+    /// The parsed form of `words`.
     #[serde(skip)]
     pub fault: Fault,
 }
 
-/// Every fault, in the order of time.
+/// A schedule of faults.
 #[derive(Clone, Debug, Serialize)]
 pub struct Plan {
-    /// What everything was drawn from.
+    /// The seed from which all times and choices were drawn.
     pub seed: u64,
-    /// The faults.
+    /// The faults, sorted by time.
     pub steps: Vec<Step>,
 }
 
-/// Draws the plan of a script.
+/// Draws all times and choices of `script` from `seed`.
 ///
 /// # Errors
-/// More faults than a play may have; the line, and what is wrong with it.
+/// The plan has too many faults. The error carries the line number.
 pub fn plan(script: &Script, seed: u64) -> std::result::Result<Plan, (usize, String)> {
     let mut draws = Draws { random: SplitMix64(seed), steps: Vec::new() };
     for item in &script.items {
@@ -54,12 +54,12 @@ pub fn plan(script: &Script, seed: u64) -> std::result::Result<Plan, (usize, Str
         }
     }
     let mut steps = draws.steps;
-    // Stable: what stands first in the file comes first at the same time.
+    // The sort is stable, so simultaneous steps keep their file order.
     steps.sort_by_key(|step| step.at_ms);
     Ok(Plan { seed, steps })
 }
 
-/// Draws in the order of the file, so that a line's times depend only on what stands before it.
+/// Draws random values in file order, so that a line's times depend only on the lines before it.
 struct Draws {
     random: SplitMix64,
     steps: Vec<Step>,
@@ -86,14 +86,14 @@ impl Draws {
 }
 
 impl Step {
-    /// As a line for people.
+    /// Formats the step as its time and arguments.
     pub fn text(&self) -> String {
         format!("{:>9.3} s  {}", self.at_ms as f64 / 1e3, self.words.join(" "))
     }
 }
 
 impl Plan {
-    /// For people.
+    /// Formats the seed and all steps, one per line.
     pub fn text(&self) -> String {
         let mut text = format!("seed {}\n", self.seed);
         for step in &self.steps {
@@ -119,7 +119,7 @@ mod tests {
     fn the_same_seed_gives_the_same_plan() {
         assert_eq!(drawn(7).text(), drawn(7).text());
         assert_ne!(drawn(7).text(), drawn(8).text());
-        // What a seed gives is part of what a finding is told by: it must not change from version to version.
+        // Bug reports cite seeds, so the plan for a seed must not change between versions.
         let text = drawn(7).text();
         let first: Vec<&str> = text.lines().take(5).collect();
         let expected = [

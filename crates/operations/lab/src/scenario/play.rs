@@ -1,4 +1,4 @@
-//! Following a plan.
+//! Executes a scenario's plan in real time.
 
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -20,24 +20,24 @@ use crate::fault::{command::Fault, heal};
 use crate::place::Lab;
 use crate::state::Records;
 
-/// How long a signal waits for us at most.
+/// The longest sleep between checks for a signal.
 const NAP: Duration = Duration::from_millis(20);
 
-/// Signals that end a play.
+/// The signals that interrupt a scenario.
 const ENDS: [i32; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];
 
-/// The command line.
+/// The arguments of `lockstep lab play`.
 #[derive(Args, Debug)]
 pub struct PlayCommand {
-    /// The scenario
+    /// The scenario file
     file: PathBuf,
-    /// Draw times and choices from this number, whatever the file says
+    /// Seed for times and choices; overrides the file's seed
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Print what would happen when, and do nothing
+    /// Print the schedule without running it
     #[arg(long)]
     dry_run: bool,
-    /// Undo every fault at the end, interrupted or not
+    /// Heal every fault at the end, even after an interrupt
     #[arg(long)]
     heal_after: bool,
     /// Print JSON
@@ -45,18 +45,18 @@ pub struct PlayCommand {
     json: bool,
 }
 
-/// What became of a step.
+/// The result of an executed step.
 #[derive(Debug, Serialize)]
 struct Outcome<'a> {
     #[serde(flatten)]
     step: &'a Step,
-    /// Milliseconds after the play's beginning.
+    /// The actual start time, since the start of the scenario.
     began_ms: u64,
-    /// Why it was refused, if it was.
+    /// The error message, if the step failed.
     refused: Option<String>,
 }
 
-/// What `--json` prints.
+/// The output of `--json`.
 #[derive(Debug, Serialize)]
 struct Report<'a> {
     seed: u64,
@@ -65,10 +65,7 @@ struct Report<'a> {
     in_force: Vec<InForce>,
 }
 
-/// Plays a scenario, or tells what it would do.
-///
-/// # Errors
-/// A mistake in the file, a name that the lab does not know, or what the system says.
+/// Plays a scenario, or with `--dry-run` prints its plan. The exit status is 1 if a step failed.
 pub fn run(lab: &Lab, command: &PlayCommand) -> Result<ExitCode> {
     let file = &command.file;
     let script = load(file)?;
@@ -109,18 +106,18 @@ pub fn run(lab: &Lab, command: &PlayCommand) -> Result<ExitCode> {
         print(&(serde_json::to_string_pretty(&report).unwrap_or_default() + "\n"));
     }
     Ok(match signal {
-        // As shells tell of a command that a signal ended.
+        // A shell's convention for a command that a signal terminated.
         1.. => ExitCode::from(128 + signal as u8),
         0 => ExitCode::from(u8::from(any_refused)),
     })
 }
 
-/// A seed that nobody chose; small, since people type it.
+/// Returns a random seed that is short enough to type.
 fn any_seed() -> u64 {
     uuid::Uuid::new_v4().as_u64_pair().0 >> 44
 }
 
-/// Also of choices that this seed does not make: whether a file is right must not depend on the seed.
+/// Checks the names in all alternatives, so that a file's validity does not depend on the seed.
 fn check_names(lab: &Lab, file: &Path, script: &Script) -> Result<()> {
     let records = Records::load(lab)?;
     for entry in script.entries() {
@@ -132,7 +129,7 @@ fn check_names(lab: &Lab, file: &Path, script: &Script) -> Result<()> {
     Ok(())
 }
 
-/// Does every step at its time, until a signal comes.
+/// Executes each step at its scheduled time, until a signal arrives.
 fn follow<'a>(lab: &Lab, file: &Path, plan: &'a Plan, quiet: bool, ended: &AtomicUsize) -> Vec<Outcome<'a>> {
     let begun = Instant::now();
     let mut outcomes = Vec::new();
@@ -156,7 +153,7 @@ fn act(lab: &Lab, fault: &Fault) -> Result<()> {
     fault.run(lab).map(drop)
 }
 
-/// Waits for a step's time; false if a signal came. A person at a terminal sees what comes next.
+/// Sleeps until a step is due, with a countdown if stderr is a terminal. Returns false if a signal arrived.
 fn wait_until(begun: Instant, step: &Step, ended: &AtomicUsize) -> bool {
     let due = Duration::from_millis(step.at_ms);
     let terminal = io::stderr().is_terminal();
@@ -181,7 +178,7 @@ fn wait_until(begun: Instant, step: &Step, ended: &AtomicUsize) -> bool {
     alive
 }
 
-/// Writes to stdout at once; a reader that has gone away is no fault of ours.
+/// Writes to stdout and flushes, ignoring a closed pipe.
 fn print(text: &str) {
     let mut stdout = io::stdout();
     let _ = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());

@@ -1,4 +1,4 @@
-//! The store's serving process.
+//! The store's worker process, which serves the FUSE file system and the control socket.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,20 +19,18 @@ use crate::process::Process;
 /// `linux/prctl.h`.
 const PR_SET_IO_FLUSHER: libc::c_int = 57;
 
-/// What the threads share.
+/// The state that the worker's threads share.
 struct Serving {
     volumes: Volumes,
     parked: Parked,
     watch: Arc<Watch>,
-    /// To tell the kernel of new sizes.
+    /// The FUSE session through which size changes are sent to the kernel.
     notices: Session,
     farewell: Arc<Farewell>,
 }
 
-/// Runs as the serving process, until it is killed or the file system is unmounted.
-///
-/// # Errors
-/// It cannot start, or its socket fails.
+/// Runs the worker until it is killed or the file system is unmounted. With `successor`, first asks the
+/// kernel to resend unanswered requests.
 pub fn run(lab: &Lab, kept: Kept, farewell: Arc<Farewell>, successor: bool) -> Result<Infallible> {
     stay_in_memory();
     end_on_panic();
@@ -48,10 +46,10 @@ pub fn run(lab: &Lab, kept: Kept, farewell: Arc<Farewell>, successor: bool) -> R
     }
     serving.spawn("parked", |serving| serving.parked.run().doing(|| "serve volumes".into()))?;
     if successor {
-        serving.notices.notifier().resend().doing(|| "ask for what was not answered".into())?;
+        serving.notices.notifier().resend().doing(|| "ask the kernel to resend unanswered requests".into())?;
     }
     if let Err(error) = serving.watch.refresh() {
-        // One server's trouble must not keep the others from their volumes.
+        // A problem with one server must not keep the others from their volumes.
         eprintln!("{error}");
     }
     serving.spawn("partitions", |serving| serving.watch.run())?;
@@ -59,7 +57,7 @@ pub fn run(lab: &Lab, kept: Kept, farewell: Arc<Farewell>, successor: bool) -> R
 }
 
 impl Serving {
-    /// A thread that ends takes the daemon with it: volumes that nobody serves must fail, not hang.
+    /// Starts a thread whose end terminates the store, so that volumes fail instead of hanging.
     fn spawn(
         self: &Arc<Self>,
         name: &str,
@@ -88,7 +86,7 @@ impl Serving {
             Request::Refresh => self.watch.refresh()?,
             Request::Cut(volume) => {
                 self.volumes.cut(volume).doing(of(volume))?;
-                // Those that hang meet the cut now, so that whoever waits for them can die.
+                // Hung requests now fail, so that processes blocked on them can be killed.
                 self.parked.release(volume);
             }
             Request::Restore { volume, plug } => self.volumes.restore(volume, plug),
@@ -101,7 +99,7 @@ impl Serving {
             Request::Thaw(volume) => self.thaw(volume),
             Request::Resize(volume) => {
                 for node in self.volumes.resize(volume).doing(of(volume))? {
-                    // Attributes only: what is cached of the bytes is right.
+                    // Invalidate only the attributes; cached data is still valid.
                     self.notices.notifier().invalidate_inode(node, -1, 0).doing(of(volume))?;
                 }
             }
@@ -112,9 +110,9 @@ impl Serving {
         Ok(true)
     }
 
-    /// Lets writes to a volume wait while `tool` lives.
+    /// Suspends writes to a volume, and resumes them when the requesting process exits.
     fn freeze(self: &Arc<Self>, volume: uuid::Uuid, tool: Process) -> Result<()> {
-        let Some(alive) = tool.pidfd() else { return Err(Error::refused("the tool is gone")) };
+        let Some(alive) = tool.pidfd() else { return Err(Error::refused("the process that requested the freeze has exited")) };
         self.volumes.freeze(volume, true);
         let serving = self.clone();
         let watch = move || {
@@ -122,7 +120,7 @@ impl Serving {
             let _ = rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, None));
             serving.thaw(volume);
         };
-        // Whoever freezes has the lab's lock, so nobody else froze the volume meanwhile.
+        // The requester holds the lab's lock, so no other process can have frozen the volume since.
         let spawned = thread::Builder::new().name("freeze".into()).spawn(watch);
         spawned.map(drop).doing(|| "start a thread".into()).inspect_err(|_| self.thaw(volume))
     }
@@ -133,17 +131,21 @@ impl Serving {
     }
 }
 
-/// A process killed while the kernel copies into a page that is not there fails the request instead of leaving it to
-/// its successor; and one that the page cache's writers wait for must not wait for them.
+/// Locks the worker's memory and marks it as an I/O flusher.
+///
+/// If the worker is killed while the kernel copies a request into a page that is not resident, the request
+/// fails instead of being resent. And writeback waits for the worker, so the worker must not wait for
+/// writeback.
 fn stay_in_memory() {
-    // SAFETY: calls without pointers. Where they are not granted, what they prevent can happen.
+    // SAFETY: neither call takes a pointer. Both are best effort.
     unsafe {
         libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT);
         libc::prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0);
     }
 }
 
-/// A thread that serves no more would let its requests hang; a successor takes them.
+/// Aborts the process on a panic. A dead thread would leave its requests hanging, whereas a new worker
+/// receives them again.
 fn end_on_panic() {
     let previous = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

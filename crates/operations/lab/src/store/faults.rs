@@ -1,4 +1,4 @@
-//! What a volume's faults make of a request.
+//! Decides how a volume's injected faults affect each request.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,41 +9,39 @@ use rustix::io::Errno;
 
 use crate::volume_fault::{Kind, VolumeFault};
 
-/// What a request wants of the medium.
+/// The kind of access that a request makes to the medium.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Access {
-    /// Bytes of it.
+    /// Reads this byte range.
     Read(Range<u64>),
-    /// To change bytes of it; `fills` if it needs room where there is no data yet.
+    /// Writes, zeroes or discards a byte range.
     Write {
-        /// Which.
         bytes: Range<u64>,
-        /// Discards do not.
+        /// Whether the request allocates space in holes. False for discards.
         fills: bool,
     },
-    /// What was written before to be kept.
     Flush,
-    /// Nothing that the medium does not have already.
+    /// Needs no access, such as a flush with no preceding write.
     Nothing,
 }
 
-/// What becomes of it.
+/// The effect of the faults on a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verdict {
-    /// It goes to the medium.
+    /// Execute the request.
     Pass,
-    /// It fails.
+    /// Fail the request with this error.
     Fail(Errno),
-    /// It is asked again after so long.
+    /// Evaluate the request again after this delay.
     Wait(Duration),
-    /// It is asked again when the faults are others.
+    /// Evaluate the request again when the volume's faults change.
     Hang,
 }
 
-/// The faults of an open volume.
+/// The faults of an open volume, shared between the worker's threads.
 #[derive(Debug, Default)]
 pub struct Faults {
-    /// Whether there is anything to look at: most volumes are sound.
+    /// Whether any fault or a freeze is active. Lets healthy volumes skip the lock.
     any: AtomicBool,
     state: RwLock<State>,
 }
@@ -55,19 +53,18 @@ struct State {
 }
 
 impl Faults {
-    /// These, from the volume's record.
     pub fn new(list: Vec<VolumeFault>) -> Self {
         let faults = Self::default();
         faults.set(list);
         faults
     }
 
-    /// From now on these.
+    /// Replaces the list of faults.
     pub fn set(&self, list: Vec<VolumeFault>) {
         self.change(|state| state.list = list);
     }
 
-    /// Whether writes wait, for a snapshot.
+    /// Suspends or resumes writes and flushes, for a snapshot.
     pub fn freeze(&self, frozen: bool) {
         self.change(|state| state.frozen = frozen);
     }
@@ -78,8 +75,8 @@ impl Faults {
         self.any.store(state.frozen || !state.list.is_empty(), Ordering::Release);
     }
 
-    /// What becomes of a request. `waited`: it was told to wait before, and has. `has_hole` tells whether a range holds a
-    /// part without data.
+    /// Decides what happens to a request. `waited` is true if it has already been delayed. `has_hole` reports
+    /// whether a range is partly unallocated.
     pub fn verdict(&self, access: &Access, waited: bool, has_hole: impl Fn(&Range<u64>) -> bool) -> Verdict {
         if !self.any.load(Ordering::Acquire) {
             return Verdict::Pass;
@@ -110,7 +107,8 @@ impl Faults {
     }
 }
 
-/// A flush concerns the whole medium, so a fault of a part leaves it alone.
+/// Whether a fault applies to an access. A flush concerns the whole medium, so faults with a range do not
+/// apply to it.
 fn meets(fault: &VolumeFault, access: &Access) -> bool {
     let touches =
         |bytes: &Range<u64>| fault.range.is_none_or(|range| range.from < bytes.end && bytes.start < range.to);
@@ -159,7 +157,7 @@ mod tests {
             assert_eq!(faults.verdict(access, false, |_| true), expected, "{fault} {access:?}");
         }
         let full = Faults::new(vec![fault(Kind::Full, false, None)]);
-        assert_eq!(full.verdict(&write, false, |_| false), Verdict::Pass, "there is room already");
+        assert_eq!(full.verdict(&write, false, |_| false), Verdict::Pass, "the range is already allocated");
     }
 
     #[test]

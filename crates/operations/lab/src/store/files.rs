@@ -1,4 +1,4 @@
-//! The volumes as the daemon has them: open files that can be cut.
+//! The store's open volumes: I/O on their backing files, subject to faults and power cuts.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -18,15 +18,15 @@ use super::unflushed::Unflushed;
 use crate::place::Lab;
 use crate::state::{Records, Volume, VolumeKind};
 
-/// The most that is written to a volume's file at once.
+/// The largest single write to a backing file.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Why a request was not carried out.
+/// Why a request did not complete.
 #[derive(Debug)]
 pub enum Unserved {
-    /// It failed.
+    /// The request failed with this error.
     Failed(io::Error),
-    /// It waits for so long, or for the volume to be released.
+    /// The request must be retried after this delay or, without one, when the volume's faults change.
     Later(Option<Duration>),
 }
 
@@ -36,25 +36,23 @@ impl<E: Into<io::Error>> From<E> for Unserved {
     }
 }
 
-/// What became of a request.
 pub type Served<T> = Result<T, Unserved>;
 
-/// An open volume, as it is plugged in: one that was pulled out under power is another than the same one plugged in
-/// anew.
+/// One generation of a volume, with its backing file open. After a forced detach the old generation stays
+/// cut, while the new one works.
 #[derive(Debug)]
 pub struct OpenVolume {
-    /// Its id.
     pub id: Uuid,
-    /// Which of its plugs.
     plug: u32,
     file: File,
     size_bytes: AtomicU64,
-    /// Writers share it for the length of a write, so that none is on its way when a cut has returned.
+    /// Whether the power is cut. Requests hold the read lock during I/O, so none is in flight once a cut
+    /// returns.
     cut: RwLock<bool>,
-    /// Only volumes of type `volatile` forget.
+    /// The simulated write cache, which only `volatile` volumes have.
     unflushed: Option<Mutex<Unflushed>>,
-    /// Whether anything was written since the last flush. A flush of nothing needs no medium, and whoever binds a loop
-    /// device to a volume that hangs (which flushes) must not hang with it: he holds locks of all loop devices.
+    /// Whether anything was written since the last flush. An empty flush bypasses faults: binding a loop
+    /// device flushes while it holds a lock on all loop devices, and must not block on a hung volume.
     written: AtomicBool,
     faults: Faults,
 }
@@ -71,12 +69,11 @@ impl OpenVolume {
         Ok(Self { id, plug, file, size_bytes, cut, unflushed, written, faults })
     }
 
-    /// Length in bytes.
     pub fn size_bytes(&self) -> u64 {
         self.size_bytes.load(Ordering::Relaxed)
     }
 
-    /// The number that the kernel knows it by: of its own, and the same in a daemon that takes over.
+    /// Returns the FUSE inode number, which is stable across worker restarts.
     pub fn node(&self) -> u64 {
         node(self.id, self.plug)
     }
@@ -89,8 +86,8 @@ impl OpenVolume {
         self.cut.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `access` unless the volume is cut or faulty. The faults are looked at under the same lock, so that whoever
-    /// changes them and then has the lock for himself knows that every request met them.
+    /// Runs `access` unless a power cut or a fault intervenes. Faults are evaluated under the read lock, so
+    /// after changing them, taking the write lock waits for all requests that saw the old ones.
     fn while_sound<T>(
         &self,
         wanted: &Access,
@@ -110,14 +107,11 @@ impl OpenVolume {
     }
 
     fn has_hole(&self, bytes: &Range<u64>) -> bool {
-        // Where the file system does not know, everything is data.
+        // A file system without `SEEK_HOLE` reports no holes.
         seek(&self.file, SeekFrom::Hole(bytes.start)).is_ok_and(|hole| hole < bytes.end)
     }
 
-    /// Reads; short only at the end.
-    ///
-    /// # Errors
-    /// `EIO` while cut; as the volume's faults say; from the file.
+    /// Reads into `bytes` and returns the count, which is short only at the end of the volume.
     pub fn read(&self, offset: u64, bytes: &mut [u8], waited: bool) -> Served<usize> {
         let wanted = Access::Read(offset..offset.saturating_add(bytes.len() as u64));
         self.while_sound(&wanted, waited, || {
@@ -132,10 +126,7 @@ impl OpenVolume {
         })
     }
 
-    /// Writes all of `bytes`.
-    ///
-    /// # Errors
-    /// `EIO` while cut; `EFBIG` beyond the end; as the volume's faults say; from the file.
+    /// Writes all of `bytes`. Fails with `EFBIG` beyond the end of the volume.
     pub fn write(&self, offset: u64, bytes: &[u8], waited: bool) -> Served<()> {
         let end = offset.checked_add(bytes.len() as u64).filter(|&end| end <= self.size_bytes());
         let wanted = Access::Write { bytes: offset..end.ok_or(Errno::FBIG)?, fills: true };
@@ -156,11 +147,8 @@ impl OpenVolume {
         }
     }
 
-    /// What was written survives power cuts from here on. The host's own page cache outlives them, so there is
-    /// nothing to wait for.
-    ///
-    /// # Errors
-    /// `EIO` while cut; as the volume's faults say.
+    /// Makes all previous writes survive a simulated power cut. No fsync is needed, because the host's page
+    /// cache is unaffected by one.
     pub fn flush(&self, waited: bool) -> Served<()> {
         let written = self.written.load(Ordering::Relaxed);
         let wanted = if written { Access::Flush } else { Access::Nothing };
@@ -171,10 +159,7 @@ impl OpenVolume {
         })
     }
 
-    /// Zeroes or discards a range, as the mode of fallocate(2) says. Counts as flushed, with all before it.
-    ///
-    /// # Errors
-    /// `EIO` while cut; as the volume's faults say; from the file.
+    /// Zeroes or discards a range according to the fallocate(2) `mode`. Implies a flush.
     pub fn allocate(&self, mode: u32, offset: u64, length: u64, waited: bool) -> Served<()> {
         let mode = FallocateFlags::from_bits_retain(mode);
         let bytes = offset..offset.saturating_add(length);
@@ -187,7 +172,7 @@ impl OpenVolume {
 
     fn cut(&self, lab: &Lab) -> io::Result<()> {
         let mut cut = self.exclusive();
-        // A daemon that takes over must not let writes through that this one refused.
+        // Persist the cut, so that a restarted worker also rejects I/O.
         let marker = marker(lab, self.id, self.plug);
         marker.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         File::create(marker)?;
@@ -195,7 +180,7 @@ impl OpenVolume {
         self.written.store(false, Ordering::Relaxed);
         if let Some(unflushed) = &self.unflushed {
             let (lost, total) = unflushed.lock().unwrap_or_else(PoisonError::into_inner).lose(&self.file)?;
-            eprintln!("power cut: {lost} of {total} writes that no flush followed are lost");
+            eprintln!("power cut: {lost} of {total} unflushed writes are lost");
         }
         Ok(())
     }
@@ -204,15 +189,15 @@ impl OpenVolume {
         *self.exclusive() = false;
     }
 
-    /// Replaces one byte if it is as expected; what is not yet flushed stays so.
+    /// Compares and swaps one byte, without flushing earlier writes.
     fn exchange_byte(&self, at: u64, expected: u8, new: u8) -> io::Result<bool> {
         let _alone = self.exclusive();
         exchange_byte(&self.file, at, expected, new)
     }
 }
 
-/// Writes all of `bytes`. The host's file system makes its cache's folios as large as the write that fills them, and later
-/// walks a whole one for each small write.
+/// Writes `bytes` in small pieces. The host's file system sizes page cache folios by the write that fills
+/// them, and large folios make later small writes slow.
 fn write_in_pieces(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
     let mut at = offset;
     for piece in bytes.chunks(PIECE_BYTES) {
@@ -222,10 +207,8 @@ fn write_in_pieces(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces one byte of a file if it is as expected; nobody else may write it meanwhile.
-///
-/// # Errors
-/// From the file.
+/// Replaces the byte at offset `at` if it equals `expected`, and returns whether it did. The caller must
+/// exclude other writers.
 pub fn exchange_byte(file: &File, at: u64, expected: u8, new: u8) -> io::Result<bool> {
     let mut byte = [0];
     file.read_exact_at(&mut byte, at)?;
@@ -236,7 +219,7 @@ pub fn exchange_byte(file: &File, at: u64, expected: u8, new: u8) -> io::Result<
     Ok(true)
 }
 
-/// Name of a volume's file in the store's mount. A number tells plugs apart.
+/// Returns the file name of a volume's generation in the store's mount.
 pub fn name(volume: Uuid, plug: u32) -> String {
     if plug == 0 { format!("{volume}.img") } else { format!("{volume}.{plug}.img") }
 }
@@ -249,21 +232,22 @@ fn of_name(name: &str) -> Option<(Uuid, u32)> {
     }
 }
 
-/// The inode number of a volume's file: no two plugs ever have the same, as the kernel may still know the old one.
+/// Derives the inode number of a volume's generation. Generations need distinct numbers, because the kernel
+/// may still cache an old one.
 fn node(volume: Uuid, plug: u32) -> u64 {
     let (high, low) = volume.as_u64_pair();
     let mixed =
         (high ^ low.rotate_left(32)).wrapping_add(u64::from(plug).wrapping_mul(0x9E37_79B9_7F4A_7C15));
-    // 0 is none, 1 the directory.
+    // 0 is invalid and 1 is the root directory.
     mixed.max(fuse::abi::ROOT_ID + 1)
 }
 
-/// The file that says that a volume is cut.
+/// Returns the path of the file whose existence marks a volume as cut.
 fn marker(lab: &Lab, volume: Uuid, plug: u32) -> std::path::PathBuf {
     lab.run_dir().join("cut").join(name(volume, plug))
 }
 
-/// The volumes that somebody has looked up, by their inode numbers.
+/// The open volumes, by inode number. A volume is opened on first use.
 #[derive(Debug)]
 pub struct Volumes {
     lab: Lab,
@@ -271,7 +255,6 @@ pub struct Volumes {
 }
 
 impl Volumes {
-    /// None open yet.
     pub fn new(lab: Lab) -> Self {
         Self { lab, open: Mutex::default() }
     }
@@ -286,10 +269,7 @@ impl Volumes {
         Ok(Arc::new(OpenVolume::open(&self.lab, record)?))
     }
 
-    /// The volume behind a file name, opened if need be.
-    ///
-    /// # Errors
-    /// `NotFound` for any other name; from opening the file.
+    /// Resolves a file name to a volume, opening it if necessary. Fails with `NotFound` for an unknown name.
     pub fn look_up(&self, name: &str) -> io::Result<Arc<OpenVolume>> {
         let (volume, plug) = of_name(name).ok_or(io::ErrorKind::NotFound)?;
         let mut open = self.lock();
@@ -301,7 +281,8 @@ impl Volumes {
         Ok(opened)
     }
 
-    /// The volume of an inode number. The kernel may know it from a daemon before this one.
+    /// Resolves an inode number to a volume, opening it if necessary: the kernel may have the number from a
+    /// previous worker.
     pub fn at(&self, number: u64) -> Option<Arc<OpenVolume>> {
         let mut open = self.lock();
         if let Some(there) = open.get(&number) {
@@ -312,30 +293,24 @@ impl Volumes {
         Some(opened)
     }
 
-    /// Every open plug of a volume.
+    /// Returns all open generations of a volume.
     fn of(&self, volume: Uuid) -> Vec<Arc<OpenVolume>> {
         self.lock().values().filter(|open| open.id == volume).cloned().collect()
     }
 
-    /// Cuts a volume; one that nobody looked up has nothing on its way.
-    ///
-    /// # Errors
-    /// From the file, while a volatile volume forgets.
+    /// Makes all open generations of a volume fail their I/O. A volume that is not open has no I/O in flight.
     pub fn cut(&self, volume: Uuid) -> io::Result<()> {
         self.of(volume).iter().try_for_each(|volume| volume.cut(&self.lab))
     }
 
-    /// Lets a volume as it is plugged in now take writes again.
+    /// Lets one generation of a volume accept I/O again.
     pub fn restore(&self, volume: Uuid, plug: u32) {
-        // Not cut: not there.
+        // The marker exists only if the volume was cut.
         let _ = std::fs::remove_file(marker(&self.lab, volume, plug));
         self.of(volume).iter().filter(|volume| volume.plug == plug).for_each(|volume| volume.restore());
     }
 
-    /// Reads a volume's faults again.
-    ///
-    /// # Errors
-    /// Unreadable records.
+    /// Reloads a volume's faults from the records.
     pub fn read_faults(&self, volume: Uuid) -> io::Result<()> {
         let records = Records::load(&self.lab).map_err(io::Error::other)?;
         let record = records.volumes.iter().find(|record| record.id == volume);
@@ -345,7 +320,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// Lets writes wait or not. When this has returned, none is on its way to the file of a frozen volume.
+    /// Suspends or resumes writes to a volume, and waits for requests in flight.
     pub fn freeze(&self, volume: Uuid, frozen: bool) {
         for open in self.of(volume) {
             open.faults.freeze(frozen);
@@ -353,10 +328,7 @@ impl Volumes {
         }
     }
 
-    /// Takes a file's new size, and gives the inode numbers that the kernel knows with the old one.
-    ///
-    /// # Errors
-    /// From the file.
+    /// Rereads the size of a volume's backing file. Returns the inode numbers whose cached size is now stale.
     pub fn resize(&self, volume: Uuid) -> io::Result<Vec<u64>> {
         let resize = |open: &Arc<OpenVolume>| {
             open.size_bytes.store(open.file.metadata()?.len(), Ordering::Relaxed);
@@ -365,10 +337,7 @@ impl Volumes {
         self.of(volume).iter().map(resize).collect()
     }
 
-    /// Replaces one byte if it is as expected.
-    ///
-    /// # Errors
-    /// From the file.
+    /// Replaces the byte at offset `at` if it equals `expected`, and returns whether it did.
     pub fn exchange_byte(&self, volume: Uuid, at: u64, expected: u8, new: u8) -> io::Result<bool> {
         match self.of(volume).iter().max_by_key(|open| open.plug) {
             Some(open) => open.exchange_byte(at, expected, new),
@@ -379,7 +348,7 @@ impl Volumes {
         }
     }
 
-    /// Forgets a volume whose file goes away.
+    /// Closes all generations of a volume that is being deleted.
     pub fn close(&self, volume: Uuid) {
         self.lock().retain(|_, open| open.id != volume);
     }

@@ -1,5 +1,5 @@
-//! The store's first process: it mounts the file system, keeps its descriptors, and starts the process that serves it,
-//! again if that one is killed. The kernel then repeats what was not answered, so that servers notice a pause only.
+//! The store's supervisor. It mounts the file system, holds its descriptors, and restarts the worker if that
+//! is killed. The kernel then resends unanswered requests, so servers notice only a pause.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -16,48 +16,46 @@ use super::{daemon, served};
 use crate::error::{Doing, Error, Result};
 use crate::place::Lab;
 
-/// One thread for each processor up to this many, each with a FUSE descriptor of its own.
+/// The maximum number of FUSE threads. There is one per processor, each with its own descriptor.
 const THREADS_MAX: usize = 4;
 
-/// A serving process that lives shorter than this was started in vain.
+/// A worker that exits sooner than this counts as a failed start.
 const LIFE_MIN: Duration = Duration::from_secs(1);
 
-/// So many in a row, and nothing is served any more: volumes then fail, which is better than to hang.
+/// After this many consecutive failed starts the supervisor exits, so that volumes fail instead of hanging.
 const IN_VAIN_MAX: u32 = 5;
 
-/// What outlives the serving process.
+/// The descriptors that the supervisor keeps open across worker restarts.
 #[derive(Debug)]
 pub struct Kept {
-    /// Tools knock here.
+    /// The control socket.
     pub server: Server,
-    /// One for each thread.
+    /// One FUSE session per worker thread.
     pub sessions: Vec<Session>,
 }
 
-/// How a serving process ended: by itself, which it says on the pipe, or not.
+/// The worker's end of a pipe to the supervisor. A byte signals a deliberate exit; end of file alone, a
+/// crash.
 #[derive(Debug)]
 pub struct Farewell(OwnedFd);
 
 impl Farewell {
-    /// Tells the keeper that nobody shall take over, and ends this process.
+    /// Tells the supervisor not to restart the worker, and exits.
     pub fn exit(&self) -> ! {
-        // A keeper that is gone does not read it.
+        // The supervisor may be gone.
         let _ = rustix::io::write(&self.0, b"e");
         std::process::exit(1)
     }
 }
 
-/// Runs as the keeper until the file system is unmounted or cannot be served. Says `up`, or why not, as one line on
-/// stdout, which it then closes.
-///
-/// # Errors
-/// It cannot start, or what it starts does not live.
+/// Runs the supervisor until the file system is unmounted or cannot be served. Prints `up` or an error as one
+/// line on stdout, and then closes stdout.
 pub fn run(lab: &Lab) -> Result<()> {
-    // Whoever started this must be able to leave with its terminal.
+    // Detach from the caller's terminal.
     let _ = rustix::process::setsid();
     let begun = begin(lab);
     let line = begun.as_ref().map_or_else(|error| error.to_string().replace('\n', "; "), |_| "up".into());
-    // A starter that was interrupted does not read it.
+    // The caller may have been interrupted.
     let _ = writeln!(io::stdout(), "{line}");
     if let Ok(null) = File::options().write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdout(&null);
@@ -80,7 +78,7 @@ fn begin(lab: &Lab) -> Result<Kept> {
 }
 
 fn keep(lab: &Lab, mut kept: Kept) -> Result<()> {
-    // Children are reaped by the kernel: their end is told by the pipe, and earlier than wait(2) would tell it.
+    // Let the kernel reap workers: the pipe reports their death earlier than wait(2) would.
     // SAFETY: no handler is installed.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
     let can_repeat = kept.sessions[0].agreed().flags.contains(InitFlags::HAS_RESEND);
@@ -94,32 +92,32 @@ fn keep(lab: &Lab, mut kept: Kept) -> Result<()> {
         let said = loop {
             match ended.read(&mut word) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                read => break read.doing(|| "wait for the serving process".into())?,
+                read => break read.doing(|| "wait for the store's worker".into())?,
             }
         };
         in_vain = if begun.elapsed() < LIFE_MIN { in_vain + 1 } else { 0 };
         if said > 0 || !can_repeat || in_vain >= IN_VAIN_MAX {
-            return Err(Error::refused("the process that serves the volumes ended; they fail from here on"));
+            return Err(Error::refused("the store's worker exited and will not be restarted; volume I/O fails until `nova reboot --hard`"));
         }
-        eprintln!("lockstep lab store: the process that serves the volumes was killed; another takes over");
+        eprintln!("lockstep lab store: the worker was killed; starting a new one");
         successor = true;
     }
 }
 
-/// Starts a serving process. Gives what is kept back, and the end of a pipe that closes when it is gone.
+/// Forks a worker. Returns the descriptors, and a pipe that reaches end of file when the worker dies.
 ///
-/// A process that is killed lets go of its descriptors from the highest on, before it ends: the pipe's is high, so that
-/// a successor serves even what the dying one itself waits for.
+/// A killed process closes its descriptors from the highest down. The pipe's is high, so the next worker
+/// starts early enough to serve requests that the dying one is itself waiting for.
 fn spawn(lab: &Lab, kept: Kept, successor: bool) -> Result<(Kept, File)> {
     let (ended, farewell) =
         rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).doing(|| "make a pipe".into())?;
     let keeper = rustix::process::getpid();
     // SAFETY: this process has one thread, so the child may do whatever its parent could.
     match unsafe { libc::fork() } {
-        -1 => Err(io::Error::last_os_error()).doing(|| "start the serving process".into()),
+        -1 => Err(io::Error::last_os_error()).doing(|| "start the store's worker".into()),
         0 => {
             drop(ended);
-            // It must not outlive the keeper, whose descriptors would be missing in the next.
+            // The worker must die with the supervisor, without which it could not be replaced.
             let bound = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
             if bound.is_err() || rustix::process::getppid() != Some(keeper) {
                 std::process::exit(1);

@@ -1,4 +1,4 @@
-//! Requests that wait, so that the threads which take requests need not.
+//! Delayed and hung requests, which are queued here so that they do not block the FUSE threads.
 
 use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::served::Job;
 
-/// Every request of the store that waits: for a time, or for its volume's faults to change.
+/// The requests that wait for a deadline or for their volume's faults to change.
 #[derive(Debug, Default)]
 pub struct Parked {
     waiting: Mutex<Waiting>,
@@ -17,16 +17,16 @@ pub struct Parked {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    /// By time, and in order of arrival where that is the same.
+    /// The requests with a deadline, keyed by deadline and arrival number.
     timed: BTreeMap<(Instant, u64), Job>,
     hanging: BTreeMap<u64, Job>,
     arrivals: u64,
-    /// Counts releases: a request that was judged before one is judged again.
+    /// The number of releases so far. It detects a release between a request's evaluation and its parking.
     releases: u64,
 }
 
 impl Parked {
-    /// To be remembered before a request is judged, and given to [`Parked::park`].
+    /// Returns the release count. Read it before evaluating a request, and pass it to [`Parked::park`].
     pub fn releases(&self) -> u64 {
         self.lock().releases
     }
@@ -35,7 +35,7 @@ impl Parked {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets a request wait; without `after`, until its volume is released.
+    /// Queues a request for a retry after the delay `after` or, without one, when its volume is released.
     pub fn park(&self, job: Job, after: Option<Duration>, judged_at: u64) {
         let mut waiting = self.lock();
         waiting.arrivals += 1;
@@ -49,7 +49,7 @@ impl Parked {
         self.changed.notify_one();
     }
 
-    /// Lets every waiting request of a volume be judged again now.
+    /// Schedules all parked requests of a volume for an immediate retry.
     pub fn release(&self, volume: Uuid) {
         let mut waiting = self.lock();
         waiting.releases += 1;
@@ -72,10 +72,7 @@ impl Parked {
         self.changed.notify_one();
     }
 
-    /// Carries out what has waited long enough, for ever.
-    ///
-    /// # Errors
-    /// From the FUSE device.
+    /// Retries requests as they become due. Returns only if the FUSE device fails.
     pub fn run(&self) -> std::io::Result<()> {
         loop {
             self.next().run(self, true)?;

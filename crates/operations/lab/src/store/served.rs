@@ -13,7 +13,8 @@ use uuid::Uuid;
 use super::files::{OpenVolume, Unserved, Volumes};
 use super::parked::Parked;
 
-/// Files change their size only when a volume is extended, and then the kernel is told.
+/// The attribute and entry cache timeout. It can be long, because a size change is sent to the kernel
+/// explicitly.
 const VALID_SECONDS: u64 = 3600;
 
 const WISHES: Wishes = Wishes {
@@ -24,15 +25,12 @@ const WISHES: Wishes = Wishes {
         .or(InitFlags::HAS_RESEND),
     max_write_bytes: 1 << 20,
     max_readahead_bytes: 128 << 10,
-    // All volumes share one session: requests that hang on one of them must leave room for the others'.
+    // All volumes share one session, so hung requests on one volume must not use up the background limit.
     max_background: u16::MAX,
     congestion_threshold: u16::MAX,
 };
 
-/// Mounts the store on `directory`.
-///
-/// # Errors
-/// From mount(2) and from the kernel's INIT.
+/// Mounts the store on `directory` and completes the FUSE INIT handshake.
 pub fn mount(directory: &Path) -> io::Result<Session> {
     let mount = Mount {
         source: "lockstep-lab",
@@ -49,20 +47,14 @@ pub fn mount(directory: &Path) -> io::Result<Session> {
     Session::start(mount.attach(directory)?, &WISHES)
 }
 
-/// Another session over the same open device, for answers from other threads: the kernel takes an answer only where the
-/// request came from.
-///
-/// # Errors
-/// From duplicating the descriptor.
+/// Duplicates a session, so that other threads can reply. The kernel accepts a reply only on the open file
+/// that delivered the request.
 pub fn answers_of(session: &Session) -> io::Result<Session> {
     let device = fuse::Device::from_kept(session.as_fd().try_clone_to_owned()?);
     Ok(Session::resume(device, session.agreed()))
 }
 
-/// Serves requests until the file system is unmounted.
-///
-/// # Errors
-/// From the device.
+/// Serves FUSE requests until the file system is unmounted.
 pub fn serve(mut session: Session, volumes: &Volumes, parked: &Parked) -> io::Result<()> {
     let answers = Arc::new(answers_of(&session)?);
     loop {
@@ -74,7 +66,7 @@ pub fn serve(mut session: Session, volumes: &Volumes, parked: &Parked) -> io::Re
     }
 }
 
-/// What a request wants of a volume's bytes.
+/// The I/O operation of a request.
 #[derive(Debug)]
 enum Work {
     Read { offset: u64, size: usize },
@@ -83,7 +75,7 @@ enum Work {
     Allocate { mode: u32, offset: u64, length: u64 },
 }
 
-/// A request that may have to wait.
+/// An I/O request with everything needed to retry it and reply from another thread.
 #[derive(Debug)]
 pub struct Job {
     answers: Arc<Session>,
@@ -93,15 +85,11 @@ pub struct Job {
 }
 
 impl Job {
-    /// Which volume it is for.
     pub fn volume_id(&self) -> Uuid {
         self.volume.id
     }
 
-    /// Carries it out and answers, or lets it wait. `waited`: it has, for as long as it was told.
-    ///
-    /// # Errors
-    /// From the device.
+    /// Executes the request and replies, or parks it if a fault defers it. `waited` is true on a retry.
     pub fn run(self, parked: &Parked, waited: bool) -> io::Result<()> {
         let judged_at = parked.releases();
         let Self { answers, unique, volume, work } = &self;
@@ -149,7 +137,7 @@ fn regular(volume: &OpenVolume) -> Attr {
     }
 }
 
-/// The system's number for an error, as the kernel wants it.
+/// Converts an I/O error to the errno for a FUSE reply.
 fn errno(error: &io::Error) -> Errno {
     match error.kind() {
         io::ErrorKind::NotFound => Errno::NOENT,

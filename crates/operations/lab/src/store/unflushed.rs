@@ -1,8 +1,8 @@
-//! A disk's volatile cache: the writes since the last flush, and which of them a power cut takes back.
+//! A simulated volatile write cache.
 //!
-//! Writes go to the file at once; this remembers what they replaced. A power cut puts all of that back, newest
-//! first, and then writes those again that the seed lets survive, oldest first. So any subset of the unflushed
-//! writes can be what is left, and no flushed one is ever touched.
+//! Writes go to the file at once, and the data that they replace is saved. A power cut undoes all unflushed
+//! writes, newest first, and then redoes a seeded random subset, oldest first. Any subset can therefore
+//! survive, and flushed data is never affected.
 
 use std::fs::File;
 use std::io;
@@ -10,10 +10,10 @@ use std::os::unix::fs::FileExt;
 
 use crate::random::SplitMix64;
 
-/// Beyond this the oldest writes count as flushed, as a disk's own cache is finite too.
+/// The cache's capacity. Exceeding it flushes the cache, as a real disk's cache is finite too.
 const REMEMBERED_BYTES_MAX: usize = 64 << 20;
 
-/// One write that no flush has followed yet.
+/// An unflushed write, with the old and the new data.
 #[derive(Debug)]
 struct Write {
     offset: u64,
@@ -30,15 +30,12 @@ pub struct Unflushed {
 }
 
 impl Unflushed {
-    /// Nothing yet; `seed` chooses what power cuts lose.
+    /// Creates an empty cache. `seed` selects which writes a power cut loses.
     pub fn new(seed: u64) -> Self {
         Self { writes: Vec::new(), bytes: 0, random: SplitMix64(seed) }
     }
 
-    /// Writes to the file and remembers what was there.
-    ///
-    /// # Errors
-    /// From the file.
+    /// Writes to the file and saves the overwritten data.
     pub fn write(&mut self, file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut before = vec![0; bytes.len()];
         file.read_exact_at(&mut before, offset)?;
@@ -51,16 +48,13 @@ impl Unflushed {
         Ok(())
     }
 
-    /// All that was written so far survives.
+    /// Makes all previous writes survive a power cut.
     pub fn flush(&mut self) {
         self.writes.clear();
         self.bytes = 0;
     }
 
-    /// Loses a part of the unflushed writes; gives how many of how many.
-    ///
-    /// # Errors
-    /// From the file.
+    /// Simulates a power cut. Returns the number of lost writes and the total number of unflushed ones.
     pub fn lose(&mut self, file: &File) -> io::Result<(usize, usize)> {
         for write in self.writes.iter().rev() {
             file.write_all_at(&write.before, write.offset)?;

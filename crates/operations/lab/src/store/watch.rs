@@ -1,8 +1,8 @@
-//! Device nodes of running servers' disks, and their partitions: read again whenever a disk's node was closed
-//! after writing.
+//! Maintains the device nodes of running servers' disks and partitions. A partition table is reread whenever
+//! its disk is closed after writing.
 //!
-//! Invariant: nobody waits for a disk but a thread that reads that disk's table: a disk that hangs keeps nothing else
-//! from going on, not even the boot of the server that has it.
+//! Invariant: only a disk's own table reader thread does I/O on that disk. A hung disk therefore blocks
+//! nothing else, not even its server's boot.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,10 +24,10 @@ use crate::place::Lab;
 use crate::root::make_node;
 use crate::state::Records;
 
-/// Permission bits of disks: root and group disk.
+/// The mode of disk nodes: read and write for owner and group.
 const NODE_MODE: u32 = 0o660;
 
-/// How long a refresh waits for the tables of new disks.
+/// How long a refresh waits for the partition tables of new disks.
 const TABLE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A disk in a running server.
@@ -37,19 +37,19 @@ struct Watched {
     device: String,
     loop_device: LoopDevice,
     watch: i32,
-    /// Numbers of the partitions that have a node.
+    /// The numbers of the partitions that have a device node.
     partitions: Vec<u32>,
     reading: Reading,
 }
 
-/// What a disk's thread does.
+/// The state of a disk's table reader thread.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Reading {
-    /// There is none.
+    /// No thread is running.
     No,
-    /// It reads the table.
+    /// A thread is reading the table.
     Yes,
-    /// The same, and the disk was closed again since.
+    /// A thread is reading, and must read again because the disk was written since it started.
     Again,
 }
 
@@ -58,11 +58,11 @@ impl Watched {
         self.life.path_in(&format!("dev/{}{suffix}", self.device))
     }
 
-    /// Partitions and their nodes follow the disk's table.
+    /// Updates the kernel's partitions and their device nodes to match `table`.
     fn follow(&mut self, table: &[Slice]) -> Result<()> {
         let there = partition::reconcile(self.loop_device, table);
         for gone in self.partitions.iter().filter(|number| there.iter().all(|p| p.number != **number)) {
-            // The server may have removed it itself.
+            // The server may have removed the node itself.
             let _ = fs::remove_file(self.node(&gone.to_string()));
         }
         self.partitions = there.iter().map(|partition| partition.number).collect();
@@ -79,13 +79,13 @@ impl Watched {
         }
         let suffixes = self.partitions.iter().map(u32::to_string).chain([String::new()]);
         for suffix in suffixes {
-            // The server may have removed it itself.
+            // The server may have removed the node itself.
             let _ = fs::remove_file(self.node(&suffix));
         }
     }
 }
 
-/// Every disk of every running server of a lab.
+/// Watches the disks of all running servers of a lab with inotify.
 #[derive(Debug)]
 pub struct Watch {
     lab: Lab,
@@ -95,10 +95,6 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Watches nothing yet.
-    ///
-    /// # Errors
-    /// The system's refusal.
     pub fn new(lab: Lab) -> Result<Self> {
         let inotify = inotify::init(CreateFlags::CLOEXEC).doing(|| "watch devices".into())?;
         Ok(Self { lab, inotify: Arc::new(inotify), disks: Mutex::default(), read: Condvar::new() })
@@ -108,11 +104,11 @@ impl Watch {
         self.disks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes what is watched, and the nodes in the servers, follow the records. The partitions of a new disk are there
-    /// too, unless it takes long to answer.
+    /// Updates the watches and device nodes to match the records, and waits briefly for the partitions of new
+    /// disks.
     ///
     /// # Errors
-    /// A node that cannot be made; the others are.
+    /// A node could not be created. The other disks are still processed.
     pub fn refresh(self: &Arc<Self>) -> Result<()> {
         let records = Records::load(&self.lab)?;
         let mut disks = self.lock();
@@ -131,7 +127,7 @@ impl Watch {
             });
             if !stays {
                 watched.remove_nodes();
-                // The node may be gone with its server, and the watch with it.
+                // The watch may have disappeared with its server.
                 let _ = inotify::remove_watch(&*self.inotify, watched.watch);
             }
             stays
@@ -168,7 +164,7 @@ impl Watch {
         Ok(watched)
     }
 
-    /// Has a disk's table read by a thread of its own; one that reads already will once more.
+    /// Starts a thread that reads a disk's partition table, or tells a running one to read again.
     fn start_reading(self: &Arc<Self>, volume: Uuid, watched: &mut Watched) {
         if watched.reading != Reading::No {
             watched.reading = Reading::Again;
@@ -178,7 +174,8 @@ impl Watch {
         let (watch, loop_device, device) = (self.clone(), watched.loop_device, watched.device.clone());
         let read = move || {
             loop {
-                // Not before the disk has answered once: binding must not wait for one that hangs.
+                // Enable the kernel's scan only after a successful read, so that it cannot block on a hung
+                // disk.
                 let table = partition::table_of(loop_device)
                     .and_then(|table| loop_device.let_kernel_read_tables(volume).map(|()| table))
                     .doing(|| format!("read /dev/{device}"));
@@ -193,10 +190,10 @@ impl Watch {
         }
     }
 
-    /// Takes what a thread has read; false if it shall read again.
+    /// Applies the table that a reader thread returned. Returns false if the thread must read again.
     fn has_read(&self, volume: Uuid, loop_device: LoopDevice, table: Result<Vec<Slice>>) -> bool {
         let mut disks = self.lock();
-        // It may be gone, and even be there anew, with a thread of its own.
+        // The disk may have been detached, or reattached with a new reader thread.
         let Some(watched) = disks.get_mut(&volume).filter(|disk| disk.loop_device == loop_device) else {
             return true;
         };
@@ -206,17 +203,14 @@ impl Watch {
         }
         watched.reading = Reading::No;
         if let Err(error) = table.and_then(|table| watched.follow(&table)) {
-            // A disk that cannot be read is the server's to notice.
+            // The server sees the disk's I/O errors itself, so only log this one.
             eprintln!("{error}");
         }
         self.read.notify_all();
         true
     }
 
-    /// Reads tables again as disks are closed, for ever.
-    ///
-    /// # Errors
-    /// The system stopped telling.
+    /// Rereads partition tables as disks are closed. Returns only if inotify fails.
     pub fn run(self: &Arc<Self>) -> Result<()> {
         let mut space = [MaybeUninit::uninit(); 4096];
         let mut events = inotify::Reader::new(&*self.inotify, &mut space);

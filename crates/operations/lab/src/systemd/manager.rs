@@ -1,8 +1,8 @@
-//! One question to the systemd of a server: whether it shuts down.
+//! Asks a server's systemd whether it is shutting down.
 //!
-//! A command such as `reboot` returns when the shutdown is queued, and the first unit stops a moment later. Only
-//! process 1 knows of it in between. It listens on a unix socket, on which it talks D-Bus (the D-Bus specification,
-//! "Message Protocol") without a bus: a handshake in text, then one call and its answer.
+//! `reboot` returns as soon as the shutdown is queued, and until the first unit stops only process 1 knows of
+//! it. This module speaks just enough D-Bus (D-Bus specification, "Message Protocol") on systemd's private
+//! socket: the authentication handshake and one method call.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -10,52 +10,53 @@ use std::time::{Duration, Instant};
 
 use crate::life::Life;
 
-/// In the server: systemd's own socket, for root.
+/// systemd's private D-Bus socket, inside the server.
 const SOCKET: &str = "/run/systemd/private";
 
-/// Time for an answer. systemd gives none while it reads its units again.
+/// The reply timeout. systemd does not answer while it reloads its units.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// No message that we may see is longer.
+/// The size limit for the header fields and for the body of a received message.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// D-Bus numbers of what we use.
+/// A D-Bus message type, like the two constants below.
 const METHOD_CALL: u8 = 1;
 const METHOD_RETURN: u8 = 2;
 const ERROR: u8 = 3;
 
-/// D-Bus codes of header fields.
+/// A D-Bus header field code, like the three constants below.
 const PATH: u8 = 1;
 const INTERFACE: u8 = 2;
 const MEMBER: u8 = 3;
 const SIGNATURE: u8 = 8;
 
-/// Whether a shutdown or reboot of this life is queued or under way. For a process in the server's process namespace:
-/// systemd answers to nobody whom it does not see.
+/// Whether a shutdown or reboot is queued or in progress. The caller must be in the server's PID namespace,
+/// because systemd ignores other peers.
 ///
 /// # Errors
-/// Process 1 does not answer: it is not that far yet, is past it, or is stopped.
+/// systemd does not answer: it is still starting, has almost stopped, or is frozen.
 pub fn is_stopping(life: &Life) -> io::Result<bool> {
     let mut stream = UnixStream::connect(life.path_in(SOCKET))?;
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_write_timeout(Some(PATIENCE))?;
-    // `30` is user 0 in hexadecimal ASCII; systemd compares it with whom the kernel names.
+    // `30` is uid 0 as hex-encoded ASCII. systemd checks it against the socket's peer credentials.
     stream.write_all(b"\0AUTH EXTERNAL 30\r\nBEGIN\r\n")?;
     let mut reader = BufReader::new(stream.try_clone()?);
     let mut line = String::new();
     reader.by_ref().take(256).read_line(&mut line)?;
     if !line.starts_with("OK ") {
-        return Err(io::Error::other(format!("systemd refuses to talk: {}", line.trim())));
+        return Err(io::Error::other(format!("systemd rejected the authentication: {}", line.trim())));
     }
-    // Only now: what it reads together with the handshake it looks at no more until something follows.
+    // Send the call only now: systemd leaves a message that arrives with the handshake unprocessed until more
+    // data follows.
     stream.write_all(&call())?;
     let patience_ends = Instant::now() + PATIENCE;
-    // Signals that everybody gets may come first.
+    // Skip broadcast signals, which may precede the reply.
     while Instant::now() < patience_ends {
         let (kind, body) = receive(&mut reader)?;
         match kind {
             METHOD_RETURN => return Ok(text_of(&body).ok_or_else(malformed)? == b"stopping"),
-            ERROR => return Err(io::Error::other("systemd does not know its state")),
+            ERROR => return Err(io::Error::other("systemd returned an error for SystemState")),
             _ => {}
         }
     }
@@ -63,10 +64,10 @@ pub fn is_stopping(life: &Life) -> io::Result<bool> {
 }
 
 fn malformed() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "not an answer of systemd")
+    io::Error::new(io::ErrorKind::InvalidData, "malformed reply from systemd")
 }
 
-/// `Get` of the property that `systemctl is-system-running` prints.
+/// Encodes a `Get` call for `SystemState`, the property that `systemctl is-system-running` prints.
 fn call() -> Vec<u8> {
     let mut body = Vec::new();
     put_text(&mut body, "org.freedesktop.systemd1.Manager");
@@ -82,7 +83,7 @@ fn call() -> Vec<u8> {
         put_text(&mut fields, text);
     }
     align(&mut fields, 8);
-    // A signature of `ss`: its length is one byte.
+    // The signature `ss`, whose length prefix is a single byte.
     fields.extend([SIGNATURE, 1, b'g', 0, 2, b's', b's', 0]);
     let order = if cfg!(target_endian = "little") { b'l' } else { b'B' };
     let mut message = vec![order, METHOD_CALL, 0, 1];
@@ -106,7 +107,7 @@ fn put_text(bytes: &mut Vec<u8>, text: &str) {
     bytes.push(0);
 }
 
-/// Kind and body of the next message. It comes from a process of this system: in the byte order of both.
+/// Reads a message and returns its type and body. The peer is local, so it uses native byte order.
 fn receive(reader: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
     let mut head = [0; 16];
     reader.read_exact(&mut head)?;
@@ -123,7 +124,7 @@ fn receive(reader: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
     Ok((head[1], body))
 }
 
-/// The text of a body that is one variant with a string in it.
+/// Extracts the string from a body that is a single variant of type `s`.
 fn text_of(body: &[u8]) -> Option<&[u8]> {
     let rest = body.strip_prefix(&[1, b's', 0, 0])?;
     let (length, text) = rest.split_first_chunk()?;

@@ -1,8 +1,8 @@
 #!/bin/sh
-# update-rc.d(8) in words of systemctl(1), for services that have a unit. Debian's own looks for links of runlevels,
-# which a server's root does not begin with; systemctl calls it for those links.
+# update-rc.d(8), implemented with systemctl(1) for services that have a unit. Debian's version needs runlevel links,
+# which a new server lacks; systemctl calls it to manage those links.
 while [ "${1#-}" != "$1" ]; do shift; done
-# Both were services of their own.
+# cman and pacemaker were separate services in 2013.
 case $1 in cman | pacemaker) set -- corosync "$2" ;; esac
 unit=${1%.service}.service
 if [ -n "$_SKIP_SYSTEMD_NATIVE" ] || ! systemctl -q cat "$unit" >/dev/null 2>&1; then

@@ -1,5 +1,5 @@
-//! Drawings of two labs as files: the tutorial's two servers with everything broken that can be, and more servers than
-//! fit side by side. With the environment variable `UPDATE_GOLDENS` set, the files are written instead of compared.
+//! Golden file tests of the topology output: the tutorial's two servers with faults of many kinds, and a lab
+//! that needs several rows. Set `UPDATE_GOLDENS` to rewrite the files.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
@@ -114,7 +114,7 @@ fn the_tutorials_two_servers_with_faults() {
     compare("faults.json", &serde_json::to_string_pretty(&drawn).expect("it has no maps"));
 }
 
-/// The tutorial's part B and more of the like.
+/// An enlarged version of the tutorial's GlusterFS cluster.
 #[test]
 fn more_servers_than_fit_side_by_side() {
     let [public, service] = built_in();

@@ -1,34 +1,36 @@
-//! The topology as a drawing: networks are bars, servers hang below them by the tabs of their interfaces, volumes
-//! hang below their server. More servers than fit side by side go on in further rows, each under bars of its own; a
-//! line at the left shows which bars are one network.
+//! Renders the topology as SVG. Networks are horizontal bars, servers hang below them by one tab per
+//! interface, and volumes hang below their server.
+//!
+//! Servers that do not fit wrap into further rows, each with its own bars. Vertical lines on the left
+//! (spines) join the bars of one network.
 
 mod pen;
 
 use super::{Disk, Interface, Machine, Topology};
 use pen::{Anchor, Pen, bold_fitted, fitted};
 
-/// Distance of everything from the border.
+/// The margin around the drawing. All lengths are in pixels.
 const MARGIN: i32 = 28;
 
-/// Space for the title.
+/// The height of the title area.
 const TITLE: i32 = 64;
 
-/// Servers side by side.
+/// The maximum number of servers in one row.
 const PER_ROW_MAX: usize = 6;
 
 const SERVER_WIDTH_MIN: i32 = 236;
 const SERVER_GAP: i32 = 30;
 
-/// Name, status and flavor of a server.
+/// The height of a server's header, which has its name, status and flavor.
 const HEAD: i32 = 54;
 
-/// One line of addresses.
+/// The height of a line of addresses.
 const LINE: i32 = 18;
 
 const BAR: i32 = 28;
 const BAR_GAP: i32 = 12;
 
-/// From the last bar to the tabs.
+/// The distance from the last bar to the interface tabs.
 const DROP: i32 = 30;
 
 const TAB: i32 = 20;
@@ -40,18 +42,18 @@ const DISK_GAP: i32 = 12;
 
 const ROW_GAP: i32 = 44;
 
-/// Between the lines at the left that join the bars of one network.
+/// The distance between the spines, which join the bars of one network across rows.
 const SPINE_PITCH: i32 = 10;
 
 const BADGE: i32 = 9;
 
-/// Fault numbers at one part; the last of more is an ellipsis.
+/// The maximum number of fault badges on a component. If there are more, the last shows an ellipsis.
 const BADGES_MAX: usize = 4;
 
-/// Colours of networks; further ones begin again.
+/// The number of network colours, after which they repeat.
 const HUES: usize = 8;
 
-/// Where the parts of the drawing are.
+/// The horizontal dimensions of the drawing.
 struct Layout {
     per_row: usize,
     server_width: i32,
@@ -74,7 +76,7 @@ impl Layout {
         self.left + SERVER_GAP + column as i32 * (self.server_width + SERVER_GAP)
     }
 
-    /// Middle of an interface's tab.
+    /// Returns the x coordinate of the centre of an interface's tab.
     fn tab(&self, column: usize, index: usize) -> i32 {
         self.server_left(column) + 8 + TAB_PITCH / 2 + index as i32 * TAB_PITCH
     }
@@ -84,7 +86,7 @@ impl Layout {
     }
 }
 
-/// Draws it. The same topology always gives the same bytes.
+/// Renders the topology as an SVG document. The output is deterministic.
 pub fn draw(topology: &Topology) -> String {
     let layout = Layout::of(topology);
     let mut pen = Pen::default();
@@ -112,11 +114,11 @@ fn bar_top(top: i32, segment: usize) -> i32 {
     top + segment as i32 * (BAR + BAR_GAP)
 }
 
-/// Bars, servers below them and their volumes; gives where the next row begins.
+/// Draws one row of network bars, servers and volumes. Returns the y coordinate of the next row.
 fn draw_row(pen: &mut Pen, layout: &Layout, topology: &Topology, row: &[Machine], top: i32) -> i32 {
     let count = topology.networks.len();
     let tabs = if count == 0 { top } else { bar_top(top, count) - BAR_GAP + DROP };
-    // Cables first: a bar hides those that pass it on their way to another.
+    // Draw the cables first, so that bars cover the ones that pass behind them.
     for (column, server) in row.iter().enumerate() {
         for (index, interface) in server.interfaces.iter().enumerate() {
             cable(
@@ -276,7 +278,7 @@ fn draw_server(pen: &mut Pen, layout: &Layout, column: usize, server: &Machine, 
     }
 }
 
-/// A cylinder, its device or its size, and its name.
+/// Draws a volume: a cylinder icon, its device path if attached, its size and its name.
 fn draw_disk(pen: &mut Pen, disk: &Disk, left: i32, top: i32, width: i32) {
     pen.rect("disk", left, top, width, DISK, 8);
     pen.cylinder("drum", left + 12, top + 10, 20, 24);
@@ -345,7 +347,7 @@ fn badges_width(faults: &[usize]) -> i32 {
     faults.len().min(BADGES_MAX) as i32 * (2 * BADGE + 2)
 }
 
-/// The faults' numbers, the last one with its right end at `right`.
+/// Draws a row of fault numbers that ends at the x coordinate `right`.
 fn badges(pen: &mut Pen, faults: &[usize], right: i32, middle: i32) {
     let shown = if faults.len() > BADGES_MAX { BADGES_MAX - 1 } else { faults.len() };
     let mut texts: Vec<String> = faults.iter().take(shown).map(usize::to_string).collect();

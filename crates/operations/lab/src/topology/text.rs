@@ -1,13 +1,13 @@
-//! The topology as text: networks are lines that run down, servers hang on them.
+//! Renders the topology as text: each network is a vertical line to which servers attach.
 
 use std::fmt::Write as _;
 
 use super::{Disk, Interface, Machine, Topology};
 
-/// Columns from one network's line to the next.
+/// The number of columns between the lines of adjacent networks.
 const PITCH: usize = 3;
 
-/// Draws it with ASCII characters.
+/// Renders the topology as ASCII art.
 pub fn draw(topology: &Topology) -> String {
     let mut text = format!("lab {}: {}\n", topology.lab, topology.summary());
     legend(&mut text, topology);
@@ -40,7 +40,7 @@ pub fn draw(topology: &Topology) -> String {
     text
 }
 
-/// Each network's name over its line.
+/// Writes each network's name and addresses above its line.
 fn legend(text: &mut String, topology: &Topology) {
     if topology.networks.is_empty() {
         return;
@@ -64,7 +64,7 @@ fn legend(text: &mut String, topology: &Topology) {
     }
 }
 
-/// The lines of the first `count` networks: `|  |  `, and `:` for one that is cut.
+/// Returns the line segments of the first `count` networks: `|` normally, `:` for a cut network.
 fn rails(topology: &Topology, count: usize) -> String {
     let pad = " ".repeat(PITCH - 1);
     topology
@@ -91,7 +91,7 @@ fn draw_server(text: &mut String, topology: &Topology, server: &Machine) {
     }
 }
 
-/// From the network's line to the server: `|  o--|--`.
+/// Returns the connection from a network's line to an interface, such as `|  o--|--`.
 fn cable(topology: &Topology, interface: &Interface) -> String {
     let mut line = String::new();
     for (index, network) in topology.networks.iter().enumerate() {
@@ -103,7 +103,7 @@ fn cable(topology: &Topology, interface: &Interface) -> String {
         line.push(rail);
         line.extend(std::iter::repeat_n(pad, PITCH - 1));
     }
-    // A cable that is pulled ends before the server.
+    // An `x` marks a pulled cable.
     line + if interface.unplugged { "x " } else { "- " }
 }
 
@@ -128,7 +128,7 @@ fn about(disk: &Disk) -> String {
     text
 }
 
-/// Adds the numbers of the faults that broke what the line is about: `  (1) (3)`.
+/// Appends fault numbers to a line, as in `  (1) (3)`.
 fn mark(line: &mut String, faults: &[usize]) {
     if !faults.is_empty() {
         line.truncate(line.trim_end().len());

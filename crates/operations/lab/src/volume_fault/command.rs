@@ -8,20 +8,17 @@ use crate::events;
 use crate::place::Lab;
 use crate::state::{Records, Volume};
 
-/// A volume and what becomes of it.
+/// The arguments of `lockstep lab fault volume`.
 #[derive(Clone, Debug, Args)]
 pub struct VolumeFaultCommand {
-    /// Id or name of the volume; it may be attached or not
+    /// Name or id of the volume, attached or not
     volume: String,
     #[command(subcommand)]
     what: What,
 }
 
 impl VolumeFaultCommand {
-    /// Whether the lab knows the volume.
-    ///
-    /// # Errors
-    /// It does not.
+    /// Checks that the volume exists.
     pub fn check(&self, records: &Records) -> Result<()> {
         records.volume("fault volume", &self.volume).map(drop)
     }
@@ -31,29 +28,29 @@ impl VolumeFaultCommand {
 enum What {
     /// Requests fail (EIO)
     Error(Requests),
-    /// Requests wait until this is healed, or the server's power is cut
+    /// Requests block until the fault is healed or the server's power is cut
     Hang(Requests),
-    /// Each request takes so many milliseconds longer, beside the others
+    /// Delay each request, independently of the others
     Slow {
-        /// How many; 0.2 is 200 microseconds
+        /// Delay in milliseconds; 0.2 is 200 microseconds
         #[arg(value_name = "MS", value_parser = milliseconds)]
         us: u64,
         #[command(flatten)]
         requests: Requests,
     },
-    /// Writes to parts that hold no data yet fail (ENOSPC), as on a thin volume whose pool is exhausted
+    /// Writes to unallocated ranges fail (ENOSPC), as on a thin volume whose pool is exhausted
     Full(Place),
-    /// Writes fail (EROFS, which the server sees as EIO), as on a disk that protects itself
+    /// Writes fail (EROFS, which the server sees as EIO), as on a write-protected disk
     ReadOnly(Place),
-    /// One bit on the medium changes, and nobody says so. Writing the byte puts it right
+    /// Silently flip one stored bit; overwriting the byte repairs it
     Flip {
-        /// The byte; without it the seed chooses one where the volume holds data
+        /// Offset of the byte; by default the seed picks one that holds data
         #[arg(long, value_name = "BYTE", value_parser = bytes)]
         at: Option<u64>,
-        /// The bit, 0 to 7; without it the seed chooses
+        /// The bit, 0 to 7; by default the seed picks one
         #[arg(long, value_parser = clap::value_parser!(u8).range(0..8))]
         bit: Option<u8>,
-        /// Chooses; without it the volume's own, and another at each flip
+        /// Seed for the byte and the bit; by default derived from the volume, and different for each flip
         #[arg(long)]
         seed: Option<u64>,
         #[command(flatten)]
@@ -77,12 +74,12 @@ struct Requests {
 
 #[derive(Clone, Debug, Args)]
 struct Place {
-    /// Only where a request touches these bytes (TO not included), such as 0-4K or 1M-1G
+    /// Only requests that overlap this byte range (TO is exclusive), such as 0-4K or 1M-1G
     #[arg(long, value_name = "FROM-TO", value_parser = range)]
     range: Option<ByteRange>,
 }
 
-/// A number of bytes, with K, M, G or T for powers of 1024.
+/// Parses a byte count with an optional suffix K, M, G or T, in powers of 1024.
 fn bytes(text: &str) -> std::result::Result<u64, String> {
     let shift = match text.bytes().last() {
         Some(b'K' | b'k') => 10,
@@ -94,14 +91,14 @@ fn bytes(text: &str) -> std::result::Result<u64, String> {
     let digits = if shift == 0 { text } else { &text[..text.len() - 1] };
     let number: Option<u64> = digits.parse().ok();
     let scaled = number.and_then(|number| number.checked_mul(1 << shift));
-    scaled.ok_or_else(|| format!("{text:?} is no number of bytes; write 4096, 4K, 1M or 2G"))
+    scaled.ok_or_else(|| format!("{text:?} is not a number of bytes; write 4096, 4K, 1M or 2G"))
 }
 
-/// Milliseconds as microseconds.
+/// Parses a possibly fractional number of milliseconds, and returns microseconds.
 fn milliseconds(text: &str) -> std::result::Result<u64, String> {
     let parsed: Option<f64> = text.parse().ok();
     let us = parsed.map(|ms| (ms * 1000.0).round()).filter(|us| (1.0..=SLOW_US_MAX as f64).contains(us));
-    us.map(|us| us as u64).ok_or_else(|| format!("milliseconds are 0.001 to {}", SLOW_US_MAX / 1000))
+    us.map(|us| us as u64).ok_or_else(|| format!("use a number of milliseconds from 0.001 to {}", SLOW_US_MAX / 1000))
 }
 
 fn range(text: &str) -> std::result::Result<ByteRange, String> {
@@ -110,10 +107,7 @@ fn range(text: &str) -> std::result::Result<ByteRange, String> {
     if range.from < range.to { Ok(range) } else { Err(format!("{text:?} is empty: TO is not included")) }
 }
 
-/// Does it.
-///
-/// # Errors
-/// What was refused; then nothing has changed.
+/// Injects or heals a volume fault, and logs the event.
 pub fn run(lab: &Lab, command: &VolumeFaultCommand) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
@@ -125,7 +119,7 @@ pub fn run(lab: &Lab, command: &VolumeFaultCommand) -> Result<()> {
     } else {
         let fault = fault(lab, &volume, &command.what)?;
         if let Err(error) = add(lab, &lock, &mut records, volume.id, fault) {
-            // No partial change: a bit that is flipped and not recorded could never be healed.
+            // Undo a flip that was not recorded, because it could never be healed.
             heal_flip(lab, &volume, fault)?;
             return Err(error);
         }
@@ -145,7 +139,7 @@ fn heal_flip(lab: &Lab, volume: &Volume, fault: VolumeFault) -> Result<()> {
     }
 }
 
-/// The fault that was ordered. A bit is flipped by this.
+/// Validates the arguments and builds the fault. For `flip`, also flips the bit.
 fn fault(lab: &Lab, volume: &Volume, what: &What) -> Result<VolumeFault> {
     let size = volume.size_gib << 30;
     let refused = |mistake: String| Err(Error::refused(format!("fault volume: {mistake}")));
@@ -156,7 +150,7 @@ fn fault(lab: &Lab, volume: &Volume, what: &What) -> Result<VolumeFault> {
         What::Full(place) => (Kind::Full, None, place.range),
         What::ReadOnly(place) => (Kind::ReadOnly, None, place.range),
         What::Flip { place, .. } => (Kind::Flip { at: 0, bit: 0, was: 0 }, None, place.range),
-        What::Heal => return refused("heal is no fault".into()),
+        What::Heal => return refused("heal is not a fault".into()),
     };
     if let Some(range) = range.filter(|range| range.to > size) {
         return refused(format!(
@@ -173,7 +167,7 @@ fn fault(lab: &Lab, volume: &Volume, what: &What) -> Result<VolumeFault> {
     };
     refuse_raw(volume)?;
     if volume.faults.len() >= FAULTS_MAX {
-        return refused(format!("volume {} has {FAULTS_MAX} faults, the most there may be", volume.called()));
+        return refused(format!("volume {} has {FAULTS_MAX} faults, which is the limit", volume.called()));
     }
     let seed = seed.unwrap_or_else(|| volume.seed.wrapping_add(volume.faults.len() as u64));
     let (chosen_at, chosen_bit) = choose(lab, volume, range, seed)?;

@@ -1,4 +1,5 @@
-//! One way of a wire: frames go in, and come out late or never. Knows no sockets and no clock.
+//! One direction of an impaired link: a queue that delays and drops frames. It does no I/O and reads no
+//! clock.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,27 +7,27 @@ use std::time::Duration;
 use super::quality::Quality;
 use crate::random::SplitMix64;
 
-/// What is on the way at most; more is lost. It is what 1 Gbit/s carries in a quarter of a second.
+/// The queue's capacity, about 250 ms at 1 Gbit/s. Further frames are dropped.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
-/// A limited rate makes frames wait for so long at most; those that would wait longer are lost.
+/// The longest wait for the rate limit. Frames that would wait longer are dropped.
 const RATE_WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// Frames on their way. Invariant: they leave in the order in which they came.
+/// The frames in flight in one direction. Invariant: frames leave in arrival order.
 #[derive(Debug)]
 pub struct Lane {
     quality: Quality,
     random: SplitMix64,
     queue: VecDeque<(Duration, Vec<u8>)>,
     queued_bytes: usize,
-    /// When the last frame so far has passed at the limited rate.
+    /// The time at which the rate limit allows the next frame to start.
     free_at: Duration,
-    /// When the last frame so far leaves.
+    /// The delivery time of the most recently queued frame.
     last_due: Duration,
 }
 
 impl Lane {
-    /// Nothing on its way; `seed` decides what is lost.
+    /// Creates an empty queue. `seed` selects losses and jitter.
     pub fn new(quality: Quality, seed: u64) -> Self {
         Self {
             quality,
@@ -38,13 +39,13 @@ impl Lane {
         }
     }
 
-    /// From now on; what is on its way arrives as it would have.
+    /// Changes the impairments for future frames. Queued frames keep their delivery times.
     pub fn set_quality(&mut self, quality: Quality) {
         self.quality = quality;
     }
 
-    /// A frame of `wire_bytes` goes in at `now`. Two draws for each, whatever is wrong: the loss of one fault does not
-    /// depend on another.
+    /// Queues or drops a frame that arrives at `now`. Always draws two random numbers, so that the loss
+    /// pattern does not depend on other impairments.
     pub fn push(&mut self, now: Duration, frame: Vec<u8>, wire_bytes: usize) {
         let (loss, jitter) = (self.random.unit() * 100.0, self.random.unit() * 2.0 - 1.0);
         if loss < self.quality.loss_percent || self.queued_bytes + frame.len() > QUEUE_BYTES_MAX {
@@ -67,7 +68,7 @@ impl Lane {
         self.queue.push_back((due, frame));
     }
 
-    /// The next frame, if it is time for it.
+    /// Removes and returns the next frame if it is due.
     pub fn pop(&mut self, now: Duration) -> Option<Vec<u8>> {
         self.next_due().filter(|&due| due <= now)?;
         let (_, frame) = self.queue.pop_front()?;
@@ -75,7 +76,7 @@ impl Lane {
         Some(frame)
     }
 
-    /// When the next frame leaves.
+    /// Returns the delivery time of the next frame.
     pub fn next_due(&self) -> Option<Duration> {
         self.queue.front().map(|&(due, _)| due)
     }
@@ -90,7 +91,8 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Pushes frames of 1000 bytes, `gap` apart; gives when which one came out.
+    /// Pushes 1000-byte frames `gap` apart, and returns the delivery time and number of each one that
+    /// survives.
     fn carried(quality: Quality, seed: u64, count: u32, gap: Duration) -> Vec<(Duration, u32)> {
         let mut lane = Lane::new(quality, seed);
         let mut out = Vec::new();
@@ -132,7 +134,7 @@ mod tests {
 
     #[test]
     fn rate_spaces_frames_and_what_waits_too_long_is_lost() {
-        // 8 Mbit/s: a frame of 1000 bytes a millisecond. They come twice as fast.
+        // 8 Mbit/s passes one 1000-byte frame per millisecond. Frames arrive at twice that rate.
         let slow = Quality { rate_mbit: 8.0, ..Quality::default() };
         let out = carried(slow, 1, 2000, MS / 2);
         assert!((1150..1250).contains(&out.len()), "{} frames in a second and what waits", out.len());

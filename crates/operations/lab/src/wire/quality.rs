@@ -1,37 +1,36 @@
-//! What is wrong with a cable, each way.
+//! The impairment settings of a link.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// What befalls frames one way. All zero: nothing.
+/// The impairments of one direction of a link. All zeros means none.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct Quality {
-    /// Frames that are lost, of a hundred.
+    /// The percentage of frames to drop.
     pub loss_percent: f64,
-    /// Time that each takes longer.
+    /// The delay added to each frame.
     pub delay_ms: f64,
-    /// How far that time varies, up and down. Frames stay in order all the same.
+    /// The maximum random deviation from the delay. Frames still stay in order.
     pub jitter_ms: f64,
-    /// Megabits per second that pass; 0: as fast as this machine.
+    /// The rate limit in megabits per second, or 0 for none.
     pub rate_mbit: f64,
 }
 
 impl Quality {
-    /// Whether nothing is wrong.
+    /// Whether no impairment is set.
     pub fn is_perfect(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// A server's cable with what is wrong with it.
+/// The impairments of one server interface, in both directions.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Wire {
-    /// Whose.
     pub server: Uuid,
-    /// Which interface of it.
+    /// The interface's index in the server.
     pub index: usize,
-    /// What the server receives.
+    /// The impairments of frames that the server receives.
     pub inbound: Quality,
-    /// What it sends.
+    /// The impairments of frames that the server sends.
     pub outbound: Quality,
 }

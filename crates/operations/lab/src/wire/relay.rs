@@ -1,4 +1,4 @@
-//! The process that carries frames between the two ends of each wire of a lab.
+//! The relay process, which forwards frames across all impaired links of a lab.
 
 use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
@@ -18,25 +18,22 @@ use super::{Cable, Reply};
 use crate::error::{Doing, Error, Result};
 use crate::place::{Lab, NETNS_ROOT};
 
-/// Frames taken from one end before the others get their turn.
+/// The number of frames to read from one socket before serving the others.
 const TURN_FRAMES: usize = 64;
 
-/// Marks the descriptor that wakes us for an order.
+/// The epoll token of the eventfd that signals a new configuration.
 const ORDERS: u64 = u64::MAX;
 
-/// An order, and where its answer goes.
+/// A new configuration, with the channel for the reply.
 type Order = (Vec<Cable>, Sender<Reply>);
 
-/// Runs as the process, until it is killed. Says `up`, or why not, as one line on stdout, which it then closes.
-///
-/// # Errors
-/// It cannot start, or its socket fails.
+/// Runs the relay until it is killed. Prints `up` or an error as one line on stdout, and then closes stdout.
 pub fn run(lab: &Lab) -> Result<()> {
-    // Whoever started this must be able to leave with its terminal.
+    // Detach from the caller's terminal.
     let _ = rustix::process::setsid();
     let started = start(lab);
     let line = started.as_ref().map_or_else(|error| error.to_string().replace('\n', "; "), |_| "up".into());
-    // A starter that was interrupted does not read it.
+    // The caller may have been interrupted.
     let _ = writeln!(std::io::stdout(), "{line}");
     if let Ok(null) = std::fs::File::options().write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdout(&null);
@@ -44,12 +41,12 @@ pub fn run(lab: &Lab) -> Result<()> {
     let (server, waker, orders) = started?;
     let handler = |_: Peer, cables: Vec<Cable>| -> Reply {
         let (answer, answered) = mpsc::channel();
-        let gone = |_| "the relay has ended".to_owned();
-        orders.send((cables, answer)).map_err(|_| "the relay has ended".to_owned())?;
+        let gone = |_| "the relay thread has exited".to_owned();
+        orders.send((cables, answer)).map_err(|_| "the relay thread has exited".to_owned())?;
         rustix::io::write(&waker, &1_u64.to_ne_bytes()).map_err(|error| error.to_string())?;
         answered.recv().map_err(gone)?
     };
-    server.serve(handler).doing(|| "serve the wires' socket".into())
+    server.serve(handler).doing(|| "serve the link relay's socket".into())
 }
 
 fn start(lab: &Lab) -> Result<(Server, OwnedFd, Sender<Order>)> {
@@ -57,7 +54,7 @@ fn start(lab: &Lab) -> Result<(Server, OwnedFd, Sender<Order>)> {
         Server::bind(&lab.run_dir().join(super::SOCKET)).map_err(|e| Error::refused(e.to_string()))?;
     let waker =
         eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).doing(|| "make an eventfd".into())?;
-    let woken = waker.try_clone().doing(|| "keep an eventfd".into())?;
+    let woken = waker.try_clone().doing(|| "duplicate an eventfd".into())?;
     let (sender, receiver) = mpsc::channel();
     let fabric = Path::new(NETNS_ROOT).join(lab.fabric());
     let namespace = std::fs::File::open(&fabric).doing(|| format!("open {}", fabric.display()))?;
@@ -66,7 +63,7 @@ fn start(lab: &Lab) -> Result<(Server, OwnedFd, Sender<Order>)> {
         .spawn(move || {
             let entered = move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network));
             let ended = entered.map_err(Into::into).and_then(|()| Relay::new(woken, receiver)?.carry());
-            // The thread that serves the socket must not outlive the one that does the work.
+            // Exit, so that the control socket does not outlive the forwarding thread.
             eprintln!("lockstep lab wires: {ended:?}");
             std::process::exit(1);
         })
@@ -74,12 +71,12 @@ fn start(lab: &Lab) -> Result<(Server, OwnedFd, Sender<Order>)> {
     Ok((server, waker, sender))
 }
 
-/// A wire: what comes in at one end leaves by the other.
+/// An impaired link: a frame received on one end is queued and then sent on the other.
 struct Strand {
     cable: Cable,
-    /// The server's side, and the network's.
+    /// The sockets on the server's side and on the bridge's side.
     ends: [End; 2],
-    /// From the server, and to it.
+    /// The queues for frames from the server and to the server.
     lanes: [Lane; 2],
 }
 
@@ -89,12 +86,12 @@ impl Strand {
             return Ok(None);
         };
         let ends = [End::open(port)?, End::open(bridge)?];
-        // Its two ways must not lose the same frames.
+        // Use different seeds, so that the two directions lose different frames.
         let lanes = [Lane::new(cable.outbound, cable.seed), Lane::new(cable.inbound, !cable.seed)];
         Ok(Some(Self { cable, ends, lanes }))
     }
 
-    /// Whether its interfaces are still those of the cable; a server that booted again has new ones.
+    /// Whether the sockets are still bound to the configured interfaces. A reboot creates new ones.
     fn is_of(&self, cable: &Cable) -> bool {
         self.cable.port == cable.port
             && index_of(&cable.port) == Some(self.ends[0].index())
@@ -138,16 +135,16 @@ impl Relay {
         }
     }
 
-    /// Time until the next frame is due; none if none is on its way.
+    /// Returns the time until the next frame is due, or `None` if all queues are empty.
     fn time_left(&self) -> Option<Timespec> {
         let dues = self.strands.iter().flat_map(|strand| &strand.lanes).filter_map(Lane::next_due);
         let left = dues.min()?.saturating_sub(self.began.elapsed());
         Some(Timespec { tv_sec: left.as_secs() as i64, tv_nsec: left.subsec_nanos().into() })
     }
 
-    /// Takes what came in at one end.
+    /// Reads a batch of frames from one end of a link into its queue.
     fn take(&mut self, strand: usize, end: usize) {
-        // An order may have taken the strand away since the event came.
+        // A reconfiguration may have removed the link since the event was reported.
         let Some(strand) = self.strands.get_mut(strand) else { return };
         let now: Duration = self.began.elapsed();
         for _ in 0..TURN_FRAMES {
@@ -157,7 +154,7 @@ impl Relay {
         }
     }
 
-    /// Sends what is due.
+    /// Sends all frames that are due.
     fn deliver(&mut self) {
         let now = self.began.elapsed();
         for strand in &mut self.strands {
@@ -169,12 +166,12 @@ impl Relay {
         }
     }
 
-    /// Takes new orders. What is on its way on a wire that stays arrives.
+    /// Applies pending configurations. Links that remain keep their queued frames.
     fn obey(&mut self) -> std::io::Result<()> {
         let _ = rustix::io::read(&self.woken, &mut [0; 8]);
         while let Ok((cables, answer)) = self.orders.try_recv() {
             let done = self.rewire(cables);
-            // A tool that was interrupted waits no more.
+            // The client may have been interrupted.
             let _ = answer.send(done.map_err(|error| error.to_string()));
         }
         Ok(())
@@ -194,7 +191,7 @@ impl Relay {
             };
             self.strands.extend(strand);
         }
-        // The numbers in the old one no longer mean the same.
+        // Recreate the epoll set, because its tokens are indices into the old list.
         self.epoll = epoll::create(CreateFlags::CLOEXEC)?;
         epoll::add(&self.epoll, &self.woken, EventData::new_u64(ORDERS), EventFlags::IN)?;
         for (number, strand) in self.strands.iter().enumerate() {

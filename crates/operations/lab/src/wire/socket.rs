@@ -1,27 +1,27 @@
-//! One end of a wire: a packet socket on one interface of the fabric.
+//! A packet socket on one interface of the fabric, for the link relay.
 
 use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-/// What stands before each frame: `struct virtio_net_hdr`. It says where a checksum is still to be filled in, and so
-/// lets frames pass whose sender left that to the card.
+/// The size of the `struct virtio_net_hdr` before each frame. It carries checksum offload information, so
+/// frames with unfilled checksums can be forwarded.
 pub const HEADER_BYTES: usize = 10;
 
-/// The longest frame with its header: segmentation offload makes 64 KiB of payload.
+/// The longest frame, including its headers. Segmentation offload produces up to 64 KiB of payload.
 const FRAME_BYTES_MAX: usize = (64 << 10) + 256;
 
-/// What the kernel keeps for us while we do not run.
+/// The socket's receive buffer, which holds frames while the relay is not scheduled.
 const RECEIVE_BUFFER_BYTES: libc::c_int = 8 << 20;
 
-/// A socket that hears what comes in by one interface, and sends through it.
+/// A non-blocking packet socket that receives from and sends to one interface.
 #[derive(Debug)]
 pub struct End {
     socket: OwnedFd,
     index: u32,
 }
 
-/// The number of an interface in this thread's namespace; none if it is not there.
+/// Returns the ifindex of an interface in this thread's network namespace, if it exists.
 pub fn index_of(name: &str) -> Option<u32> {
     let name = CString::new(name).ok()?;
     // SAFETY: the string ends with NUL and lives through the call.
@@ -29,18 +29,16 @@ pub fn index_of(name: &str) -> Option<u32> {
 }
 
 impl End {
-    /// On the interface of this number.
-    ///
-    /// # Errors
-    /// The system's refusal.
+    /// Opens a socket on the interface with this ifindex.
     pub fn open(index: u32) -> io::Result<Self> {
         let flags = libc::SOCK_RAW | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-        // SAFETY: no pointers; the result is checked before it is used. Protocol 0 hears nothing before it is bound.
+        // SAFETY: no pointers; the result is checked before use. With protocol 0 the socket receives nothing
+        // until it is bound.
         let raw = unsafe { libc::socket(libc::AF_PACKET, flags, 0) };
         if raw < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: a descriptor that was just made, and nobody else's.
+        // SAFETY: the descriptor was just created and has no other owner.
         let socket = unsafe { OwnedFd::from_raw_fd(raw) };
         set(&socket, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)?;
         set(&socket, libc::SOL_PACKET, libc::PACKET_VNET_HDR, 1)?;
@@ -58,12 +56,13 @@ impl End {
         Ok(Self { socket, index })
     }
 
-    /// The number of its interface.
+    /// Returns the ifindex that the socket is bound to.
     pub fn index(&self) -> u32 {
         self.index
     }
 
-    /// The next frame, with its header; none if there is none now, or the cable is pulled or gone.
+    /// Receives a frame with its virtio header. Returns `None` if none is queued or the interface is down or
+    /// gone.
     pub fn receive(&self, scratch: &mut Vec<u8>) -> Option<Vec<u8>> {
         scratch.resize(FRAME_BYTES_MAX, 0);
         let flags = rustix::net::RecvFlags::DONTWAIT;
@@ -71,7 +70,8 @@ impl End {
         scratch.get(..length).filter(|frame| frame.len() > HEADER_BYTES).map(<[u8]>::to_vec)
     }
 
-    /// Sends a frame with its header. One that the interface does not take now is lost, as on a full card.
+    /// Sends a frame with its virtio header. If the interface cannot accept it now, it is dropped, as on a
+    /// congested NIC.
     pub fn send(&self, frame: &[u8]) {
         let _ = rustix::net::send(&self.socket, frame, rustix::net::SendFlags::DONTWAIT);
     }

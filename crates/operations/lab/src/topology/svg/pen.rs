@@ -1,40 +1,36 @@
-//! Strokes of an SVG drawing. Everything is placed by whole numbers and styled by classes.
+//! SVG drawing primitives, with integer coordinates and CSS classes.
 
 use std::fmt::Write as _;
 
-/// Average width of a letter of the drawing's proportional font, in hundredths of a pixel; letters are at most a
-/// little wider.
+/// The average character width of the proportional font, in hundredths of a pixel.
 const LETTER_CENTIPIXELS: i32 = 760;
 
-/// The same of its bold one.
+/// The average character width of the bold font, in hundredths of a pixel.
 const BOLD_CENTIPIXELS: i32 = 930;
 
-/// Width of every letter of its fixed font.
+/// The character width of the monospace font, in hundredths of a pixel.
 const MONO_CENTIPIXELS: i32 = 723;
 
-/// Colours and fonts. The page has a ground of its own, so that the drawing can be read wherever it is put; it is dark
-/// where the reader's other pages are.
+/// The style sheet. It paints its own background, so that the drawing is readable on any page, and follows
+/// the reader's dark mode.
 const STYLE: &str = include_str!("style.css");
 
-/// Which end of a text its place is.
+/// The horizontal alignment of a text relative to its x coordinate (SVG's `text-anchor`).
 #[derive(Clone, Copy, Debug)]
 pub enum Anchor {
-    /// The left one.
     Start,
-    /// Its middle.
     Middle,
-    /// The right one.
     End,
 }
 
-/// What was drawn so far.
+/// Accumulates the elements of an SVG document.
 #[derive(Debug, Default)]
 pub struct Pen {
     body: String,
 }
 
 impl Pen {
-    /// A rectangle with round corners.
+    /// Draws a rectangle with rounded corners.
     pub fn rect(&mut self, class: &str, x: i32, y: i32, width: i32, height: i32, radius: i32) {
         let _ = writeln!(
             self.body,
@@ -42,17 +38,15 @@ impl Pen {
         );
     }
 
-    /// A straight line.
     pub fn line(&mut self, class: &str, x1: i32, y1: i32, x2: i32, y2: i32) {
         let _ = writeln!(self.body, r#"<line class="{class}" x1="{x1}" y1="{y1}" x2="{x2}" y2="{y2}"/>"#);
     }
 
-    /// A circle.
     pub fn circle(&mut self, class: &str, x: i32, y: i32, radius: i32) {
         let _ = writeln!(self.body, r#"<circle class="{class}" cx="{x}" cy="{y}" r="{radius}"/>"#);
     }
 
-    /// What a disk has been drawn as since there were drums.
+    /// Draws a cylinder, the usual symbol for a disk.
     pub fn cylinder(&mut self, class: &str, x: i32, y: i32, width: i32, height: i32) {
         let (rx, ry) = (width / 2, 4);
         let (upper, side) = (y + ry, height - 2 * ry);
@@ -63,7 +57,7 @@ impl Pen {
         );
     }
 
-    /// A line of text.
+    /// Draws a line of text, escaping it for XML.
     pub fn text(&mut self, class: &str, anchor: Anchor, x: i32, baseline: i32, text: &str) {
         let anchor = match anchor {
             Anchor::Start => "",
@@ -74,7 +68,7 @@ impl Pen {
         let _ = writeln!(self.body, r#"<text class="{class}" x="{x}" y="{baseline}"{anchor}>{text}</text>"#);
     }
 
-    /// The whole drawing.
+    /// Returns the complete SVG document.
     pub fn finish(self, width: i32, height: i32, title: &str) -> String {
         let (title, body) = (escaped(title), self.body);
         format!(
@@ -85,7 +79,7 @@ impl Pen {
     }
 }
 
-/// Text as XML has it. What XML cannot have is left out.
+/// Escapes text for XML, and drops characters that XML cannot represent.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -102,22 +96,22 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-/// The text, or as much of its beginning as `room` pixels hold.
+/// Truncates `text` with an ellipsis to fit `room` pixels in the proportional font.
 pub fn fitted(text: &str, room: i32) -> String {
     cut(text, room, LETTER_CENTIPIXELS)
 }
 
-/// The same in bold.
+/// Truncates `text` with an ellipsis to fit `room` pixels in the bold font.
 pub fn bold_fitted(text: &str, room: i32) -> String {
     cut(text, room, BOLD_CENTIPIXELS)
 }
 
-/// The same in the fixed font.
+/// Truncates `text` with an ellipsis to fit `room` pixels in the monospace font.
 pub fn mono_fitted(text: &str, room: i32) -> String {
     cut(text, room, MONO_CENTIPIXELS)
 }
 
-/// Pixels that a text takes in the fixed font.
+/// Returns the width of `text` in the monospace font, in pixels.
 pub fn mono_width(text: &str) -> i32 {
     (text.chars().count() as i32 * MONO_CENTIPIXELS + 99) / 100
 }
