@@ -1,7 +1,11 @@
-//! A node of a lockspace of the kernel's, without dlm_controld: what that tells the kernel comes from whoever runs this.
+//! Drives the kernel's DLM on one node without dlm_controld. The test sends the membership changes that
+//! dlm_controld would.
 //!
-//! Orders come as lines: `lock NAME MODE`, `convert NAME MODE [VALUE]`, `unlock NAME`, `stop`, `start NODE…`, `lose NODE`, `leave`. What follows is
-//! printed: `NAME done STATUS VALUE`, `NAME blocks MODE`.
+//! Commands are read as lines: `lock NAME MODE`, `convert NAME MODE [VALUE]`, `unlock NAME`, `stop`, `start
+//! NODE…`, `lose NODE` and `leave`. Callbacks are printed as `NAME done STATUS VALUE` and `NAME blocks MODE`.
+//!
+//! Nodes and members are configured through configfs (`/sys/kernel/config/dlm`). A process that has
+//! `dlm-monitor` open creates the lockspace through `dlm-control`, and controls it in `/sys/kernel/dlm/NAME`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -19,46 +23,46 @@ use clap::Args;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{CWD, FileType, Mode as FileMode, makedev, mknodat};
 
-/// The lockspace.
+/// The name of the lockspace that the tests use.
 pub const SPACE: &str = "test";
 
 const CLUSTER: &str = "/sys/kernel/config/dlm/cluster";
 
-/// `DLM_DEVICE_VERSION_…`.
+/// The version of the DLM's user-space interface (`DLM_DEVICE_VERSION_…`).
 const VERSION: [u32; 3] = [6, 0, 2];
 
-/// `DLM_USER_…`.
+/// Commands of the user-space interface (`DLM_USER_…`).
 const LOCK: u8 = 1;
 const UNLOCK: u8 = 2;
 const CREATE: u8 = 4;
 const REMOVE: u8 = 5;
 
-/// `DLM_USER_LSFLG_FORCEFREE`: whatever is locked there, as GFS2 leaves.
+/// `DLM_USER_LSFLG_FORCEFREE`: leaves the lockspace even if it has locks, as GFS2 does.
 const FORCE: u32 = 2;
 
-/// `DLM_LKF_…`.
+/// Lock flags (`DLM_LKF_…`).
 const CONVERT: u32 = 0x4;
 const VALUE: u32 = 0x8;
 
 const MODES: [&str; 6] = ["NL", "CR", "CW", "PR", "PW", "EX"];
 
-/// Who is there.
+/// The nodes and lockspace id with which to configure the kernel's DLM
 #[derive(Debug, Args)]
 pub struct Nodes {
-    /// This node's number
+    /// This node's id
     me: u32,
-    /// The lockspace's number
+    /// The lockspace's global id
     id: u32,
     /// All nodes: `NUMBER:ADDRESS`
     #[arg(required = true)]
     nodes: Vec<String>,
 }
 
-/// A lock as this end knows it: the kernel's number, and what was asked for last.
+/// The locks by callback tag, each with its resource name and the kernel's lock id.
 type Known = Arc<Mutex<BTreeMap<u64, (String, u32)>>>;
 
 impl Nodes {
-    /// Takes orders until there are none any more.
+    /// Configures the kernel's DLM, then executes commands from standard input until it ends.
     pub fn serve(&self) -> anyhow::Result<()> {
         fs::create_dir(CLUSTER).context(CLUSTER)?;
         for node in &self.nodes {
@@ -75,14 +79,14 @@ impl Nodes {
                 put(&format!("{folder}/local"), "1")?;
             }
         }
-        // As long as somebody has it open, lockspaces may be made.
+        // The kernel creates lockspaces only while a process has this device open.
         let _monitor = device("dlm-monitor")?;
         let mut lines = std::io::stdin().lock().lines().map_while(Result::ok);
         while self.take_part(&mut lines)? {}
         Ok(())
     }
 
-    /// From joining to leaving; false: there are no orders any more.
+    /// Joins the lockspace and executes commands until `leave`. Returns `false` if the input ends first.
     fn take_part(&self, lines: &mut impl Iterator<Item = String>) -> anyhow::Result<bool> {
         fs::create_dir(format!("{CLUSTER}/spaces/{SPACE}"))?;
         let mut control = device("dlm-control")?;
@@ -128,7 +132,7 @@ impl Nodes {
                     drop(locks);
                     let params = [&FORCE.to_le_bytes()[..], &minor.to_le_bytes()].concat();
                     let removed = std::thread::spawn(move || control.write(&request(REMOVE, &params)));
-                    // As dlm_controld answers that it is known.
+                    // Acknowledge the kernel's uevent, as dlm_controld would.
                     std::thread::sleep(Duration::from_millis(200));
                     let _ = put(&format!("{}/event_done", space.display()), "0");
                     removed.join().expect("it does not panic").context("leaving")?;
@@ -143,7 +147,7 @@ impl Nodes {
                         println!("{name} refused {why}");
                     }
                 }
-                _ => bail!("an order `{line}`"),
+                _ => bail!("unknown command `{line}`"),
             }
         }
         Ok(false)
@@ -177,7 +181,7 @@ fn set_members<'a>(members: impl Iterator<Item = &'a str>) -> anyhow::Result<()>
     Ok(())
 }
 
-/// One of /dev/misc, which nobody makes here.
+/// Opens a misc device, creating its node under /run because no udev runs here.
 fn device(name: &str) -> anyhow::Result<File> {
     let known = fs::read_to_string("/proc/misc")?;
     let minor = known.lines().find_map(|line| line.trim().strip_suffix(name)?.trim().parse().ok());
@@ -189,16 +193,16 @@ fn device(name: &str) -> anyhow::Result<File> {
     OpenOptions::new().read(true).write(true).open(&path).context(path)
 }
 
-/// `struct dlm_write_request`.
+/// Encodes a `struct dlm_write_request` with the given command and parameters.
 fn request(command: u8, rest: &[u8]) -> Vec<u8> {
     let version: Vec<u8> = VERSION.iter().flat_map(|part| part.to_le_bytes()).collect();
     let mut bytes = [&version[..], &[command, 1, 0, 0], rest].concat();
-    // As long as the largest of what may follow.
+    // Pad to the size of the largest member of the union.
     bytes.resize(bytes.len().max(16 + 104), 0);
     bytes
 }
 
-/// `struct dlm_lock_params`. A result carries the number of the name.
+/// Encodes a lock command as `struct dlm_lock_params`. Its callbacks carry a tag that identifies the lock.
 fn order(what: &str, name: &str, words: &[&str], known: &Known) -> anyhow::Result<Vec<u8>> {
     let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
     let found = known.iter().find(|(_, (other, _))| other == name).map(|(tag, (_, id))| (*tag, *id));
@@ -211,20 +215,20 @@ fn order(what: &str, name: &str, words: &[&str], known: &Known) -> anyhow::Resul
         }
         ("convert", Some(found)) => (LOCK, CONVERT | VALUE, found),
         ("unlock", Some(found)) => (UNLOCK, 0, found),
-        _ => bail!("`{what} {name}` makes no sense"),
+        _ => bail!("invalid command `{what} {name}`"),
     };
     let mut value = words.get(1).copied().unwrap_or_default().as_bytes().to_vec();
     value.resize(32, 0);
     let mut bytes = vec![mode, name.len() as u8, 0, 0];
     bytes.extend([flags, id, 0].iter().flat_map(|word| word.to_le_bytes()));
-    // xid, timeout, and what is wanted back: parameter and function of either notice, and the status block
+    // xid, timeout, the parameter and address of both callbacks, and the status block's address.
     bytes.extend([0, 0, tag, 1, tag, 1, 1].iter().flat_map(|word: &u64| word.to_le_bytes()));
     bytes.extend(value);
     bytes.extend(name.as_bytes());
     Ok(request(command, &bytes))
 }
 
-/// Prints `struct dlm_lock_result`s.
+/// Reads `struct dlm_lock_result`s from the device and prints them, until shutdown.
 fn tell(results: &mut File, known: &Known, ends: &AtomicBool) -> anyhow::Result<()> {
     let mut bytes = [0; 4096];
     let patience = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };

@@ -1,4 +1,5 @@
-//! A cluster: nodes and a witness that say what the real engine says, over a network that loses, delays and cuts, on clocks that drift.
+//! Deterministic simulation of cluster membership: nodes and a witness run the real engine, on drifting
+//! clocks and over a network that loses, delays and partitions.
 
 pub(crate) mod faults;
 pub(crate) mod load;
@@ -10,18 +11,18 @@ pub(crate) mod world;
 use crate::Outcome;
 use world::World;
 
-/// As many nodes as there may be; small ones more often.
+/// The node counts to choose from. Small clusters are more likely.
 const SIZES: [u32; 8] = [2, 2, 2, 3, 3, 4, 5, 7];
 
-/// Two clocks differ by less than the engine allows for.
+/// The maximum clock drift in thousandths, which is within the engine's assumption.
 pub(crate) const DRIFT_PERMILLE: u64 = 5;
 
-/// Runs one seed; with `tracing` it prints what happens.
+/// Runs the simulation for one seed. With `tracing`, it prints every event.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
     run_with_drift(seed, tracing, DRIFT_PERMILLE)
 }
 
-/// The same with clocks that are wrong by up to so many thousandths, which can be more than the engine allows for.
+/// Runs one seed with clocks that drift by up to `drift_permille`, which may exceed the engine's assumption.
 pub fn run_with_drift(seed: u64, tracing: bool, drift_permille: u64) -> Outcome {
     let mut world = World::new(seed, tracing, drift_permille, &SIZES, |_| ());
     let fault = crate::caught(|| scenario::run(&mut world)).or(world.fault.take());

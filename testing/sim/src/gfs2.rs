@@ -1,5 +1,5 @@
-//! A file system that several nodes have mounted: the real lock manager and the real membership below programs that use locks, journals and
-//! a shared disk as a mount of GFS2 does.
+//! Deterministic simulation of a shared file system: the real membership and lock manager, under model mounts
+//! that use locks, journals and a shared disk as GFS2 does.
 
 mod check;
 mod connection;
@@ -17,18 +17,18 @@ use stack::Stack;
 
 type World = world::World<Stack>;
 
-/// As many nodes as there may be; small clusters more often.
+/// The node counts to choose from. Small clusters are more likely.
 const SIZES: [u32; 12] = [2, 2, 2, 2, 3, 3, 3, 3, 4, 4, 5, 5];
 
-/// One seed of so many has one of these instead.
+/// One seed in this many uses one of these larger node counts instead.
 const LARGE: (u64, [u32; 4]) = (100, [6, 8, 12, 16]);
 
-/// Runs one seed; with `tracing` it prints what happens.
+/// Runs the simulation for one seed. With `tracing`, it prints every event.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
     run_with_drift(seed, tracing, DRIFT_PERMILLE)
 }
 
-/// The same with clocks that are wrong by up to so many thousandths, which can be more than the engine allows for.
+/// Runs one seed with clocks that drift by up to `drift_permille`, which may exceed the engine's assumption.
 pub fn run_with_drift(seed: u64, tracing: bool, drift_permille: u64) -> Outcome {
     let build = |machines| Stack::new(machines, Rng::new(seed, 30));
     let sizes = if seed % LARGE.0 == LARGE.0 - 1 { &LARGE.1[..] } else { &SIZES };

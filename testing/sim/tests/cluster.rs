@@ -1,14 +1,15 @@
-//! The simulation notices when a promise is broken.
+//! The membership simulation detects a violated invariant, and passes the seeds that once found bugs.
 
-/// With clocks that are more wrong than the engine allows for, a vote is given again before whoever had it has let go.
+/// With more clock drift than the engine assumes, a vote is given again before the previous holder's lease
+/// has expired.
 #[test]
 fn two_that_may_write_are_noticed() {
     let faults = (0..400).filter_map(|seed| sim::cluster::run_with_drift(seed, false, 150).fault);
-    let is_double = |fault: &String| fault.contains("may write in") && !fault.contains("nothing is broken");
+    let is_double = |fault: &String| fault.contains("may write in") && !fault.contains("all faults have ended");
     assert!(faults.filter(is_double).count() > 0);
 }
 
-/// A node that was told of the latest view alone, and not of the one before it.
+/// In these seeds, a node learned only of the latest view and missed an earlier one.
 #[test]
 fn seeds_that_found_something_hold() {
     for seed in [23934, 58669, 89954, 99227, 178859, 179472, 956837] {

@@ -1,6 +1,7 @@
-//! The simulation of a shared file system is deterministic, and notices when a promise is broken.
+//! The GFS2 simulation is deterministic, detects a violated invariant, and passes the seeds that once found
+//! bugs.
 
-/// The same seed is the same course of events.
+/// Running a seed twice gives the same sequence of events.
 #[test]
 fn a_seed_replays() {
     for seed in 0..20 {
@@ -10,14 +11,14 @@ fn a_seed_replays() {
     }
 }
 
-/// With clocks that are more wrong than the engine allows for, a node still relies on locks that others have got.
+/// With more clock drift than the engine assumes, a node still relies on locks that were granted to others.
 #[test]
 fn a_lock_that_two_rely_on_is_noticed() {
     let mut faults = (0..1000).filter_map(|seed| sim::gfs2::run_with_drift(seed, false, 150).fault);
-    assert!(faults.any(|fault| fault.contains("which excludes") || fault.contains("may write in")));
+    assert!(faults.any(|fault| fault.contains("which conflicts") || fault.contains("may write in")));
 }
 
-/// What a million seeds have found.
+/// The seeds that found bugs in a search over one million.
 #[test]
 fn seeds_that_found_something_hold() {
     for seed in [

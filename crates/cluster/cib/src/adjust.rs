@@ -20,7 +20,7 @@ pub fn adjust(cib: &mut Element, adjustment: &Adjustment, nodes: &[String]) -> R
     let no_node = |node: &str| format!("there is no node `{node}`");
     match adjustment {
         Adjustment::TargetRole(_, Some(role)) if crate::value::role(role).is_none() => {
-            return Err(format!("`{role}` is no role"));
+            return Err(format!("`{role}` is not a valid role"));
         }
         Adjustment::TargetRole(id, role) => {
             set_meta(find_resource(cib, id)?, "target-role", role.as_deref());

@@ -1,7 +1,7 @@
-//! Pacemaker's cluster information base: which resources there are, and where they may run.
+//! Pacemaker's cluster information base (CIB): which resources exist, and where they may run.
 //!
-//! The XML ([`Element`]) is what is kept, with everything in it that nobody here understands. [`crm`] writes it in the words of crm
-//! shell and reads them, [`meaning`] tells what is wanted.
+//! The XML ([`Element`]) is stored as it is, including the parts that Lockstep does not interpret. [`crm`]
+//! converts it to and from crm shell syntax, and [`unpack`] turns it into the scheduler's configuration.
 
 mod adjust;
 pub mod crm;

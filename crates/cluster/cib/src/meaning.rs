@@ -30,11 +30,11 @@ pub struct Told {
     pub findings: Vec<Finding>,
     /// Several nodes may write to the same data at a time: one that is lost has to be turned off before the others go on.
     pub needs_fencing: bool,
-    /// Somebody has said that it may be without.
+    /// The administrator has accepted running without the fencing that this configuration needs.
     pub accepts_data_loss: bool,
 }
 
-/// The property by which the cluster remembers that somebody accepts the loss of data.
+/// The cluster property that records the administrator's acceptance of possible data loss.
 pub const ACCEPTS_DATA_LOSS: &str = "accepts-data-loss";
 
 /// Reads a whole `<cib>`. The result is the same before and after a [repair](crate::repair).

@@ -144,7 +144,7 @@ const CASES: &[(&str, &str, &str, &str)] = &[
     ("a clone", "primitive x Dummy\nclone c x", "a:\nb:", "start x on a, start x on b"),
     ("not on all", "primitive x Dummy\nclone c x meta clone-max=1", "a:\nb:", "start x on a"),
     ("promoted where the data is worth more", "primitive x drbd\nms m x", "a: x=Started/10\nb: x=Started/1000", "promote x on b"),
-    ("nobody can be promoted", "primitive x drbd\nms m x", "a: x=Started/none\nb: x=Started/-1", ""),
+    ("no instance can be promoted", "primitive x drbd\nms m x", "a: x=Started/none\nb: x=Started/-1", ""),
     ("two at a time", "primitive x drbd\nms m x meta master-max=2", "a: x=Started\nb: x=Started", "promote x on a, promote x on b"),
     ("the promoted one goes, the other follows", "node a attributes standby=on\nprimitive x drbd\nms m x",
      "a: x=Promoted\nb: x=Started", "demote x on a | stop x on a, promote x on b"),

@@ -1,18 +1,18 @@
-//! Turning a node's name into the address that the configuration means.
+//! Resolves node names to addresses, honouring `totem.ip_version`.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
-/// `totem.ip_version`: which addresses of a name count.
+/// Which address family to use when a node name is resolved (`totem.ip_version`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum IpVersion {
     /// The resolver's first answer.
     #[default]
     Any,
-    /// `ipv4`.
+    /// `ipv4`: only IPv4 addresses.
     V4,
-    /// `ipv6`.
+    /// `ipv6`: only IPv6 addresses.
     V6,
     /// `ipv4-6`: IPv4 if the name has such an address.
     V4First,
@@ -44,7 +44,7 @@ impl IpVersion {
             return Ok(SocketAddr::new(ip, port));
         }
         let found: Vec<SocketAddr> = (name, port).to_socket_addrs()?.collect();
-        let message = "it has no address that ip_version allows";
+        let message = "the name has no address that ip_version allows";
         self.choose(&found).ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, message))
     }
 

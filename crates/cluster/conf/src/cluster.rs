@@ -1,4 +1,4 @@
-//! cluster.conf: the nodes for a corosync.conf that has none, and how nodes are fenced.
+//! Parses cman's cluster.conf, which supplies fence methods, and the nodes if corosync.conf has no node list.
 
 use std::path::PathBuf;
 
@@ -9,26 +9,26 @@ use crate::settings::Node;
 use crate::table::Finding;
 use crate::{cman_keys, fencing};
 
-/// What a cluster.conf says.
+/// The settings read from a cluster.conf.
 pub struct Cman {
     pub name: String,
-    /// A node's names are its addresses.
+    /// The nodes, whose names also serve as their addresses.
     pub nodes: Vec<Node>,
     /// `keyfile` of `<cman>` or `<totem>`.
     pub key_file: Option<PathBuf>,
-    /// `<totem secauth="on">`.
+    /// Set by `<totem secauth="on">`.
     pub is_secured: bool,
-    /// Of `<cman>`, each with its place.
+    /// This attribute of `<cman>` and the next come with their locations, for diagnostics.
     pub expected_votes: Option<(u32, Span)>,
     pub port: Option<(u32, Span)>,
     pub unsupported: Vec<Finding>,
 }
 
-/// Reads the file. With `is_for_fencing_only`, corosync.conf defines the cluster, and only the nodes and fence devices
-/// are held against the table.
+/// Parses a cluster.conf. With `is_for_fencing_only`, corosync.conf defines the cluster, and only the nodes
+/// and fence devices are checked for unsupported settings.
 ///
 /// # Errors
-/// If it is no XML, or not what `cman` wants.
+/// If the file is not XML, or a required attribute is missing or invalid.
 pub fn read(sources: &Sources, file: FileId, is_for_fencing_only: bool) -> Result<Cman, Diagnostic> {
     let text = sources.text(file);
     let document = Document::parse(text).map_err(|why| {

@@ -1,4 +1,5 @@
-//! The class of every element and attribute of cman's cluster.conf.
+//! Classifies every element and attribute of cman's cluster.conf as implemented, without effect, or
+//! unsupported.
 
 use conf::Span;
 use roxmltree::Node as Element;
@@ -11,7 +12,7 @@ const CMAN: &str = "it tunes a daemon of cman's that Lockstep replaces";
 const LOCKS: &str = "it tunes the kernel's lock manager or its daemons";
 const RGMANAGER: &str = "rgmanager's services are not run; define them with crm";
 
-/// The table of cluster.conf. A section is an element, and its keys are the attributes.
+/// The support table for cluster.conf. A section is an element, and its keys are the attributes.
 #[rustfmt::skip]
 pub const CMAN_KEYS: &[Keys] = &[
     implemented("cluster", "name", "The cluster's name"),
@@ -82,11 +83,11 @@ pub fn review(
             None => Some(unknown(setting)),
         });
     }
-    // No row lies deeper, and the limit bounds the recursion.
+    // The table has no deeper rows, and the limit bounds the recursion.
     if path.matches('.').count() < DEPTH_MAX {
         element.children().filter(Element::is_element).for_each(|child| review(&path, child, span, findings));
     }
 }
 
-/// Levels below `<cluster>` that are looked at.
+/// How many levels below `<cluster>` are checked.
 const DEPTH_MAX: usize = 8;

@@ -1,4 +1,5 @@
-//! The class of every key of corosync.conf(5) and votequorum(5), in Corosync 1 to 3.
+//! Classifies every key of corosync.conf(5) and votequorum(5), in Corosync 1 to 3, as implemented, without
+//! effect, or unsupported.
 
 use conf::{Diagnostic, Span, nearest};
 
@@ -13,7 +14,7 @@ const LOGGING: &str = "the daemon logs to the journal, as configured for all of 
 const PROCESS: &str = "it tunes the corosync process";
 const MAJORITY: &str = "quorum is always a majority of the configured votes; a witness can break ties";
 
-/// The table of corosync.conf.
+/// The support table for corosync.conf, from which warnings and the manual page are generated.
 #[rustfmt::skip]
 pub const COROSYNC_KEYS: &[Keys] = &[
     no_effect("", "compatibility", TOTEM),
@@ -88,10 +89,10 @@ pub const COROSYNC_KEYS: &[Keys] = &[
     no_effect("pload", "count size", "it sets up Corosync's load test"),
 ];
 
-/// What [`review`] found.
+/// The unknown and unsupported settings that [`review`] found in a corosync.conf.
 #[derive(Debug, Default)]
 pub struct Review {
-    /// Warnings about names that no Corosync knows. Corosync ignores them, and so typing errors.
+    /// Warnings about names that no Corosync version knows. Corosync ignores these, including typing errors.
     pub unknown: Vec<Diagnostic>,
     /// Settings that Corosync would act on and Lockstep does not.
     pub unsupported: Vec<Finding>,

@@ -1,26 +1,26 @@
-//! How a node is turned off: cluster.conf's `<fence>`.
+//! Fence methods from the `<fence>` elements of cluster.conf.
 
 use std::collections::BTreeMap;
 
 use conf::{Diagnostic, Span};
 use roxmltree::Node as Element;
 
-/// One agent, and what it is told (`<device>` and its `<fencedevice>`).
+/// A fence agent with its options, merged from a `<device>` and its `<fencedevice>`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct FenceDevice {
-    /// The program.
+    /// The name or path of the agent program, such as `fence_ipmilan`.
     pub agent: String,
-    /// Its options.
+    /// The options that the agent gets on standard input.
     pub options: BTreeMap<String, String>,
 }
 
-/// Ways to turn a node off, to be tried in this order. A way has worked when all its devices have.
+/// A node's fence methods, tried in order. A method succeeds when all its devices succeed.
 pub type Methods = Vec<Vec<FenceDevice>>;
 
-/// What `<clusternode>` says of it.
+/// Reads the fence methods of one `<clusternode>`.
 ///
 /// # Errors
-/// A device that does not exist, or has no agent.
+/// If a method names a device that is not defined or has no agent.
 pub fn read(node: Element<'_, '_>, span: impl Fn(Element<'_, '_>) -> Span) -> Result<Methods, Diagnostic> {
     let document = node.document();
     let named = |name: &str| {
@@ -46,6 +46,6 @@ pub fn read(node: Element<'_, '_>, span: impl Fn(Element<'_, '_>) -> Span) -> Re
     let devices = |method: Element<'_, '_>| -> Result<Vec<FenceDevice>, Diagnostic> {
         method.children().filter(|element| element.has_tag_name("device")).map(device).collect()
     };
-    // A method without devices would succeed without turning anything off.
+    // A method without devices would succeed without fencing anything.
     methods.map(devices).filter(|method| !method.as_ref().is_ok_and(Vec::is_empty)).collect()
 }

@@ -1,7 +1,9 @@
-//! corosync.conf(5) and cluster.conf(5): who the nodes are, and how long they wait for each other.
+//! Parses corosync.conf(5) and cluster.conf(5) into the cluster's [`Settings`]: nodes, votes, timeouts and
+//! fence methods.
 //!
-//! Two generations are read: corosync 3 has its nodes in corosync.conf (`nodelist`), corosync 1 finds them by multicast, so that
-//! they are taken from cluster.conf, and their addresses from where the system looks up names.
+//! Two generations are supported. Corosync 3 lists its nodes in corosync.conf (`nodelist`). Corosync 1 found
+//! them by multicast, so for its files the nodes come from cluster.conf and their addresses from the
+//! resolver.
 
 mod address;
 mod cluster;
@@ -27,22 +29,22 @@ pub use settings::{
 };
 pub use table::{Finding, Keys};
 
-/// Where a node's daemon takes [`cluster_engine::admin`]'s requests.
+/// The path of the daemon's socket for the membership requests of [`cluster_engine::admin`].
 pub fn socket() -> PathBuf {
     run_directory().join("cluster.sock")
 }
 
-/// Where it takes [`cluster_engine::dlm::status`]'s requests.
+/// The path of the daemon's socket for the DLM administration requests of [`cluster_engine::dlm::status`].
 pub fn locks_socket() -> PathBuf {
     run_directory().join("locks.sock")
 }
 
-/// Where programs lock: [`cluster_engine::dlm::Order`] and [`cluster_engine::dlm::News`].
+/// The path of the socket on which DLM clients send [`cluster_engine::dlm::ClientRequest`]s.
 pub fn programs_socket() -> PathBuf {
     run_directory().join("dlm.sock")
 }
 
-/// Where it takes what is asked of its resource manager.
+/// The path of the daemon's socket for requests to the resource manager.
 pub fn resources_socket() -> PathBuf {
     run_directory().join("resources.sock")
 }

@@ -1,37 +1,39 @@
-//! corosync.conf's form: a line opens a section (`name {`), ends one (`}`), sets something (`key: value`) or is a comment.
+//! The syntax of corosync.conf: each line opens a section (`name {`), closes one (`}`), sets a key (`key:
+//! value`) or is a comment.
 
 use conf::{Diagnostic, FileId, NOT_UTF8, Sources, Span};
 
-/// Nesting of sections: dropping them is recursive.
+/// The maximum nesting of sections, which bounds the recursion when they are dropped.
 const DEPTH_MAX: usize = 32;
 
-/// A section with everything in it.
+/// A parsed section of corosync.conf, with its settings and subsections.
 #[derive(Clone, Debug, Default)]
 pub struct Section {
-    /// Empty for the file itself.
+    /// The section name, or empty for the top level of the file.
     pub name: String,
-    /// The line that opens it.
+    /// The location of the line that opens the section.
     pub span: Span,
     settings: Vec<Setting>,
     sections: Vec<Self>,
 }
 
-/// `key: value`.
+/// One `key: value` line.
 #[derive(Clone, Debug)]
 struct Setting {
     key: String,
     value: String,
-    /// Of the value.
+    /// The location of the value.
     span: Span,
 }
 
 impl Section {
-    /// The sections of this name, in order.
+    /// The direct subsections called `name`, in file order.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Self> {
         self.sections.iter().filter(move |section| section.name == name)
     }
 
-    /// The sections of this name as one, as Corosync reads a section that is repeated. Empty if there is none.
+    /// All subsections called `name` merged into one, as Corosync treats a repeated section. Empty if there
+    /// is none.
     pub fn merged(&self, name: &str) -> Self {
         let mut merged = Self { name: name.to_owned(), ..Self::default() };
         for (index, section) in self.all(name).enumerate() {
@@ -44,59 +46,59 @@ impl Section {
         merged
     }
 
-    /// All sections, in order.
+    /// All direct subsections, in file order.
     pub fn sections(&self) -> &[Self] {
         &self.sections
     }
 
-    /// Each key with its value, and where the value stands.
+    /// Each key with its value and the value's location, in file order.
     pub fn settings(&self) -> impl Iterator<Item = (&str, &str, Span)> {
         self.settings.iter().map(|setting| (setting.key.as_str(), setting.value.as_str(), setting.span))
     }
 
-    /// What was said last of a key: the value, and where it stands.
+    /// The last value given for `key`, and its location.
     pub fn value(&self, key: &str) -> Option<(&str, Span)> {
         let found = self.settings.iter().rev().find(|setting| setting.key == key)?;
         Some((&found.value, found.span))
     }
 
-    /// A value that has to be something.
+    /// Parses the value of `key`, if it is set.
     ///
     /// # Errors
-    /// If it is not `expected`.
+    /// If the value does not parse. The diagnostic says that `expected` is expected.
     pub fn read<T: std::str::FromStr>(&self, key: &str, expected: &str) -> Result<Option<T>, Diagnostic> {
         let Some((value, span)) = self.value(key) else { return Ok(None) };
         let read = without_comment(value).parse().map_err(|_| {
-            Diagnostic::error(format!("`{key}: {value}` cannot be"), span, format!("{expected} is expected"))
+            Diagnostic::error(format!("invalid value in `{key}: {value}`"), span, format!("{expected} is expected"))
         })?;
         Ok(Some(read))
     }
 
-    /// `yes`, `on` and `1`, or their opposites.
+    /// Parses the value of `key` as a boolean: `yes`, `on` or `1`, or their opposites.
     ///
     /// # Errors
-    /// If it is neither.
+    /// If the value is anything else.
     pub fn switch(&self, key: &str) -> Result<Option<bool>, Diagnostic> {
         match self.value(key).map(|(value, span)| (without_comment(value), span)) {
             None => Ok(None),
             Some(("yes" | "on" | "1", _)) => Ok(Some(true)),
             Some(("no" | "off" | "0", _)) => Ok(Some(false)),
             Some((value, span)) => {
-                Err(Diagnostic::error(format!("`{key}: {value}` cannot be"), span, "yes or no is expected"))
+                Err(Diagnostic::error(format!("invalid value in `{key}: {value}`"), span, "yes or no is expected"))
             }
         }
     }
 }
 
-/// Corosync 1 ignores what follows a number, so its files have comments there.
+/// Strips a trailing comment. Corosync 1 ignores what follows a number, so its files have comments there.
 fn without_comment(text: &str) -> &str {
     text.split('#').next().unwrap_or(text).trim()
 }
 
-/// Reads a whole file, as a section without a name.
+/// Parses a whole file into a section without a name.
 ///
 /// # Errors
-/// The first line that is none of those.
+/// At the first line with invalid syntax, or if a section is not closed.
 pub fn parse(sources: &Sources, file: FileId) -> Result<Section, Diagnostic> {
     let mut open = vec![Section::default()];
     let mut at = 0;
@@ -139,14 +141,14 @@ pub fn parse(sources: &Sources, file: FileId) -> Result<Section, Diagnostic> {
             open.last_mut().expect("the file itself stays open").settings.push(setting);
         } else {
             let expected = "`name {`, `key: value` or `}` is expected";
-            return Err(Diagnostic::error("a line that says nothing", span, expected));
+            return Err(Diagnostic::error("invalid syntax", span, expected));
         }
     }
     match open.len() {
         1 => Ok(open.remove(0)),
         _ => {
             let span = open[open.len() - 1].span;
-            Err(Diagnostic::error("a section without an end", span, "its `}` is missing"))
+            Err(Diagnostic::error("the section is not closed", span, "its `}` is missing"))
         }
     }
 }

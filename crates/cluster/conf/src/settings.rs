@@ -1,4 +1,4 @@
-//! What the files come to.
+//! The effective cluster settings, combined from corosync.conf and cluster.conf.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,107 +15,106 @@ use crate::fencing::Methods;
 use crate::section::{Section, parse};
 use crate::table::Finding;
 
-/// Where corosync has it.
+/// The standard path of Corosync's configuration file.
 pub const COROSYNC_CONF: &str = "/etc/corosync/corosync.conf";
 
-/// Where cman has it.
+/// The standard path of cman's configuration file.
 pub const CLUSTER_CONF: &str = "/etc/cluster/cluster.conf";
 
-/// The default of `keyfile`.
+/// The default path of the cluster key (`totem.keyfile`).
 pub const AUTHKEY: &str = "/etc/corosync/authkey";
 
-/// corosync's default `token`.
+/// Corosync's default `token` timeout.
 pub const TOKEN_MS: u64 = 3000;
-/// What every node beyond two adds to it by default.
+/// The default `token_coefficient`: what each node beyond two adds to the token timeout.
 pub const TOKEN_COEFFICIENT_MS: u64 = 650;
 
-/// Beats in a `token`: so many may be lost but one.
+/// The number of heartbeats in one token timeout. A node stays a member as long as one of them arrives.
 const BEATS_PER_TOKEN: u32 = 10;
 
-/// corosync's default `mcastport`.
+/// Corosync's default `mcastport`, used for heartbeats and the resource manager's connections.
 pub const PORT: u16 = 5405;
 
-/// A node's addresses at most: `ring0_addr` to `ring7_addr`.
+/// The maximum number of addresses for one node: `ring0_addr` to `ring7_addr`.
 pub const LINKS_MAX: usize = 8;
 
 /// The values of `token` that the membership protocol works with.
 const TOKEN_RANGE_MS: std::ops::RangeInclusive<u64> = 100..=600_000;
 
-/// One node.
+/// One node from the `nodelist` or from cluster.conf.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// `nodeid`.
+    /// The node's `nodeid`, which is unique and not 0.
     pub id: u32,
-    /// As it calls itself.
+    /// The node's `uname -n`, or its first address if no name is configured.
     pub name: String,
-    /// Where its heartbeats go (`ring0_addr`, `ring1_addr` and so on): addresses, or names that have one. At least one.
+    /// The address or host name on each link (`ring0_addr`, `ring1_addr` and so on). Never empty.
     pub addresses: Vec<String>,
-    /// `quorum_votes`.
+    /// The node's `quorum_votes`, 1 by default.
     pub votes: u32,
-    /// How it is turned off; cluster.conf says so.
+    /// The node's fence methods from cluster.conf.
     pub fencing: Methods,
     pub(crate) span: Span,
 }
 
-/// What breaks ties (`quorum { device { … } }`).
+/// The quorum device that breaks ties (`quorum { device { … } }`).
 #[derive(Clone, Debug)]
 pub struct Witness {
-    /// What it is.
     pub place: WitnessPlace,
-    /// Its votes.
+    /// The number of votes that the witness contributes, 1 by default.
     pub votes: u32,
 }
 
-/// A machine that runs nothing else, or a small disk that all nodes reach.
+/// Where the witness is: on a machine outside the cluster, or on a small disk that all nodes share.
 #[derive(Clone, Debug)]
 pub enum WitnessPlace {
-    /// `net { host: … }`: an address, or a name that has one.
+    /// The address or host name from `net { host: … }`.
     Machine(String),
-    /// `disk { device: … }`.
+    /// The block device from `disk { device: … }`.
     Disk(PathBuf),
 }
 
-/// A cluster's configuration.
+/// The validated membership, quorum and fencing configuration of a cluster.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// `cluster_name`, or cluster.conf's.
+    /// The `cluster_name` from corosync.conf, or the name from cluster.conf.
     pub cluster_name: String,
-    /// Ordered by number.
+    /// All nodes, sorted by id.
     pub nodes: Vec<Node>,
-    /// The tie-breaker.
+    /// The quorum device, if one is configured.
     pub witness: Option<Witness>,
     /// `token`: a node that is silent for so long is lost.
     pub token: Duration,
-    /// `consensus`: whoever wants to be without us for so long is not waited for.
+    /// `consensus`: how long to wait for a peer that proposes a view without this node.
     pub consensus: Duration,
-    /// `wait_for_all`.
+    /// `wait_for_all`: after a cold start, there is no quorum until all nodes have been seen.
     pub waits_for_all: bool,
-    /// `two_node`.
+    /// `two_node`: marks a two-node cluster, and turns `wait_for_all` on by default.
     pub two_node: bool,
-    /// `expected_votes`, if there are to be more than the nodes and the witness have.
+    /// `expected_votes`, or 0. It takes effect only if it exceeds the votes of the nodes and the witness.
     pub expected_votes: u32,
-    /// `watchdog_device`.
+    /// The `watchdog_device` that resets this node if it cannot stop its resources.
     pub watchdog: Option<PathBuf>,
     /// Warnings for the daemon's log: unknown names, and the unsupported settings.
     pub remarks: Vec<Diagnostic>,
-    /// Settings that the original acts on and Lockstep does not. None of them endangers data.
+    /// Settings that Corosync or cman would act on and Lockstep does not. None of them endangers data.
     pub unsupported: Vec<Finding>,
-    /// `keyfile`.
+    /// The path of the cluster key (`keyfile`).
     pub key_file: PathBuf,
-    /// `ip_version`.
+    /// Which address family to use for node names (`ip_version`).
     pub ip_version: IpVersion,
-    /// UDP.
+    /// The UDP port for heartbeats, and the TCP port of the resource manager.
     pub port: u16,
     /// Heartbeats are encrypted and authenticated.
     pub is_secured: bool,
 }
 
 impl Settings {
-    /// Reads corosync.conf, and cluster.conf: for the nodes, where the first names none, and for how they are fenced. Files are looked for
-    /// below `root`.
+    /// Reads corosync.conf below `root`. If there is a cluster.conf, it supplies the fence methods, and the
+    /// nodes if corosync.conf has none.
     ///
     /// # Errors
-    /// What is wrong, and where.
+    /// A diagnostic with the location of the first problem.
     pub fn read(sources: &mut Sources, files: &dyn Files, root: &Path) -> Result<Self, Diagnostic> {
         sources.hide_values_of("key:");
         let below_root = |path: &str| root.join(path.trim_start_matches('/'));
@@ -151,7 +150,7 @@ impl Settings {
                     .help("finding nodes by multicast is unsupported: add a nodelist with each node's nodeid and ring0_addr"));
             }
         };
-        // Without the file's text, in which a password can stand next to the setting.
+        // Do not quote the file: a password may stand next to the setting.
         settings.remarks.extend(settings.unsupported.iter().map(|Finding { unsupported, span }| {
             let (path, (line, _)) = (sources.path(span.file).display(), sources.line_column(*span));
             Diagnostic::error_without_place(format!("{path}:{line}: {unsupported}")).into_warning()
@@ -214,7 +213,7 @@ impl Settings {
             key_file: totem.value("keyfile").map_or(AUTHKEY, |(path, _)| path).into(),
             ip_version: totem.read("ip_version", "ipv4, ipv6, ipv4-6 or ipv6-4")?.unwrap_or_default(),
             port,
-            // corosync 1 has it on unless it says otherwise, corosync 3 off.
+            // `secauth` defaults to on in Corosync 1, and to off in Corosync 3.
             is_secured: totem.switch("secauth")?.unwrap_or(!has_nodelist)
                 || asks_for("crypto_cipher")
                 || asks_for("crypto_hash")
@@ -246,7 +245,7 @@ impl Settings {
         Ok(settings)
     }
 
-    /// For the engine.
+    /// The parameters for the membership state machines.
     pub fn config(&self) -> Config {
         Config {
             votes: self.nodes.iter().map(|node| (node.id, node.votes)).collect(),
@@ -259,7 +258,8 @@ impl Settings {
         }
     }
 
-    /// Differs where nodes could come to different decisions. Every release has to make the same of the same files.
+    /// A hash of the settings that must match for nodes to reach the same decisions. It is sent with all
+    /// traffic, so every release must compute the same value from the same files.
     pub fn digest(&self) -> [u8; 8] {
         let Self { cluster_name, witness, token, consensus, waits_for_all, .. } = self;
         let mut text =
@@ -289,7 +289,7 @@ fn nodes(list: &Section) -> Result<Vec<Node>, Diagnostic> {
             (0..LINKS_MAX).filter_map(|link| node.value(&format!("ring{link}_addr"))).collect();
         let &(address, span) = links.first().ok_or_else(|| missing("ring0_addr"))?;
         let addresses = links.iter().map(|&(address, _)| address.to_owned()).collect();
-        let id = node.read("nodeid", "a number from 1 on")?.ok_or_else(|| missing("nodeid"))?;
+        let id = node.read("nodeid", "a positive number")?.ok_or_else(|| missing("nodeid"))?;
         let name = node.value("name").map_or(address, |(name, _)| name).to_owned();
         let votes = node.read("quorum_votes", "a number")?.unwrap_or(1);
         Ok(Node { id, name, addresses, votes, fencing: Vec::new(), span })
@@ -308,7 +308,7 @@ fn witness(device: &Section) -> Result<Witness, Diagnostic> {
     Ok(Witness { place, votes: device.read::<u16>("votes", "a number up to 65535")?.map_or(1, u32::from) })
 }
 
-/// Ordered nodes that can be told apart.
+/// Validates the node list: it is not empty, its values are in range, and ids and addresses are unique.
 fn check(nodes: &[Node]) -> Result<(), Diagnostic> {
     if nodes.is_empty() {
         return Err(Diagnostic::error_without_place("a cluster without nodes"));
@@ -322,7 +322,7 @@ fn check(nodes: &[Node]) -> Result<(), Diagnostic> {
             return Err(Diagnostic::error("too many votes", node.span, "a node has at most 65535"));
         }
         if node.id == 0 {
-            return Err(Diagnostic::error("nodeid 0", node.span, "numbers begin with 1"));
+            return Err(Diagnostic::error("nodeid 0", node.span, "node ids start at 1"));
         }
         let twice = |same: fn(&Node, &Node) -> bool| nodes[..index].iter().find(|other| same(other, node));
         if let Some(other) = twice(|a, b| a.id == b.id) {

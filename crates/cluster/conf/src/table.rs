@@ -1,4 +1,4 @@
-//! The form of the tables that classify the keys of corosync.conf and cluster.conf.
+//! The row type and lookups of the support tables for corosync.conf and cluster.conf.
 
 use conf::Span;
 use support::{Risk, Support, Unsupported};
@@ -6,7 +6,7 @@ use support::{Risk, Support, Unsupported};
 /// Stands for every name in a section, and for every section below it.
 pub const ANY: &str = "*";
 
-/// Keys of one section that have the same class.
+/// A table row: keys of one section that have the same level of support.
 #[derive(Debug)]
 pub struct Keys {
     section: &'static str,
@@ -18,12 +18,12 @@ pub struct Keys {
     accepted: &'static [&'static str],
 }
 
-/// An unsupported setting, and where it stands.
+/// An unsupported setting and its location in the file.
 #[derive(Clone, Debug)]
 pub struct Finding {
     /// The setting, and what Lockstep lacks.
     pub unsupported: Unsupported,
-    /// Its place in the file.
+    /// The location of the setting in its file.
     pub span: Span,
 }
 
@@ -35,8 +35,8 @@ pub const fn no_effect(section: &'static str, names: &'static str, reason: &'sta
     Keys { section, names, support: Support::NoEffect(reason), help: "", accepted: &[] }
 }
 
-/// No setting of these files is [`Risk::Unsafe`]: without it, Lockstep still needs a majority or fencing, and any
-/// request for authentication is implemented.
+/// Builds a row for unsupported keys. None is [`Risk::Unsafe`]: without it, Lockstep still needs quorum or
+/// fencing, and every request for authentication is implemented.
 pub const fn unsupported(
     section: &'static str,
     names: &'static str,
@@ -57,7 +57,7 @@ impl Keys {
         self.names.split_whitespace()
     }
 
-    /// The class and its reason or effect, as sentences for a manual.
+    /// The level of support with its reason or effect, as sentences for the manual page.
     pub fn description(&self) -> String {
         match (self.support, self.accepted) {
             (Support::Implemented, _) => format!("{}.", self.help),
@@ -78,7 +78,7 @@ impl Keys {
     }
 }
 
-/// The row of a key: the one that names it, else the first that covers its section.
+/// Finds the row for a key: the one that names it, or else the first that covers its whole section.
 pub fn find(table: &'static [Keys], section: &str, key: &str) -> Option<&'static Keys> {
     let named = table.iter().find(|keys| keys.section == section && keys.names().any(|name| name == key));
     named.or_else(|| covering(table, section))
@@ -89,7 +89,7 @@ pub fn covering(table: &'static [Keys], section: &str) -> Option<&'static Keys> 
     table.iter().find(|keys| keys.covers(section))
 }
 
-/// The names of the sections directly below one.
+/// The names of the sections that the table has directly below `section`.
 pub fn subsections(table: &'static [Keys], section: &str) -> Vec<&'static str> {
     let below = table.iter().filter_map(|keys| match section {
         "" => Some(keys.section),

@@ -25,7 +25,7 @@ const MODERN: &str = "totem {\n  version: 2\n  cluster_name: web\n  crypto_ciphe
     nodeid: 2\n  }\n}\nquorum {\n  provider: corosync_votequorum\n  two_node: 1\n  device {\n    model: net\n    votes: 1\n    \
     net {\n      host: 10.0.0.9\n      algorithm: ffsplit\n    }\n  }\n}\n";
 
-/// The tutorial's files.
+/// The corosync.conf and cluster.conf from the tutorial.
 const TOTEM: &str = include_str!("corosync.conf");
 const CLUSTER: &str = include_str!("cluster.conf");
 
@@ -98,7 +98,7 @@ fn mistakes_are_shown_where_they_are() {
     for (from, to, said) in [
         ("nodeid: 2", "nodeid: 1", "two nodes have the nodeid 1"),
         ("10.0.0.2", "10.0.0.1", "two nodes have the address 10.0.0.1"),
-        ("nodeid: 2", "nodeid: two", "a number from 1 on is expected"),
+        ("nodeid: 2", "nodeid: two", "a positive number is expected"),
         ("two_node: 1", "two_node: maybe", "yes or no is expected"),
         ("version: 2", "token: 18446744073709551615", "a number of milliseconds is expected"),
         ("version: 2", "ip_version: 4", "ipv4, ipv6, ipv4-6 or ipv6-4 is expected"),
@@ -111,7 +111,7 @@ fn mistakes_are_shown_where_they_are() {
         assert!(why.contains(said), "{why}");
     }
     let why = read(MODERN.trim_end().trim_end_matches('}'), None).unwrap_err();
-    assert!(why.contains("a section without an end"), "{why}");
+    assert!(why.contains("the section is not closed"), "{why}");
     assert!(read(TOTEM, None).unwrap_err().contains("has no nodelist"));
     assert!(read(TOTEM, Some("<cluster>")).unwrap_err().contains("not XML"));
     let why = read(TOTEM, Some(&CLUSTER.replace("fencedevice name=\"pcmk\"", "fencedevice name=\"ipmi\"")))
@@ -198,7 +198,7 @@ fn files_as_people_save_them_read_like_clean_ones() {
     assert!(why.contains("not UTF-8"), "{why}");
 }
 
-/// The keys in the installed manual pages: tagged paragraphs, and votequorum(5)'s `key: value` lines.
+/// Checks the keys in the installed manual pages: tagged paragraphs, and votequorum(5)'s `key: value` lines.
 #[test]
 fn every_documented_key_has_a_class() {
     let mut keys = Vec::new();

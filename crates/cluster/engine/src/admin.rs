@@ -1,96 +1,97 @@
-//! What tools ask a node's daemon.
+//! The administration protocol between command-line tools and a node's cluster daemon.
 
 use serde::{Deserialize, Serialize};
 
-/// A question or an order.
+/// A request from a tool to the cluster daemon.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub enum Request {
-    /// How things are.
+    /// Asks for the membership and quorum status.
     Status,
-    /// A node is off for sure: somebody has looked.
+    /// The administrator confirms that the node with this id is powered off.
     Fenced(u32),
 }
 
-/// The answer.
+/// The cluster daemon's reply to a [`Request`].
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub enum Reply {
-    /// How things are.
+    /// Answers [`Request::Status`].
     Status(Status),
-    /// It is done.
+    /// The request was carried out.
     Done,
-    /// Why not.
+    /// The request was rejected, with a reason for the user.
     Refused(String),
 }
 
-/// The cluster as one node sees it.
+/// The membership and quorum status, as one node sees it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Status {
-    /// The cluster's name.
+    /// The `cluster_name` from the configuration.
     pub cluster: String,
-    /// The node that says this.
+    /// The id of the reporting node.
     pub node: u32,
-    /// The view: who proposed it, and its number.
+    /// The current view: its coordinator's node id and its number.
     pub view: (u32, u64),
-    /// All that are configured, ordered by number.
+    /// All configured nodes, sorted by id.
     pub nodes: Vec<NodeStatus>,
-    /// The tie-breaker's votes, if there is one.
+    /// The number of votes that the witness has, if one is configured.
     pub witness_votes: Option<u32>,
-    /// That it has given its vote to this node.
+    /// The witness currently votes for this node.
     pub has_witness: bool,
-    /// All there are.
+    /// The total number of votes in the cluster (`expected_votes`).
     pub expected_votes: u32,
-    /// How many are needed.
+    /// The number of votes that make a quorum.
     pub quorum: u32,
-    /// For how long this node may write, in milliseconds, if nothing else is heard; none if it may not. While it may, nobody outside
-    /// the view does.
+    /// The remaining time of this node's write lease in milliseconds, or `None` without a lease. While the
+    /// lease lasts, no node outside the view writes.
     pub permit_ms: Option<u64>,
-    /// `two_node`.
+    /// The `two_node` option of corosync.conf is set.
     pub two_node: bool,
-    /// `wait_for_all`.
+    /// The `wait_for_all` option is in effect.
     pub waits_for_all: bool,
 }
 
 impl Status {
-    /// The votes of the members, and the witness's if it has given them.
+    /// The votes of all members, plus those of the witness if it votes for this node.
     pub fn total_votes(&self) -> u32 {
         let members = self.nodes.iter().filter(|node| node.is_member);
         members.map(|node| node.votes).chain(self.witness_votes.filter(|_| self.has_witness)).sum()
     }
 
-    /// The votes that suffice: one of two nodes may go on alone.
+    /// The votes needed to operate: the quorum, or 1 in a `two_node` cluster without a witness.
     pub fn needed_votes(&self) -> u32 {
         if self.two_node && self.witness_votes.is_none() { 1 } else { self.quorum }
     }
 }
 
-/// A node as another one sees it.
+/// The state of one configured node, as the reporting node sees it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct NodeStatus {
-    /// Its number.
+    /// The `nodeid` from the configuration.
     pub id: u32,
-    /// Its name.
+    /// The node name from the configuration.
     pub name: String,
-    /// Where its heartbeats go, and whether any arrive from there.
+    /// The address of each link (ring), and whether heartbeats arrive from that address.
     pub links: Vec<(String, bool)>,
-    /// Its votes.
+    /// The node's `quorum_votes`.
     pub votes: u32,
-    /// It is in the view.
+    /// The node belongs to the current view.
     pub is_member: bool,
-    /// Its heartbeats arrive.
+    /// The node's heartbeats arrive on at least one link.
     pub is_heard: bool,
-    /// When it came and went.
+    /// When the node last joined, left, was lost and was fenced.
     pub seen: Seen,
 }
 
-/// What has become of a node, in seconds of `CLOCK_BOOTTIME`; 0: that has not happened since this daemon runs.
+/// The times of a node's latest membership events, in seconds of `CLOCK_BOOTTIME`. 0 means that the event has
+/// not occurred since the daemon started.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Seen {
-    /// It was a member from then on.
+    /// When the node last joined the view.
     pub joined_s: u64,
-    /// It was none any more.
+    /// When the node last dropped out of the view, cleanly or not.
     pub gone_s: u64,
-    /// The same, and it did not say so before.
+    /// When the node last dropped out of the view without announcing it.
     pub lost_s: u64,
-    /// It was off for sure.
+    /// When the node was last confirmed to be fenced.
     pub fenced_s: u64,
 }

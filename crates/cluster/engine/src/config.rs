@@ -1,57 +1,61 @@
-//! What every node of a cluster has to know alike.
+//! Membership parameters that must be identical on all nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_format::{Member, NodeId};
 
-/// The witness's number: no node has it.
+/// The node id reserved for the witness.
 pub const WITNESS: NodeId = 0;
 
-/// Clocks of two machines that both move drift apart by less than so many thousandths.
+/// The assumed bound on the clock drift of a machine, in thousandths.
 const DRIFT_PERMILLE: u32 = 10;
 
-/// The cluster, as all its nodes are told.
+/// The votes and timeouts of a cluster. All nodes and the witness must use identical values.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Each node's votes (`quorum_votes`).
     pub votes: BTreeMap<NodeId, u32>,
-    /// The witness's; 0 if there is none.
+    /// The votes of the witness, or 0 without a witness.
     pub witness_votes: u32,
-    /// At least so many are expected (`expected_votes`), also if there are fewer.
+    /// The configured `expected_votes`. It takes effect only if it exceeds the sum of all votes.
     pub expected_votes: u32,
-    /// A node that was not heard for so long is lost (`token`). A vote is given for as long.
+    /// A node that is silent for this long is lost (`token`). A vote is valid for the same period.
     pub token: Duration,
-    /// Whoever wants to be in a view without us for so long is not waited for (`consensus`).
+    /// How long to wait for a peer that proposes a view without this node (`consensus`).
     pub consensus: Duration,
-    /// Between two beats, if nothing has changed.
+    /// The time between heartbeats while nothing changes.
     pub beat_interval: Duration,
-    /// Nodes that start give no votes before all are there, or one that was in the cluster before (`wait_for_all`).
+    /// A starting node withholds its vote until it has seen all nodes, or one that was already admitted
+    /// (`wait_for_all`).
     pub waits_for_all: bool,
 }
 
 impl Config {
-    /// Of all nodes and the witness.
+    /// The sum of the votes of all nodes and the witness.
     pub fn votes_there_are(&self) -> u32 {
         self.votes.values().sum::<u32>() + self.witness_votes
     }
 
-    /// Never less than there are: two views could have quorum otherwise.
+    /// The effective `expected_votes`. It is never below the sum of all votes, or two views could both have
+    /// quorum.
     pub fn expected_votes(&self) -> u32 {
         self.expected_votes.max(self.votes_there_are())
     }
 
-    /// The least number of votes that no two views can have.
+    /// The smallest number of votes that two disjoint views cannot both have.
     pub fn quorum(&self) -> u32 {
         self.expected_votes() / 2 + 1
     }
 
-    /// How long a promise binds whoever gave it: by any clock longer than `token` is by any other.
+    /// How long a vote binds the voter: `token` plus a drift margin, so that it outlasts `token` on any other
+    /// clock.
     pub fn binding(&self) -> Duration {
         self.token + self.token * (2 * DRIFT_PERMILLE) / 1000
     }
 
-    /// Two nodes without a witness: neither has a majority, so one goes on alone if the other is known to be off.
+    /// Whether this is a two-node cluster without a witness. Neither node has quorum alone, so one continues
+    /// only after the other was fenced or left cleanly.
     pub fn is_pair(&self) -> bool {
         self.votes.len() == 2 && self.witness_votes == 0 && self.expected_votes() == self.votes_there_are()
     }

@@ -1,7 +1,8 @@
-//! Membership where Corosync says who is there: it knows nothing of permits, so whoever is lost has to be off before a permit is given.
+//! Membership on top of Corosync. Corosync has no vote leases, so a lost node must be fenced before any write
+//! lease is granted.
 //!
-//! Every node tells the others whom it knows to be off. Corosync delivers that and the changes of its group in the same order to all, so
-//! everybody in a view comes to the same.
+//! Each node broadcasts which nodes it knows to be fenced. Corosync delivers these reports and the group
+//! changes to all members in the same order, so all members of a view reach the same conclusion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,67 +12,67 @@ use units::Instant;
 use crate::config::Config;
 use crate::membership::{Action, Permit, View};
 
-/// What Corosync says.
+/// An input from Corosync, or from fencing, to the membership state machine.
 #[derive(Clone, Debug)]
 pub enum News {
-    /// Who runs this program now: `cpg_confchg_fn_t`.
+    /// The membership of the daemon's process group has changed (`cpg_confchg_fn_t`).
     Group {
-        /// All that are there. A member's life is its process.
+        /// The current members. A member's incarnation is its process id.
         members: Vec<Member>,
-        /// Some of those that were before: they have left in order.
+        /// The former members that left cleanly.
         left: Vec<Member>,
-        /// Of the ring (`cpg_ring_id`); it grows.
+        /// The sequence number of the Totem ring (`cpg_ring_id`), which only increases.
         ring: u64,
     },
-    /// A member says something.
+    /// A member's report of the nodes that it knows to be fenced.
     Beat(Beat),
-    /// Whether this part of the cluster has quorum, asked just now.
+    /// The result of a fresh quorum query for this partition.
     Quorate(bool),
-    /// A node is off for sure.
+    /// A node is confirmed to be fenced.
     Fenced(NodeId),
 }
 
-/// One node of a cluster that Corosync keeps together.
+/// The membership state of one node when Corosync provides membership and quorum.
 #[derive(Debug)]
 pub struct Membership {
     config: Config,
     me: Member,
     view: View,
     is_quorate: bool,
-    /// Nodes that are known to be off, or to have left in order.
+    /// Nodes that this node knows to be fenced or to have left cleanly.
     off: BTreeSet<NodeId>,
-    /// What each member of the view has said in it.
+    /// The latest report from each member in the current view.
     said: BTreeMap<NodeId, Beat>,
 }
 
 impl Membership {
-    /// A node that knows nothing yet.
+    /// Starts in a view that contains only `me`, without quorum.
     pub fn new(config: Config, me: Member) -> Self {
         let view = View { id: ViewId { number: 0, representative: me }, members: vec![me] };
         Self { config, me, view, is_quorate: false, off: BTreeSet::new(), said: BTreeMap::new() }
     }
 
-    /// The view that this node is in.
+    /// The currently installed view.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// Corosync's number of the ring.
+    /// The sequence number of the Corosync ring that the current view belongs to.
     pub fn ring(&self) -> u64 {
         self.view.id.number >> 32
     }
 
-    /// Whether Corosync says so.
+    /// Whether Corosync has reported quorum in the current view.
     pub fn is_quorate(&self) -> bool {
         self.is_quorate
     }
 
-    /// Whether a node is known to be off, or to have left in order.
+    /// Whether any member knows that `node` was fenced or left cleanly.
     pub fn is_off(&self, node: NodeId) -> bool {
         self.off.contains(&node) || self.said.values().any(|beat| says_off(beat, node))
     }
 
-    /// Takes what happened.
+    /// Processes one event and appends the resulting actions to `out`.
     pub fn handle(&mut self, now: Instant, news: News, out: &mut Vec<Action>) {
         match news {
             News::Group { members, left, ring } => {
@@ -100,7 +101,7 @@ impl Membership {
 
     fn enter(&mut self, now: Instant, mut members: Vec<Member>, ring: u64, out: &mut Vec<Action>) {
         members.sort_unstable();
-        // Within a ring programs come and go, and nobody numbers that: the same members have the same name.
+        // Corosync does not number group changes within a ring, so derive the view id from the members.
         let lives = members.iter().fold(0_u64, |sum, member| {
             sum.wrapping_mul(31).wrapping_add(member.life ^ (u64::from(member.node) << 32))
         });
@@ -113,7 +114,7 @@ impl Membership {
         out.push(Action::Send(self.beat(now)));
     }
 
-    /// Everybody in the view has said what he knows, and all other nodes are off by that.
+    /// Whether every member has reported in this view, and every node outside it is known to be fenced.
     fn nobody_else_writes(&self) -> bool {
         let is_in = |node: &NodeId| self.view.members.iter().any(|member| member.node == *node);
         self.said.len() == self.view.members.len()
@@ -143,7 +144,7 @@ mod tests {
         Member { node, life: 100 + u64::from(node) }
     }
 
-    /// Nodes of a cluster of three that all hear the same.
+    /// Some nodes of a three-node cluster, which all receive the same events.
     struct Group(BTreeMap<NodeId, Membership>);
 
     impl Group {
@@ -160,7 +161,8 @@ mod tests {
             Self(nodes.iter().map(|&node| (node, Membership::new(config.clone(), member(node)))).collect())
         }
 
-        /// Tells all, and then what they say to each other; who may write is the answer.
+        /// Delivers an event and all resulting heartbeats to every node. Returns the nodes that got a write
+        /// lease.
         fn hears(&mut self, news: &News) -> Vec<NodeId> {
             let mut told = vec![news.clone(), News::Quorate(true)];
             let mut may_write = BTreeSet::new();
@@ -199,12 +201,12 @@ mod tests {
         assert_eq!(all.hears(&group(&[1, 2, 3], &[], 1)), [1, 2, 3]);
         let mut rest = Group(all.0.split_off(&2));
         assert_eq!(rest.hears(&group(&[2, 3], &[], 2)), [0; 0]);
-        // One of them has looked: both know it.
+        // One node learns of the fencing and informs the other.
         let mut out = Vec::new();
         rest.0.get_mut(&3).unwrap().handle(TICK, News::Fenced(1), &mut out);
         let Some(Action::Send(beat)) = out.pop() else { panic!("{out:?}") };
         assert_eq!(rest.hears(&News::Beat(beat)), [2, 3]);
-        // Whoever starts now learns that from them.
+        // A restarted node learns from the others which nodes are fenced.
         rest.0.extend(Group::of(&[1]).0);
         rest.0.remove(&2);
         assert_eq!(rest.hears(&group(&[1, 3], &[2], 3)), [1, 3]);

@@ -1,8 +1,10 @@
-//! The distributed lock manager: the kernel's (fs/dlm), which has the rules of VMS's.
+//! The distributed lock manager (DLM), compatible with Linux's `fs/dlm` and following the VMS locking rules.
 //!
-//! A name that is locked is a [`Resource`]; one node is its master, and has a copy of every lock on it. A node's [`Lockspace`] brings its
-//! locks to their masters. Who that is knows the name's directory, a node that all find by the name's hash; whoever asks it first becomes
-//! the master. All lockspaces of a node are its [`Manager`]'s, which programs talk to; [`changes`] decides who has which.
+//! Each resource has a master node, which keeps a copy of every lock on it in [`LockQueues`]. A node's
+//! [`Lockspace`] sends its lock requests to the masters. It finds a master by asking the resource's directory
+//! node, which is chosen by the hash of the name; the first node to ask becomes the master. The [`Manager`]
+//! holds all lockspaces of a node and serves local clients. The [`LockspaceCoordinator`] decides the members
+//! of each lockspace.
 
 mod line;
 mod lockspace;

@@ -1,13 +1,15 @@
-//! A small shared disk as the witness: the view that holds its one record has its vote.
+//! A small shared disk as the witness: the view that holds the disk's lease record has its vote.
 //!
-//! A lease by reads and writes alone (Chockler and Malkhi, "Light-Weight Leases for Storage-Centric Coordination"; sanlock's delta leases),
-//! for no disk compares before it writes, and a write may arrive long after whoever sent it is dead.
+//! The lease uses only reads and writes (Chockler and Malkhi, "Light-Weight Leases for Storage-Centric
+//! Coordination"; sanlock's delta leases), because a disk has no compare-and-swap and a write may land long
+//! after its sender has died.
 //!
-//! *Holding.* The view's representative writes a greater count each time it has read its own record. That holds until a `token` after that
-//! read was begun; the other members see the count grow.
+//! *Holding.* Each time the view's coordinator reads its own record, it writes a higher count. The lease then
+//! lasts for one `token` from the start of that read. The other members see the count grow.
 //!
-//! *Claiming.* A record that has not changed for longer than any `token` by any clock may be replaced. Whoever does waits as long again
-//! without a write, and has the lease if his record is still there. Whoever comes too late with a renewal has to claim anew.
+//! *Claiming.* A record that has not changed for longer than `token` on any clock may be overwritten. The
+//! claimant waits as long again without writing, and holds the lease if its record is still there. A holder
+//! that renews too late must claim again.
 
 use std::time::Duration;
 
@@ -17,43 +19,45 @@ use units::Instant;
 use crate::config::{Config, WITNESS};
 use crate::membership::View;
 
-/// One node's part.
+/// One node's state machine for the witness disk's lease. The caller reads the record periodically and writes
+/// the records that this type asks for.
 #[derive(Debug)]
 pub struct Lease {
     config: Config,
     me: Member,
     seen: Option<Seen>,
-    /// Whose it was before this node has claimed it.
+    /// The views that held the lease before this node claimed it.
     former: History,
     role: Role,
 }
 
-/// What was read last.
+/// The result of the latest read of the lease record.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
     record: LeaseRecord,
-    /// It was there then already.
+    /// When this record was first seen.
     since: Instant,
-    /// When that read was begun.
+    /// When the latest read was started.
     began: Instant,
 }
 
 #[derive(Debug)]
 enum Role {
     Nothing,
-    /// This was written by then, and must stay as it is.
+    /// This claim record was on the disk by the given time, and must stay unchanged for a lease period.
     Claims(LeaseRecord, Instant),
-    /// Until then.
+    /// This node holds the lease until the given time.
     Holds(Instant),
 }
 
 impl Lease {
-    /// Of a node that knows nothing of the disk yet.
+    /// Creates the state of a node that has not read the disk yet.
     pub fn new(config: Config, me: Member) -> Self {
         Self { config, me, seen: None, former: History::default(), role: Role::Nothing }
     }
 
-    /// Takes what a read that was begun at `began` has found. What is to be written now, if anything, and the disk's vote for this node.
+    /// Processes the `record` from a read that started at `began`. Returns the record to write now, if any,
+    /// and the disk's vote for this node as a witness heartbeat.
     pub fn read(
         &mut self,
         began: Instant,
@@ -67,7 +71,8 @@ impl Lease {
         self.seen = Some(Seen { record, since, began });
         let is_representative = view.id.representative == self.me;
         if record.view == view.id && !is_representative {
-            // It has grown since the read before was begun, and never was anything else in between that counts.
+            // The coordinator renewed the lease after the previous read started, so the vote counts from that
+            // time.
             let grown = before.filter(|before| {
                 record.is_held && before.record.view == view.id && before.record.count < record.count
             });
@@ -88,24 +93,25 @@ impl Lease {
             }
             _ => self.role = Role::Nothing,
         }
-        // Whoever just claims it is given the time; whoever has nothing to lose lets others go first.
+        // Give a pending claim twice the time, and let nodes with more resources at stake go first.
         let patience = binding * if record.is_held { 1 } else { 2 } + self.courtesy(weight);
         let is_free = began.since(since) >= patience;
         let former = match record {
             _ if record.view == view.id || record == LeaseRecord::default() => record.former,
             LeaseRecord { is_held: true, view, .. } => record.former.with(view),
-            // Whoever wanted it may have written that too late, over the record of somebody who had it.
+            // The claim may have been a late write that overwrote an actual holder's record.
             _ => record.former.with(unknown(view, now)),
         };
         (is_free.then_some(LeaseRecord { is_held: false, ..next(former) }), None)
     }
 
-    /// A record that [`Lease::read`] wanted is on the disk: the vote that comes with it.
+    /// Processes the completed write of a record from [`DiskLease::handle_read`]. Returns the disk's vote if
+    /// the lease is now held.
     pub fn wrote(&mut self, record: LeaseRecord, now: Instant, view: &View) -> Option<Beat> {
         let began = self.seen?.began;
         let until = began + self.config.token;
         if record.view != view.id {
-            // What it was written for is over.
+            // The view has changed since the write was issued.
             self.role = Role::Nothing;
             return None;
         }
@@ -114,14 +120,14 @@ impl Lease {
             return Some(self.vote(view, began, record.former));
         }
         self.seen = Some(Seen { record, since: now, began });
-        // Somebody may have had it since that read, and this write has covered his.
+        // Another view may have held the lease since that read, and this write would have hidden its record.
         self.former = if now < until { record.former } else { record.former.with(unknown(view, now)) };
-        // Too late to be sure that nobody else has it.
+        // A claim, or a renewal that came too late, must survive a full waiting period.
         self.role = Role::Claims(record, now);
         None
     }
 
-    /// With its votes there is a majority, and without them there is none.
+    /// Whether the view has quorum with the disk's votes but not without them.
     fn needs_it(&self, view: &View) -> bool {
         let (own, quorum) = (self.config.votes_of_all(&view.members), self.config.quorum());
         own < quorum && own + self.config.witness_votes >= quorum
@@ -134,7 +140,7 @@ impl Lease {
         idle + self.config.beat_interval * place
     }
 
-    /// As a witness on the network would say it.
+    /// Builds the heartbeat that a network witness would send for this vote.
     fn vote(&self, view: &View, granted: Instant, permitted: History) -> Beat {
         let row = Row { member: self.me, is_heard: true, granted_ns: Some(granted.0), ..Row::default() };
         let from = Member { node: WITNESS, life: 0 };
@@ -142,7 +148,7 @@ impl Lease {
     }
 }
 
-/// A view that nobody knows: others may have gone on without this one.
+/// A view id that no node knows. In a history, it makes every node assume that it may have been evicted.
 fn unknown(view: &View, now: Instant) -> ViewId {
     ViewId { number: view.id.number, representative: Member { node: WITNESS, life: now.0 } }
 }

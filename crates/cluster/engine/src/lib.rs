@@ -1,18 +1,22 @@
-//! Who is in the cluster, and who may write: decisions that several nodes have to agree on, without IO.
+//! Cluster membership, write leases and the distributed lock manager ([`dlm`]), as state machines without
+//! I/O. The caller feeds in events and the time, and performs the returned actions.
 //!
-//! [`Membership`] is a node's part, [`Witness`] that of a machine that runs nothing and breaks ties. Both live on [`Beat`]s, which may
-//! be lost, late or twice.
+//! [`Membership`] runs on each node. [`Witness`] runs on a machine that only breaks ties. Both are driven by
+//! [`Heartbeat`]s, which may be lost, delayed or duplicated.
 //!
-//! *Members.* Each node wants to be in a view with the largest set of nodes that all hear each other. When all of a set want the same,
-//! the one with the smallest number proposes it, everybody leaves the view before, and then it is installed.
+//! *Views.* Each node proposes the largest set of nodes that can all reach each other. When all nodes of a
+//! set agree, the one with the lowest id (the coordinator) names a view. Every member leaves its previous
+//! view, and then the new one is installed.
 //!
-//! *Permits.* A node may write until an instant, by its own clock. It may for as long as more than half of the votes are
-//! its own; each node and the witness gives its vote, with each beat it gets, to the members of the view that it is in itself, and
-//! promises that for the same time (and for what clocks drift) it gives none to a view without them. So:
+//! *Write leases.* A node may write until a deadline on its own clock, which it extends for as long as it
+//! holds a quorum of votes. With each heartbeat that it receives, a node or witness votes for the members of
+//! its own view. It also undertakes not to vote for a view without them for the same period, plus a margin
+//! for clock drift. Hence the central invariant:
 //!
-//! **Whoever has a permit in a view knows that nobody outside that view has one.** Taking over from a node that was lost begins with it.
+//! **While a node holds a write lease in a view, no node outside that view holds one.** Takeover from a lost
+//! node starts with that lease.
 //!
-//! [`Beat`]: cluster_format::Beat
+//! [`Heartbeat`]: cluster_format::Heartbeat
 
 pub mod admin;
 mod config;

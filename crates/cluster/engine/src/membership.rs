@@ -1,4 +1,5 @@
-//! A node's part: whom it hears, which view it is in, whose votes it has.
+//! The membership state machine of one node: which peers it reaches, which view it is in, and whose votes it
+//! holds.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,58 +10,57 @@ use crate::config::{Config, WITNESS};
 use crate::parts::part_of;
 use crate::promises::Promises;
 
-/// Views that a node remembers: enough for those that others may still tell it of.
+/// The number of view ids that a node remembers: enough for any that a peer may still mention.
 const KNOWN_MAX: usize = 1000;
 
-/// Whoever is not waited for is asked again after so many times `consensus`: two that do not wait for each other would never meet.
+/// A peer that was given up on is tried again in one of this many `consensus` periods. Otherwise two nodes
+/// that gave up on each other would never merge.
 const ASKED_AGAIN: u32 = 8;
 
-/// What happens to a node.
+/// An input to [`Membership::handle`].
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A beat came, of a node or of the witness.
+    /// A heartbeat arrived from a node or from the witness.
     Beat(Beat),
-    /// A member is off for sure, or is told by an administrator to be: it was fenced.
+    /// A member was fenced, or the administrator confirmed that it is powered off.
     Fenced(Member),
-    /// This node is about to end. It writes nothing any more.
+    /// This node is shutting down cleanly and has stopped writing.
     Leave,
-    /// What [`Membership::permitted`] has said is stable: the node's next life will know it.
+    /// This value of [`Membership::last_write_view`] is now durable, so it will survive a restart.
     Remembered(ViewId),
-    /// Nothing did: it is [`Membership::deadline`].
+    /// The time from [`Membership::deadline`] has come.
     Timeout,
 }
 
-/// What is to be done.
+/// An output of [`Membership::handle`] for the caller to perform.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Action {
-    /// To all nodes and the witness.
+    /// Sends this heartbeat to all nodes and to the witness.
     Send(Beat),
-    /// This node is in another view now, or still in this one and `was_lost` meanwhile.
+    /// Announces a new view, or repeats the current one to report an eviction.
     Install {
-        /// That one.
         view: View,
-        /// Others have gone on without this node: what it ran is not its own any more, and is to be stopped before it writes again.
+        /// Other nodes wrote in a view without this node. It must stop its resources before it writes again.
         was_lost: bool,
     },
-    /// It may write, as a member of this view.
+    /// Grants or extends this node's write lease.
     Permit(Permit),
 }
 
-/// Members that have agreed to be the cluster.
+/// A set of members that have agreed to form the cluster.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct View {
-    /// Its name.
     pub id: ViewId,
-    /// Ordered.
+    /// The members, sorted by node id.
     pub members: Vec<Member>,
 }
 
-/// Leave to write.
+/// A node's permission to write to shared or replicated data until a deadline.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Permit {
-    /// Nobody outside this view has any.
+    /// The view in which the lease was granted. No node outside it holds a lease.
     pub view: ViewId,
-    /// Not from then on, by this node's clock.
+    /// When the lease expires, on this node's clock.
     pub until: Instant,
 }
 
@@ -68,56 +68,64 @@ pub struct Permit {
 struct Peer {
     heard_at: Instant,
     beat: Beat,
-    /// It hears us, and has wanted to be in a view without us since then.
+    /// Since when the peer, although it receives our heartbeats, has proposed a view without this node.
     refuses_since: Option<Instant>,
-    /// When it sent the last beat that it got our vote for.
+    /// The `sent_ns` of the peer's latest heartbeat that this node answered with a vote.
     granted_ns: Option<u64>,
 }
 
-/// One node of a cluster.
+/// The built-in membership protocol of one node, as a state machine without I/O.
+///
+/// Call [`handle`](Self::handle) for each event and again at the [`deadline`](Self::deadline), perform the
+/// actions, and persist [`last_write_view`](Self::last_write_view). While this node holds a write lease in a
+/// view, no node outside that view holds one.
 #[derive(Debug)]
 pub struct Membership {
     config: Config,
     me: Member,
     weight: u32,
-    /// What an earlier life has promised holds until then, and it is not known what that was.
+    /// The node stays silent until then, because its previous incarnation may have given votes that it cannot
+    /// recall.
     speaks_from: Instant,
     is_admitted: bool,
     leaves: bool,
     peers: BTreeMap<NodeId, Peer>,
-    /// The last life of each node that is off or has left.
+    /// For each node that was fenced or left cleanly, the incarnation concerned.
     gone: BTreeMap<NodeId, Member>,
-    /// The last life of each node that was heard, ever.
+    /// The latest incarnation of each node that was ever seen.
     last_lives: BTreeMap<NodeId, Member>,
     view: View,
     wanted: Vec<Member>,
     accepted: Option<ViewId>,
-    /// The highest number that this node has given to a view, or knows of one in which somebody was permitted to write.
+    /// The highest view number that this node has proposed, or has seen in a write history.
     named: u64,
     promises: Promises,
-    /// Until when each vote is ours.
+    /// When each voter's vote for this node expires.
     votes: BTreeMap<NodeId, Instant>,
     permit: Permit,
-    /// The latest view that it was in of which it knows that a member was permitted to write in it.
+    /// The latest view of this node in which a member is known to have held a write lease.
     permitted: ViewId,
-    /// What the others hear of that when it is stable, and of views that this node was not in.
+    /// The write history sent in heartbeats: this node's own views once they are durable, and views that
+    /// excluded it.
     told: History,
-    /// All members of this view have said that they know of a permit in it.
+    /// The view whose members have all reported that it has held a write lease.
     agreed: Option<ViewId>,
-    /// The latest views that it was in, or was told of.
+    /// The latest views that this node was in or has learned of.
     known: VecDeque<ViewId>,
-    /// Others were permitted to write in a view that it had not known.
+    /// Other nodes held a write lease in a view that this node did not know.
     was_lost: bool,
-    /// This view needs another name before its first member may write in it again: whoever knows that it could do so once would not notice.
+    /// After an eviction, the coordinator must install a new view before it writes again. Nodes that already
+    /// know the old id would not notice the new writes.
     needs_name: bool,
-    /// What the others were told last, without what changes with every beat.
+    /// The last heartbeat sent, without the timestamps that change every time.
     said: Option<Beat>,
     next_beat: Instant,
     deadline: Instant,
 }
 
 impl Membership {
-    /// A node that starts now, alone. `life` is random; `permitted` is what the node's life before has said of that last.
+    /// Starts a node in a view of its own. `incarnation` is random, and the last argument is the
+    /// [`last_write_view`](Self::last_write_view) that the previous incarnation persisted.
     pub fn new(config: Config, node: NodeId, life: u64, now: Instant, permitted: ViewId) -> Self {
         let me = Member { node, life };
         let speaks_from = now + config.binding();
@@ -151,75 +159,78 @@ impl Membership {
         }
     }
 
-    /// The view that this node is in.
+    /// The currently installed view.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// The latest view that it was in of which it knows that a member was permitted to write in it. That is to be stable before anything that
-    /// follows from it is done: whoever was not in that view may hear of it from this node alone, and from its next life.
+    /// The latest view of this node in which a member held a write lease. The caller must persist it before
+    /// acting on the lease: this node, even after a restart, may be the only source from which an excluded
+    /// node learns of its eviction.
     pub fn permitted(&self) -> ViewId {
         self.permitted
     }
 
-    /// Whether all members know that somebody may write in their view. Before that nothing may be decided which takes something away from whoever is
-    /// not in it: he may soon be in a view with one who does not know.
+    /// Whether all members have durably recorded a write lease in the current view. Until then, nothing may
+    /// be taken over from an absent node, which could form a view with a member that does not know.
     pub fn is_agreed(&self) -> bool {
         self.agreed == Some(self.view.id)
     }
 
-    /// Two nodes without a witness: one that is alone does not know whether the other goes on.
+    /// Whether this is a two-node cluster without a witness, in which a lone node cannot tell whether its
+    /// peer is still running.
     pub fn is_pair(&self) -> bool {
         self.config.is_pair()
     }
 
-    /// Whether a node may be fenced by this one: half a cluster may not shoot the other, unless the two are all there is.
+    /// Whether this node may fence others. That needs quorum without the witness, except in a two-node
+    /// cluster.
     pub fn may_fence(&self) -> bool {
         self.is_admitted
             && (self.config.votes_of_all(&self.view.members) >= self.config.quorum() || self.config.is_pair())
     }
 
-    /// Whether a node's beats arrive.
+    /// Whether a heartbeat from `node` has arrived within the last `token`.
     pub fn hears(&self, node: NodeId) -> bool {
         self.peers.contains_key(&node)
     }
 
-    /// Whether a node's vote, or the witness's, is this node's.
+    /// Whether this node holds an unexpired vote from the given node or the witness.
     pub fn has_vote(&self, now: Instant, of: NodeId) -> bool {
         self.votes.get(&of).is_some_and(|until| *until > now)
     }
 
-    /// Whether a member has left in order, or is known to be off.
+    /// Whether this incarnation of a node has left cleanly or was fenced.
     pub fn is_gone(&self, member: Member) -> bool {
         self.gone.get(&member.node) == Some(&member)
     }
 
-    /// The life of a node that was heard last, or none if it never was.
+    /// The latest incarnation of `node` from which a heartbeat arrived, if any.
     pub fn last_life(&self, node: NodeId) -> Option<Member> {
         self.last_lives.get(&node).copied()
     }
 
-    /// How much would have to move if this node were on the losing side.
+    /// Sets the cost of moving this node's resources, which the witness uses to break ties.
     pub fn weigh(&mut self, weight: u32) {
         self.weight = weight;
     }
 
-    /// So much was said last.
+    /// The tie-breaking weight that this node announces in its heartbeats.
     pub fn weight(&self) -> u32 {
         self.weight
     }
 
-    /// This node, in this life.
+    /// This node's id and incarnation.
     pub fn me(&self) -> Member {
         self.me
     }
 
-    /// When it wants to hear of the time.
+    /// When the caller must pass in [`Event::Timeout`] if no other event occurs.
     pub fn deadline(&self) -> Instant {
         self.deadline
     }
 
-    /// Takes what happened.
+    /// Processes one event and appends the resulting actions to `out`.
     pub fn handle(&mut self, now: Instant, event: Event, out: &mut Vec<Action>) {
         match event {
             Event::Beat(beat) => self.hear(now, beat),
@@ -261,7 +272,7 @@ impl Membership {
         self.deadline = self.next_change(now);
     }
 
-    /// When something changes although nothing is heard.
+    /// The next time at which a heartbeat is due, or a peer, consensus wait or vote lease times out.
     fn next_change(&self, now: Instant) -> Instant {
         let silences = self.peers.values().map(|peer| peer.heard_at + self.config.token);
         let refusals = self.peers.values().filter_map(|peer| peer.refuses_since);
@@ -273,7 +284,8 @@ impl Membership {
     fn hear(&mut self, now: Instant, beat: Beat) {
         let from = beat.from;
         if from.node == WITNESS {
-            // Whoever has its vote may write, or will soon: that is no news as long as this node may, in whatever view.
+            // Views with the witness's vote may have written. That means no eviction while this node's own
+            // lease lasts.
             let is_over = beat.view == self.view.id || self.permit.until <= now;
             let is_own = |view: &ViewId| *view == self.view.id || self.accepted == Some(*view);
             let others: Vec<ViewId> = beat.permitted.views().filter(|view| !is_own(view)).collect();
@@ -283,7 +295,8 @@ impl Membership {
             return self.take_vote(&beat);
         }
         let is_known = self.config.votes.contains_key(&from.node) && from.node != self.me.node;
-        // A node's next life is silent until this one is forgotten, so what comes from another one was long on its way.
+        // A new incarnation stays silent until the old one has timed out, so a heartbeat from another one is
+        // a delayed packet.
         let is_late = self
             .peers
             .get(&from.node)
@@ -319,8 +332,8 @@ impl Membership {
         self.gone.insert(member.node, member);
     }
 
-    /// Somebody was permitted to write in these views. If that is news, the others have gone on without this node; but not as long as it may
-    /// write itself, in whatever view: either that was long ago, or it is a member there.
+    /// Learns of views that held a write lease. An unknown view means that this node was evicted, unless its
+    /// own lease is still valid: then the view is either long past or includes this node.
     fn learn(&mut self, now: Instant, permitted: impl IntoIterator<Item = ViewId>) {
         for view in permitted {
             if view == self.view.id {
@@ -347,7 +360,8 @@ impl Membership {
         self.known.push_back(view);
     }
 
-    /// Its vote is ours for as long as the beat that it was given for allows. It is given to members of the voter's view.
+    /// Accepts the vote in a heartbeat from the current view. It lasts one `token` from when this node sent
+    /// the heartbeat that it answers.
     fn take_vote(&mut self, beat: &Beat) {
         let granted = beat.row(self.me).and_then(|row| row.granted_ns).map(Instant);
         if let Some(sent) = granted.filter(|_| beat.view == self.view.id) {
@@ -360,7 +374,8 @@ impl Membership {
         self.is_admitted && now >= self.speaks_from && self.promises.are_within(now, &self.view.members)
     }
 
-    /// With whom this node wants to be: all that hear each other, but for those that keep wanting to be without it.
+    /// Chooses the members to propose: nodes that all reach each other, except those that keep excluding this
+    /// node.
     fn want(&mut self, now: Instant) {
         let me = self.me;
         for peer in self.peers.values_mut() {
@@ -386,24 +401,24 @@ impl Membership {
         };
         let mut all: Vec<Member> = waited_for.keys().copied().chain([me]).collect();
         all.sort_unstable();
-        // As a rule nothing is broken.
+        // Fast path: every node reaches every other.
         let is_whole =
             waited_for.values().all(|beat| beat.members(|row| row.is_heard).eq(all.iter().copied()));
         let wanted =
             if is_whole { all } else { part_of(me, &all, &self.config, |a, b| hears(a, b) && hears(b, a)) };
         if wanted != self.wanted {
-            // What was proposed or accepted was a view of others.
+            // Any view proposed or accepted so far had other members.
             (self.wanted, self.accepted) = (wanted, None);
         }
     }
 
-    /// The others that this node wants to be with.
+    /// The latest heartbeats of the other proposed members.
     fn companions(&self) -> impl Iterator<Item = &Beat> {
         let others = self.wanted.iter().filter(|member| **member != self.me);
         others.filter_map(|member| self.peers.get(&member.node)).map(|peer| &peer.beat)
     }
 
-    /// Gets all who want the same into one view.
+    /// Runs the view change: the lowest node proposes an id, all accept it, and then each installs it.
     fn agree(&mut self, now: Instant, out: &mut Vec<Action>) {
         let (view, wanted) = (self.view.id, &self.wanted);
         let is_in = |beat: &Beat, view| beat.view == view || beat.accepted == Some(view);
@@ -437,7 +452,7 @@ impl Membership {
             self.companions().map(|beat| beat.view.number).max().unwrap_or_default().max(view.number);
         let proposed = self.accepted.filter(|id| id.representative == self.me && id.number > highest);
         let proposed = proposed.unwrap_or_else(|| {
-            // Never the same name for two views.
+            // Never reuse an id for two views.
             self.named = self.named.max(highest) + 1;
             ViewId { number: self.named, representative: self.me }
         });
@@ -449,7 +464,7 @@ impl Membership {
 
     fn install(&mut self, now: Instant, id: ViewId, out: &mut Vec<Action>) {
         (self.accepted, self.needs_name) = (None, false);
-        // What others do in this view already they do not do without this node.
+        // Writes in the view being installed are no eviction, because it includes this node.
         let permitted = self.companions().flat_map(|beat| beat.permitted.views()).filter(|view| *view != id);
         let permitted: Vec<ViewId> = permitted.collect();
         self.learn(now, permitted);
@@ -466,7 +481,8 @@ impl Membership {
         out.push(Action::Install { view: self.view.clone(), was_lost });
     }
 
-    /// Whether this node may give votes: not before it knows that nobody is left of whom its earlier life knew.
+    /// Allows this node to vote once it has seen all nodes, or admitted peers with no votes outside the view.
+    /// Only then can no node that its previous incarnation knew still be writing elsewhere.
     fn admit(&mut self) {
         let is_complete = self.view.members.len() == self.config.votes.len();
         let here = || self.companions().filter(|beat| beat.view == self.view.id);
@@ -488,7 +504,7 @@ impl Membership {
         }
     }
 
-    /// Until when more than half of the votes are ours.
+    /// The time until which this node holds a quorum of votes.
     fn majority_until(&self) -> Instant {
         let mut votes: Vec<_> =
             self.votes.iter().map(|(node, until)| (*until, self.config.votes_of(*node))).collect();
@@ -501,7 +517,8 @@ impl Membership {
         enough.map(|(until, _)| until).unwrap_or_default()
     }
 
-    /// The same for one of two whose other one is gone.
+    /// The lease deadline of the survivor of a two-node cluster whose peer was fenced or left cleanly. Zero
+    /// in all other cases.
     fn alone_until(&self) -> Instant {
         let is_alone = self.config.is_pair() && self.view.members == [self.me];
         let other = self.config.votes.keys().find(|node| **node != self.me.node);
@@ -541,7 +558,7 @@ impl Membership {
     }
 }
 
-/// One for each member, ordered.
+/// Builds the entries of a heartbeat: one for each member, sorted.
 #[derive(Default)]
 struct Rows(Vec<Row>);
 

@@ -1,11 +1,12 @@
-//! Into what parts a cluster falls when not everybody hears everybody.
+//! Splits the cluster into fully connected partitions when some nodes cannot reach each other.
 
 use cluster_format::Member;
 
 use crate::config::Config;
 
-/// The part that `me` belongs to: members that are all `linked` to each other. Parts with more votes are cut out first, so that whoever
-/// knows the same of the links gets the same parts. `all` is ordered and has `me`; so is the result.
+/// The partition that contains `me`: members that are all `linked` to each other. Partitions with more votes
+/// are chosen first, so nodes with the same link information compute the same result. `all` must be sorted
+/// and contain `me`; the result is sorted too.
 pub(crate) fn part_of(
     me: Member,
     all: &[Member],
@@ -15,7 +16,7 @@ pub(crate) fn part_of(
     let count = all.len();
     let links: Vec<bool> =
         all.iter().flat_map(|&a| all.iter().map(move |&b| (a, b))).map(|(a, b)| linked(a, b)).collect();
-    // Members by their place.
+    // Indexes into `all`.
     let mut left: Vec<usize> = (0..count).collect();
     loop {
         let around = |&seed: &usize| {
@@ -29,7 +30,7 @@ pub(crate) fn part_of(
             part
         };
         let votes_of = |part: &[usize]| part.iter().map(|at| config.votes_of(all[*at].node)).sum::<u32>();
-        // Of parts with as many votes, the one with the smaller numbers.
+        // On equal votes, prefer the partition with the lower node ids.
         let best =
             left.iter().map(around).max_by(|a, b| votes_of(a).cmp(&votes_of(b)).then_with(|| b.cmp(a)));
         let Some(best) = best else { return vec![me] };
@@ -50,7 +51,7 @@ mod tests {
     use super::part_of;
     use crate::config::Config;
 
-    /// The parts that 1, 2, … fall into with these links.
+    /// The partitions of nodes 1 to `nodes`, given these links.
     fn parts(nodes: u32, links: &[(u32, u32)]) -> Vec<Vec<u32>> {
         let config = Config {
             votes: (1..=nodes).map(|node| (node, 1)).collect::<BTreeMap<_, _>>(),
@@ -76,7 +77,7 @@ mod tests {
         assert_eq!(parts(3, &[(1, 2), (1, 3), (2, 3)]), [[1, 2, 3]]);
         assert_eq!(parts(3, &[(1, 2), (2, 3)]), [vec![1, 2], vec![3]]);
         assert_eq!(parts(3, &[]), [[1], [2], [3]]);
-        // The larger part is not held up by somebody whom only one of it hears.
+        // A node that reaches only one member of the larger partition does not break it up.
         assert_eq!(parts(4, &[(1, 2), (2, 3), (2, 4), (3, 4)]), [vec![1], vec![2, 3, 4]]);
     }
 }

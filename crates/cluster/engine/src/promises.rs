@@ -1,4 +1,5 @@
-//! To whom a vote was given: until that has run out, no view without him gets it.
+//! The votes that a node or witness has given. Until a vote expires, the voter supports no view that excludes
+//! its holder.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,29 +7,30 @@ use std::time::Duration;
 use cluster_format::Member;
 use units::Instant;
 
+/// The expiry time of the vote given to each member.
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
     until: BTreeMap<Member, Instant>,
 }
 
 impl Promises {
-    /// Whether nobody but these holds a promise.
+    /// Whether every unexpired vote is held by one of `members`.
     pub fn are_within(&self, now: Instant, members: &[Member]) -> bool {
         self.until.iter().all(|(holder, until)| *until <= now || members.contains(holder))
     }
 
-    /// Gives a vote.
+    /// Records a vote for `to` that binds the voter for `duration`.
     pub fn give(&mut self, now: Instant, to: Member, binding: Duration) {
         self.until.retain(|_, until| *until > now);
         self.until.insert(to, now + binding);
     }
 
-    /// This member writes nothing any more.
+    /// Cancels the vote of a member that was fenced or left cleanly.
     pub fn release(&mut self, gone: Member) {
         self.until.remove(&gone);
     }
 
-    /// When the next one runs out.
+    /// When the next unexpired vote expires.
     pub fn next_end(&self, now: Instant) -> Option<Instant> {
         self.until.values().copied().filter(|until| *until > now).min()
     }

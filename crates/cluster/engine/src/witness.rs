@@ -1,4 +1,5 @@
-//! The witness: it runs nothing, and its vote decides between two halves.
+//! The network witness (like corosync-qnetd): it runs no resources, and its vote breaks the tie between two
+//! halves.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,29 +10,31 @@ use units::Instant;
 use crate::config::{Config, WITNESS};
 use crate::promises::Promises;
 
-/// What a node has said last.
+/// The latest heartbeat from one node.
 #[derive(Debug)]
 struct Report {
     heard_at: Instant,
     beat: Beat,
 }
 
-/// One cluster's witness: it answers each beat, and does nothing by itself.
+/// The witness of one cluster. It has no timers: it only answers heartbeats, and votes for one view at a
+/// time.
 #[derive(Debug)]
 pub struct Witness {
     config: Config,
     me: Member,
     speaks_from: Instant,
     reports: BTreeMap<NodeId, Report>,
-    /// The view that has its vote, and who is in it.
+    /// The view that currently gets the witness's vote, and its members.
     supported: Option<(ViewId, Vec<Member>)>,
     promises: Promises,
-    /// The views that could write with its vote: whoever has it now may have been passed over by them.
+    /// The views that had quorum with the witness's vote. Nodes use it to detect that they were evicted.
     served: History,
 }
 
 impl Witness {
-    /// A witness that starts now, and has `served` before. It does not remember what it had promised, so it gives nothing until that has run out.
+    /// Starts a witness with the history that it persisted earlier. It cannot recall its earlier votes, so it
+    /// stays silent until they have expired.
     pub fn new(config: Config, life: u64, now: Instant, served: History) -> Self {
         Self {
             speaks_from: now + config.binding(),
@@ -44,12 +47,12 @@ impl Witness {
         }
     }
 
-    /// What is to be there when it starts again. An answer may be sent only when this is stable.
+    /// The views that had quorum with this witness. The caller must persist this before sending a reply.
     pub fn served(&self) -> History {
         self.served
     }
 
-    /// Takes a node's beat; the answer is for that node.
+    /// Processes a node's heartbeat and returns the reply to that node, if any.
     pub fn answer(&mut self, now: Instant, beat: Beat) -> Option<Beat> {
         let (from, sent_ns, view) = (beat.from, beat.sent_ns, beat.view);
         if !self.config.votes.contains_key(&from.node) || self.is_old(&beat) {
@@ -72,7 +75,7 @@ impl Witness {
         let gives = view == *supported && members.contains(&from) && self.promises.are_within(now, members);
         if gives {
             self.promises.give(now, from, self.config.binding());
-            // Too few to write also with this vote do nothing that anybody has to hear of.
+            // A view without quorum even with this vote cannot write, so it need not be recorded.
             let votes = self.config.votes_of_all(members) + self.config.witness_votes;
             if votes >= self.config.quorum() {
                 self.served = self.served.with(view);
@@ -89,8 +92,8 @@ impl Witness {
         known.is_some_and(|known| known.beat.from == beat.from && known.beat.sent_ns >= beat.sent_ns)
     }
 
-    /// A view is supported for as long as anybody is in it. Then the largest follows; of equal ones that of whoever has more to lose,
-    /// and then the smallest number.
+    /// Keeps the supported view while any node is in it. Otherwise picks the view with the most votes, then
+    /// the highest weight, then the lowest node id.
     fn choose(&mut self, now: Instant) {
         self.reports.retain(|_, report| now.since(report.heard_at) < self.config.token);
         let views = || self.reports.values().map(|report| &report.beat);

@@ -1,4 +1,4 @@
-//! Counted packets: acknowledged as the kernel does it, and never lost, doubled or out of order.
+//! Midcomms acknowledges packets as the kernel does, and never loses, duplicates or reorders them.
 
 use std::collections::VecDeque;
 
@@ -19,7 +19,7 @@ fn packets_are_acknowledged_as_by_the_kernel() {
                 continue;
             }
             if packet.sequence == Some(0) {
-                // Mounted again.
+                // The file system was mounted again.
                 line = Line::new(node);
             }
             let is_counted = packet.sequence.is_some();
@@ -29,7 +29,7 @@ fn packets_are_acknowledged_as_by_the_kernel() {
             ours.extend(ack);
         }
         assert!(ours.len() > 700, "{}", ours.len());
-        // The kernel says it once for all that it has read at a time.
+        // The kernel sends one ACK for each batch that it reads.
         let mut ours = ours.into_iter();
         assert!(theirs.iter().all(|ack| ours.any(|said| said == *ack)), "node {node}");
     }
@@ -38,7 +38,8 @@ fn packets_are_acknowledged_as_by_the_kernel() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// 0 sends, 1 and 2 deliver, 3 breaks the connection: what is on the way is lost.
+    /// Each step sends a packet (0 to 2), breaks the connection and loses what is in flight (3), or delivers
+    /// a packet.
     #[test]
     fn nothing_is_lost_doubled_or_out_of_order(steps in prop::collection::vec((0_usize..2, 0_u8..8), 1..200)) {
         let mut ends = [Line::new(1), Line::new(2)];

@@ -1,4 +1,5 @@
-//! A node's part of a lockspace: the same orders lead to the same messages as in the kernel, and nodes among themselves keep the rules.
+//! A lockspace sends the same messages as the kernel for the same operations, and a group of lockspaces keeps
+//! the locking rules.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,11 +13,11 @@ use proptest::prelude::*;
 #[path = "../../format/tests/captures/read.rs"]
 mod read;
 
-/// What a node sends about its own locks.
+/// The messages that a node sends about its own locks.
 const ORDERS: [MessageKind; 4] =
     [MessageKind::Lookup, MessageKind::Request, MessageKind::Convert, MessageKind::Unlock];
 
-/// What it gets for them.
+/// The messages that a node receives about its own locks.
 const ANSWERS: [MessageKind; 6] = [
     MessageKind::LookupReply,
     MessageKind::RequestReply,
@@ -26,14 +27,15 @@ const ANSWERS: [MessageKind; 6] = [
     MessageKind::Blocking,
 ];
 
-/// Ours in the place of one of two kernels: it is given the orders that the kernel had, and the answers that that got.
+/// Puts our lockspace in the place of one captured kernel, and feeds it that kernel's operations and received
+/// messages.
 struct Stand {
     ours: Lockspace,
-    /// Our lock's number, by the kernel's.
+    /// Maps the kernel's lock ids to ours.
     numbers: BTreeMap<u32, u32>,
-    /// Sent by ours, and not yet by the kernel.
+    /// Lock messages that our lockspace has sent and that have not appeared in the capture yet.
     ahead: Vec<Message>,
-    /// Of recovery, the same.
+    /// Recovery messages that our lockspace has sent and that have not appeared in the capture yet.
     recovering: Vec<Recovery>,
     compared: usize,
 }
@@ -54,7 +56,7 @@ impl Stand {
         }
     }
 
-    /// All that the kernel `node` has sent and got while nobody was lost.
+    /// Replays the traffic of the kernel `node` from a part of the capture without node failures.
     fn play(&mut self, node: u32, packets: &[(u32, Vec<u8>, Packet)]) {
         for (at, (to, _, packet)) in packets.iter().enumerate() {
             if packet.from != node && *to != node {
@@ -72,7 +74,8 @@ impl Stand {
                 }
                 _ => continue,
             };
-            // Of locks that a kernel had on what it was the master of itself nothing was sent, so what it answered as such cannot be told.
+            // A master's local locks never appear on the wire, so its replies as the master cannot be
+            // predicted.
             let asked = message.lock.id;
             let is_answered_by_directory = || {
                 packets[at..].iter().find_map(|(back, _, later)| match &later.body {
@@ -97,7 +100,7 @@ impl Stand {
         }
     }
 
-    /// The kernel has sent this.
+    /// Checks that our lockspace sends this message too, issuing the lock operation first if necessary.
     fn sent(&mut self, Message { kind, lock, extra }: Message) {
         let theirs = lock.id.get();
         let is_ahead = self.numbers.get(&theirs).is_some_and(|ours| {
@@ -135,13 +138,13 @@ impl Stand {
         let at = self.ahead.iter().position(is_same);
         let at = at.unwrap_or_else(|| panic!("{kind:?} {lock:?}, and not {:?}", self.ahead));
         let ours = self.ahead.remove(at);
-        // The kernel has noted which locks are a program's.
+        // The kernel sets a flag on the locks of user-space clients.
         let state = LockState { id: lock.id, internal_flags: lock.internal_flags, ..ours.lock };
         assert_eq!((state, ours.extra), (lock, extra), "{kind:?}");
         self.compared += 1;
     }
 
-    /// The kernel has got this.
+    /// Delivers a message that the kernel received, with the lock ids translated.
     fn got(&mut self, from: u32, mut message: Message) {
         if ANSWERS.contains(&message.kind) {
             let is_lookup = message.kind == MessageKind::LookupReply;
@@ -154,7 +157,7 @@ impl Stand {
     }
 }
 
-/// Each time that the file system is mounted, until the first name is forgotten: when that is, is the kernel's affair.
+/// Replays each mount up to the first `Remove`, whose timing is internal to the kernel.
 #[test]
 fn the_same_orders_lead_to_the_same_messages_as_in_the_kernel() {
     let gfs2 = read::captured("dlm-two-mount-gfs2");
@@ -180,8 +183,8 @@ fn the_same_orders_lead_to_the_same_messages_as_in_the_kernel() {
     }
 }
 
-/// Node 2 has died. Ours, in the place of either of the others, looks for the same masters, brings them the same locks, and then knows the
-/// same of the values.
+/// After node 2 dies, our lockspace in the place of either survivor looks up the same masters, sends them the
+/// same locks, and ends with the same value blocks.
 #[test]
 fn recovery_ends_as_in_the_kernel() {
     let packets = read::captured("dlm-one-of-three-dies");
@@ -201,7 +204,7 @@ fn recovery_ends_as_in_the_kernel() {
         stand.ours.start(vec![1, 3], &[], &mut out);
         stand.take(out);
         let sequence = stand.recovering[0].sequence;
-        // Our question's number, by the kernel's.
+        // Maps the kernel's recovery request ids to ours.
         let mut questions = BTreeMap::new();
         for (to, _, packet) in packets[death..].iter().filter(|(to, _, packet)| *to != 2 && packet.from != 2)
         {
@@ -268,18 +271,18 @@ fn recovery_ends_as_in_the_kernel() {
     }
 }
 
-/// What goes from one node to another.
+/// A message in flight between two nodes.
 enum Said {
     OfLocks(Message),
     OfMembers(Recovery),
 }
 
-/// Some nodes, and what is on the way between them.
+/// The lockspaces of several nodes, and the messages in flight between them.
 struct Cluster {
     nodes: Vec<Lockspace>,
     is_off: Vec<bool>,
     wires: BTreeMap<(usize, usize), VecDeque<Said>>,
-    /// Locks that somebody is waiting for.
+    /// Locks that have received a blocking callback.
     in_the_way: Vec<(usize, u32)>,
 }
 
@@ -303,13 +306,13 @@ impl Cluster {
                 }
                 Effect::Blocking(lock, _) => self.in_the_way.push((node, lock)),
                 Effect::Done(_, answer) => assert!(answer != Answer::Queued),
-                Effect::Range { .. } | Effect::RangeDone { .. } => unreachable!("nobody wants any"),
+                Effect::Range { .. } | Effect::RangeDone { .. } => unreachable!("this test uses no plocks"),
             }
         }
         self.check();
     }
 
-    /// Brings one message to its end; `chance` says which. Whether there was one.
+    /// Delivers one message, from the channel that `chance` selects. Returns whether any was in flight.
     fn deliver(&mut self, chance: usize) -> bool {
         let busy: Vec<_> =
             self.wires.iter().filter(|(_, wire)| !wire.is_empty()).map(|(ends, _)| *ends).collect();
@@ -326,7 +329,7 @@ impl Cluster {
         true
     }
 
-    /// A node is off, and the others go on without it: all stop before any starts.
+    /// Fails a node and restarts the others without it. All stop before any starts.
     fn lose(&mut self, node: usize) {
         if self.is_off.iter().filter(|is_off| !**is_off).count() == 1 || self.is_off[node] {
             return;
@@ -337,7 +340,7 @@ impl Cluster {
         self.change();
     }
 
-    /// One that was lost comes back and knows nothing, when the others have recovered.
+    /// Adds a failed node again with empty state, if the others have finished recovery.
     fn join(&mut self, node: usize) {
         let is_ready = |(node, is_off): (&Lockspace, &bool)| *is_off || node.is_running();
         if self.is_off[node] && self.nodes.iter().zip(&self.is_off).all(is_ready) {
@@ -357,7 +360,7 @@ impl Cluster {
         }
     }
 
-    /// Time passes.
+    /// Fires the retry timer on every node.
     fn ask_again(&mut self) {
         for node in 0..self.nodes.len() {
             let mut out = Vec::new();
@@ -368,7 +371,7 @@ impl Cluster {
         }
     }
 
-    /// Until all lock again.
+    /// Runs until all nodes have completed recovery.
     fn recover(&mut self) {
         while self.nodes.iter().zip(&self.is_off).any(|(node, is_off)| !is_off && !node.is_running()) {
             while self.deliver(0) {}
@@ -376,7 +379,7 @@ impl Cluster {
         }
     }
 
-    /// What owners believe to have never excludes each other, wherever the messages are.
+    /// Asserts that the modes that owners believe they hold never conflict, whatever is in flight.
     fn check(&self) {
         let mut granted: BTreeMap<&[u8], Vec<Mode>> = BTreeMap::new();
         for (node, _) in self.nodes.iter().zip(&self.is_off).filter(|(_, is_off)| !**is_off) {
@@ -404,9 +407,10 @@ impl Cluster {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 2000, ..ProptestConfig::default() })]
 
-    /// Four nodes, of which some are lost and come back, three names. In the end everybody who is in the way gives way, and nobody waits any more.
+    /// Four nodes, some of which fail and rejoin, lock three resources. Once all blocking locks are released,
+    /// no request still waits.
     #[test]
-    fn nobody_excludes_another_and_nobody_waits_for_ever(
+    fn granted_locks_never_conflict_and_no_request_starves(
         steps in prop::collection::vec((0_u8..18, 0_usize..4, 0_usize..64, 0_usize..6), 1..120),
     ) {
         let mut cluster = Cluster::new(4);
@@ -422,7 +426,7 @@ proptest! {
             let ours = &mut cluster.nodes[node];
             let own: Vec<u32> = ours.own().collect();
             let lock = own.get(which % own.len().max(1)).copied().unwrap_or(0);
-            // Refused is what the kernel refuses, too: an order for a lock that has one.
+            // As in the kernel, an operation on a busy lock is refused.
             match what {
                 0..=1 => drop(ours.request(&[b'a' + (which % 3) as u8], mode, Flags::default(), true, 0, &mut out)),
                 2 => drop(ours.request(&[b'a' + (which % 3) as u8], mode, Flags::NO_QUEUE, true, 0, &mut out)),
@@ -437,7 +441,8 @@ proptest! {
             cluster.take(node, out);
         }
         for _ in 0..1000 {
-            // In any order: who is asked as the master before he hears that he is it is asked again and again.
+            // Vary the order: a node that does not yet know it is the master is otherwise asked again for
+            // ever.
             let mut turns = (0..20_000_usize).map(|turn| turn.wrapping_mul(0x9e37_79b9) >> 16);
             loop {
                 let is_busy = turns.all(|turn| cluster.deliver(turn));
@@ -449,7 +454,7 @@ proptest! {
             }
             let Some((node, lock)) = cluster.in_the_way.pop() else { break };
             let mut out = Vec::new();
-            // One that waits itself is told again when it is granted.
+            // A lock that is itself waiting gets another callback when it is granted.
             let _ = cluster.nodes[node].unlock(lock, Flags::default(), value, 0, &mut out);
             cluster.take(node, out);
         }
@@ -465,9 +470,9 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 2000, ..ProptestConfig::default() })]
 
-    /// Another member may send anything at any time.
+    /// Another member may send any message at any time.
     #[test]
-    fn no_message_breaks_a_node(
+    fn arbitrary_messages_cause_no_panic(
         steps in prop::collection::vec(
             (0_usize..26, 1_u32..4, (0_u32..6, 0_u32..6), (-2_i32..8, -2_i32..8), 0_usize..8, 0_usize..34),
             1..80,
@@ -531,7 +536,7 @@ proptest! {
     }
 }
 
-/// GFS2 takes its journal by it.
+/// GFS2 derives its journal number from the slot.
 #[test]
 fn members_keep_their_slots() {
     let mut cluster = Cluster::new(4);
@@ -554,7 +559,7 @@ fn members_keep_their_slots() {
     }
 }
 
-/// A kernel would not know any more that a lock is a program's.
+/// Without the echo, a kernel would forget that the lock belongs to a user-space client.
 #[test]
 fn owners_get_their_notes_back() {
     let mut ours = Lockspace::new(1, vec![1, 2]);

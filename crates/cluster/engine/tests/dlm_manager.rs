@@ -1,4 +1,4 @@
-//! Lock managers among themselves: programs come and go, nodes are lost and come back, connections break.
+//! Several lock managers together, while clients come and go, nodes fail and rejoin, and connections break.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,11 +11,11 @@ use proptest::prelude::*;
 const SPACES: [&str; 2] = ["web", "db"];
 const VALUE: [u8; VALUE_BYTES] = [0; VALUE_BYTES];
 
-/// What a program believes to have.
+/// The locks that a client believes it holds.
 #[derive(Default)]
 struct Program {
     space: usize,
-    /// By its numbers: name, mode, and whether it waits for an answer.
+    /// By lock id: the resource, the granted mode, and whether an operation is pending.
     locks: BTreeMap<u64, (u8, Option<Mode>, bool)>,
     in_the_way: BTreeSet<u64>,
     latest: u64,
@@ -39,7 +39,7 @@ impl Cluster {
         Self { nodes: (1..=nodes).map(node).collect(), wires: BTreeMap::new(), latest: 0 }
     }
 
-    /// Two nodes, each with a program that has joined.
+    /// Two nodes, each with one client that has joined the first lockspace.
     fn of_two() -> Self {
         let mut cluster = Self::new(2);
         for id in 1..=2 {
@@ -70,7 +70,7 @@ impl Cluster {
                         News::Blocking { lock, .. } => drop(program.in_the_way.insert(lock)),
                         News::Done { lock, answer, state } => {
                             if answer == Answer::Granted {
-                                // Whoever it is still in the way of says so again.
+                                // If the lock still blocks a request, a new callback follows.
                                 program.in_the_way.remove(&lock);
                             }
                             assert_eq!(
@@ -104,7 +104,7 @@ impl Cluster {
         self.node(id).programs.insert(program, Program { space, ..Program::default() });
         self.order(id, program, Order::Join(SPACES[space].to_owned()));
         if program.is_multiple_of(4) {
-            // When it ends, nobody gets its locks before the others have heard that.
+            // If this client dies, its locks stay held until the other nodes know.
             self.order(id, program, Order::Guard);
         }
     }
@@ -129,7 +129,7 @@ impl Cluster {
         );
     }
 
-    /// For a lock that has none.
+    /// Converts an idle lock to `mode`, or unlocks it if `mode` is `None`.
     fn change(&mut self, id: u32, program: ProgramId, which: usize, mode: Option<Mode>) {
         let known = self.node(id).programs.get_mut(&program).unwrap();
         let idle: Vec<u64> =
@@ -147,7 +147,7 @@ impl Cluster {
         );
     }
 
-    /// One step of whoever decides who has which lockspace.
+    /// Runs one round of the lockspace coordinator. Returns whether it issued any command.
     fn decide(&mut self) -> bool {
         let mut is_busy = false;
         for space in SPACES {
@@ -168,7 +168,7 @@ impl Cluster {
         let ways: Vec<(u32, u32)> = self.wires.keys().copied().collect();
         let Some(&(from, to)) = ways.get(which % ways.len().max(1)) else { return false };
         let packet = self.wires.get_mut(&(from, to)).unwrap().pop_front().unwrap();
-        // As it is on the wire.
+        // Pass the packet through its wire encoding.
         let (packet, _) = Packet::decode(&packet.encode()).unwrap().unwrap();
         let mut out = Vec::new();
         self.node(to).manager.receive(from, packet, &mut out);
@@ -176,7 +176,7 @@ impl Cluster {
         true
     }
 
-    /// A connection breaks, and there is another one.
+    /// Breaks a connection, losing what is in flight, and retransmits on a new one.
     fn reconnect(&mut self, first: u32, second: u32) {
         for (from, to) in [(first, second), (second, first)] {
             if from != to && !self.node(from).is_off && !self.node(to).is_off {
@@ -204,7 +204,8 @@ impl Cluster {
         }
     }
 
-    /// What programs believe to have never excludes each other. One that has given an order for a lock relies on it no more.
+    /// Asserts that the clients' granted modes never conflict. A lock with a pending operation does not
+    /// count.
     fn check(&self) {
         let mut granted: BTreeMap<(usize, u8), Vec<Mode>> = BTreeMap::new();
         for program in self.nodes.iter().flat_map(|node| node.programs.values()) {
@@ -219,7 +220,7 @@ impl Cluster {
         }
     }
 
-    /// Until nothing happens any more.
+    /// Runs until no packet, command or recovery is outstanding.
     fn settle(&mut self) {
         let mut turns = (0..200_000_usize).map(|turn| turn.wrapping_mul(0x9e37_79b9) >> 16);
         loop {
@@ -243,7 +244,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 2000, ..ProptestConfig::default() })]
 
     #[test]
-    fn programs_never_exclude_each_other_and_nothing_is_left_of_them(
+    fn client_locks_never_conflict_and_are_released_on_disconnect(
         steps in prop::collection::vec((0_u8..24, 1_u32..4, 0_usize..64, 0_usize..6), 1..150),
     ) {
         let mut cluster = Cluster::new(3);
@@ -274,7 +275,7 @@ proptest! {
             }
         }
         cluster.settle();
-        // Whoever is in somebody's way gives way.
+        // Release every lock that blocks another.
         for _ in 0..200 {
             let nodes = cluster.nodes.iter_mut().zip(1..);
             let programs = nodes.flat_map(|(node, id)| node.programs.iter_mut().map(move |(program, known)| (id, *program, known)));
@@ -310,7 +311,7 @@ proptest! {
     }
 }
 
-/// The others had no time to go on without it.
+/// The node rejoins before the others have completed recovery without it.
 #[test]
 fn one_that_comes_back_at_once_has_left_nothing() {
     for names in 0..8 {
@@ -320,7 +321,7 @@ fn one_that_comes_back_at_once_has_left_nothing() {
         }
         cluster.begin(2, 0);
         cluster.settle();
-        // The fourth program is a guarded one. Some of these names have their master on its node, and some elsewhere.
+        // Client 4 requires recovery. Some of these resources are mastered on its node, and some elsewhere.
         cluster.lock(2, 4, names, Mode::Ex);
         cluster.settle();
         cluster.lock(1, 1, names, Mode::Ex);
@@ -328,18 +329,18 @@ fn one_that_comes_back_at_once_has_left_nothing() {
         while cluster.deliver(0) {}
         cluster.end(2, 4);
         cluster.begin(2, 0);
-        // Stopped, started without it, stopped, started with it.
+        // The sequence is: stop, start without the node, stop, start with it.
         while cluster.decide() {}
         cluster.settle();
         let has = |id: u32, program| {
             let node: &Node = &cluster.nodes[id as usize - 1];
             node.programs[&program].locks.values().any(|(_, mode, _)| *mode == Some(Mode::Ex))
         };
-        assert!(has(1, 1) != has(3, 3), "name {names}: somebody has it now");
+        assert!(has(1, 1) != has(3, 3), "name {names}: exactly one waiter holds it now");
     }
 }
 
-/// Another program takes it over, and gives it up.
+/// Another client adopts the orphan, and a purge finally releases it.
 #[test]
 fn a_persistent_lock_outlives_its_program() {
     let mut cluster = Cluster::new(2);
@@ -360,19 +361,19 @@ fn a_persistent_lock_outlives_its_program() {
     cluster.end(1, 1);
     cluster.lock(2, 2, 0, Mode::Pr);
     cluster.settle();
-    assert_eq!(locks(&cluster, 2, 2), [None], "it is there still");
+    assert_eq!(locks(&cluster, 2, 2), [None], "the orphan still blocks");
     order(&mut cluster, 3, Flags::ORPHAN);
     assert_eq!(locks(&cluster, 1, 3), [Some(Mode::Ex)]);
     cluster.end(1, 3);
     cluster.settle();
-    assert_eq!(locks(&cluster, 2, 2), [None], "it is as persistent as it was");
+    assert_eq!(locks(&cluster, 2, 2), [None], "the adopted lock is still persistent");
     cluster.begin(1, 0);
     cluster.order(1, 4, Order::Purge);
     cluster.settle();
     assert_eq!(locks(&cluster, 2, 2), [Some(Mode::Pr)]);
 }
 
-/// It has not heard yet that the others have gone on without it, and repeats what it had said.
+/// The node has not noticed its eviction and retransmits its packets.
 #[test]
 fn one_that_is_lost_is_not_heard() {
     let mut cluster = Cluster::of_two();
@@ -395,7 +396,7 @@ fn one_that_is_lost_is_not_heard() {
     assert!(cluster.node(1).manager.is_over(), "{:?}", cluster.node(1).manager);
 }
 
-/// The word that it is to forget everything was lost with the connection.
+/// The node's `Drop` command was lost with its connection.
 #[test]
 fn one_that_comes_back_knows_nothing() {
     let part = |is_started, members: &[u32], generation, ran_with: &[u32]| {
@@ -407,7 +408,7 @@ fn one_that_comes_back_knows_nothing() {
     assert_eq!(changes(&parts), BTreeMap::from([(2, Change::Drop)]));
     let parts = BTreeMap::from([first, (2, part(false, &[], 0, &[]))]);
     assert_eq!(changes(&parts), BTreeMap::from([(1, Change::Stop), (2, Change::Stop)]));
-    // Its locks count if nobody has had any without it since.
+    // Its locks stay valid if no node has run without it since.
     let parts = BTreeMap::from([(1, part(false, &[1], 4, &[1])), (2, part(false, &[1, 2], 5, &[1, 2]))]);
     for change in changes(&parts).into_values() {
         assert!(
@@ -417,7 +418,7 @@ fn one_that_comes_back_knows_nothing() {
     }
 }
 
-/// It had said nothing yet, and what was said to it came after it had left.
+/// The node had sent nothing, and its peer's packets arrived after it had left.
 #[test]
 fn one_that_comes_back_begins_anew() {
     let mut cluster = Cluster::of_two();
@@ -437,7 +438,7 @@ fn one_that_comes_back_begins_anew() {
     assert_eq!(locks.filter(|(_, mode, _)| *mode == Some(Mode::Pr)).count(), 10);
 }
 
-/// The two have a connection for each direction, and that of the one who acknowledges breaks.
+/// The nodes use one connection for each direction, and the one that carries the ACKs breaks.
 #[test]
 fn an_acknowledgement_that_is_lost_holds_up_nobody() {
     let mut cluster = Cluster::of_two();
@@ -448,7 +449,7 @@ fn an_acknowledgement_that_is_lost_holds_up_nobody() {
     cluster.end(1, 1);
     cluster.end(2, 2);
     while cluster.decide() {}
-    // Of each node's last words to the other, the acknowledgement is the last one.
+    // Drop every ACK, including those of the FINs.
     while cluster.wires.values().any(|wire| !wire.is_empty()) {
         cluster.wires.values_mut().for_each(|wire| {
             let is_ack = |packet: &Packet| matches!(packet.body, cluster_format::dlm::Body::Ack(_));
@@ -464,7 +465,7 @@ fn an_acknowledgement_that_is_lost_holds_up_nobody() {
     assert!(cluster.nodes.iter().all(|node| node.manager.is_over()));
 }
 
-/// The first word of one crosses with the other's leaving, who has no line to him then and says no end.
+/// One node's first packet crosses with the other's leaving, so the latter has no session and sends no FIN.
 #[test]
 fn nobody_waits_for_ever_for_an_end() {
     let mut cluster = Cluster::of_two();
@@ -484,7 +485,7 @@ fn nobody_waits_for_ever_for_an_end() {
     assert!(cluster.nodes.iter().all(|node| node.manager.is_over()));
 }
 
-/// It may have been taking leave of one that is gone, and joins nothing before it knows that.
+/// The node may be closing its session with a departed peer, and joins nothing until it knows.
 #[test]
 fn who_has_no_lockspace_hears_who_is_gone() {
     let mut sharing = Sharing::new([1, 2]);
@@ -493,7 +494,7 @@ fn who_has_no_lockspace_hears_who_is_gone() {
     }
     let told = sharing.decide();
     assert_eq!(told[&1].lives, BTreeMap::from([(1, 11), (2, 12)]));
-    // 2 comes back, and 3 is gone.
+    // Node 2 has rejoined, and node 3 has left.
     let mut lives = BTreeMap::from([(1, 11), (3, 13)]);
     assert_eq!(told[&1].clone().heed(1, 11, &mut lives), ([2, 3].to_vec(), BTreeMap::new()));
     assert_eq!(lives, told[&1].lives);
@@ -503,7 +504,7 @@ fn who_has_no_lockspace_hears_who_is_gone() {
     assert!(sharing.decide().is_empty(), "there is nothing new");
 }
 
-/// The others are about to forget it, and all that was said to it.
+/// The other nodes are about to drop that incarnation and their sessions with it.
 #[test]
 fn what_a_former_life_was_told_is_not_done() {
     let wanted = Part { is_wanted: true, ..Part::default() };
@@ -511,7 +512,7 @@ fn what_a_former_life_was_told_is_not_done() {
     for node in [1, 2] {
         sharing.hear(node, 0, 10 + u64::from(node), BTreeMap::from([("a".to_owned(), wanted.clone())]));
     }
-    let told = sharing.decide().remove(&2).expect("it is to start");
+    let told = sharing.decide().remove(&2).expect("node 2 gets a start command");
     let (_, changes) = told.clone().heed(2, 12, &mut BTreeMap::new());
     assert!(matches!(changes["a"], Change::Start { .. }));
     let (_, changes) = told.heed(2, 22, &mut BTreeMap::new());

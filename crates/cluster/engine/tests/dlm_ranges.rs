@@ -1,4 +1,4 @@
-//! Locks of bytes of files, among nodes that come and go.
+//! POSIX byte-range locks among nodes that fail and rejoin.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,10 +6,10 @@ use cluster_engine::dlm::{Effect, FileRange, Lockspace, RangeAct, RangeAnswer};
 use cluster_format::dlm::{Body, Packet, RangeMessage, Recovery};
 use proptest::prelude::*;
 
-/// A file has so many.
+/// The size of each test file.
 const BYTES: u64 = 6;
 
-/// What a program believes to have: for each byte of each file, whether alone.
+/// The bytes that an owner believes it has locked, by file and offset. `true` means exclusively.
 type Bytes = BTreeMap<(u64, u64), bool>;
 
 enum Said {
@@ -21,9 +21,9 @@ struct Node {
     space: Lockspace,
     is_off: bool,
     latest: u64,
-    /// By owner.
+    /// The locked bytes of each owner.
     has: BTreeMap<u64, Bytes>,
-    /// Not answered yet.
+    /// Requests without a completion, by request id.
     open: BTreeMap<u64, (RangeAct, FileRange)>,
 }
 
@@ -52,7 +52,7 @@ impl Cluster {
         for effect in effects {
             let (to, said) = match effect {
                 Effect::Range { to, message } => {
-                    // As it is on the wire.
+                    // Pass the packet through its wire encoding.
                     let packet =
                         Packet { from: id, sequence: None, body: Body::Range { lockspace: 7, message } };
                     let (same, _) = Packet::decode(&packet.encode()).unwrap().unwrap();
@@ -73,7 +73,7 @@ impl Cluster {
         self.check();
     }
 
-    /// Nobody has a byte that somebody else has alone. Whoever is about to give something up does not rely on it.
+    /// Asserts that no exclusively locked byte has a second holder. Bytes with a pending change do not count.
     fn check(&self) {
         let mut all: BTreeMap<(u64, u64), Vec<bool>> = BTreeMap::new();
         for node in self.nodes.iter().filter(|node| !node.is_off) {
@@ -96,7 +96,7 @@ impl Cluster {
 
     fn order(&mut self, id: u32, act: RangeAct, range: FileRange) {
         let node = self.node(id);
-        // An owner does one thing at a time.
+        // An owner has at most one request pending.
         if node.is_off || node.open.values().any(|(_, open)| open.owner == range.owner) {
             return;
         }
@@ -156,7 +156,7 @@ impl Cluster {
         }
     }
 
-    /// All stop, then all go on.
+    /// Stops all live nodes, then restarts them with the new member list.
     fn change(&mut self) {
         let up = (1..).zip(&self.nodes).filter(|(_, node)| !node.is_off);
         let members: Vec<u32> = up.map(|(id, _)| id).collect();
@@ -171,7 +171,7 @@ impl Cluster {
 
 impl Node {
     fn done(&mut self, number: u64, answer: RangeAnswer) {
-        let (act, range) = self.open.remove(&number).expect("it was asked, and not answered");
+        let (act, range) = self.open.remove(&number).expect("the request is pending");
         if answer != RangeAnswer::Done || act == RangeAct::Test {
             return;
         }
@@ -193,7 +193,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 3000, ..ProptestConfig::default() })]
 
     #[test]
-    fn nobody_has_what_another_one_has_alone(
+    fn an_exclusive_plock_is_never_shared(
         steps in prop::collection::vec((0_u8..24, 1_u32..4, 0_u64..2, 0_u64..BYTES, 0_u64..4, any::<bool>()), 1..120),
     ) {
         let mut cluster = Cluster::new(3);
@@ -223,7 +223,7 @@ proptest! {
         cluster.settle();
         let ids: Vec<u32> = (1..=3).filter(|id| !cluster.node(*id).is_off).collect();
         for id in &ids {
-            // Two may wait for each other.
+            // Two owners may be deadlocked, so cancel both.
             for _ in 0..2 {
                 cluster.cancel(*id);
                 cluster.settle();
@@ -237,7 +237,7 @@ proptest! {
         for id in &ids {
             prop_assert_eq!(cluster.node(*id).space.locked_ranges(), []);
         }
-        // Nothing is left of anybody.
+        // No stale lock remains: every node can lock every file completely.
         for (id, file) in ids.iter().flat_map(|id| [(*id, 0), (*id, 1)]) {
             cluster.order(id, RangeAct::Try, range(file, 0, BYTES - 1, 0, true));
             cluster.settle();

@@ -1,16 +1,17 @@
-//! The rules of one resource: a table of cases, and what holds after any course of events.
+//! The granting rules of one resource: a table of cases, and invariants over random operations.
 
 use cluster_engine::dlm::{Answer, Flags, LockId, Mode, Notice, Resource, VALUE_BYTES};
 use proptest::prelude::*;
 
 use Mode::{Cr, Cw, Ex, Nl, Pr, Pw};
 
-/// Locks by number, of node 1.
+/// The id of a lock of node 1.
 fn id(number: u32) -> LockId {
     (1, number)
 }
 
-/// What a word does: `1 EX` requests, `1>PR` converts, `1-` unlocks, `1x` cancels; `?` no queue, `q` in turn, `d` demoted, `h` first.
+/// Runs a script and returns the results. `1 EX` requests, `1>PR` converts, `1-` unlocks and `1x` cancels.
+/// Suffixes set flags: `?` NOQUEUE, `q` QUECVT, `d` CONVDEADLK, `h` HEADQUE.
 fn play(script: &str) -> String {
     let mut resource = Resource::default();
     let mut said = Vec::new();
@@ -49,13 +50,13 @@ fn play(script: &str) -> String {
 fn cases() {
     for (script, expected) in [
         ("1 PR, 2 PR, 3 EX, 1-, 2-", "Granted, Granted, Queued 1!Ex 2!Ex, Unlocked, Unlocked +3"),
-        // Who comes later waits although he could have it.
+        // A later request waits its turn even though its mode is compatible.
         ("1 PR, 2 EX, 3 PR, 1-, 2-", "Granted, Queued 1!Ex, Queued, Unlocked +2 2!Pr, Unlocked +3"),
         ("1 EX, 2 PR?, 1>NL, 2 PR?", "Granted, Busy, Granted, Granted"),
-        // Two readers that both want to write: the second would wait for ever.
+        // Two readers both convert to EX: the second conversion would deadlock.
         ("1 PR, 2 PR, 1>EX, 2>EX, 2-", "Granted, Granted, Queued 2!Ex, Deadlock, Unlocked +1"),
         ("1 PR, 2 PR, 1>EX, 2>EXd, 1-", "Granted, Granted, Queued 2!Ex, Queued +1 1!Ex, Unlocked +2"),
-        // A conversion overtakes others unless it is to wait for its turn.
+        // A conversion overtakes earlier ones unless it has QUECVT.
         ("1 NL, 2 PR, 3 NL, 1>EX, 3>PR", "Granted, Granted, Granted, Queued 2!Ex, Granted 3!Ex"),
         (
             "1 NL, 2 PR, 3 NL, 1>EX, 3>PRq, 2-",
@@ -78,7 +79,7 @@ fn the_value_goes_with_the_lock() {
     let lock = resource.lock(id(2)).unwrap();
     assert_eq!((lock.value, lock.is_value_invalid), (value, false));
     resource.unlock(id(2), Flags::default(), value, &mut out);
-    // Who dies with the right to write may have meant to.
+    // A PW holder that dies invalidates the value block.
     resource.request((2, 9), Pw, Flags::VALUE, true, &mut out);
     resource.settle(&[9].into(), &mut out);
     assert_eq!(resource.value(), None);
@@ -92,13 +93,14 @@ fn the_value_goes_with_the_lock() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 2000, ..ProptestConfig::default() })]
 
-    /// Locks that are granted allow each other; whoever waits has somebody in his way, or before him, who has been told.
+    /// Granted modes are always compatible, and the first waiter always conflicts with a granted lock.
     #[test]
-    fn always(orders in prop::collection::vec((0_u8..8, 1_u32..7, 0_usize..6, 0_u32..8), 1..60)) {
+    fn granted_modes_are_compatible_and_waiters_are_blocked(orders in prop::collection::vec((0_u8..8, 1_u32..7, 0_usize..6, 0_u32..8), 1..60)) {
         let mut resource = Resource::default();
         for (what, number, mode, letters) in orders {
             let (mode, mut out) = (Mode::ALL[mode], Vec::new());
-            // One that is put at the head waits for the next change although it could be granted, as in the kernel.
+            // HEADQUE is left out: as in the kernel, such a request waits for the next change even if it
+            // could be granted.
             let all = [Flags::NO_QUEUE, Flags::DEMOTE, Flags::QUEUE_CONVERSION];
             let chosen = all.into_iter().enumerate().filter(|(at, _)| letters >> at & 1 == 1);
             let flags = chosen.fold(Flags::default(), |flags, (_, flag)| flags.and(flag));
@@ -123,7 +125,7 @@ proptest! {
                 let in_the_way = |lock: &&&cluster_engine::dlm::Lock| {
                     lock.id != first.id && lock.granted.is_some_and(|mode| !mode.allows(wanted))
                 };
-                prop_assert!(locks.iter().any(|lock| in_the_way(&lock)), "nobody is in the way: {locks:?}");
+                prop_assert!(locks.iter().any(|lock| in_the_way(&lock)), "no lock blocks the waiter: {locks:?}");
             }
         }
     }

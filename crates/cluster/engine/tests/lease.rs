@@ -1,4 +1,4 @@
-//! The lease of a shared disk, one node after another.
+//! The witness disk's lease, passed from one node to another.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn alone(node: u32, number: u64) -> View {
     View { id: ViewId { number, representative: me }, members: vec![me] }
 }
 
-/// Looks at the disk until it gives its vote, or until `stops` does.
+/// Polls the disk until it gives its vote, or until `stops` is true for the record.
 fn claim(
     lease: &mut Lease,
     disk: &mut LeaseRecord,
@@ -45,7 +45,7 @@ fn claim(
             return vote.or(wrote);
         }
     }
-    panic!("nobody gets it: {disk:?}");
+    panic!("the lease was never granted: {disk:?}");
 }
 
 #[test]
@@ -57,6 +57,6 @@ fn who_only_wanted_it_does_not_hide_who_had_it() {
     assert!(claim(&mut one, &mut disk, &mut now, &first, |_| false).is_some());
     let claims = |record: &LeaseRecord| record.view == second.id;
     assert_eq!(claim(&mut two, &mut disk, &mut now, &second, claims), None);
-    let vote = claim(&mut two, &mut disk, &mut now, &third, |_| false).expect("nobody else wants it");
+    let vote = claim(&mut two, &mut disk, &mut now, &third, |_| false).expect("no other node claims the lease");
     assert!(vote.permitted.views().any(|view| view == first.id), "{vote:?}");
 }

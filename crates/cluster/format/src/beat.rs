@@ -1,56 +1,59 @@
-//! A heartbeat: all that the others have to know of a node. Each says everything, so that any may be lost.
+//! The membership heartbeat. Each one carries the sender's complete state, so any of them may be lost.
 
 use crate::{History, Member, ViewId};
 
-/// What a node says of itself, and a [`Row`] for everybody it has something to say of.
+/// The membership state of one node, with a [`PeerEntry`] for each member that it knows about.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Beat {
-    /// Who says it.
+    /// The sending node and its incarnation.
     pub from: Member,
-    /// When, by its clock, in nanoseconds.
+    /// The send time on the sender's clock, in nanoseconds.
     pub sent_ns: u64,
-    /// The view that it is in.
+    /// The view that the sender has installed.
     pub view: ViewId,
-    /// The view that it is ready for, and has left the one before for.
+    /// A proposed view that the sender has accepted. Accepting a view ends the sender's part in the previous
+    /// one.
     pub accepted: Option<ViewId>,
-    /// Where it knows that somebody was permitted to write.
+    /// The latest views in which, to the sender's knowledge, a member held a write lease.
     pub permitted: History,
-    /// It ends: it writes nothing any more.
+    /// The sender is shutting down cleanly and has stopped writing.
     pub leaves: bool,
-    /// It has been in the cluster, or there was none when it started.
+    /// The sender may vote: it has met the `wait_for_all` condition, or that option is off.
     pub is_admitted: bool,
-    /// It has promised nothing to anybody outside its view.
+    /// No unexpired vote lease binds the sender to a node outside its view.
     pub is_free: bool,
-    /// Whoever has more to lose by a move is preferred when the cluster falls into parts of equal size.
+    /// The cost of moving the sender's resources. When the cluster splits evenly, the heavier partition is
+    /// preferred.
     pub weight: u32,
-    /// Ordered by member.
+    /// The sender's knowledge of each member, sorted by member.
     pub rows: Vec<Row>,
 }
 
-/// What a node says of another, or of itself.
+/// What the sender of a heartbeat knows about one member, which may be the sender itself.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Row {
-    /// Of whom.
+    /// The member that this entry describes.
     pub member: Member,
-    /// It is heard.
+    /// The sender receives this member's heartbeats.
     pub is_heard: bool,
-    /// The sender wants to be in a view with it.
+    /// The sender wants this member in the next view.
     pub is_wanted: bool,
-    /// It is in the sender's view.
+    /// The member belongs to the sender's installed view.
     pub is_in_view: bool,
-    /// It is off, or has left in order: it writes nothing any more.
+    /// The member was fenced or left cleanly, so it no longer writes.
     pub is_gone: bool,
-    /// The sender's vote is this member's: `sent_ns` of the last beat that it was given for.
+    /// Set if the sender votes for this member: the `sent_ns` of the member's latest heartbeat that the vote
+    /// answers.
     pub granted_ns: Option<u64>,
 }
 
 impl Beat {
-    /// Those members of whom a row says so.
+    /// The members whose entries satisfy `predicate`.
     pub fn members<'a>(&'a self, says: impl Fn(&Row) -> bool + 'a) -> impl Iterator<Item = Member> + 'a {
         self.rows.iter().filter(move |row| says(row)).map(|row| row.member)
     }
 
-    /// What it says of a member.
+    /// Looks up the entry for `member`. Relies on the entries being sorted.
     pub fn row(&self, member: Member) -> Option<&Row> {
         self.rows.binary_search_by_key(&member, |row| row.member).ok().map(|at| &self.rows[at])
     }

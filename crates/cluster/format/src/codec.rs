@@ -1,38 +1,38 @@
-//! A beat's bytes: a head, then its rows; big-endian.
+//! Wire encoding of a heartbeat: a fixed header followed by its entries, all big-endian.
 
 use zerocopy::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::{Beat, History, Member, Row, ViewId};
 
-/// What every beat begins with.
+/// The first four bytes of every heartbeat.
 const MAGIC: [u8; 4] = *b"LSHB";
 
-/// Of this layout.
+/// The version of the heartbeat layout. Heartbeats of any other version are rejected.
 const VERSION: u16 = 2;
 
-/// Rows of a beat: more nodes than any cluster has, and some of their earlier lives.
+/// The most entries in one heartbeat: enough for every node of a cluster and some earlier incarnations.
 const ROWS_MAX: usize = 256;
 
-/// Why some bytes are no beat.
+/// Why a datagram could not be decoded as a heartbeat.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Malformed {
-    /// Something else was sent here.
+    /// The datagram is shorter than the header or does not start with the magic number.
     #[error("not a heartbeat")]
     Foreign,
-    /// From a later release that does not speak this one's version.
-    #[error("a heartbeat of version {0}, and version {VERSION} is the latest known here")]
+    /// The sender runs a release with another heartbeat version.
+    #[error("the heartbeat has version {0}, but this release supports only version {VERSION}")]
     Version(u16),
-    /// It ends too early, or too late.
-    #[error("a heartbeat of {rows} rows in {bytes} bytes")]
+    /// The length of the datagram does not match the entry count in its header.
+    #[error("the heartbeat announces {rows} entries but is {bytes} bytes long")]
     Size {
-        /// How many it says it has.
+        /// The entry count in the header.
         rows: u16,
-        /// How long it is.
+        /// The length of the datagram.
         bytes: usize,
     },
-    /// Rows out of order, or two of one member.
-    #[error("a heartbeat whose rows are out of order")]
+    /// The entries are not sorted by member, or a member appears twice.
+    #[error("the heartbeat's entries are not sorted")]
     Order,
 }
 
@@ -67,7 +67,7 @@ struct Head {
     permitted: HistoryBytes,
 }
 
-/// Bits of `Head::flags`.
+/// Bits of `Header::flags`.
 const HAS_ACCEPTED: u32 = 1;
 const LEAVES: u32 = 2;
 const IS_ADMITTED: u32 = 4;
@@ -81,7 +81,7 @@ struct RowBytes {
     granted_ns: U64,
 }
 
-/// Bits of `RowBytes::flags`.
+/// Bits of `EntryBytes::flags`.
 const HEARD: u32 = 1;
 const WANTED: u32 = 2;
 const IN_VIEW: u32 = 4;
@@ -112,18 +112,18 @@ impl From<ViewBytes> for ViewId {
     }
 }
 
-/// The bits whose conditions hold.
+/// ORs together the bits whose conditions are true.
 fn bits(of: &[(bool, u32)]) -> U32 {
     of.iter().filter(|(holds, _)| *holds).fold(0, |all, (_, bit)| all | bit).into()
 }
 
 impl Beat {
-    /// Its bytes.
+    /// Serializes the heartbeat for sending.
     ///
     /// # Panics
-    /// If it has more than 256 rows: a configuration of so many nodes is refused.
+    /// If there are more than 256 entries. A configuration with that many nodes is rejected earlier.
     pub fn encode(&self) -> Vec<u8> {
-        assert!(self.rows.len() <= ROWS_MAX, "{} rows in a heartbeat", self.rows.len());
+        assert!(self.rows.len() <= ROWS_MAX, "{} entries in a heartbeat", self.rows.len());
         let head = Head {
             magic: MAGIC,
             version: VERSION.into(),
@@ -159,10 +159,10 @@ impl Beat {
         bytes
     }
 
-    /// Reads one.
+    /// Parses a received heartbeat.
     ///
     /// # Errors
-    /// If these bytes are none, or of another version.
+    /// If `bytes` is not a well-formed heartbeat of the current version.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let (head, rest) = Head::ref_from_prefix(bytes).map_err(|_| Malformed::Foreign)?;
         if head.magic != MAGIC {

@@ -1,6 +1,7 @@
-//! What the kernel's lock managers say to each other (Linux' `fs/dlm`, version 3.2): little-endian, over TCP on port 21064.
+//! The wire protocol of the Linux DLM (`fs/dlm`, version 3.2): little-endian, over TCP port 21064.
 //!
-//! Two nodes have one connection for both directions, or, if both opened one, one for each.
+//! Two nodes share one connection for both directions, or use one for each direction if both connected at
+//! once.
 
 mod name;
 mod packet;

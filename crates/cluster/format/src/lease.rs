@@ -1,4 +1,4 @@
-//! The one record of a disk that is a cluster's witness: a sector of its own.
+//! The lease record on a witness disk (quorum disk), which occupies one sector.
 
 use zerocopy::big_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -6,34 +6,34 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::codec::{HistoryBytes, ViewBytes};
 use crate::{History, ViewId};
 
-/// Bytes that are read and written at once: no disk has larger sectors.
+/// The size of each read and write of the record: the largest sector size of any disk.
 pub const LEASE_BYTES: usize = 4096;
 
 const MAGIC: [u8; 8] = *b"LSLEASE2";
 const IS_HELD: u32 = 1;
 
-/// Whose the witness's vote is.
+/// Records which view holds, or is claiming, the witness disk's vote.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct LeaseRecord {
-    /// Which view's.
+    /// The view that holds or claims the lease.
     pub view: ViewId,
-    /// Grows with every write.
+    /// Increases with every write, so that readers can see renewals.
     pub count: u64,
-    /// Else somebody has only said that he wants it.
+    /// `true` once the lease is held, `false` while it is only claimed.
     pub is_held: bool,
-    /// Whose it was before.
+    /// The latest views that held the lease earlier.
     pub former: History,
 }
 
-/// Why a disk is not this cluster's witness.
+/// Why a disk cannot serve as this cluster's witness.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum NotAWitness {
-    /// Something else is on it, or nothing.
-    #[error("it is no witness")]
+    /// The sector does not contain a lease record.
+    #[error("the disk is not a witness disk")]
     Foreign,
-    /// Of a cluster with another configuration.
+    /// The record was written for another cluster configuration.
     #[error(
-        "it is the witness of a cluster with another name, other nodes, votes or times in its configuration"
+        "the witness disk belongs to a cluster with another name, other nodes, votes or timeouts"
     )]
     Configuration,
 }
@@ -50,7 +50,7 @@ struct Bytes {
 }
 
 impl LeaseRecord {
-    /// The sector, for the cluster whose configuration has this digest.
+    /// Serializes the record into a sector, tagged with the `digest` of the cluster configuration.
     pub fn encode(&self, digest: [u8; 8]) -> [u8; LEASE_BYTES] {
         let Self { view, count, is_held, former } = *self;
         let bytes = Bytes {
@@ -66,10 +66,10 @@ impl LeaseRecord {
         sector
     }
 
-    /// What a sector says.
+    /// Parses a sector that was read from the witness disk.
     ///
     /// # Errors
-    /// See [`NotAWitness`].
+    /// If the sector has no lease record, or one with another configuration digest.
     pub fn decode(sector: &[u8; LEASE_BYTES], digest: [u8; 8]) -> Result<Self, NotAWitness> {
         let (bytes, _) = Bytes::ref_from_prefix(sector).map_err(|_| NotAWitness::Foreign)?;
         if bytes.magic != MAGIC {

@@ -1,4 +1,6 @@
-//! What the nodes of a cluster and its witness say to each other, in bytes: pure and total.
+//! Wire and disk formats of the cluster: heartbeats, the witness disk's lease record, and DLM packets.
+//!
+//! The crate does no I/O. Decoders accept arbitrary bytes and return an error instead of panicking.
 
 mod beat;
 mod codec;

@@ -1,42 +1,42 @@
-//! Names of nodes, and of what they agree on.
+//! Identifiers of nodes, their incarnations and membership views.
 
-/// A node's number in its configuration (`nodeid`).
+/// A node's `nodeid` from the cluster configuration.
 pub type NodeId = u32;
 
-/// A node in one of its lives: whoever starts anew remembers nothing, and is somebody else.
+/// One incarnation of a node. A restarted daemon has lost its state and counts as a different member.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Member {
-    /// Which node.
     pub node: NodeId,
-    /// Drawn when it started.
+    /// A random number chosen when the daemon starts.
     pub life: u64,
 }
 
-/// Names a set of members that have agreed to be the cluster (corosync's ring id). Whoever knows of one gives greater numbers to those that
-/// follow.
+/// Identifies a view: a set of members that agreed to form the cluster (like Corosync's ring id). A node that
+/// knows a view gives higher numbers to the views that it proposes later.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ViewId {
-    /// Counts up.
+    /// Orders the views: a later view has a higher number.
     pub number: u64,
-    /// Who proposed it.
+    /// The member that proposed the view.
     pub representative: Member,
 }
 
-/// The latest views in which somebody was permitted to write, in their order; unused places name none. Whoever finds one there that he does
-/// not know was passed over.
+/// The latest views in which a member held a write lease, oldest first. Unused places hold the default id. A
+/// node that finds an unknown view here knows that it was evicted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct History(pub [ViewId; History::LEN]);
 
 impl History {
-    /// Some of them may have got a vote and yet never written, so that the latest alone would not do.
+    /// The number of views kept. One would not be enough, because a view may win a vote and yet never write.
     pub const LEN: usize = 4;
 
-    /// Those that it names.
+    /// The recorded views, oldest first, without the unused places.
     pub fn views(&self) -> impl Iterator<Item = ViewId> {
         self.0.into_iter().filter(|view| *view != ViewId::default())
     }
 
-    /// The same with this one.
+    /// Returns the history with `view` added and the oldest view dropped. A duplicate, or a view older than
+    /// all recorded ones, is ignored.
     #[must_use]
     pub fn with(mut self, view: ViewId) -> Self {
         if !self.0.contains(&view) && view > self.0[0] {

@@ -1,4 +1,4 @@
-//! What is said is heard; anything else is refused, and never a panic.
+//! Heartbeats survive an encoding round trip, and malformed input is rejected without a panic.
 
 use cluster_format::{Beat, History, Malformed, Member, Row, ViewId};
 use proptest::collection::{btree_map, vec};
@@ -49,12 +49,12 @@ fn beat() -> impl Strategy<Value = Beat> {
 
 proptest! {
     #[test]
-    fn what_is_said_is_heard(beat in beat()) {
+    fn heartbeat_round_trips(beat in beat()) {
         assert_eq!(Beat::decode(&beat.encode()), Ok(beat));
     }
 
     #[test]
-    fn anything_else_is_refused(mut bytes in vec(any::<u8>(), 0..400), beat in beat(), at in any::<usize>()) {
+    fn malformed_heartbeats_are_rejected(mut bytes in vec(any::<u8>(), 0..400), beat in beat(), at in any::<usize>()) {
         let _ = Beat::decode(&bytes);
         let whole = beat.encode();
         assert!(Beat::decode(&whole[..at % whole.len()]).is_err());

@@ -1,4 +1,4 @@
-//! The lock manager's packets against what kernels sent each other, and against nonsense.
+//! Tests the DLM codec against captured kernel traffic and against malformed input.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ fn every_captured_packet_is_decoded_and_encoded_to_the_same_bytes() {
             ..
         } = &packet.body
         {
-            // Behind the last name the kernel sends what its buffer last held.
+            // After the last name, the kernel sends stale buffer contents.
             let end = 48 + names.iter().map(|name| 2 + name.len()).sum::<usize>() + 2;
             encoded[end..].copy_from_slice(&bytes[end..]);
         }
@@ -34,12 +34,12 @@ fn every_captured_packet_is_decoded_and_encoded_to_the_same_bytes() {
             Body::Recovery { recovery, .. } => {
                 format!("{:?}", recovery.body).split([' ', '(']).next().expect("a name").to_owned()
             }
-            Body::Range { .. } => unreachable!("no kernel says that"),
+            Body::Range { .. } => unreachable!("the kernel sends no plock packets"),
             Body::Ack(_) => "Ack".to_owned(),
             Body::Fin => "Fin".to_owned(),
         });
     }
-    // A file that got lost must not go unnoticed.
+    // The exact counts detect a missing capture file.
     assert_eq!((packets.len(), kinds.len()), (3558, 19), "{kinds:?}");
 }
 
@@ -63,14 +63,14 @@ fn names_lead_to_the_same_numbers_and_nodes_as_in_the_kernel() {
     assert_eq!((names.len(), asked), (211, 226));
 }
 
-/// What a connection of ours has to do, too: whoever gets something says up to where he has everything.
+/// An ACK carries the next expected sequence number. Lockstep's midcomms must do likewise.
 #[test]
 fn acknowledgements_name_the_next_packet() {
     let (mut next, mut acknowledged) = (BTreeMap::new(), 0);
     for (to, _, packet) in captured("dlm-two-mount-gfs2") {
         if let Some(sequence) = packet.sequence {
             let next = next.entry(packet.from).or_insert(0);
-            // They begin anew when the file system is mounted again.
+            // Sequence numbers restart when the file system is mounted again.
             assert!(sequence == *next || sequence == 0, "{packet:?} instead of {next}");
             *next = sequence + 1;
         }
@@ -98,13 +98,13 @@ fn nonsense_is_refused_by_name() {
         Packet::decode(&bytes).map(|_| ()).expect_err("nonsense").to_string()
     };
     for (at, byte, expected) in [
-        (2, 4, "a lock manager of version 0x40002, and only versions 0x30002 and before it are known here"),
-        (12, 15, "a packet in 15 bytes"),
-        (13, 0x20, "a packet in 8310 bytes"),
-        (14, 9, "h_cmd is 9, which is not known here"),
-        (18, 1, "a counted packet in 118 bytes"),
-        (36, 90, "a counted packet in 118 bytes"),
-        (40, 99, "m_type is 99, which is not known here"),
+        (2, 4, "unsupported DLM protocol version 0x40002 (this release supports 0x30002)"),
+        (12, 15, "invalid length of a packet: 15 bytes"),
+        (13, 0x20, "invalid length of a packet: 8310 bytes"),
+        (14, 9, "invalid value of h_cmd: 9"),
+        (18, 1, "invalid length of a DLM_OPTS packet: 118 bytes"),
+        (36, 90, "invalid length of a DLM_OPTS packet: 118 bytes"),
+        (40, 99, "invalid value of m_type: 99"),
     ] {
         assert_eq!(with(at, byte), expected, "{at}");
     }
@@ -113,13 +113,13 @@ fn nonsense_is_refused_by_name() {
         message: Message { kind: MessageKind::Request, lock: LockState::default(), extra: Vec::new() },
     };
     let nameless = Packet { from: 1, sequence: None, body: nameless }.encode();
-    assert_eq!(Packet::decode(&nameless), Err(Malformed::Size { what: "a resource's name", bytes: 0 }));
+    assert_eq!(Packet::decode(&nameless), Err(Malformed::Size { what: "a resource name", bytes: 0 }));
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever comes: an answer, and a packet only if it says the same when it is written again.
+    /// Decoding never panics, and any packet that decodes survives a round trip.
     #[test]
     fn decoding_is_total(at in 0_usize..3207, changes in prop::collection::vec((0_usize..160, any::<u8>()), 0..4)) {
         thread_local!(static PACKETS: Vec<(u32, Vec<u8>, Packet)> = captured("dlm-two-mount-gfs2"));

@@ -1,5 +1,5 @@
-//! Fence agents: programs that turn a machine off, by their standard interface (fence-agents' FenceAgentAPI): options on standard input,
-//! `key=value` each, and exit status 0 for done.
+//! Runs fence agents through their standard interface (FenceAgentAPI): `key=value` lines on standard input,
+//! and exit status 0 for success.
 
 use std::process::Command;
 use std::time::Duration;
@@ -8,21 +8,21 @@ use cluster_conf::FenceDevice;
 
 use crate::program::finish;
 
-/// An agent that is not done by then is not waited for.
+/// A fence agent that runs longer than this counts as failed.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Runs one for a node.
+/// Runs the device's agent to fence `node`, with the default timeout.
 ///
 /// # Errors
-/// What it said, or why it does not run.
+/// If the agent cannot be started, fails or times out. The error includes its output, with secrets hidden.
 pub fn run(device: &FenceDevice, node: &str) -> Result<(), String> {
     run_within(device, node, PATIENCE)
 }
 
-/// The same with a timeout of its own.
+/// Runs the device's agent to fence `node`, and kills it after `timeout`.
 ///
 /// # Errors
-/// What it said, or why it does not run.
+/// If the agent cannot be started, fails or times out. The error includes its output, with secrets hidden.
 pub fn run_within(device: &FenceDevice, node: &str, timeout: Duration) -> Result<(), String> {
     let agent = &device.agent;
     let mut told = format!("nodename={node}\n");
@@ -31,7 +31,7 @@ pub fn run_within(device: &FenceDevice, node: &str, timeout: Duration) -> Result
     match ended.status {
         Some(status) if status.success() => Ok(()),
         Some(status) => Err(format!("{agent}: {status}: {}", ended.said_without_secrets(&device.options))),
-        None => Err(format!("{agent}: not done within {} s", timeout.as_secs())),
+        None => Err(format!("{agent}: timed out after {} s", timeout.as_secs())),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The personalities `cluster` and `witness`.
+//! The `lockstep cluster` and `lockstep witness` commands, and the start-up and shutdown of both daemons.
 
 use std::ffi::OsString;
 use std::net::{TcpListener, TcpStream};
@@ -38,7 +38,7 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Take part in the cluster of /etc/corosync/corosync.conf until SIGTERM
+    /// Run this node's cluster daemon, configured by /etc/corosync/corosync.conf, until SIGTERM
     Daemon {
         /// Take membership and quorum from a running Corosync 3
         #[arg(long)]
@@ -46,21 +46,23 @@ enum Command {
     },
     /// Confirm that a lost node is powered off. Check first: if it is not, both nodes may write
     ConfirmOff {
-        /// Its `nodeid`
+        /// The lost node's `nodeid`
         node: u32,
     },
-    /// For drbd.conf, `handlers { fence-peer "/usr/local/bin/lockstep cluster fence-peer"; }`: ends with 7 as soon as the peer
-    /// cannot write any more
+    /// DRBD's fence-peer handler: exit with 7 as soon as the peer can no longer write
+    ///
+    /// In drbd.conf: `handlers { fence-peer "/usr/local/bin/lockstep cluster fence-peer"; }`
     FencePeer,
-    /// Make a small disk that all nodes reach the witness of corosync.conf's cluster (`quorum { device { disk { device: … } } }`)
+    /// Format a small shared disk as the cluster's witness (`quorum { device { disk { device: … } } }` in
+    /// corosync.conf)
     MakeWitness {
-        /// Its first 4096 bytes are used
+        /// The shared block device; its first 4096 bytes are used
         device: PathBuf,
         /// Overwrite existing data
         #[arg(long)]
         force: bool,
     },
-    /// Make the key that all nodes and the witness need a copy of
+    /// Generate the cluster's key; copy it to all nodes and the witness
     Keygen {
         /// The file to write
         #[arg(default_value = AUTHKEY)]
@@ -72,24 +74,24 @@ enum Command {
 #[derive(Debug, Parser)]
 #[command(name = "lockstep witness", bin_name = "lockstep witness", no_binary_name = true)]
 struct WitnessLine {
-    /// Where etc/corosync with the nodes' corosync.conf and authkey is
+    /// The directory that contains etc/corosync, with copies of the nodes' corosync.conf and authkey
     #[arg(long, value_name = "DIR", default_value = "/")]
     root: PathBuf,
 }
 
-/// What parses `cluster`'s command line.
+/// The clap definition of `lockstep cluster`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// What parses `witness`'s.
+/// The clap definition of `lockstep witness`, for manual pages and completions.
 pub fn witness_command_line() -> clap::Command {
     WitnessLine::command()
 }
 
 fn parsed<T: Parser>(args: Vec<OsString>) -> Result<T, ExitCode> {
     T::try_parse_from(args).map_err(|error| {
-        // Help on a closed pipe is nobody's loss.
+        // Failing to print help to a closed pipe is harmless.
         let _ = error.print();
         ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
     })
@@ -105,7 +107,7 @@ fn ended(name: &str, result: Result<(), String>) -> ExitCode {
     }
 }
 
-/// The personality.
+/// Runs `lockstep cluster` with the arguments that follow the command name.
 pub fn cluster(args: Vec<OsString>) -> ExitCode {
     match parsed(args) {
         Ok(CommandLine { command: Command::Daemon { corosync } }) => ended("cluster", daemon(corosync)),
@@ -126,7 +128,7 @@ pub fn cluster(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// The personality.
+/// Runs `lockstep witness` with the arguments that follow the command name.
 pub fn witness(args: Vec<OsString>) -> ExitCode {
     let root = match parsed(args) {
         Ok(WitnessLine { root }) => root,
@@ -139,7 +141,7 @@ fn confirm_off(node: u32) -> Result<(), String> {
     ask(&Request::Fenced(node)).map(drop)
 }
 
-/// The running daemon's answer.
+/// Sends a request to the local cluster daemon. A refusal is returned as an error.
 pub fn ask(request: &Request) -> Result<Reply, String> {
     let mut daemon =
         Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT).map_err(|why| why.to_string())?;
@@ -156,7 +158,7 @@ fn serve_witness(root: &Path) -> Result<(), String> {
     let (settings, envelope) = prepare(root)?;
     if !matches!(settings.witness, Some(Witness { place: WitnessPlace::Machine(_), .. })) {
         return Err(
-            "its corosync.conf has no witness: `quorum { device { votes: 1 net { host: … } } }`".to_owned()
+            "corosync.conf defines no network witness: add `quorum { device { votes: 1 net { host: … } } }`".to_owned()
         );
     }
     let ends = told_to_end()?;
@@ -183,7 +185,7 @@ fn daemon(has_corosync: bool) -> Result<(), String> {
         .map_err(|why| why.to_string())?;
     let node = Arc::new(node);
     if let Some(disk) = disk {
-        // Not waited for at the end: a disk that hangs would hold it up.
+        // Not joined at shutdown, because a hung disk would block it.
         let node = Arc::clone(&node);
         std::thread::spawn(move || witness_disk::watch(&disk, &node));
     }
@@ -200,7 +202,7 @@ fn daemon(has_corosync: bool) -> Result<(), String> {
     let [questions, orders, locking] = [bind(&sockets[0])?, bind(&sockets[1])?, bind(&sockets[2])?];
     let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(|why| why.to_string())?;
     let _registration = observed(&node, &member, &locks);
-    // Who asks from here on is answered.
+    // The sockets are bound, so requests from now on will be answered.
     readiness::tell("READY=1");
     let (signalled, ends) = (signals.handle(), AtomicBool::new(false));
     let ran = std::thread::scope(|scope| {
@@ -231,8 +233,9 @@ fn daemon(has_corosync: bool) -> Result<(), String> {
                     member.leave();
                     ends.store(true, Relaxed);
                 });
-                // A second signal does not wait for what is still to be stopped, so the node counts as lost. Under a
-                // GFS2 mount that would get it fenced, and systemd sends one by itself.
+                // A second signal skips the clean shutdown, so the node counts as lost. It is ignored while a
+                // lockspace is in use: that would get the node fenced, and systemd sends such a signal by
+                // itself.
                 if told.any(|_| locks.used_lockspaces().is_empty()) && !ends.load(Relaxed) {
                     node.be_silent();
                     ends.store(true, Relaxed);
@@ -246,10 +249,10 @@ fn daemon(has_corosync: bool) -> Result<(), String> {
         ends.store(true, Relaxed);
         signalled.close();
         [&questions, &orders, &locking].into_iter().for_each(|server| server.stopper().stop());
-        // Whoever waits for calls looks whether it is over when there is one.
+        // Wake the listener threads, which check the shutdown flag only after an accept.
         node.addresses().for_each(|address| drop(TcpStream::connect(address)));
         let served =
-            [serving, managing, locked].map(|thread| thread.join().expect("a question does not panic"));
+            [serving, managing, locked].map(|thread| thread.join().expect("request handlers do not panic"));
         ran.and(served.into_iter().collect())
     });
     sockets.iter().for_each(|socket| drop(std::fs::remove_file(socket)));
@@ -260,7 +263,7 @@ fn daemon(has_corosync: bool) -> Result<(), String> {
 fn observed(node: &Arc<Node>, member: &Arc<Member>, locks: &Arc<Locks>) -> observe::Registration {
     let (node, member, locks) = (Arc::clone(node), Arc::clone(member), Arc::clone(locks));
     let surveyor = Arc::clone(&member);
-    // Not waited for at the end: a coordinator that hangs would hold it up.
+    // Not joined at shutdown, because a hung coordinator would block it.
     std::thread::spawn(move || surveyor.survey());
     observe::serve(observe::Program::Cluster, "", move || {
         [vec![node.report()], member.report(), locks.report()].concat()
@@ -280,7 +283,7 @@ fn start_log(identifier: &'static str) {
     }
 }
 
-/// What both daemons need: the configuration and the way heartbeats are sealed.
+/// Reads the configuration and the key below `root`, and builds the codec for cluster traffic.
 fn prepare(root: &Path) -> Result<(Settings, Envelope), String> {
     let mut sources = Sources::new();
     let settings =
@@ -289,14 +292,14 @@ fn prepare(root: &Path) -> Result<(Settings, Envelope), String> {
     let key = if settings.is_secured {
         Some(key::read(&root.join(settings.key_file.strip_prefix("/").unwrap_or(&settings.key_file)))?)
     } else {
-        tracing::warn!("`secauth: off`: whoever can send a packet here can take part in the cluster");
+        tracing::warn!("`secauth: off`: any host that can reach this one can pose as a cluster node; run `lockstep cluster keygen` and set `secauth: on`");
         None
     };
     let envelope = Envelope::new(settings.digest(), key);
     Ok((settings, envelope))
 }
 
-/// What SIGTERM and SIGINT set.
+/// Returns a flag that SIGTERM and SIGINT set.
 fn told_to_end() -> Result<Arc<AtomicBool>, String> {
     let ends = Arc::new(AtomicBool::new(false));
     for signal in [SIGTERM, SIGINT] {

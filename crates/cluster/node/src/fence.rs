@@ -1,4 +1,5 @@
-//! The mirror asks whether its peer may still write (`fence-peer` of drbd.conf(5), also the kernel's): our cluster, or Pacemaker.
+//! DRBD's `fence-peer` handler (drbd.conf(5)), for Lockstep's DRBD and the kernel's. It asks the cluster
+//! daemon, or Pacemaker, whether the peer can still write.
 
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -13,41 +14,42 @@ use drbd_engine::status::ResourceStatus;
 use crate::command::{CONNECT_TIMEOUT, ask};
 use crate::mirrors;
 
-/// "The peer got stonithed": with `fencing resource-and-stonith` requests go on.
+/// The exit status for "peer was fenced". With `fencing resource-and-stonith`, DRBD then resumes I/O.
 const FENCED: u8 = 7;
 
-/// None of the verdicts that DRBD knows, so it can never outdate the peer.
+/// An exit status that is not one of DRBD's verdicts, so it can never outdate the peer.
 const NO_VERDICT: u8 = 1;
 
-/// A peer that stays in the cluster has this long to reconnect to a suspended Primary, and is fenced then.
+/// A peer that is still a cluster member has this long to reconnect to a suspended Primary before it is
+/// fenced.
 const RECONNECT_PATIENCE: Duration = Duration::from_secs(30);
 
-/// The node with the higher id waits this much longer, so that two primaries do not turn each other off.
+/// The node with the higher id waits this much longer, so that two Primaries do not fence each other.
 const DUEL_DELAY: Duration = Duration::from_secs(15);
 
 /// Pauses after a fence request that was accepted without effect, and after one that was refused.
 const FENCE_AGAIN: Duration = Duration::from_secs(120);
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// Without a verdict by then, the mirror stays suspended until the peer is back.
+/// Without a verdict by then, the DRBD resource stays suspended until the peer reconnects.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// How long a mirror's requests may wait more than they must.
+/// The polling interval, which bounds the extra time that DRBD's I/O stays suspended.
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// By its whole name: ours may be found before it.
+/// An absolute path, because Lockstep's own `cibadmin` may come first in `PATH`.
 const PACEMAKERS_CIBADMIN: &str = "/usr/sbin/cibadmin";
 
-/// Waits until the peer, which DRBD names in the environment, is outside the cluster, and this node may write: then the peer may not.
-/// Ends without a verdict when the mirror has reconnected.
+/// Waits until the peer that DRBD names in the environment is outside the view while this node holds a write
+/// lease, which proves that the peer cannot write. Exits without a verdict if DRBD reconnects first.
 ///
 /// # Errors
-/// Why that is not known.
+/// If the peer is unknown, no cluster manager answers, or there is no verdict within the timeout.
 pub fn peer() -> Result<ExitCode, String> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let (name, address) = (variable("DRBD_PEER"), variable("DRBD_PEER_ADDRESS"));
     if name.is_none() && address.is_none() {
-        return Err("no DRBD_PEER in the environment: drbd.conf's fence-peer handler runs this".to_owned());
+        return Err("DRBD_PEER is not set: this command is meant to be run as drbd.conf's fence-peer handler".to_owned());
     }
     let resource: Option<String> = variable("DRBD_RESOURCE");
     let (began, mut daemon) = (Instant::now(), None);
@@ -69,9 +71,9 @@ pub fn peer() -> Result<ExitCode, String> {
                 }
                 is_off
             }
-            (Ok(_), _) => return Err("an answer to something else".to_owned()),
+            (Ok(_), _) => return Err("unexpected reply from the cluster daemon".to_owned()),
             (Err(_), Some(peer)) if Path::new(PACEMAKERS_CIBADMIN).exists() => {
-                // One that is just deciding who speaks for it does not answer.
+                // Pacemaker does not answer during a DC election.
                 pacemakers_word().is_some_and(|cib| is_clean_down(&cib, peer))
             }
             (Err(why), _) => return Err(why),
@@ -80,7 +82,7 @@ pub fn peer() -> Result<ExitCode, String> {
             return Ok(ExitCode::from(FENCED));
         }
         if began.elapsed() >= PATIENCE {
-            return Err("the peer is in the cluster, or this node may not write itself".to_owned());
+            return Err("timed out: the peer is still a cluster member, or this node has no quorum; check `crm status`".to_owned());
         }
         std::thread::sleep(INTERVAL);
     }
@@ -91,7 +93,8 @@ fn is_connected(mirror: &ResourceStatus) -> bool {
     mirror.connection.is_connected() && mirror.devices.iter().all(|device| device.connection.is_connected())
 }
 
-/// Only a Primary is suspended: a node that merely wants to be promoted must not turn off a healthy peer.
+/// Whether I/O is suspended for fencing. Only a Primary's is: a node that merely wants promotion must not
+/// fence a healthy peer.
 fn waits_for_fencing(mirror: &ResourceStatus) -> bool {
     mirror.devices.iter().any(|device| device.flags.suspended_fencing)
 }
@@ -102,7 +105,7 @@ fn is_overdue(status: &Status, peer: &NodeStatus, waited: Duration) -> bool {
     peer.is_member && status.permit_ms.is_some() && waited >= RECONNECT_PATIENCE + delay
 }
 
-/// Whether the resource manager has begun to turn `peer` off.
+/// Asks the resource manager to fence `peer`. Returns whether it accepted the request.
 fn request_fencing(peer: &str) -> bool {
     matches!(ask_manager(&manager::Request::Fence { node: peer.to_owned() }), Some(manager::Reply::Done))
 }
@@ -111,18 +114,19 @@ fn ask_manager(request: &manager::Request) -> Option<manager::Reply> {
     Client::connect(&cluster_conf::resources_socket(), CONNECT_TIMEOUT).ok()?.call(request).ok()
 }
 
-/// All that Pacemaker knows now.
+/// Pacemaker's live CIB, including node states, or `None` if it does not answer.
 fn pacemakers_word() -> Option<Element> {
     let output = Command::new(PACEMAKERS_CIBADMIN).arg("--query").output().ok()?;
     Element::parse(&String::from_utf8_lossy(&output.stdout)).ok()
 }
 
-/// It has left in order, or has been fenced: whoever is only lost is still expected. Pacemaker 2.1.7 has times where there were words.
+/// Whether Pacemaker's CIB shows `node` as cleanly stopped or fenced; a lost node is still `expected` as a
+/// member. Since 2.1.7, some of these attributes hold timestamps instead of words.
 fn is_clean_down(cib: &Element, node: &str) -> bool {
     let states = cib.child("status").into_iter().flat_map(|status| status.all("node_state"));
     let Some(state) = states.into_iter().find(|state| state.get("uname") == Some(node)) else { return false };
     let is = |name: &str, wanted: &[&str]| state.get(name).is_some_and(|value| wanted.contains(&value));
-    // Who is cut off himself knows nothing of the others.
+    // Without quorum, this node's picture of the others is unreliable.
     cib.get("have-quorum") == Some("1")
         && is("in_ccm", &["false", "0"])
         && is("crmd", &["offline", "0"])
@@ -130,7 +134,8 @@ fn is_clean_down(cib: &Element, node: &str) -> bool {
         && is("expected", &["down"])
 }
 
-/// The resource manager says that the peer is here, and that its mirror is not up. When it is again, it needs us before it is promoted.
+/// Whether the peer is a member on which the DRBD resource is stopped. After a restart, it must reconnect
+/// before it can be promoted.
 fn is_down(peer: &str, resource: &str) -> bool {
     let Some(manager::Reply::Status(status)) = ask_manager(&manager::Request::Status) else { return false };
     let Ok(cib) = Element::parse(&status.cib) else { return false };
@@ -142,7 +147,8 @@ fn is_down(peer: &str, resource: &str) -> bool {
     there.is_some_and(|instance| instance.at_most() == Role::Stopped && instance.running.is_none())
 }
 
-/// The peer, and whether it is outside.
+/// Finds the peer by name or address, and tells whether it is outside the view while this node holds a write
+/// lease.
 fn is_out<'a>(
     status: &'a Status,
     name: Option<&str>,
@@ -152,7 +158,7 @@ fn is_out<'a>(
     let peer =
         status.nodes.iter().find(|node| is(&node.name) || node.links.iter().any(|(address, _)| is(address)));
     let peer =
-        peer.ok_or_else(|| format!("{} is no node of the cluster", name.or(address).unwrap_or_default()))?;
+        peer.ok_or_else(|| format!("the DRBD peer {} is not a node in corosync.conf", name.or(address).unwrap_or_default()))?;
     Ok((peer, !peer.is_member && status.permit_ms.is_some()))
 }
 

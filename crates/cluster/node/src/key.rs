@@ -1,4 +1,4 @@
-//! The key that all nodes and the witness have.
+//! The cluster's shared key (`authkey`), of which every node and the witness has a copy.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -7,19 +7,19 @@ use std::path::Path;
 
 use sha2::{Digest, Sha256};
 
-/// What corosync-keygen(8) writes.
+/// The size of a generated key, as with corosync-keygen(8).
 const KEY_BYTES: usize = 256;
 
-/// Less is no key: corosync's least.
+/// The smallest key file that is accepted, as in Corosync.
 const KEY_BYTES_MIN: usize = 128;
 
-/// So that the same file is another key for whatever else it is used for.
+/// Hashed together with the file, so that other users of the same file derive a different key.
 const PURPOSE: &[u8] = b"lockstep heartbeat 1";
 
-/// Writes a new one, for root alone.
+/// Creates a key file with random contents and mode 0400.
 ///
 /// # Errors
-/// `AlreadyExists`; from the system.
+/// If the file already exists or cannot be written.
 pub fn generate(path: &Path) -> io::Result<()> {
     let mut key = [0; KEY_BYTES];
     getrandom::fill(&mut key).map_err(io::Error::other)?;
@@ -28,27 +28,27 @@ pub fn generate(path: &Path) -> io::Result<()> {
     }
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o400).open(path)?;
     let written = file.write_all(&key).and_then(|()| file.sync_all());
-    // Half a key is none.
+    // Do not leave a partial key behind.
     written.inspect_err(|_| drop(fs::remove_file(path)))
 }
 
-/// Reads it.
+/// Reads the key file and derives the cipher key from it.
 ///
 /// # Errors
-/// If it is missing, too short, or if others than root could have read it.
+/// If the file is missing or too short, or if its group or other users have access to it.
 pub fn read(path: &Path) -> Result<[u8; 32], String> {
     let shown = path.display();
     let system = |why: io::Error| {
-        format!("{shown}: {why}; `lockstep cluster keygen` makes a key, which every node needs a copy of")
+        format!("{shown}: {why}; create a key with `lockstep cluster keygen` and copy it to every node")
     };
     let key = fs::read(path).map_err(system)?;
     let mode = fs::metadata(path).map_err(system)?.permissions().mode();
     if key.len() < KEY_BYTES_MIN {
-        return Err(format!("{shown}: {} bytes are no key, {KEY_BYTES_MIN} are the least", key.len()));
+        return Err(format!("{shown}: the key has only {} bytes, but needs at least {KEY_BYTES_MIN}", key.len()));
     }
     if mode & 0o077 != 0 {
         return Err(format!(
-            "{shown}: others than root may use it (mode {:04o}): make a new key, this one is known",
+            "{shown}: users other than root have access to the key (mode {:04o}); replace it using `lockstep cluster keygen`",
             mode & 0o7777
         ));
     }

@@ -1,8 +1,13 @@
-//! The cluster's daemon and its witness: heartbeats on sockets, and who asks about them.
+//! The cluster daemon (`lockstep cluster`) and the witness daemon (`lockstep witness`): the sockets, threads
+//! and files around the state machines of `cluster-engine`.
 //!
-//! `wire` is a heartbeat as a datagram, `links` are the ways it goes; `node` has the engine and does what it says;
-//! `resources` is the resource manager; `mirrors` tells DRBD's daemon
-//! how long it may write; `memory` is what both daemons find when they start again; `witness` answers for a third machine, and `witness_disk` is one that is a disk.
+//! - `node` drives membership and fencing. `wire` encodes its heartbeats, and `links` sends them over UDP.
+//! - `resources` is the resource manager, whose messages use the TCP connections of `channel`.
+//! - `dlm` runs the lock manager, and `drbd_lease` passes the write lease to the DRBD daemon.
+//! - `witness` is the network witness, and `witness_disk` polls a shared disk in that role.
+//! - `view_store` persists what both daemons must remember across a restart.
+//!
+//! A write lease is passed on only after its view has been persisted.
 
 mod agent;
 mod clock;

@@ -1,7 +1,8 @@
-//! Messages over TCP: length as big-endian `u32`, then JSON, sealed as heartbeats are.
+//! Message channels over TCP. Each frame is a big-endian `u32` length and JSON, protected with the same codec
+//! as heartbeats.
 //!
-//! Both ends begin with 16 random bytes. Those, the direction and a count are part of what is sealed: no message can be said again later, or to
-//! somebody else.
+//! Both ends first send 16 random bytes. These, the direction and a message counter are the associated data,
+//! so with a key no message can be replayed on this or another connection.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -15,33 +16,33 @@ use serde::de::DeserializeOwned;
 use crate::wire::Envelope;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Also for the first message: whoever only holds the line is not waited for.
+/// The timeout for the handshake and the first message, so that an idle caller cannot hold a thread.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 const GREETING_BYTES: usize = 16;
 
-/// A connection is asked for a sign of life so often, and ends when there was none for so long.
+/// The TCP keepalive interval, and the time without a response after which the connection is closed.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 const SILENCE_MS_MAX: u32 = 3000;
 
-/// A configuration with some thousand resources.
+/// The largest message: enough for a CIB with several thousand resources.
 const MESSAGE_BYTES_MAX: u32 = 16 << 20;
 
-/// One direction of it.
+/// The sending or the receiving direction of a channel.
 pub struct Half {
     stream: TcpStream,
     envelope: Arc<Envelope>,
-    /// What is sealed with each message: greetings, direction, count.
+    /// The fixed part of each message's associated data: both greetings and the direction.
     about: Vec<u8>,
     count: u64,
 }
 
-/// What is sent, and what is received.
+/// The sending half and the receiving half of a connection, in that order.
 pub type Link = (Half, Half);
 
-/// Calls a node.
+/// Opens a channel to another node. Without a key, it connects from a privileged port.
 ///
 /// # Errors
-/// It does not answer.
+/// If the connection or the handshake fails or times out.
 pub fn connect(address: SocketAddr, envelope: &Arc<Envelope>) -> io::Result<Link> {
     let stream = if envelope.has_key() {
         TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)
@@ -51,16 +52,16 @@ pub fn connect(address: SocketAddr, envelope: &Arc<Envelope>) -> io::Result<Link
     greet(stream?, envelope, true)
 }
 
-/// Takes a call.
+/// Performs the handshake on an accepted connection.
 ///
 /// # Errors
-/// Whoever calls says nothing, or may be an unprivileged user.
+/// If the handshake times out, or if there is no key and the caller may be an unprivileged user.
 pub fn accept(stream: TcpStream, envelope: &Arc<Envelope>) -> io::Result<Link> {
-    // The caller can have any program run as root.
+    // The caller can make this node run any program as root.
     if !envelope.has_key() && !capabilities::is_privileged_port(stream.peer_addr()?.port()) {
         return Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
-            "without a key, calls must come from a port below 1024",
+            "without a key, connections must come from a port below 1024",
         ));
     }
     greet(stream, envelope, false)
@@ -83,7 +84,8 @@ fn greet(mut stream: TcpStream, envelope: &Arc<Envelope>, calls: bool) -> io::Re
     Ok((half(calls)?, half(!calls)?))
 }
 
-/// Has a connection end when the other end is silent: of several links one may be dead while the view stays as it is.
+/// Enables keepalives, so that the connection closes when the peer is silent. One of several links can fail
+/// without a view change.
 pub fn watch(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;
@@ -97,10 +99,10 @@ impl Half {
         [&self.about[..], &self.count.to_be_bytes()].concat()
     }
 
-    /// Sends a message.
+    /// Serializes, protects and writes one message.
     ///
     /// # Errors
-    /// The other end is gone, or takes nothing.
+    /// If the connection is closed or the write times out.
     pub fn send<T: Serialize>(&mut self, message: &T) -> io::Result<()> {
         let about = self.about();
         let sealed = self.envelope.seal(&about, &serde_json::to_vec(message)?);
@@ -109,19 +111,19 @@ impl Half {
         self.stream.write_all(&frame)
     }
 
-    /// Waits for a message.
+    /// Blocks until the next message arrives, then verifies and decodes it.
     ///
     /// # Errors
-    /// There is none any more, or it is not meant for us.
+    /// If the connection closes, or the message is oversized, malformed or fails authentication.
     pub fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         let mut len = [0; 4];
         self.stream.read_exact(&mut len)?;
         let len = u32::from_be_bytes(len);
         if len > MESSAGE_BYTES_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a message of {len} bytes")));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a message of {len} bytes exceeds the limit")));
         }
         let mut sealed = Vec::new();
-        // No memory for bytes that never come.
+        // Grow the buffer as data arrives, instead of trusting the announced length.
         (&self.stream).take(len.into()).read_to_end(&mut sealed)?;
         let about = self.about();
         let plain = self.envelope.unseal(&about, &sealed);
@@ -129,20 +131,20 @@ impl Half {
         Ok(serde_json::from_slice(&plain)?)
     }
 
-    /// From now on messages may be as far apart as they like.
+    /// Removes the handshake's read timeout, so that the channel may stay idle.
     ///
     /// # Errors
-    /// From the socket.
+    /// If the socket option cannot be set.
     pub fn be_patient(&self) -> io::Result<()> {
         self.stream.set_read_timeout(None)
     }
 
-    /// Whoever waits on either half is told that there is nothing more.
+    /// Shuts down both directions, which wakes any thread blocked on either half.
     pub fn end(&self) {
         let _ = self.stream.shutdown(Shutdown::Both);
     }
 
-    /// The means to end it from elsewhere.
+    /// Duplicates the socket, so that another thread can shut the channel down.
     pub fn stream(&self) -> io::Result<TcpStream> {
         self.stream.try_clone()
     }

@@ -1,4 +1,4 @@
-//! Ways to the other nodes: a socket on each of this server's addresses, and beats as datagrams on all of them.
+//! The heartbeat links (Corosync's rings): a UDP socket on each of this node's configured addresses.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,44 +15,42 @@ use units::Instant;
 use crate::clock::now;
 use crate::wire::{Ear, Envelope};
 
-/// More than any beat has.
+/// The size of the receive buffer, which is larger than any heartbeat.
 pub const DATAGRAM_BYTES_MAX: usize = 16 << 10;
 
-/// Why there is no node.
+/// Why the daemon cannot start as a node of the configured cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A node's name has no address.
-    #[error("`{name}`: {source}")]
+    /// A configured host name cannot be resolved.
+    #[error("cannot resolve `{name}`: {source}")]
     Name {
-        /// As configured.
+        /// The name as it appears in the configuration.
         name: String,
-        /// Why not.
         source: io::Error,
     },
-    /// This machine is none of them.
-    #[error("none of the nodes is this server: no address of {0} is its own")]
+    /// None of the configured addresses belongs to this machine.
+    #[error("this server is not a configured node: none of the addresses {0} is local; check corosync.conf and /etc/hosts")]
     Stranger(String),
-    /// Something else has the port.
-    #[error("port {} of {}: {source}", address.port(), address.ip())]
+    /// The heartbeat port cannot be bound, usually because Corosync or another daemon has it.
+    #[error("cannot bind port {} of {}: {source}", address.port(), address.ip())]
     Port {
-        /// The node's address, with the port.
+        /// The address and port that could not be bound.
         address: SocketAddr,
-        /// Why not.
         source: io::Error,
     },
 }
 
-/// The address behind a name, with the cluster's port.
+/// Resolves a node's host name according to `ip_version`, and adds the cluster's port.
 pub fn resolve(name: &str, settings: &Settings) -> Result<SocketAddr, StartError> {
     let found = settings.ip_version.resolve(name, settings.port);
     found.map_err(|source| StartError::Name { name: name.to_owned(), source })
 }
 
-/// All of a node's.
+/// This node's heartbeat sockets, and the addresses of all other nodes.
 pub struct Links {
-    /// This server's addresses by the links' numbers.
+    /// This node's address and socket for each link number.
     own: BTreeMap<usize, (SocketAddr, UdpSocket)>,
-    /// Of the other nodes and the witness, one for each link.
+    /// The addresses of the other nodes and the witness, one for each link.
     others: BTreeMap<u32, Vec<SocketAddr>>,
     envelope: Arc<Envelope>,
     heard: Mutex<Heard>,
@@ -60,11 +58,12 @@ pub struct Links {
 
 struct Heard {
     ear: Ear,
-    /// When something came from there last.
+    /// When the latest valid heartbeat arrived from each address.
     at: BTreeMap<IpAddr, Instant>,
 }
 
-/// A socket on each of a node's addresses that this server has. Without `has_port` it only shows whose they are.
+/// Binds a socket to each of a node's addresses that is local. Without `binds_port`, an ephemeral port is
+/// used, only to test which addresses are local.
 fn open(
     addresses: &[SocketAddr],
     has_port: bool,
@@ -72,7 +71,7 @@ fn open(
     let mut links = BTreeMap::new();
     for (link, &address) in addresses.iter().enumerate() {
         let bound = UdpSocket::bind((address.ip(), if has_port { address.port() } else { 0 }));
-        // That there is something to be read does not mean that it is whole.
+        // A datagram can be dropped for a bad checksum after poll has reported it, so never block.
         match bound.and_then(|socket| socket.set_nonblocking(true).map(|()| socket)) {
             Ok(socket) => drop(links.insert(link, (address, socket))),
             Err(why) if why.kind() == io::ErrorKind::AddrNotAvailable => {}
@@ -83,10 +82,11 @@ fn open(
 }
 
 impl Links {
-    /// Which node this server is, as its addresses say, and its links. Without `has_beats` something else has the port.
+    /// Finds out from the local addresses which node this is, and opens its links. Returns the node id with
+    /// them. `sends_heartbeats` is false if Corosync owns the port.
     ///
     /// # Errors
-    /// See [`StartError`].
+    /// If a name cannot be resolved, a port cannot be bound, or no configured address is local.
     pub fn open(
         settings: &Settings,
         envelope: Arc<Envelope>,
@@ -103,7 +103,7 @@ impl Links {
             }
             for (link, address) in addresses.iter().enumerate().filter(|(link, _)| !links.contains_key(link))
             {
-                tracing::warn!(%address, "not an address of this server: link {link} is not used");
+                tracing::warn!(%address, "link {link} is not used: its address is not local; check corosync.conf and the network interfaces");
             }
             own = Some((node.id, links));
         }
@@ -124,21 +124,23 @@ impl Links {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Says a beat to everybody on every link.
+    /// Sends a heartbeat to every other node and the witness, on every link.
     pub fn send(&self, beat: &Beat) {
         let datagram = self.envelope.close(beat);
         for (link, (_, socket)) in &self.own {
             for addresses in self.others.values() {
-                // Whoever has fewer links hears from all of ours where it is. One that fails is as good as lost on its way.
+                // A peer with fewer links gets the extra copies on its first address. A failed send counts as
+                // packet loss.
                 let _ = socket.send_to(&datagram, addresses.get(*link).unwrap_or(&addresses[0]));
             }
         }
     }
 
-    /// A beat that has come, or none in time. Whatever else is sent here does not keep this node from what is due.
+    /// Waits up to `timeout` for a heartbeat. An invalid datagram also returns `None`, so junk traffic cannot
+    /// delay the caller's timers.
     ///
     /// # Errors
-    /// From a socket.
+    /// If a socket fails permanently.
     pub fn receive(&self, patience: Duration) -> io::Result<Option<Beat>> {
         let sockets = || self.own.values().map(|(_, socket)| socket);
         let mut ready: Vec<_> = sockets().map(|socket| PollFd::new(socket, PollFlags::IN)).collect();
@@ -166,7 +168,8 @@ impl Links {
         Ok(None)
     }
 
-    /// Of each link of a node whether anything has come from there within that time.
+    /// For each link of `node`, whether a heartbeat arrived on it `within` that time. For this node, whether
+    /// the link is open.
     pub fn hears(&self, node: u32, within: Duration) -> Vec<bool> {
         let heard = self.heard();
         let is_heard =
@@ -177,24 +180,24 @@ impl Links {
         }
     }
 
-    /// Where others reach this node.
+    /// The addresses on which this node's links are bound.
     pub fn own(&self) -> impl Iterator<Item = SocketAddr> {
         self.own.values().map(|(address, _)| *address)
     }
 
-    /// Where a node is reached.
+    /// The addresses of `node`, one for each link.
     pub fn of(&self, node: u32) -> Vec<SocketAddr> {
         self.others.get(&node).cloned().unwrap_or_else(|| self.own().collect())
     }
 
-    /// Whether it is the address of a node, this one or another.
+    /// Whether `address` belongs to a configured node (including this one) or the witness.
     pub fn has(&self, address: IpAddr) -> bool {
         let others = self.others.values().flatten().copied();
         others.chain(self.own()).any(|node| node.ip() == address.to_canonical())
     }
 }
 
-/// Nothing came, or somebody does not listen yet.
+/// Whether a socket error only means that nothing arrived, or that a peer is unreachable for now.
 pub fn is_passing(why: &io::Error) -> bool {
     use io::ErrorKind::{
         ConnectionRefused, HostUnreachable, Interrupted, NetworkUnreachable, TimedOut, WouldBlock,

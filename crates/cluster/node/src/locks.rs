@@ -1,7 +1,8 @@
-//! The lock manager on sockets: other nodes over TCP, as the kernel's, and programs of this one.
+//! The lock manager service: connects the engine's [`Manager`] to other nodes (TCP, in the kernel DLM's
+//! protocol) and to local clients (a Unix socket).
 //!
-//! Whoever has read something has the engine take it, and writes what follows, under one lock: nothing overtakes, and nobody waits for
-//! another thread.
+//! Each reader thread feeds its input to the engine and queues the output under one mutex. That keeps
+//! messages in order without handing them to another thread.
 
 mod outgoing;
 mod report;
@@ -24,68 +25,72 @@ use outgoing::Outgoing;
 use crate::clock::now;
 use crate::node::life;
 
-/// As the kernel's (`DLM_DEFAULT_TCP_PORT`).
+/// The kernel DLM's port (`DLM_DEFAULT_TCP_PORT`).
 const PORT: u16 = 21064;
 
-/// Whoever has not answered is asked again, and whoever was not reached is called again.
+/// The interval for repeating recovery requests, retrying connections and renewing the clients' write leases.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Between two looks for names that nobody locks any more.
+/// The interval for dropping resources without locks.
 const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 
-/// So long the others may take to hear that this node locks nothing more.
+/// How long a stop waits for locks to be released and for the peers to acknowledge the FIN.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// For a program that is ending to disconnect: umount(2) returns before a mount's daemon has.
+/// How long a stop waits for an exiting client: umount(2) returns before the mount's daemon has disconnected.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The latest are kept for people.
+/// The number of recent events kept for `dlm_tool dump`.
 const EVENTS_MAX: usize = 1000;
 
-/// What a node says of its lockspaces, by their names.
+/// This node's report on each of its lockspaces, by name.
 pub type Parts = BTreeMap<String, Part>;
 
-/// A node's.
+/// The DLM service of one node.
+///
+/// The `controld` agent starts and stops it through [`handle_request`](Self::handle_request), and the
+/// resource manager passes in the coordinator's updates. Lockspaces are paused whenever the node has no write
+/// lease. After an eviction, all locks are discarded and all clients are disconnected.
 pub struct Locks {
     me: NodeId,
-    /// Of all nodes.
+    /// The addresses of every node, including this one.
     addresses: BTreeMap<NodeId, Vec<IpAddr>>,
-    /// Until when nobody goes on without this node, in nanoseconds of `CLOCK_BOOTTIME`, and how often somebody has.
+    /// Returns the write lease's deadline in nanoseconds of `CLOCK_BOOTTIME`, and the node's eviction count.
     leave: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
     state: Mutex<State>,
-    /// The parts.
+    /// Signalled when the lockspace reports change.
     changed: Condvar,
 }
 
 struct State {
     manager: Manager,
-    /// None: it does not run.
+    /// `None` while the lock manager is stopped.
     run: Option<Run>,
     runs: u64,
-    /// Another one when all is forgotten.
+    /// A random id that changes whenever all lock state is discarded.
     life: u64,
-    /// After how many times that the others have gone on without this node that was.
+    /// The node's eviction count when the lock state was last discarded.
     times_lost: u64,
-    /// Of the others, as far as they were heard of.
+    /// The incarnations of all lock managers, from the coordinator's latest update.
     lives: BTreeMap<NodeId, u64>,
     parts: Parts,
-    /// Where what is for a node is written.
+    /// The connection used for sending to each node, with its id.
     wires: BTreeMap<NodeId, (u64, Outgoing)>,
-    /// All connections to nodes, by their numbers.
+    /// All open connections to nodes, by id.
     connections: BTreeMap<u64, (NodeId, Outgoing)>,
-    /// Nodes that are being called.
+    /// Nodes to which a connection attempt is in progress.
     called: BTreeSet<NodeId>,
     programs: BTreeMap<ProgramId, Outgoing>,
-    /// The process behind each program.
+    /// The process id of each client.
     pids: BTreeMap<ProgramId, u32>,
-    /// Lockspaces that are kept without a program, and by whom instead.
+    /// Lockspaces joined with `dlm_tool join`, and the placeholder client that holds each.
     kept: BTreeMap<String, ProgramId>,
-    /// Of all connections.
+    /// The latest id given to a client or a node connection.
     latest: u64,
     events: VecDeque<String>,
 }
 
-/// From a start to a stop.
+/// The listening sockets of one period from start to stop.
 struct Run {
     number: u64,
     listeners: Vec<Arc<TcpListener>>,
@@ -93,7 +98,7 @@ struct Run {
 }
 
 impl Locks {
-    /// One that does not run yet.
+    /// Creates the service in the stopped state.
     pub fn new(
         me: NodeId,
         addresses: BTreeMap<NodeId, Vec<IpAddr>>,
@@ -124,7 +129,8 @@ impl Locks {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Until when programs may rely on what they have locked: no more when the others have gone on without this node, whoever may write again.
+    /// Until when clients may rely on their locks. This is 0 after an eviction, even if the node has a new
+    /// lease, until the old locks are discarded.
     fn permitted_until(&self, state: &State) -> u64 {
         let (until, times_lost) = (self.leave)();
         if times_lost == state.times_lost { until } else { 0 }
@@ -134,15 +140,15 @@ impl Locks {
         self.permitted_until(state) > now().0
     }
 
-    /// Tells whoever writes to what others share how long he may.
+    /// Sends the current write lease to the clients that write to shared storage.
     fn permit(&self, state: &State) {
         let permit =
-            frame::encode("news", &News::Permit(self.permitted_until(state))).expect("it is a number");
+            frame::encode("event", &News::Permit(self.permitted_until(state))).expect("a write lease is serializable");
         let programs = state.manager.guarded().filter_map(|program| state.programs.get(&program));
         programs.for_each(|program| program.send(&permit));
     }
 
-    /// Has the engine do something, and does what follows.
+    /// Calls the engine, first pausing it if there is no write lease, and performs its outputs.
     fn act(self: &Arc<Self>, state: &mut State, act: impl FnOnce(&mut Manager, &mut Vec<Output>)) {
         if !self.may_lock(state) {
             state.manager.pause();
@@ -158,7 +164,7 @@ impl Locks {
                     let _ = state.programs.get(&program).map(Outgoing::end);
                 }
                 Output::News(to, said) => {
-                    let said = frame::encode("news", &said).expect("it is small, and all of it can be said");
+                    let said = frame::encode("event", &said).expect("client events are small and serializable");
                     news.entry(to).or_default().extend(said);
                 }
             }
@@ -166,17 +172,17 @@ impl Locks {
         for (to, bytes) in packets {
             match state.wires.get(&to) {
                 Some((_, wire)) => wire.send(&bytes),
-                // What may not be lost is said again on the first connection.
+                // Reliable packets are retransmitted once the connection is up.
                 None => self.call(state, to),
             }
         }
         for (to, bytes) in news {
-            // He may have gone meanwhile.
+            // The client may have disconnected meanwhile.
             let _ = state.programs.get(&to).map(|program| program.send(&bytes));
         }
     }
 
-    /// Tells whoever waits for it that parts are otherwise.
+    /// Publishes the lockspace reports and wakes their waiters, if the reports have changed.
     fn look(&self, state: &mut State) {
         let parts = state.manager.parts();
         if parts != state.parts {
@@ -186,21 +192,22 @@ impl Locks {
         }
     }
 
-    /// What this node says of its lockspaces, and its life.
+    /// This lock manager's incarnation and its current lockspace reports.
     pub fn parts(&self) -> (u64, Parts) {
         let state = self.state();
         (state.life, state.parts.clone())
     }
 
-    /// Waits until it says something else than `before`, or for so long.
+    /// Waits until the lockspace reports differ from `before` or the timeout expires, and returns the current
+    /// ones.
     pub fn parts_otherwise(&self, before: &Parts, patience: Duration) -> Parts {
         let is_same = |state: &mut State| state.parts == *before;
         let waited = self.changed.wait_timeout_while(self.state(), patience, is_same);
         waited.unwrap_or_else(PoisonError::into_inner).0.parts.clone()
     }
 
-    /// Does what has been decided for all nodes that it names; all others are off, or have nothing to say any more. It is done when this
-    /// returns.
+    /// Applies an update from the coordinator before returning. Nodes that the update does not list are
+    /// treated as departed.
     pub fn change(self: &Arc<Self>, told: Told) {
         let mut state = self.state();
         let life = state.life;
@@ -208,23 +215,23 @@ impl Locks {
         strangers.into_iter().for_each(|node| state.forget(node));
         for (name, change) in changes {
             state.note(match &change {
-                Change::Stop => format!("{name} stops: its members change"),
-                Change::Start { members, .. } => format!("{name} goes on with members {members:?}"),
-                Change::Drop => format!("{name} is left"),
+                Change::Stop => format!("lockspace {name} stopped for a membership change"),
+                Change::Start { members, .. } => format!("lockspace {name} started with members {members:?}"),
+                Change::Drop => format!("left lockspace {name}"),
             });
             self.act(&mut state, |manager, out| manager.change(&name, change, out));
         }
         self.look(&mut state);
     }
 
-    /// The others have gone on without this node: nobody here has a lock any more.
+    /// Discards all locks and disconnects all clients and peers, because this node was evicted.
     pub fn abandon(&self) {
         let mut state = self.state();
         (_, state.times_lost) = (self.leave)();
         let programs = state.manager.abandon();
         if !programs.is_empty() {
             state.note(format!(
-                "the others go on without this node: all locks of {} programs are void",
+                "this node was evicted: all locks of {} clients are invalid; mount GFS2 again",
                 programs.len()
             ));
         }
@@ -236,7 +243,7 @@ impl Locks {
         self.look(&mut state);
     }
 
-    /// The lockspaces that something on this node relies on.
+    /// The names of the lockspaces that have local clients or orphan locks.
     pub fn used_lockspaces(&self) -> Vec<String> {
         self.state().parts.iter().filter(|(_, part)| part.is_wanted).map(|(name, _)| name.clone()).collect()
     }
@@ -246,7 +253,7 @@ impl Locks {
         self.state().pids.values().copied().collect()
     }
 
-    /// Answers a tool.
+    /// Handles a request from `dlm_tool` or the `controld` agent.
     pub fn answer(self: &Arc<Self>, request: Request) -> Reply {
         let done = |done: Result<(), String>| done.map_or_else(Reply::Refused, |()| Reply::Done);
         match request {
@@ -281,14 +288,14 @@ impl Locks {
         let listeners = own.map(|address| {
             TcpListener::bind((*address, PORT))
                 .map(Arc::new)
-                .map_err(with_place(format!("port {PORT} of {address}")))
+                .map_err(with_place(format!("cannot listen on port {PORT} of {address}")))
         });
         let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
         let programs = Server::bind(&cluster_conf::programs_socket()).map_err(io::Error::other)?;
         state.runs += 1;
         let number = state.runs;
         state.run = Some(Run { number, listeners: listeners.clone(), programs: programs.stopper() });
-        state.note("the lock manager runs".to_owned());
+        state.note("the lock manager has started".to_owned());
         drop(state);
         for listener in listeners {
             let locks = Arc::clone(self);
@@ -304,7 +311,7 @@ impl Locks {
 
     fn stop(self: &Arc<Self>) -> Result<(), String> {
         if !self.may_lock(&self.state()) {
-            // The others may go on without this node, so nobody can rely on what he has here.
+            // Without a write lease the node may be evicted at any time, so its locks are already unreliable.
             self.abandon();
         }
         let began = Instant::now();
@@ -312,7 +319,7 @@ impl Locks {
         loop {
             let used: Vec<&str> =
                 state.parts.iter().filter(|(_, part)| part.is_wanted).map(|(name, _)| &**name).collect();
-            // The locks of a program that has gone are still being released at their masters.
+            // The locks of a disconnected client are still being released at their masters.
             let patience = if state.programs.is_empty() && state.kept.is_empty() {
                 LEAVE_TIMEOUT
             } else {
@@ -320,7 +327,7 @@ impl Locks {
             };
             let waited = began.elapsed();
             if !used.is_empty() && waited >= patience {
-                return Err(format!("still in use: {}", used.join(", ")));
+                return Err(format!("cannot stop the lock manager; lockspaces still in use: {}", used.join(", ")));
             }
             if used.is_empty() && (state.manager.is_over() || waited >= LEAVE_TIMEOUT) {
                 break;
@@ -330,25 +337,25 @@ impl Locks {
         }
         let Some(run) = state.run.take() else { return Ok(()) };
         run.programs.stop();
-        // Whoever waits for a call hears that there will be none.
+        // Shutting down a listener wakes the thread that is blocked in accept.
         run.listeners.iter().for_each(|listener| {
             let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Both);
         });
         state.connections.values().for_each(|(_, wire)| wire.end());
         state.programs.values().for_each(Outgoing::end);
         let _ = std::fs::remove_file(cluster_conf::programs_socket());
-        state.note("the lock manager has ended".to_owned());
+        state.note("the lock manager has stopped".to_owned());
         Ok(())
     }
 
-    /// Keeps a lockspace without a program.
+    /// Joins a lockspace with a placeholder client (`dlm_tool join`).
     fn keep(self: &Arc<Self>, name: String) -> Result<(), String> {
         let mut state = self.state();
         if state.run.is_none() {
-            return Err("the lock manager does not run on this node".to_owned());
+            return Err("the lock manager does not run on this node: `ocf:pacemaker:controld` starts it".to_owned());
         }
         if state.kept.contains_key(&name) {
-            return Err(format!("`{name}` is kept already"));
+            return Err(format!("lockspace `{name}` was already joined with `dlm_tool join`"));
         }
         let number = state.new_number();
         state.kept.insert(name.clone(), number);
@@ -365,7 +372,7 @@ impl Locks {
         Ok(())
     }
 
-    /// Hears a program to its end.
+    /// Handles a client's requests until it disconnects, then releases its locks.
     fn serve(self: &Arc<Self>, pid: u32, stream: UnixStream) {
         let Ok(own) = stream.try_clone() else { return };
         let outgoing = Outgoing::new(Arc::new(OwnedFd::from(own)));
@@ -375,10 +382,10 @@ impl Locks {
         state.pids.insert(number, pid);
         drop(state);
         let mut incoming = BufReader::new(stream);
-        while let Ok(bytes) = frame::receive(&mut incoming, "order", None) {
+        while let Ok(bytes) = frame::receive(&mut incoming, "request", None) {
             outgoing.wait_for_room();
             let mut state = self.state();
-            match frame::decode("order", &bytes) {
+            match frame::decode("request", &bytes) {
                 Ok(order) => {
                     let (joins, is_guarded) = (matches!(order, Order::Join(_)), order == Order::Guard);
                     self.act(&mut state, |manager, out| manager.order(number, order, out));
@@ -390,8 +397,8 @@ impl Locks {
                     }
                 }
                 Err(why) => {
-                    let refused = frame::encode("news", &News::Refused(why.to_string()));
-                    outgoing.send(&refused.expect("it is small"));
+                    let refused = frame::encode("event", &News::Refused(why.to_string()));
+                    outgoing.send(&refused.expect("a refusal is small"));
                     break;
                 }
             }
@@ -403,7 +410,8 @@ impl Locks {
         self.look(&mut state);
     }
 
-    /// Does what is due every now and then.
+    /// Runs the periodic work until the lock manager is stopped: write leases, retries, reconnects and the
+    /// scan for unused resources.
     fn tend(self: &Arc<Self>, run: u64) {
         let mut forgotten = Instant::now();
         loop {
@@ -433,7 +441,7 @@ impl Locks {
 }
 
 impl State {
-    /// What a node has said before is nothing to the one that comes back.
+    /// Drops the session and connections with a node that has left or restarted.
     fn forget(&mut self, node: NodeId) {
         self.manager.forget(node);
         self.wires.remove(&node);

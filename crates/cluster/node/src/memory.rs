@@ -1,4 +1,4 @@
-//! What a daemon has to know of the cluster's views when it starts again: Corosync keeps its ring's number for the same reason.
+//! The view ids that a daemon must remember across a restart, like Corosync's ring id file.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -6,38 +6,38 @@ use std::path::{Path, PathBuf};
 
 use cluster_format::{Member, ViewId};
 
-/// Its first line.
+/// The first line of the file, which names the format and its version.
 const MAGIC: &str = "lockstep-views 1";
 
-/// A file with a line for each view: its number, and who has proposed it.
+/// A text file with one line for each view: its number, and its coordinator's node id and incarnation.
 pub struct Memory(PathBuf);
 
 impl Memory {
-    /// Below this root, for a node or a witness.
+    /// The store in /var/lib/corosync below `root`. `role` is `node` or `witness`.
     pub fn new(root: &Path, whose: &str) -> Self {
         Self(root.join("var/lib/corosync").join(format!("lockstep-{whose}")))
     }
 
-    /// So many views; names of none where nothing was kept yet.
+    /// Reads exactly `COUNT` views. If the file does not exist yet, they are all the default id.
     ///
     /// # Errors
-    /// It cannot be read, or somebody else has written it.
+    /// If the file cannot be read or has another format.
     pub fn read<const COUNT: usize>(&self) -> Result<[ViewId; COUNT], String> {
         match fs::read_to_string(&self.0) {
             Ok(text) => parse(&text).ok_or_else(|| {
-                format!("{}: not `{MAGIC}` with {COUNT} views. Nobody may run it with less", self.0.display())
+                format!("{}: expected `{MAGIC}` with {COUNT} views; the daemon cannot start safely without this state", self.0.display())
             }),
             Err(why) if why.kind() == io::ErrorKind::NotFound => Ok([ViewId::default(); COUNT]),
             Err(why) => Err(format!("{}: {why}", self.0.display())),
         }
     }
 
-    /// Keeps others. They are on the disk when this returns.
+    /// Atomically replaces the stored views. They are durable when this returns.
     ///
     /// # Errors
-    /// From the file system; then those before are still there.
+    /// If the file cannot be written. The previous contents then remain.
     pub fn write(&self, views: &[ViewId]) -> io::Result<()> {
-        let folder = self.0.parent().expect("it is in a folder");
+        let folder = self.0.parent().expect("the path has a parent");
         fs::create_dir_all(folder)?;
         let new = self.0.with_extension("new");
         let mut file = File::create(&new)?;

@@ -1,4 +1,5 @@
-//! A node: who is in the cluster, what that means for this server, and who asks.
+//! The node's membership service: drives the membership backend, tracks the write lease and absent nodes, and
+//! answers status requests.
 
 mod absences;
 mod corosync;
@@ -33,90 +34,99 @@ use crate::party::{Party, is_valid};
 use crate::resources::Devices;
 use crate::wire::Envelope;
 
-/// That a node leaves is said so often: the others would have to wait for it otherwise.
+/// How many times a clean leave is announced. If all are lost, the other nodes treat this one as lost.
 const FAREWELLS: u32 = 3;
 const FAREWELL_PAUSE: Duration = Duration::from_millis(20);
-/// How often it is looked whether the daemon ends.
+/// How often the shutdown flag is checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// One node of the cluster.
+/// This node's part in the cluster, shared by all threads of the daemon.
+///
+/// [`run`](Self::run) drives membership, [`persist_views`](Self::persist_views) saves views, and
+/// [`fence_lost`](Self::fence_lost) fences lost members. Other threads read [`membership`](Self::membership)
+/// or wait for it to change. With built-in membership, a write lease becomes visible to them only after its
+/// view is durable.
 pub struct Node {
     settings: Settings,
     id: u32,
     links: Links,
     state: Mutex<State>,
-    /// Another view, or leave to write in it.
+    /// Signalled when the view, the write lease's view or the knowledge of absent nodes changes.
     changed: Condvar,
-    /// It ends without a word: something that runs here may still write.
+    /// The daemon will exit without announcing a clean leave, because a local resource may still write.
     is_silent: AtomicBool,
-    /// Ways to turn nodes off that are not in cluster.conf, by name.
+    /// The fence devices from the CIB, as opposed to those in cluster.conf.
     devices: Mutex<Devices>,
 }
 
-/// Where a node stands in the cluster.
+/// A snapshot of this node's view, quorum and write lease.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Standing {
-    /// Its view.
+    /// The id of the current view.
     pub view: ViewId,
-    /// Everybody in it, by name.
+    /// The addresses of each member of the view, by node name.
     pub members: BTreeMap<String, Vec<SocketAddr>>,
-    /// It speaks for them.
+    /// This node is the view's coordinator (DC).
     pub is_representative: bool,
-    /// It may write, and nobody outside the view.
+    /// This node holds a valid write lease in this view, so no node outside the view writes.
     pub has_permit: bool,
-    /// All members know that.
+    /// All members have durably recorded a write lease in this view.
     pub is_agreed: bool,
-    /// The others may go on without it.
+    /// This node lacks quorum, so the other nodes may take over its resources.
     pub is_cut_off: bool,
-    /// Of how many views the others went on without it.
+    /// How many times this node has been evicted since the daemon started.
     pub times_lost: u64,
-    /// It has quorum, with the witness's vote or without, or is one of a pair.
+    /// This node may fence others: it has quorum, with or without the witness, or is one of a two-node
+    /// cluster.
     pub may_fence: bool,
-    /// After a loss there is no permit until the lost node is off.
+    /// After a node is lost, there is no write lease until that node is fenced.
     pub waits_for_fencing: bool,
-    /// What it knows of the nodes outside the view.
+    /// What this node knows about each node outside the view.
     pub fates: Fates,
 }
 
 struct State {
     party: Party,
     permit: Permit,
-    /// What this node's next life will know of views in which somebody was permitted to write.
+    /// The latest view with a write lease that has been saved to disk.
     remembered: ViewId,
-    /// Counts when that is its view.
+    /// A lease that takes effect once its view has been saved.
     next_permit: Option<Permit>,
-    /// Members that are lost, to whoever fences them; none when this node leaves.
+    /// Sends lost members to the fencing thread. `None` after shutdown.
     lost: Option<Sender<Member>>,
     times_lost: u64,
-    /// What has become of each node.
+    /// When each node last joined, left, was lost and was fenced.
     seen: BTreeMap<u32, Seen>,
-    /// For Corosync to pass on.
+    /// Heartbeats that wait to be broadcast through Corosync.
     unsaid: Vec<Beat>,
-    /// Lost nodes whose last fencing has failed.
+    /// Lost nodes whose latest fencing attempt failed.
     unfenced: BTreeSet<u32>,
-    /// How often this node has turned one off.
+    /// How many times this node has fenced another.
     fenced_count: u64,
     absences: Absences,
-    /// The lives that a thread of `fence_lost` is dealing with.
+    /// The incarnations for which a fencing thread is running.
     to_fence: BTreeSet<Member>,
-    /// The unclean nodes that something waits for, as the coordinator says.
+    /// The unclean nodes that block resources, according to the coordinator.
     awaited: BTreeSet<u32>,
-    /// `maintenance-mode`.
+    /// The cluster property `maintenance-mode`.
     is_in_maintenance: bool,
-    /// `startup-fencing=false`.
+    /// The cluster property `startup-fencing` is false.
     trusts_unseen_nodes: bool,
-    /// `dc-deadtime`.
+    /// The cluster property `dc-deadtime`.
     startup_patience: Duration,
-    /// What the stored CIB has that is not served.
+    /// The unsupported or invalid settings in the stored CIB.
     findings: Vec<Finding>,
 }
 
 impl Node {
-    /// The node that this machine is, as its addresses say, and the members that it loses: for `fence_lost`. `has_corosync` if that runs here
-    /// and says who is in the cluster. `permitted` is what [`remember`](Self::remember) has kept.
+    /// Identifies this node by its addresses and opens its links. Also returns the receiver of lost members,
+    /// for [`fence_lost`](Self::fence_lost).
+    ///
+    /// With `has_corosync`, a local Corosync provides membership. `last_write_view` is the view that
+    /// [`persist_views`](Self::persist_views) saved last.
     ///
     /// # Errors
-    /// See [`StartError`].
+    /// If this machine is not a configured node, or its links cannot be opened.
     pub fn start(
         settings: Settings,
         envelope: Arc<Envelope>,
@@ -159,10 +169,10 @@ impl Node {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes part until told to leave.
+    /// Runs the membership protocol until the shutdown flag is set, then leaves the cluster.
     ///
     /// # Errors
-    /// From the sockets.
+    /// If a heartbeat socket fails.
     pub fn run(&self, leaves: &AtomicBool) -> io::Result<()> {
         let has_corosync = matches!(self.state().party, Party::Corosync(_));
         let mut ran = Ok(());
@@ -179,7 +189,7 @@ impl Node {
         while !leaves.load(Relaxed) {
             let wait = match &self.state().party {
                 Party::Own(own) => own.deadline().since(now()),
-                Party::Corosync(_) => unreachable!("it has no beats of its own"),
+                Party::Corosync(_) => unreachable!("the Corosync backend sends no UDP heartbeats"),
             };
             let beat = self.links.receive(wait.max(Duration::from_millis(1)))?;
             self.handle(beat.map_or(Event::Timeout, Event::Beat));
@@ -199,7 +209,7 @@ impl Node {
         });
     }
 
-    /// Has something happen, and does what follows.
+    /// Runs one step of the membership backend and performs the resulting actions.
     fn change(&self, happens: impl FnOnce(&mut Party, Instant, &mut Vec<Action>)) {
         let mut actions = Vec::new();
         let mut state = self.state();
@@ -218,16 +228,17 @@ impl Node {
                     tracing::info!(
                         members = members.join(" "),
                         number = state.party.ring(),
-                        "the cluster is now"
+                        "cluster membership changed"
                     );
                     state.absences.install(&before, &view.members);
                     state.awaited.retain(|node| view.members.iter().all(|member| member.node != *node));
                     if was_lost {
                         state.absences.forget();
-                        // One that has just started may have left something behind in its earlier life.
+                        // This also counts for a node that has just started: its previous incarnation may
+                        // have left resources running.
                         state.times_lost += 1;
                         if state.permit != Permit::default() {
-                            tracing::warn!("the others have gone on without this node");
+                            tracing::warn!("this node was evicted: the other nodes continued without it. Its resources are stopped and its locks are invalid; look for a stall or a network outage");
                         }
                     }
                     let is_lost = |member: &&Member| {
@@ -235,7 +246,14 @@ impl Node {
                             && !state.party.is_gone(**member)
                     };
                     let lost: Vec<Member> = before.iter().filter(is_lost).copied().collect();
-                    lost.iter().for_each(|member| state.have_fenced(member.node));
+                    for member in &lost {
+                        tracing::warn!(
+                            node = self.name(*member),
+                            nodeid = member.node,
+                            "node lost: it dropped out of the membership without leaving cleanly; check its power and network, and `crm status`"
+                        );
+                        state.have_fenced(member.node);
+                    }
                     let now_s = now().0 / 1_000_000_000;
                     for member in view.members.iter().filter(|member| !before.contains(member)) {
                         state.seen.entry(member.node).or_default().joined_s = now_s;
@@ -263,7 +281,8 @@ impl Node {
         }
     }
 
-    /// Keeps what this node's next life has to know, before a permit counts that the others could only hear of from it.
+    /// Saves each view that gets a write lease, and only then activates the lease. After a restart, this node
+    /// may be the only one that can tell others about that view.
     pub fn remember(&self, memory: &Memory, ends: &AtomicBool) {
         while !ends.load(Relaxed) {
             let is_kept =
@@ -272,7 +291,7 @@ impl Node {
             let permitted = waited.unwrap_or_else(PoisonError::into_inner).0.party.permitted();
             let Some(view) = permitted.filter(|view| *view != self.state().remembered) else { continue };
             if let Err(why) = memory.write(&[view]) {
-                tracing::error!(%why, "this node may not write: its next life would not know of it");
+                tracing::error!(%why, "cannot save the membership view; writes stay blocked until it is saved. Check /var/lib/corosync");
                 std::thread::sleep(LOOK_INTERVAL);
                 continue;
             }
@@ -285,7 +304,7 @@ impl Node {
         }
     }
 
-    /// Where it stands now.
+    /// A snapshot of the current view, quorum and write lease.
     pub fn standing(&self) -> Standing {
         self.standing_by(&self.state())
     }
@@ -311,7 +330,8 @@ impl Node {
         }
     }
 
-    /// Waits until it stands elsewhere than `before`, or for so long.
+    /// Waits until the membership status differs from `before` or the timeout expires, and returns the
+    /// current status.
     pub fn stands_otherwise(&self, before: &Standing, patience: Duration) -> Standing {
         let state = self.state();
         let is_same = |state: &mut State| self.standing_by(state) == *before;
@@ -319,28 +339,30 @@ impl Node {
         self.standing_by(&waited.unwrap_or_else(PoisonError::into_inner).0)
     }
 
-    /// How much would have to move if this node were on the losing side.
+    /// Sets the cost of moving this node's resources, which the witness uses to break ties.
     pub fn weigh(&self, weight: u32) {
         self.state().party.weigh(weight);
     }
 
-    /// Until when it may write, by its own clock (`CLOCK_BOOTTIME`), or could last; none if it never could.
+    /// The deadline of the latest write lease on `CLOCK_BOOTTIME`, even if it has expired. `None` if there
+    /// has never been one.
     pub fn permitted_until_ns(&self) -> Option<u64> {
         Some(self.state().permit.until.0).filter(|until| *until != 0)
     }
 
-    /// The same in nanoseconds, and of how many views the others have gone on without it.
+    /// The write lease's deadline in nanoseconds and the eviction count, read atomically for the lock
+    /// manager.
     pub fn leave_to_lock(&self) -> (u64, u64) {
         let state = self.state();
         (state.permit.until.0, state.times_lost)
     }
 
-    /// Between two heartbeats.
+    /// The time between heartbeats while nothing changes.
     pub fn beat_interval(&self) -> Duration {
         self.settings.config().beat_interval
     }
 
-    /// This node's part in the lease of a shared disk; none where Corosync counts votes.
+    /// Creates this node's state machine for a witness disk, or `None` if Corosync counts the votes.
     pub fn lease(&self) -> Option<Lease> {
         match &self.state().party {
             Party::Own(own) => Some(Lease::new(self.settings.config(), own.me())),
@@ -348,65 +370,66 @@ impl Node {
         }
     }
 
-    /// The view, and how much would have to move if it were on the losing side.
+    /// The current view, and this node's tie-breaking weight.
     pub fn view(&self) -> (View, u32) {
         let state = self.state();
         (state.party.view().clone(), state.party.weight())
     }
 
-    /// The witness has given its vote.
+    /// Passes the witness disk's vote to the membership protocol.
     pub fn take_vote(&self, vote: Beat) {
         self.handle(Event::Beat(vote));
     }
 
-    /// The device that resets this server, if there is one.
+    /// The path of the configured `watchdog_device`, if any.
     pub fn watchdog(&self) -> Option<&Path> {
         self.settings.watchdog.as_deref()
     }
 
-    /// The others are not to be told when it leaves: they have to wait, or turn this server off.
+    /// Makes the daemon exit without announcing it. The other nodes must then wait for its lease to expire,
+    /// or fence it.
     pub fn be_silent(&self) {
         self.is_silent.store(true, Relaxed);
     }
 
-    /// Whether it ends without telling the others.
+    /// Whether the daemon will exit without announcing a clean leave.
     pub fn is_silent(&self) -> bool {
         self.is_silent.load(Relaxed)
     }
 
-    /// Its number.
+    /// This node's `nodeid`.
     pub fn id(&self) -> u32 {
         self.id
     }
 
-    /// Where all nodes are reached, this one among them.
+    /// The IP addresses of every configured node, including this one.
     pub fn all_addresses(&self) -> BTreeMap<u32, Vec<IpAddr>> {
         let addresses = |id| self.links.of(id).iter().map(SocketAddr::ip).collect();
         self.settings.nodes.iter().map(|node| (node.id, addresses(node.id))).collect()
     }
 
-    /// Its own name.
+    /// This node's name in the cluster configuration.
     pub fn own_name(&self) -> &str {
         let own = self.settings.nodes.iter().find(|node| node.id == self.id);
-        &own.expect("it has been found by that").name
+        &own.expect("this node is configured").name
     }
 
-    /// All nodes that are configured: number and name.
+    /// The id and name of every configured node.
     pub fn names(&self) -> impl Iterator<Item = (u32, &str)> {
         self.settings.nodes.iter().map(|node| (node.id, node.name.as_str()))
     }
 
-    /// Where others reach it.
+    /// The local addresses of this node's links.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         self.links.own()
     }
 
-    /// Whether it is the address of a node, this one or another.
+    /// Whether `address` belongs to a configured node (including this one) or the witness.
     pub fn is_node(&self, address: IpAddr) -> bool {
         self.links.has(address)
     }
 
-    /// How long a node that is silent is waited for.
+    /// The token timeout: a node that is silent for this long is lost.
     pub fn token(&self) -> Duration {
         self.settings.token
     }
@@ -416,7 +439,7 @@ impl Node {
         node.map_or_else(|| member.node.to_string(), |node| node.name.clone())
     }
 
-    /// Answers a tool.
+    /// Handles a request from a tool on the membership socket.
     pub fn answer(&self, request: Request) -> Reply {
         match request {
             Request::Status => Reply::Status(self.status(&self.state())),
@@ -428,7 +451,7 @@ impl Node {
         let (settings, now) = (&self.settings, now());
         let (party, config) = (&state.party, settings.config());
         let view = party.view();
-        // One of an earlier view says nothing of who is outside this one.
+        // A lease from an earlier view proves nothing about the nodes outside this one.
         let permit = Some(state.permit).filter(|permit| permit.view == view.id);
         let left = permit.map_or(Duration::ZERO, |permit| permit.until.since(now));
         let nodes = settings.nodes.iter().map(|node| NodeStatus {
@@ -457,19 +480,19 @@ impl Node {
 }
 
 impl State {
-    /// Takes a permit as soon as it counts.
+    /// Activates the pending write lease, once its view is durable or if Corosync provides membership.
     fn take_permit(&mut self) {
         let (own, remembered) = (self.party.permitted().is_some(), self.remembered);
         if let Some(permit) = self.next_permit.take_if(|permit| !own || permit.view == remembered) {
             if self.permit.view != permit.view {
-                tracing::info!("this node may write");
+                tracing::info!("quorum acquired: this node holds a write lease");
             }
             self.permit = permit;
         }
     }
 }
 
-/// Random, so that no life is taken for another.
+/// Draws a random, non-zero incarnation number.
 pub fn life() -> u64 {
     getrandom::u64().expect("the kernel has random numbers") | 1
 }

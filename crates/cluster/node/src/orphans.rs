@@ -13,7 +13,7 @@ use crate::clock::now;
 
 const POLL: Duration = Duration::from_millis(50);
 
-/// It has an empty file `PID-START-DEADLINE` for each running agent.
+/// The directory with an empty file `PID-START-DEADLINE` for each running agent.
 pub fn directory() -> PathBuf {
     control::run_directory().join("agents")
 }
@@ -26,11 +26,12 @@ fn start_ticks(pid: Pid) -> Option<u64> {
     fields.nth(18)?.parse().ok()
 }
 
-/// Tells the next daemon of a running agent, until it is dropped.
+/// A marker file from which a restarted daemon learns of a running agent. Dropping it removes the file.
 pub struct Record(PathBuf);
 
 impl Record {
-    /// None if the agent has ended already, or the directory takes no file: the agent runs all the same.
+    /// Creates the marker. Returns `None` if the agent has already exited or the file cannot be created; the
+    /// agent runs regardless.
     pub fn new(directory: &Path, pid: Pid, timeout: Duration) -> Option<Self> {
         let deadline_ns: u64 = now().0.saturating_add(timeout.as_nanos().try_into().unwrap_or(u64::MAX));
         let path: PathBuf =
@@ -38,7 +39,7 @@ impl Record {
         fs::write(&path, "").ok().map(|()| Self(path))
     }
 
-    /// Waits for the agent to end, and kills it at its timeout as its own daemon would have.
+    /// Waits for the agent to exit, and kills it at its deadline as the daemon that started it would have.
     fn await_end(&self) -> Option<()> {
         let mut fields = self.0.file_name()?.to_str()?.split('-');
         let pid: Pid = Pid::from_raw(fields.next()?.parse().ok()?)?;
@@ -59,21 +60,21 @@ impl Drop for Record {
     }
 }
 
-/// The agents that an earlier daemon has left.
+/// The agents that a previous daemon left running.
 pub struct Orphans(Mutex<Vec<PathBuf>>);
 
 impl Orphans {
-    /// Must be called before this daemon runs an agent.
+    /// Lists the markers in `directory`. Call it before this daemon runs any agent.
     ///
     /// # Errors
-    /// From the file system.
+    /// If the directory cannot be created or read.
     pub fn find(directory: &Path) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         let paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
         Ok(Self(Mutex::new(paths.collect::<io::Result<_>>()?)))
     }
 
-    /// Returns when all have ended.
+    /// Blocks until all orphaned agents have exited or been killed at their deadlines.
     pub fn await_all(&self) {
         for path in self.0.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
             Record(path).await_end();

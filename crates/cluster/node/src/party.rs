@@ -1,19 +1,19 @@
-//! Who says who is in the cluster: our own heartbeats, or a Corosync that runs here.
+//! One interface over the two sources of membership: Lockstep's own heartbeats, or a local Corosync.
 
 use cluster_engine::{Action, Event, Membership, Permit, View, WITNESS, corosync};
 use cluster_format::{Member, NodeId, ViewId};
 use units::Instant;
 
-/// One of both.
+/// The state machine that decides this node's view and write lease.
 pub enum Party {
-    /// Ours.
+    /// Lockstep's heartbeat protocol, with vote leases.
     Own(Box<Membership>),
-    /// Corosync's.
+    /// Membership and quorum from a local Corosync.
     Corosync(corosync::Membership),
 }
 
 impl Party {
-    /// The view that this node is in.
+    /// The currently installed view.
     pub fn view(&self) -> &View {
         match self {
             Self::Own(own) => own.view(),
@@ -21,7 +21,8 @@ impl Party {
         }
     }
 
-    /// The view that has to be remembered before its permit counts; none where Corosync counts votes.
+    /// The view that must be saved before its write lease takes effect. `None` with Corosync, which needs no
+    /// saved views.
     pub fn permitted(&self) -> Option<ViewId> {
         match self {
             Self::Own(own) => Some(own.permitted()),
@@ -29,7 +30,7 @@ impl Party {
         }
     }
 
-    /// Whether all members know that somebody may write in their view.
+    /// Whether all members have recorded a write lease in the current view. Always true with Corosync.
     pub fn is_agreed(&self) -> bool {
         match self {
             Self::Own(own) => own.is_agreed(),
@@ -37,7 +38,7 @@ impl Party {
         }
     }
 
-    /// The view's number for people (`Ring ID`).
+    /// The view number that tools show as the `Ring ID`.
     pub fn ring(&self) -> u64 {
         match self {
             Self::Own(own) => own.view().id.number,
@@ -45,7 +46,7 @@ impl Party {
         }
     }
 
-    /// Whether a node is heard.
+    /// Whether heartbeats arrive from `node`. With Corosync, whether it is a member.
     pub fn hears(&self, node: NodeId) -> bool {
         match self {
             Self::Own(own) => own.hears(node),
@@ -53,7 +54,8 @@ impl Party {
         }
     }
 
-    /// Whether the witness has given this node its vote. Corosync counts those of its own device by itself.
+    /// Whether this node holds the witness's vote. Always false with Corosync, which counts its quorum device
+    /// itself.
     pub fn has_witness(&self, now: Instant) -> bool {
         match self {
             Self::Own(own) => own.has_vote(now, WITNESS),
@@ -61,7 +63,7 @@ impl Party {
         }
     }
 
-    /// Whether a member has left in order, or is known to be off.
+    /// Whether `member` has left cleanly or was fenced.
     pub fn is_gone(&self, member: Member) -> bool {
         match self {
             Self::Own(own) => own.is_gone(member),
@@ -69,7 +71,7 @@ impl Party {
         }
     }
 
-    /// Whether this node has a say in who is turned off.
+    /// Whether this node's partition is entitled to fence other nodes.
     pub fn may_fence(&self) -> bool {
         match self {
             Self::Own(own) => own.may_fence(),
@@ -77,7 +79,7 @@ impl Party {
         }
     }
 
-    /// Whether nobody writes after a loss before somebody has been turned off.
+    /// Whether a lost node must be fenced before any node gets a write lease again.
     pub fn waits_for_fencing(&self) -> bool {
         match self {
             Self::Own(own) => own.is_pair(),
@@ -85,7 +87,7 @@ impl Party {
         }
     }
 
-    /// Whether the others may go on without this node, which holds this permit.
+    /// Whether the other nodes may continue without this one, given its current write lease.
     pub fn is_cut_off(&self, now: Instant, permit: &Permit) -> bool {
         match self {
             Self::Own(own) => !own.is_pair() && !is_valid(own.view(), now, permit),
@@ -93,7 +95,7 @@ impl Party {
         }
     }
 
-    /// A node in its last known life.
+    /// The latest known incarnation of `node`. With Corosync, it is always the unknown incarnation 0.
     pub fn last_life(&self, node: NodeId) -> Option<Member> {
         match self {
             Self::Own(own) => own.last_life(node),
@@ -101,7 +103,7 @@ impl Party {
         }
     }
 
-    /// So much was said last.
+    /// The tie-breaking weight that this node announces. Always 0 with Corosync.
     pub fn weight(&self) -> u32 {
         match self {
             Self::Own(own) => own.weight(),
@@ -109,14 +111,14 @@ impl Party {
         }
     }
 
-    /// How much would have to move if this node were on the losing side.
+    /// Sets the cost of moving this node's resources, which the witness uses to break ties.
     pub fn weigh(&mut self, weight: u32) {
         if let Self::Own(own) = self {
             own.weigh(weight);
         }
     }
 
-    /// A member is off for sure.
+    /// Tells the state machine that `member` was fenced.
     pub fn fenced(&mut self, now: Instant, member: Member, out: &mut Vec<Action>) {
         match self {
             Self::Own(own) => own.handle(now, Event::Fenced(member), out),
@@ -125,7 +127,7 @@ impl Party {
     }
 }
 
-/// Whether a permit is of this view, and has not ended.
+/// Whether a write lease belongs to `view` and has not expired.
 pub fn is_valid(view: &View, now: Instant, permit: &Permit) -> bool {
     permit.view == view.id && permit.until > now
 }

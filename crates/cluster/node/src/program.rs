@@ -1,4 +1,4 @@
-//! Agents of all kinds are programs that may hang, and leave others behind that hold what they had open.
+//! Runs an agent with a timeout. Agents may hang, and may leave children behind that keep their output open.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,22 +13,22 @@ use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 
 use crate::orphans::{self, Record};
 
-/// Of what it said the end is kept.
+/// Only this many bytes at the end of an agent's output are kept.
 const SAID_BYTES_MAX: usize = 4096;
 
-/// Parts of the names that agents give to secret parameters.
+/// Substrings of the parameter names that agents use for secrets.
 const SECRET_NAMES: [&str; 6] = ["pass", "secret", "token", "key", "credential", "community"];
 
-/// How a program ended.
+/// The exit status and output of an agent.
 pub struct Ended {
-    /// None: it was not done in time, and has been killed with all that it had started.
+    /// `None` if the agent timed out and was killed with its process group.
     pub status: Option<ExitStatus>,
-    /// On both of its outputs.
+    /// The end of standard output and standard error, interleaved.
     said: String,
 }
 
 impl Ended {
-    /// The end of its output, for logs: the values of `parameters` whose names suggest a secret are hidden.
+    /// The end of the output, for logs, with the values of `parameters` whose names suggest a secret hidden.
     pub fn said_without_secrets(&self, parameters: &BTreeMap<String, String>) -> String {
         let is_secret = |name: &str| SECRET_NAMES.iter().any(|part| name.to_lowercase().contains(part));
         let secrets = parameters.iter().filter(|(name, value)| is_secret(name) && !value.is_empty());
@@ -36,19 +36,19 @@ impl Ended {
     }
 }
 
-/// Runs a program to its end, or for so long.
+/// Runs `command` with `input` on standard input, and kills its process group after `timeout`.
 ///
 /// # Errors
-/// It cannot be started.
+/// If the program cannot be started.
 pub fn finish(command: &mut Command, told: &str, patience: Duration) -> std::io::Result<Ended> {
-    // Whoever it leaves behind may hold a pipe open for ever; a file has no end to wait for.
+    // Use a file: a child that the agent leaves behind could hold a pipe open for ever.
     let mut output = File::from(memfd_create("output", MemfdFlags::CLOEXEC)?);
     command.stdin(Stdio::piped()).stdout(output.try_clone()?).stderr(output.try_clone()?);
-    // A service that it starts must not report to systemd in this daemon's name.
+    // A service that the agent starts must not notify systemd in this daemon's name.
     let mut child = command.env_remove("NOTIFY_SOCKET").process_group(0).spawn()?;
     let _record = Record::new(&orphans::directory(), Pid::from_child(&child), patience);
-    // One that does not read has its own idea of what to do, and its status counts.
-    let _ = child.stdin.take().expect("it is piped").write_all(told.as_bytes());
+    // An agent need not read its input. Only its exit status counts.
+    let _ = child.stdin.take().expect("stdin is piped").write_all(told.as_bytes());
     let status = if ends_within(&child, patience)? {
         Some(child.wait()?)
     } else {

@@ -1,7 +1,8 @@
-//! What runs where: the resource manager.
+//! The resource manager, which decides and controls which resources run on which node.
 //!
-//! Every node has a [`Member`], which runs agents for this node and says what is. One node of each view, its representative, decides
-//! for all ([`lead`]): it talks to every member, itself among them, over a [`link`](crate::link).
+//! Every node has an [`Executor`], which runs the local agents and reports their state. On one node of each
+//! view, the [`Coordinator`] decides for all. It talks to every executor, including its own, over a
+//! [`channel`](crate::channel).
 
 mod agent;
 mod fencing;

@@ -1,20 +1,20 @@
-//! The role that each request needs, and what lower roles do not see.
+//! Access control: the role that each request needs, and what is hidden from lower roles.
 
 use cluster_cib::{Element, meaning, redact};
 use cluster_resources::admin::Reply;
 use control::{Access, Role};
 
-/// For `cluster.sock`.
+/// The role needed for a request on `cluster.sock`.
 pub fn membership(request: &cluster_engine::admin::Request) -> Role {
     use cluster_engine::admin::Request::*;
     match request {
         Status => Role::View,
-        // If it is untrue, two nodes write.
+        // A false confirmation would let two nodes write.
         Fenced(_) => Role::Admin,
     }
 }
 
-/// For `locks.sock`.
+/// The role needed for a request on `locks.sock`.
 pub fn locks(request: &cluster_engine::dlm::status::Request) -> Role {
     use cluster_engine::dlm::status::Request::*;
     match request {
@@ -23,7 +23,7 @@ pub fn locks(request: &cluster_engine::dlm::status::Request) -> Role {
     }
 }
 
-/// For `resources.sock`.
+/// The role needed for a request on `resources.sock`.
 pub fn resources(request: &cluster_resources::admin::Request) -> Access {
     use cluster_resources::admin::Request::*;
     let role = match request {
@@ -35,7 +35,7 @@ pub fn resources(request: &cluster_resources::admin::Request) -> Access {
     Access { role, is_periodic: matches!(request, Score { .. }) }
 }
 
-/// The resource manager's `reply` as a client of `role` may see it.
+/// Removes secrets from the resource manager's `reply`, unless the client has the admin role.
 pub fn redacted(mut reply: Reply, role: Role) -> Reply {
     let (Reply::Status(status), true) = (&mut reply, role < Role::Admin) else { return reply };
     let mut cib = Element::parse(&status.cib).unwrap_or_else(|_| cluster_cib::empty());

@@ -1,5 +1,5 @@
-//! The watchdog (`resources { watchdog_device: … }` of corosync.conf): it resets this server when what runs here has to be stopped and
-//! cannot be, and when nobody is left to see to that.
+//! The hardware watchdog (`resources { watchdog_device: … }` in corosync.conf). It resets this server if
+//! resources must stop but cannot, or if the daemon dies.
 
 use std::fs::File;
 use std::io::Write;
@@ -10,36 +10,36 @@ use std::time::Duration;
 
 use rustix::ioctl::{Setter, ioctl, opcode};
 
-/// The reset comes when nothing was written for so long.
+/// The server is reset when the watchdog has not been fed for this many seconds.
 const TIMEOUT_S: i32 = 10;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// `WDIOC_SETTIMEOUT` of linux/watchdog.h.
 const SET_TIMEOUT: u32 = opcode::read_write::<i32>(b'W', 6);
 
-/// What tells most drivers that it is closed on purpose.
+/// Writing this before closing disarms the watchdog on most drivers.
 const MAGIC_CLOSE: &[u8] = b"V";
 
-/// Opens it, which starts it.
+/// Opens the watchdog device, which arms it, and sets its timeout.
 ///
 /// # Errors
-/// There is none, or somebody else has it.
+/// If the device does not exist or another process has it open.
 pub fn open(device: &Path) -> Result<File, String> {
     let said = |why: std::io::Error| format!("watchdog_device {}: {why}", device.display());
     let file = File::options().write(true).open(device).map_err(said)?;
-    // SAFETY: that operation takes a number of seconds.
+    // SAFETY: `WDIOC_SETTIMEOUT` takes a pointer to an `int` of seconds.
     let set = unsafe { ioctl(&file, Setter::<SET_TIMEOUT, i32>::new(TIMEOUT_S)) };
     if let Err(why) = set {
-        tracing::warn!(%why, device = %device.display(), "the watchdog keeps its own time");
+        tracing::warn!(%why, device = %device.display(), "cannot set the watchdog timeout; using the device's own");
     }
     Ok(file)
 }
 
-/// Keeps it quiet as long as all is `well`, until `ends`.
+/// Feeds the watchdog while `is_healthy` holds. At shutdown it disarms the watchdog, again only if healthy.
 pub fn keep_quiet(mut watchdog: File, well: impl Fn() -> bool, ends: &AtomicBool) {
     while !ends.load(Relaxed) {
         if well() {
-            // If it does not take it, it resets the server: that is what it is for.
+            // If the write fails, the watchdog resets the server, which is the safe outcome.
             let _ = watchdog.write_all(b"\0");
         }
         std::thread::sleep(INTERVAL);

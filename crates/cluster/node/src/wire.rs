@@ -1,4 +1,5 @@
-//! What nodes send each other, as bytes: a head in the clear, then a heartbeat or a message, sealed if there is a key.
+//! The outer encoding of cluster traffic: a plaintext header, then a heartbeat or message, which is encrypted
+//! and authenticated if there is a key.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -14,52 +15,53 @@ const DIGEST_BYTES: usize = 8;
 const HEAD_BYTES: usize = MAGIC.len() + 1 + DIGEST_BYTES;
 const NONCE_BYTES: usize = 24;
 
-/// What all datagrams of a cluster have in common.
+/// Encodes and decodes the cluster's datagrams and channel messages, using its configuration digest and
+/// optional key.
 pub struct Envelope {
-    /// Of the configuration.
+    /// The digest of the membership configuration. Traffic with another digest is rejected.
     digest: [u8; DIGEST_BYTES],
     cipher: Option<XChaCha20Poly1305>,
 }
 
-/// Why a datagram is not taken.
+/// Why a datagram or channel message was rejected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refused {
-    /// Something else was sent here.
-    #[error("it is no heartbeat")]
+    /// The data is truncated or is not Lockstep cluster traffic.
+    #[error("the data is not cluster traffic")]
     Foreign,
-    /// The sender's configuration is not ours.
-    #[error("it has another cluster name, other nodes, votes or times in its configuration")]
+    /// The sender's configuration digest differs from this node's.
+    #[error("the sender has another cluster name, other nodes, votes or timeouts in its configuration")]
     Configuration,
-    /// It has no key, and we have.
-    #[error("it sends in the clear, and here `secauth` is on")]
+    /// This node has a key, but the sender does not use one.
+    #[error("the sender does not encrypt, but `secauth` is on here")]
     InTheClear,
-    /// We have no key, and it has.
-    #[error("it has a key, and here `secauth` is off")]
+    /// The sender uses a key, but this node has none.
+    #[error("the sender encrypts, but `secauth` is off here")]
     Sealed,
-    /// Sealed with another key, or changed on its way.
-    #[error("it has another key")]
+    /// Authentication failed: the key differs, or the data was altered in transit.
+    #[error("the sender has another key")]
     Key,
-    /// The beat itself.
+    /// The decrypted payload is not a valid heartbeat.
     #[error("{0}")]
     Beat(#[from] Malformed),
 }
 
-/// Takes datagrams, and says of each known sender once what is wrong with his.
+/// Decodes received datagrams, and logs each kind of failure once for each configured sender.
 pub struct Ear {
-    /// Strangers fill neither the log nor the memory.
+    /// Failures are tracked only for these addresses, so that other hosts cannot fill the log or memory.
     known: Vec<IpAddr>,
     refused: BTreeMap<IpAddr, Refused>,
 }
 
 impl Ear {
-    /// For datagrams of these.
+    /// Creates a receiver that logs failures from the `known` addresses.
     pub fn new(known: impl IntoIterator<Item = SocketAddr>) -> Self {
         Self { known: known.into_iter().map(|address| address.ip()).collect(), refused: BTreeMap::new() }
     }
 
-    /// A datagram's beat, if it has one for us.
+    /// Returns the heartbeat in a datagram, or `None` if the datagram is rejected.
     pub fn take(&mut self, envelope: &Envelope, datagram: &[u8], from: SocketAddr) -> Option<Beat> {
-        // A socket for both families shows IPv4 as a part of IPv6.
+        // A dual-stack socket reports IPv4 senders as IPv4-mapped IPv6 addresses.
         let from = from.ip().to_canonical();
         match envelope.open(datagram) {
             Ok(beat) => {
@@ -68,7 +70,7 @@ impl Ear {
             }
             Err(why) => {
                 if self.known.contains(&from) && self.refused.insert(from, why) != Some(why) {
-                    tracing::error!(%from, %why, "a heartbeat is not taken");
+                    tracing::error!(%from, %why, "heartbeat rejected; copy the same authkey and corosync.conf to all nodes and the witness");
                 }
                 None
             }
@@ -77,30 +79,32 @@ impl Ear {
 }
 
 impl Envelope {
-    /// Whether messages are authenticated.
+    /// Whether traffic is encrypted and authenticated.
     pub fn has_key(&self) -> bool {
         self.cipher.is_some()
     }
 
-    /// With a key, if beats are to be sealed.
+    /// Creates a codec for the configuration `digest`. Without a key, traffic is sent in plaintext.
     pub fn new(digest: [u8; DIGEST_BYTES], key: Option<[u8; 32]>) -> Self {
         Self { digest, cipher: key.map(|key| XChaCha20Poly1305::new(&key.into())) }
     }
 
-    /// The datagram of a beat.
+    /// Builds the datagram for a heartbeat.
     pub fn close(&self, beat: &Beat) -> Vec<u8> {
         self.seal(&[], &beat.encode())
     }
 
-    /// The beat of a datagram.
+    /// Verifies a datagram and parses its heartbeat.
     ///
     /// # Errors
-    /// See [`Refused`].
+    /// If the sender's key or configuration differs, or the heartbeat is malformed.
     pub fn open(&self, datagram: &[u8]) -> Result<Beat, Refused> {
         Ok(Beat::decode(&self.unseal(&[], datagram)?)?)
     }
 
-    /// Closes something that can be opened only by who says the same of it.
+    /// Prepends the header and, if a key is configured, encrypts `plain` with XChaCha20-Poly1305 and a random
+    /// nonce. The header and `associated_data` are authenticated too. Without a key nothing is encrypted or
+    /// authenticated.
     pub fn seal(&self, about: &[u8], plain: &[u8]) -> Vec<u8> {
         let mut sealed = MAGIC.to_vec();
         sealed.push(if self.cipher.is_some() { SEALED } else { PLAIN });
@@ -112,16 +116,16 @@ impl Envelope {
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).expect("the kernel has random numbers");
         let payload = Payload { msg: plain, aad: &[&sealed, about].concat() };
-        let body = cipher.encrypt(&XNonce::from(nonce), payload).expect("it is short enough");
+        let body = cipher.encrypt(&XNonce::from(nonce), payload).expect("the message is within the cipher's limit");
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(&body);
         sealed
     }
 
-    /// Opens it.
+    /// Reverses [`seal`](Self::seal), given the same associated data.
     ///
     /// # Errors
-    /// See [`Refused`].
+    /// If the header is invalid, the sender's key or configuration differs, or the data was altered.
     pub fn unseal(&self, about: &[u8], sealed: &[u8]) -> Result<Vec<u8>, Refused> {
         let (head, rest) = sealed.split_at_checked(HEAD_BYTES).ok_or(Refused::Foreign)?;
         if !head.starts_with(&MAGIC) {

@@ -1,4 +1,4 @@
-//! The witness on its machine: it answers whoever asks.
+//! The network witness daemon, which answers the nodes' heartbeats with its vote.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,13 +19,13 @@ use crate::memory::Memory;
 use crate::node::life;
 use crate::wire::{Ear, Envelope};
 
-/// How often it looks whether it is to end.
+/// How often the shutdown flag is checked.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// Answers until told to end.
+/// Answers heartbeats until shutdown, saving the write history before each reply that depends on it.
 ///
 /// # Errors
-/// From the socket.
+/// If the UDP socket cannot be bound or fails.
 pub fn run(
     settings: &Settings,
     envelope: &Envelope,
@@ -33,12 +33,12 @@ pub fn run(
     mut served: History,
     ends: &AtomicBool,
 ) -> io::Result<()> {
-    // Both families; without IPv6 the old one alone.
+    // Prefer a dual-stack socket, and fall back to IPv4 if the host has no IPv6.
     let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, settings.port))
         .or_else(|_| UdpSocket::bind(("0.0.0.0", settings.port)))?;
     socket.set_read_timeout(Some(PATIENCE))?;
     let mut witness = Witness::new(settings.config(), life(), now(), served);
-    // One whose name has no address here is heard all the same.
+    // These addresses only select whose errors are logged, so a name that does not resolve is harmless.
     let addresses = settings.nodes.iter().flat_map(|node| &node.addresses);
     let nodes = addresses.filter_map(|address| resolve(address, settings).ok());
     let mut ear = Ear::new(nodes);
@@ -64,7 +64,7 @@ pub fn run(
         let answer = beat.and_then(|beat| witness.answer(now(), beat));
         if witness.served() != served {
             if let Err(why) = memory.write(&witness.served().0) {
-                tracing::error!(%why, "nobody gets a vote that could be forgotten");
+                tracing::error!(%why, "cannot save the witness state; withholding the vote. Check /var/lib/corosync");
                 continue;
             }
             served = witness.served();
@@ -76,7 +76,7 @@ pub fn run(
     Ok(())
 }
 
-/// The heartbeats that have arrived.
+/// Statistics about received heartbeats, for `lockstep status`.
 #[derive(Default)]
 struct Heard {
     beats: u64,

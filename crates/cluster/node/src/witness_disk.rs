@@ -1,4 +1,4 @@
-//! A small shared disk as the witness: its one sector is read and written without any cache in between.
+//! The witness disk (quorum disk): reads and writes its lease record with direct, synchronous I/O.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
@@ -11,21 +11,21 @@ use rustix::fs::{Mode, OFlags, open};
 use crate::clock::now;
 use crate::node::Node;
 
-/// Direct I/O wants its memory aligned as the disk's sectors are.
+/// A buffer with the alignment that direct I/O requires.
 #[repr(align(4096))]
 struct Sector([u8; LEASE_BYTES]);
 
-/// The witness of a cluster whose configuration has this digest.
+/// An open witness disk, with the digest of the cluster configuration that its record must carry.
 pub struct Disk {
     file: File,
     digest: [u8; 8],
 }
 
 impl Disk {
-    /// Opens it.
+    /// Opens the device for direct I/O and checks its lease record.
     ///
     /// # Errors
-    /// It is not there, or not this cluster's.
+    /// If the device cannot be read or is not this cluster's witness.
     pub fn open(device: &Path, digest: [u8; 8]) -> Result<Self, String> {
         let named = |why: String| format!("{}: {why}", device.display());
         let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::DSYNC | OFlags::CLOEXEC;
@@ -33,17 +33,17 @@ impl Disk {
         let disk = Self { file: file.into(), digest };
         disk.read().map_err(|why| match why.downcast::<NotAWitness>() {
             Ok(why) => {
-                named(format!("{why}\n`lockstep cluster make-witness {}` makes it one", device.display()))
+                named(format!("{why}\nformat it with `lockstep cluster make-witness {}`", device.display()))
             }
             Err(why) => named(why.to_string()),
         })?;
         Ok(disk)
     }
 
-    /// Makes a disk this cluster's witness. What is on it is lost.
+    /// Writes an empty lease record over the first sector of `device`.
     ///
     /// # Errors
-    /// It cannot be written, or has something on it and `is_forced` is not said.
+    /// If the device cannot be written, or if the sector is not blank and `is_forced` is false.
     pub fn make(device: &Path, digest: [u8; 8], is_forced: bool) -> Result<(), String> {
         let named = |why: std::io::Error| format!("{}: {why}", device.display());
         let mut file = File::options().read(true).write(true).open(device).map_err(named)?;
@@ -54,7 +54,7 @@ impl Disk {
         })?;
         let is_free = there.iter().all(|byte| *byte == 0);
         if !is_free && !is_forced {
-            return Err(format!("{}: there is something on it; `--force` overwrites it", device.display()));
+            return Err(format!("{}: the first sector is not blank; `--force` overwrites it", device.display()));
         }
         let sector = LeaseRecord::default().encode(digest);
         file.write_all(&sector).and_then(|()| file.sync_all()).map_err(named)
@@ -71,7 +71,8 @@ impl Disk {
     }
 }
 
-/// Has the disk's vote whenever this node needs it. A disk that does not answer gives none, and is waited for as long as the process lives.
+/// Polls the disk for ever, claiming or renewing its vote whenever this node needs it. A disk that fails or
+/// hangs gives no vote.
 pub fn watch(disk: &Disk, node: &Node) {
     let Some(mut lease) = node.lease() else { return };
     let mut said = String::new();
@@ -90,7 +91,7 @@ pub fn watch(disk: &Disk, node: &Node) {
         });
         let why = turn.err().map(|why| why.to_string()).unwrap_or_default();
         if why != said && !why.is_empty() {
-            tracing::error!(why, "the witness's disk");
+            tracing::error!(why, "cannot access the witness disk; it gives no vote until you restore access");
         }
         said = why;
         std::thread::sleep(node.beat_interval());

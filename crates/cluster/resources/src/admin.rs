@@ -13,7 +13,7 @@ pub enum Request {
     Status,
     /// Another CIB instead of the one that begins with `epoch`.
     Configure {
-        /// Whoever has looked at an older one has to look again.
+        /// The epoch that the change is based on. The request is refused if the CIB has changed since.
         epoch: u64,
         /// The whole `<cib>`.
         cib: String,
@@ -79,7 +79,7 @@ pub enum Reply {
 pub struct Status {
     /// The whole `<cib>`.
     pub cib: String,
-    /// Who decides; none before somebody does.
+    /// The name of the coordinator (DC), or `None` while there is none.
     pub coordinator: Option<String>,
     /// That more than half of the votes are behind it.
     pub has_quorum: bool,

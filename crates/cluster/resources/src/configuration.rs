@@ -32,7 +32,7 @@ pub struct Configuration {
     pub is_opt_in: bool,
     /// The fence devices that may be used.
     pub fencing: Fencing,
-    /// `maintenance-mode`: nobody is told anything.
+    /// `maintenance-mode`: the cluster starts, stops, promotes and demotes nothing.
     pub is_in_maintenance: bool,
     /// `stonith-action`: what fence agents are told to do, `reboot` or `off`.
     pub fence_action: &'static str,

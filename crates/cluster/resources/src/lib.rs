@@ -1,8 +1,9 @@
-//! What runs where: from what is wanted ([`Configuration`]) and what there is ([`Report`]s) to what is to be done now ([`decide`]), without
-//! IO. The words and their meaning are Pacemaker's.
+//! The resource scheduler: from the [`Configuration`] and the members' [`Report`]s, [`decide`] computes the
+//! operations to run now. It does no I/O, and its terms are Pacemaker's.
 //!
-//! There is no plan that could be out of date: whoever decides looks at everything again after each change, and orders only what may be
-//! done at once. **A resource that is to run once is never started before all other members have said that it does not run there.**
+//! There is no transition graph that could become stale: the coordinator decides again after every change,
+//! and issues only operations that can run at once. **A resource that is not cloned is never started until
+//! all other members have reported that it does not run there.**
 
 pub mod admin;
 mod configuration;

@@ -43,11 +43,11 @@ pub enum Condition {
     /// It is.
     #[default]
     Good,
-    /// Nobody has looked yet.
+    /// The resource has not been probed yet.
     Unknown,
     /// It has broken down, and must be stopped before anything else.
     Failed,
-    /// It could not be stopped: nobody knows what it still does.
+    /// A stop failed, so the resource may still be active.
     Stuck,
     /// There is no such agent here, or the agent says that it cannot run here.
     Absent,
@@ -105,7 +105,7 @@ pub struct Instance {
     pub is_recovering: bool,
     /// What is being done.
     pub running: Option<Operation>,
-    /// Failures since somebody has cleaned up.
+    /// The number of failures since the last cleanup.
     pub failures: u32,
     /// The last of them.
     pub failure: Option<Attempt>,
@@ -217,7 +217,8 @@ impl Instance {
         // To look for something where it cannot be is no failure.
         let is_elsewhere_only = condition == Condition::Absent && matches!(code, Some(ARGS | INSTALLED));
         if has_failed && !(operation == Operation::Monitor && is_elsewhere_only) {
-            // What does not start here does not start here again before somebody has looked (`start-failure-is-fatal`).
+            // After a failed start, the resource is not started here again until a cleanup
+            // (`start-failure-is-fatal`).
             let is_fatal = operation == Operation::Start;
             self.failures = if is_fatal { INFINITY as u32 } else { self.failures.saturating_add(1) };
             self.failure = Some(attempt);

@@ -1,4 +1,4 @@
-//! `corosync-cfgtool`.
+//! `corosync-cfgtool`: shows the state of the heartbeat links.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -16,12 +16,12 @@ struct CommandLine {
     status: bool,
 }
 
-/// The definition of the command line.
+/// The clap definition of `corosync-cfgtool`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// The personality.
+/// Runs `corosync-cfgtool` with the given arguments.
 pub fn corosync_cfgtool(args: Vec<OsString>) -> ExitCode {
     if !cli::parse::<CommandLine>(args, 1).status {
         print!("{}", command_line().render_help());

@@ -1,4 +1,4 @@
-//! `cibadmin`.
+//! `cibadmin`: prints or replaces the CIB as XML.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -21,20 +21,20 @@ struct CommandLine {
     /// Replace the configuration with a file
     #[arg(short = 'R', long, requires = "xml_file", conflicts_with = "query")]
     replace: bool,
-    /// Only a part of it: nodes, resources, constraints, crm_config, rsc_defaults, op_defaults
+    /// Print only this section: nodes, resources, constraints, crm_config, rsc_defaults or op_defaults
     #[arg(short = 'o', long, value_name = "SECTION", requires = "query")]
     scope: Option<String>,
-    /// The file
+    /// The XML file with the new configuration
     #[arg(short = 'x', long, value_name = "FILE")]
     xml_file: Option<PathBuf>,
 }
 
-/// What parses its command line.
+/// The clap definition of `cibadmin`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// The personality.
+/// Runs `cibadmin` with the given arguments.
 pub fn cibadmin(args: Vec<OsString>) -> ExitCode {
     let line: CommandLine = cli::parse(args, 2);
     crate::ended_as_pacemaker(
@@ -63,10 +63,11 @@ fn replace(line: &CommandLine) -> Result<(), String> {
         return Err(told(&format!("the duplicate id `{id}` is unsupported: every id must be unique")));
     }
     let configuration = new.child("configuration");
-    let configuration = configuration.ok_or_else(|| told(&"it is no <cib> with a <configuration>"))?;
+    let configuration = configuration.ok_or_else(|| told(&"expected a <cib> with a <configuration>"))?;
     manager::change(|cib| {
         *cib.child_mut("configuration") = configuration.clone();
-        // The cluster keeps its own version and records. Anything else around the configuration is judged like the rest.
+        // Keep the cluster's own version and bookkeeping attributes. Everything else in the file is validated
+        // like the configuration.
         let is_record = |name: &str| {
             let support = table::find(Scope::Attribute("cib"), name).map(Row::support);
             matches!(support, Some(Support::Implemented | Support::NoEffect(_)))

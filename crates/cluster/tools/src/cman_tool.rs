@@ -1,4 +1,4 @@
-//! `cman_tool`, of the years when corosync had cman on top.
+//! `cman_tool`: shows membership in the format of cman, which ran on top of Corosync 1.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -18,12 +18,12 @@ enum CommandLine {
     Nodes,
 }
 
-/// The definition of the command line.
+/// The clap definition of `cman_tool`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// The personality.
+/// Runs `cman_tool` with the given arguments.
 pub fn cman_tool(args: Vec<OsString>) -> ExitCode {
     let show = match cli::parse(args, 1) {
         CommandLine::Status => show_status,

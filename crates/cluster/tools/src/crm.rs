@@ -16,21 +16,21 @@ use cluster_resources::admin::{Adjustment, Move, Request, Status};
 use crate::manager;
 use arguments::{Crm, CrmMon, Level, Node, Resource, Target};
 
-/// What follows from a change is waited for so long.
+/// How long `crm --wait` waits for the cluster to finish acting on a change.
 const SETTLED_WITHIN: Duration = Duration::from_secs(300);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The command line of `crm`.
+/// The clap definition of `crm`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
     Crm::command()
 }
 
-/// The command line of `crm_mon`.
+/// The clap definition of `crm_mon`, for manual pages and completions.
 pub fn crm_mon_command_line() -> clap::Command {
     CrmMon::command()
 }
 
-/// The personality `crm`.
+/// Runs `crm` with the given arguments.
 pub fn crm(args: Vec<OsString>) -> ExitCode {
     let line: Crm = cli::parse(args, 2);
     let done = match &line.level {
@@ -42,7 +42,7 @@ pub fn crm(args: Vec<OsString>) -> ExitCode {
     crate::ended("crm", if line.wait { done.and_then(|()| settle()) } else { done })
 }
 
-/// The personality `crm_mon`.
+/// Runs `crm_mon` with the given arguments.
 pub fn crm_mon(args: Vec<OsString>) -> ExitCode {
     crate::ended_as_pacemaker("crm_mon", print_status(cli::parse::<CrmMon>(args, 2).inactive))
 }
@@ -61,7 +61,7 @@ fn settle() -> Result<(), String> {
     while !manager::is_settled(&manager::status()?) {
         if began.elapsed() > SETTLED_WITHIN {
             return Err(format!(
-                "not everything is done after {} s: `crm status` shows it",
+                "the cluster has not settled after {} s; see `crm status`",
                 SETTLED_WITHIN.as_secs()
             ));
         }
@@ -116,7 +116,7 @@ fn resource(command: &Resource) -> Result<(), String> {
         }
         Resource::Move { target: Target { id }, node: None } => {
             let node = nodes_of(&manager::status()?, id)?.into_iter().next();
-            relocate(id, Some(Move::From(node.ok_or_else(|| format!("`{id}` does not run: say where to"))?)))
+            relocate(id, Some(Move::From(node.ok_or_else(|| format!("`{id}` is not running: name the destination node"))?)))
         }
         Resource::Clear(Target { id }) => relocate(id, None),
         Resource::Cleanup { resource, node } => {
@@ -133,12 +133,12 @@ fn resource(command: &Resource) -> Result<(), String> {
     }
 }
 
-/// Where a resource, or the last of a group, runs.
+/// The nodes on which a resource runs. For a group, those of its last member.
 fn nodes_of(status: &Status, id: &str) -> Result<Vec<String>, String> {
     let mut cib = manager::cib(status)?;
     let found = find_resource(&mut cib, id)?;
     let inner = found.descendants().into_iter().rfind(|element| element.name == "primitive");
-    let inner = inner.ok_or_else(|| format!("there is nothing in `{id}`"))?.id();
+    let inner = inner.ok_or_else(|| format!("`{id}` contains no primitive"))?.id();
     let runs =
         status.reports.iter().filter(|(_, report)| report.get(inner).is_some_and(|i| i.role > Role::Stopped));
     Ok(runs.map(|(node, _)| node.clone()).collect())

@@ -1,4 +1,5 @@
-//! `crm_master` and `crm_attribute --promotion`: by them agents say how much the data here is worth.
+//! `crm_master` and `crm_attribute --promotion`, with which agents set a resource's promotion score on this
+//! node.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -18,23 +19,23 @@ struct CommandLine {
     /// Delete the score, which prevents promotion
     #[arg(short = 'D', long)]
     delete: bool,
-    /// Say nothing
+    /// Ignored: nothing is printed on success
     #[arg(short = 'Q', long)]
     quiet: bool,
     /// Ignored: a score always lasts until reboot
     #[arg(short = 'l', long)]
     lifetime: Option<String>,
-    /// The resource; else OCF_RESOURCE_INSTANCE in the environment
+    /// The resource (default: OCF_RESOURCE_INSTANCE from the environment)
     #[arg(short = 'p', long, num_args = 0..=1, default_missing_value = "")]
     promotion: Option<String>,
 }
 
-/// What parses their command lines.
+/// The clap definition of `crm_master` and `crm_attribute`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// Both personalities.
+/// Runs `crm_attribute` or `crm_master` with the given arguments.
 pub fn crm_attribute(args: Vec<OsString>) -> ExitCode {
     crate::ended_as_pacemaker("crm_attribute", tell(&cli::parse(args, 2)))
 }
@@ -42,9 +43,9 @@ pub fn crm_attribute(args: Vec<OsString>) -> ExitCode {
 fn tell(line: &CommandLine) -> Result<(), String> {
     let named = line.promotion.clone().filter(|name| !name.is_empty());
     let resource = named.or_else(|| std::env::var("OCF_RESOURCE_INSTANCE").ok());
-    let resource = resource.ok_or("there is no OCF_RESOURCE_INSTANCE in the environment: agents run this")?;
+    let resource = resource.ok_or("OCF_RESOURCE_INSTANCE is not set: this command is meant to be run by resource agents")?;
     let score = match &line.update {
-        Some(text) => Some(cluster_cib::score(text).ok_or_else(|| format!("`{text}` is no score"))?),
+        Some(text) => Some(cluster_cib::score(text).ok_or_else(|| format!("`{text}` is not a valid score"))?),
         None => None,
     };
     manager::ask(&Request::Score { resource, score }).map(drop)

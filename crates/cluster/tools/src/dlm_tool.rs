@@ -1,4 +1,4 @@
-//! `dlm_tool`, in the words of dlm 4.2.
+//! `dlm_tool`, with the output format of dlm 4.2.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -14,10 +14,10 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::locks::ask;
 
-/// Without `-w` so many bytes of a value are in a line.
+/// The number of lock value block bytes on each line, without `-w`.
 const VALUE_BYTES_A_LINE: usize = 32;
 
-/// A lockspace is there at once unless something is wrong.
+/// A join is normally immediate. After this long, the tool explains what it is waiting for.
 const PATIENCE: Duration = Duration::from_secs(3);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -33,9 +33,9 @@ struct CommandLine {
 enum Command {
     /// List lockspaces and their members
     Ls {
-        /// Only this one
+        /// Show only this lockspace
         name: Option<String>,
-        /// As JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
@@ -43,46 +43,46 @@ enum Command {
     Status,
     /// Show all locks of a lockspace that this node knows
     Lockdebug {
-        /// Its name
+        /// The lockspace's name
         name: String,
-        /// Count them, too
+        /// Add a summary with counts of resources and locks
         #[arg(short)]
         summary: bool,
-        /// One line for each value
+        /// Print each lock value block on one line
         #[arg(short)]
         wide: bool,
-        /// As JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Show which bytes of files are locked by fcntl(2), as far as this node knows
+    /// Show the POSIX (fcntl) locks that this node knows
     Plocks {
         /// The lockspace's name
         name: String,
-        /// As JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Show what has happened to lockspaces here
+    /// Show this node's recent lockspace events
     Dump,
     /// Join a lockspace
     Join {
-        /// Its name: the same on all nodes
+        /// The lockspace's name, which must be the same on all nodes
         name: String,
     },
     /// Leave a lockspace
     Leave {
-        /// Its name
+        /// The lockspace's name
         name: String,
     },
 }
 
-/// What parses its command line.
+/// The clap definition of `dlm_tool`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// The personality.
+/// Runs `dlm_tool` with the given arguments.
 pub fn dlm_tool(args: Vec<OsString>) -> ExitCode {
     let line: CommandLine = cli::parse(args, 2);
     crate::ended("dlm_tool", run(line.command))
@@ -102,13 +102,13 @@ fn run(command: Command) -> Result<(), String> {
         }
         Command::Status => {
             lockspaces()?;
-            let status = crate::status().ok_or("the cluster's daemon does not answer")?;
+            let status = crate::status().ok_or("the cluster daemon does not answer")?;
             let now_s = clock_gettime(ClockId::Boottime).tv_sec as u64;
             print!("{}", nodes(&status, now_s));
         }
         Command::Lockdebug { name, summary, wide, json } => {
             let Reply::Resources(resources) = ask(&Request::Resources(name))? else {
-                return Err("the daemon answers something else".to_owned());
+                return Err("unexpected reply from the cluster daemon".to_owned());
             };
             let own = crate::status().map_or(0, |status| status.node);
             if json {
@@ -123,7 +123,7 @@ fn run(command: Command) -> Result<(), String> {
         }
         Command::Plocks { name, json } => {
             let Reply::Ranges(ranges) = ask(&Request::Ranges(name))? else {
-                return Err("the daemon answers something else".to_owned());
+                return Err("unexpected reply from the cluster daemon".to_owned());
             };
             if json {
                 print!("{}", as_json(&ranges));
@@ -133,7 +133,7 @@ fn run(command: Command) -> Result<(), String> {
         }
         Command::Dump => {
             let Reply::Events(events) = ask(&Request::Events)? else {
-                return Err("the daemon answers something else".to_owned());
+                return Err("unexpected reply from the cluster daemon".to_owned());
             };
             events.iter().for_each(|event| println!("{event}"));
         }
@@ -152,14 +152,14 @@ fn run(command: Command) -> Result<(), String> {
     Ok(())
 }
 
-/// Waits as long as it takes, and says once what for.
+/// Waits without a timeout until the lockspace is running, and explains a long wait once.
 fn await_running(name: &str) -> Result<(), String> {
     let begun = Instant::now();
     let mut is_told = false;
     while !lockspaces()?.iter().any(|space| space.name == name && space.is_running) {
         if begun.elapsed() > PATIENCE && !std::mem::replace(&mut is_told, true) {
             eprintln!(
-                "waiting: there is no majority, somebody who is lost may not be off yet, or a member does not answer"
+                "waiting for the lockspace: there is no quorum, a lost node is not fenced yet, or a member does not answer; see `crm status`"
             );
         }
         std::thread::sleep(LOOK_INTERVAL);
@@ -175,7 +175,7 @@ fn lockspaces() -> Result<Vec<LockspaceStatus>, String> {
 }
 
 fn as_json<T: serde::Serialize>(value: &T) -> String {
-    serde_json::to_string_pretty(value).expect("all of it can be said") + "\n"
+    serde_json::to_string_pretty(value).expect("status types are serializable") + "\n"
 }
 
 fn list(spaces: &[LockspaceStatus]) -> String {
@@ -229,7 +229,7 @@ fn mode(mode: Option<Mode>) -> String {
     mode.map_or_else(|| "--".to_owned(), |mode| format!("{mode:?}").to_uppercase())
 }
 
-/// Of the locks that wait, and those that do not.
+/// The name of the queue that a lock is on, as `dlm_tool lockdebug` prints it.
 fn queue(lock: &LockStatus) -> &'static str {
     match (lock.granted, lock.requested) {
         (Some(_), None) => "Granted",
@@ -278,7 +278,7 @@ fn describe(resource: &ResourceStatus, own: u32, is_wide: bool) -> String {
     text
 }
 
-/// As `dlm_controld` has them; a file has no owner among the nodes here either.
+/// Formats a POSIX lock as `dlm_controld` does. Resource ownership (`rown`) is not used, so it is always 0.
 fn locked_bytes(range: &RangeStatus) -> String {
     format!(
         "{} {} {}-{} nodeid {} pid {} owner {:x} rown 0{}",

@@ -1,5 +1,5 @@
-//! `fence_openstack`: turns servers of a cloud off and on. Its options are those of fence-agents' agent of that name, which needs
-//! Python's client of the cloud.
+//! `fence_openstack`: a fence agent that powers OpenStack servers off and on. It takes the options of the
+//! fence-agents program of that name, but needs no Python client.
 
 mod cloud;
 mod http;
@@ -14,34 +14,35 @@ use clap::{CommandFactory, Parser, ValueEnum};
 use cloud::{Account, Cloud};
 use http::Http;
 
-/// Between two looks at a server whose power is to change.
+/// The interval for polling a server's power state.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// FenceAgentAPI's status for a machine that is off.
+/// The FenceAgentAPI exit status of `status` for a server that is off.
 const OFF: u8 = 2;
 
-/// Turn off a server of an OpenStack cloud
+/// Fence a server of an OpenStack cloud
 ///
-/// Without options it takes them as lines `name=value` from standard input, as cluster managers tell them.
+/// Without arguments, options are read from standard input as `name=value` lines, as cluster managers pass
+/// them.
 #[derive(Debug, Parser)]
 #[command(name = "fence_openstack", no_binary_name = true)]
 struct Options {
-    /// What to do
+    /// The fencing action
     #[arg(short = 'o', long, value_enum, default_value_t = Action::Reboot)]
     action: Action,
-    /// The server: its UUID, or its name
+    /// The UUID or name of the server
     #[arg(short = 'n', long, alias = "port", alias = "uuid")]
     plug: Option<String>,
-    /// Where the identity service is, as https://cloud.example:5000/v3
+    /// The URL of the identity service, such as https://cloud.example:5000/v3
     #[arg(long)]
     auth_url: Option<String>,
     /// The OpenStack user
     #[arg(short = 'l', long, alias = "login")]
     username: Option<String>,
-    /// Better on standard input: command lines are for all to see
+    /// The user's password; prefer standard input, because other users can see command lines
     #[arg(short = 'p', long, alias = "passwd", conflicts_with = "password_script")]
     password: Option<String>,
-    /// A program that prints it
+    /// A program that prints the password
     #[arg(short = 'S', long, alias = "passwd-script")]
     password_script: Option<String>,
     /// The project that owns the servers
@@ -53,45 +54,45 @@ struct Options {
     /// The project's domain
     #[arg(long, default_value = "Default")]
     project_domain_name: String,
-    /// If the cloud has several
+    /// The region of the compute service, if the cloud has several
     #[arg(long)]
     region_name: Option<String>,
-    /// Certificates to trust, in a file
+    /// A file with the CA certificates to trust
     #[arg(long)]
     cacert: Option<String>,
-    /// Trust whoever answers
+    /// Do not verify the server's TLS certificate
     #[arg(long)]
     ssl_insecure: bool,
-    /// Seconds that a request may take
+    /// The timeout for each API request, in seconds
     #[arg(long, default_value_t = 60)]
     apitimeout: u64,
-    /// Seconds that a server may take to be off or on
+    /// The timeout for a server to power off or on, in seconds
     #[arg(long, default_value_t = 120)]
     power_timeout: u64,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum Action {
-    /// Off, and on again
+    /// Power the server off, then on again
     Reboot,
     Off,
     On,
-    /// Status 0 if it is on, 2 if it is off
+    /// Exit with 0 if the server is on, and with 2 if it is off
     Status,
-    /// Whether the cloud answers
+    /// Check that the cloud's API answers
     Monitor,
-    /// All servers: `UUID,name`
+    /// List all servers as `UUID,name`
     List,
-    /// The options, for cluster managers
+    /// Print the agent's XML description, for cluster managers
     Metadata,
 }
 
-/// What parses its command line.
+/// The clap definition of `fence_openstack`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
     Options::command()
 }
 
-/// The personality.
+/// Runs `fence_openstack` with the given arguments, or with options from standard input if there are none.
 pub fn fence_openstack(args: Vec<OsString>) -> ExitCode {
     let args = if args.is_empty() { told() } else { Ok(args) };
     let args = match args {
@@ -109,7 +110,8 @@ pub fn fence_openstack(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Options from standard input, as arguments. Those that are not known are for others.
+/// Converts the options on standard input to arguments. Unknown options are meant for other agents and are
+/// ignored.
 fn told() -> std::io::Result<Vec<OsString>> {
     let mut text = String::new();
     std::io::stdin().read_to_string(&mut text)?;
@@ -144,7 +146,7 @@ fn act(options: &Options) -> Result<ExitCode, String> {
             let output = output.map_err(|why| format!("{script}: {why}"))?;
             String::from_utf8_lossy(&output.stdout).trim_end_matches('\n').to_owned()
         }
-        (None, None) => return Err("there is neither `password` nor `password_script`".to_owned()),
+        (None, None) => return Err("the option `password` or `password_script` is required".to_owned()),
     };
     let http = Http {
         timeout: Duration::from_secs(options.apitimeout),
@@ -152,8 +154,8 @@ fn act(options: &Options) -> Result<ExitCode, String> {
         is_insecure: options.ssl_insecure,
     };
     let account = Account {
-        auth_url: options.auth_url.clone().ok_or("where is the cloud? Say `auth_url`")?,
-        username: options.username.clone().ok_or("there is no `username`")?,
+        auth_url: options.auth_url.clone().ok_or("the option `auth_url` is required")?,
+        username: options.username.clone().ok_or("the option `username` is required")?,
         password,
         project: options.project_name.clone(),
         user_domain: options.user_domain_name.clone(),
@@ -169,7 +171,7 @@ fn act(options: &Options) -> Result<ExitCode, String> {
             Ok(ExitCode::SUCCESS)
         }
         action => {
-            let plug = options.plug.as_ref().ok_or("which server? Say `plug`")?;
+            let plug = options.plug.as_ref().ok_or("the option `plug` is required to name the server")?;
             let patience = Duration::from_secs(options.power_timeout);
             if action == Action::Status {
                 let is_on = cloud.server(plug)?.status != "SHUTOFF";
@@ -183,9 +185,9 @@ fn act(options: &Options) -> Result<ExitCode, String> {
                 return Ok(ExitCode::SUCCESS);
             }
             match turn(&cloud, plug, true, patience) {
-                // It was off, and so what had to be done is done.
+                // The server was powered off, so fencing has succeeded.
                 Err(why) if action == Action::Reboot => {
-                    eprintln!("fence_openstack: it is off, and stays so: {why}");
+                    eprintln!("fence_openstack: the server is off, but could not be powered on again: {why}");
                     Ok(ExitCode::SUCCESS)
                 }
                 done => done.map(|()| ExitCode::SUCCESS),
@@ -194,7 +196,7 @@ fn act(options: &Options) -> Result<ExitCode, String> {
     }
 }
 
-/// Turns a server on or off, and waits until it is so.
+/// Powers a server on or off, and waits until the cloud reports the new state.
 fn turn(cloud: &Cloud, plug: &str, is_on: bool, patience: Duration) -> Result<(), String> {
     let wanted = if is_on { "ACTIVE" } else { "SHUTOFF" };
     let server = cloud.server(plug)?;
@@ -215,7 +217,7 @@ fn turn(cloud: &Cloud, plug: &str, is_on: bool, patience: Duration) -> Result<()
     }
 }
 
-/// FenceAgentAPI's description of the options.
+/// The agent's XML description of its options and actions (FenceAgentAPI).
 fn metadata() -> String {
     let mut text = "<?xml version=\"1.0\" ?>\n<resource-agent name=\"fence_openstack\" shortdesc=\"Turn off a server of an OpenStack cloud\">\n\
                     <parameters>\n"
@@ -250,7 +252,8 @@ mod tests {
     const TOKENS: &str = include_str!("../tests/openstack/tokens.json");
     const SERVERS: &str = include_str!("../tests/openstack/servers.json");
 
-    /// Gives these answers (status, body) one after the other. What was asked is the result: method, path, and what came with it.
+    /// Starts a mock API that sends these responses (status, body) in turn. Its thread returns each request's
+    /// method, path and body.
     fn cloud(answers: Vec<(u16, String)>) -> (String, JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let host = format!("http://{}", listener.local_addr().unwrap());

@@ -1,5 +1,7 @@
-//! corosync's, Pacemaker's and dlm's tools: what they ask of the cluster's daemon, and how they say it. Their words are those of corosync 3.1,
-//! Pacemaker 2.1 and dlm 4.2.
+//! The command-line tools of Corosync, Pacemaker and the DLM, and Lockstep's resource and fence agents.
+//!
+//! The tools send requests to the cluster daemon's sockets, and print the replies in the formats of Corosync
+//! 3.1, Pacemaker 2.1 and dlm 4.2.
 
 mod cfgtool;
 mod cibadmin;
@@ -31,17 +33,18 @@ pub use quorumtool::{command_line as quorumtool_command_line, corosync_quorumtoo
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `CRM_EX_INSUFFICIENT_PRIV`.
+/// Pacemaker's exit status `CRM_EX_INSUFFICIENT_PRIV`.
 const EXIT_INSUFFICIENT_PRIVILEGES: u8 = 4;
 
 fn connect(socket: &Path) -> Result<Client, String> {
     Client::connect(socket, CONNECT_TIMEOUT).map_err(|why| match why {
-        ControlError::NotRunning { .. } => format!("the cluster's daemon does not run on this node: {why}"),
+        ControlError::NotRunning { .. } => format!("the cluster daemon is not running on this node: {why}"),
         why => why.to_string(),
     })
 }
 
-/// How things are; nothing where there is no daemon. A refusal is printed, for the originals' messages do not explain it.
+/// The membership status, or `None` if the daemon does not answer. A permission error is printed here,
+/// because the upstream tools' messages do not explain it.
 fn status() -> Option<Status> {
     let daemon = Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT);
     if let Err(why) = &daemon
@@ -55,7 +58,7 @@ fn status() -> Option<Status> {
     }
 }
 
-/// [`ended`] for Pacemaker's tools, which have an exit status for a lack of privileges.
+/// Like [`exit_status`], but with Pacemaker's special exit status for a permission error.
 fn ended_as_pacemaker(program: &str, result: Result<(), String>) -> ExitCode {
     let is_denied = result.as_ref().is_err_and(|why| why.starts_with(PERMISSION_DENIED));
     let status = ended(program, result);

@@ -1,11 +1,11 @@
-//! The lock manager of this node, as the tools ask it.
+//! The tools' client for the local lock manager's administration socket.
 
 use cluster_engine::dlm::status::{Reply, Request};
 
-/// Asks it.
+/// Sends a request to the local lock manager and returns its reply.
 ///
 /// # Errors
-/// What it refuses, and why.
+/// If the daemon is unreachable or refuses the request.
 pub fn ask(request: &Request) -> Result<Reply, String> {
     let mut daemon = crate::connect(&cluster_conf::locks_socket())?;
     match daemon.call(request) {

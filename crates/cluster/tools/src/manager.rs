@@ -1,13 +1,13 @@
-//! The resource manager of this node, as the tools ask it.
+//! The tools' client for the local resource manager's socket.
 
 use cluster_cib::{Element, Told, judge, meaning, repair};
 use cluster_resources::admin::{Reply, Request, Status};
 use cluster_resources::{Command, Operation, decide};
 
-/// Asks it.
+/// Sends a request to the local resource manager and returns its reply.
 ///
 /// # Errors
-/// What it refuses, and why.
+/// If the daemon is unreachable or refuses the request.
 pub fn ask(request: &Request) -> Result<Reply, String> {
     let mut daemon = crate::connect(&cluster_conf::resources_socket())?;
     match daemon.call(request) {
@@ -17,29 +17,29 @@ pub fn ask(request: &Request) -> Result<Reply, String> {
     }
 }
 
-/// How things are.
+/// Fetches the CIB and the resource states of all members.
 ///
 /// # Errors
-/// There is no daemon.
+/// If the daemon or the coordinator does not answer.
 pub fn status() -> Result<Status, String> {
     match ask(&Request::Status)? {
         Reply::Status(status) => Ok(status),
-        _ => Err("the daemon answers something else".to_owned()),
+        _ => Err("unexpected reply from the cluster daemon".to_owned()),
     }
 }
 
-/// The configuration of a status.
+/// Parses the CIB in a status reply.
 ///
 /// # Errors
-/// It has none yet.
+/// If the coordinator has no CIB yet, because the cluster is still forming.
 pub fn cib(status: &Status) -> Result<Element, String> {
-    Element::parse(&status.cib).map_err(|_| "the cluster is just forming: try again".to_owned())
+    Element::parse(&status.cib).map_err(|_| "the cluster is still forming: try again".to_owned())
 }
 
-/// Changes the configuration, and returns when every member has it.
+/// Applies `change` to the current CIB, and returns when every member has stored the result.
 ///
 /// # Errors
-/// Why it is not changed.
+/// If the change fails or is rejected, or the CIB was changed concurrently.
 pub fn change(change: impl FnOnce(&mut Element) -> Result<(), String>) -> Result<(), String> {
     let status = status()?;
     let current: Element = cib(&status)?;
@@ -47,7 +47,7 @@ pub fn change(change: impl FnOnce(&mut Element) -> Result<(), String>) -> Result
     let mut changed: Element = current.clone();
     change(&mut changed)?;
     let repairs: Vec<String> = repair(&mut changed);
-    // The daemon judges, too, but during an upgrade it may be one that does not.
+    // The daemon validates too, but during an upgrade it may be an older one that does not.
     judge(&current, &changed)?;
     let told: Told = meaning(&changed);
     let warnings = repairs.into_iter().chain(told.warnings.iter().cloned()).chain(findings(&told));
@@ -63,7 +63,7 @@ pub fn findings(told: &Told) -> impl Iterator<Item = String> {
     })
 }
 
-/// Nothing is being done, and nothing is to be done.
+/// Whether no operation is running and none is due, apart from those that wait for fencing.
 pub fn is_settled(status: &Status) -> bool {
     let Ok(cib) = cib(status) else { return false };
     let is_idle =

@@ -1,5 +1,8 @@
-//! Resource agents for servers without Debian's: a mount, an address, a program, the lock manager. Their names and parameters are those of
-//! ocf:heartbeat:Filesystem, IPaddr2 and anything, and ocf:pacemaker:controld, so that a configuration only changes the provider.
+//! OCF resource agents for servers without the resource-agents package: a mount, an IP address, a program and
+//! the lock manager.
+//!
+//! Their names and parameters are those of ocf:heartbeat:Filesystem, IPaddr2 and anything, and of
+//! ocf:pacemaker:controld, so a configuration only needs to change the provider.
 
 mod address;
 mod controld;
@@ -11,42 +14,42 @@ use std::time::Duration;
 
 use cluster_resources::status::{ARGS, GENERIC, NOT_RUNNING, SUCCESS, UNIMPLEMENTED};
 
-/// Between two looks at something that is to end.
+/// The interval for polling a process or mount that is being stopped.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// One agent.
+/// The metadata and action handlers of one resource agent.
 struct Agent {
     name: &'static str,
     description: &'static str,
-    /// Name, whether it is needed, what it is.
+    /// Each parameter's name, whether it is required, and its description.
     parameters: &'static [(&'static str, bool, &'static str)],
     start: fn() -> Result<(), String>,
     stop: fn() -> Result<(), String>,
-    /// Whether it is there.
+    /// Returns whether the resource is running.
     monitor: fn() -> Result<bool, String>,
 }
 
-/// `ocf:lockstep:Filesystem`.
+/// Runs an action of the agent `ocf:lockstep:Filesystem`, and returns its OCF exit code.
 pub fn filesystem(action: &str) -> ExitCode {
     run(&filesystem::AGENT, action)
 }
 
-/// `ocf:lockstep:IPaddr2`.
+/// Runs an action of the agent `ocf:lockstep:IPaddr2`, and returns its OCF exit code.
 pub fn address(action: &str) -> ExitCode {
     run(&address::AGENT, action)
 }
 
-/// `ocf:lockstep:controld`.
+/// Runs an action of the agent `ocf:lockstep:controld`, and returns its OCF exit code.
 pub fn controld(action: &str) -> ExitCode {
     run(&controld::AGENT, action)
 }
 
-/// `ocf:lockstep:anything`.
+/// Runs an action of the agent `ocf:lockstep:anything`, and returns its OCF exit code.
 pub fn program(action: &str) -> ExitCode {
     run(&program::AGENT, action)
 }
 
-/// The answers of all these agents to `meta-data`.
+/// The XML that each of these agents prints for `meta-data`.
 pub fn all_metadata() -> [String; 4] {
     [&filesystem::AGENT, &address::AGENT, &program::AGENT, &controld::AGENT].map(metadata)
 }
@@ -65,7 +68,7 @@ fn run(agent: &Agent, action: &str) -> ExitCode {
         let monitored = || (agent.monitor)().map(|is_there| if is_there { SUCCESS } else { NOT_RUNNING });
         let done = match action {
             "monitor" | "status" => monitored(),
-            // What is there is not started again, and what is not there is stopped.
+            // OCF requires start and stop to be idempotent.
             "start" => (agent.monitor)()
                 .and_then(|is_there| if is_there { Ok(()) } else { (agent.start)() })
                 .map(|()| SUCCESS),
@@ -83,17 +86,17 @@ fn run(agent: &Agent, action: &str) -> ExitCode {
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }
 
-/// What the configuration says.
+/// The value of a resource parameter (`OCF_RESKEY_name`), or `None` if it is unset or empty.
 fn parameter(name: &str) -> Option<String> {
     std::env::var(format!("OCF_RESKEY_{name}")).ok().filter(|value| !value.is_empty())
 }
 
-/// The resource's name.
+/// The id of the resource that the agent acts on (`OCF_RESOURCE_INSTANCE`).
 fn instance() -> String {
     std::env::var("OCF_RESOURCE_INSTANCE").unwrap_or_else(|_| "default".to_owned())
 }
 
-/// Runs a tool; what it prints is the result.
+/// Runs a program and returns its standard output. On failure, the error includes its standard error.
 fn tool(program: &str, args: &[&str]) -> Result<String, String> {
     let output = Command::new(program).args(args).stdin(Stdio::null()).output();
     let output = output.map_err(|why| format!("{program}: {why}"))?;

@@ -1,4 +1,4 @@
-//! `corosync-quorumtool`.
+//! `corosync-quorumtool`: shows membership and quorum in Corosync's format.
 
 use std::ffi::OsString;
 use std::fmt::Write;
@@ -25,15 +25,15 @@ struct CommandLine {
     with_addresses: bool,
 }
 
-/// The definition of the command line.
+/// The clap definition of `corosync-quorumtool`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// That the cluster is not quorate.
+/// The exit status when the partition has no quorum.
 const NOT_QUORATE: u8 = 2;
 
-/// The personality.
+/// Runs `corosync-quorumtool` with the given arguments.
 pub fn corosync_quorumtool(args: Vec<OsString>) -> ExitCode {
     let options: CommandLine = cli::parse(args, 1);
     let Some(status) = status() else {
@@ -106,7 +106,7 @@ mod tests {
 
     use super::{members, quorum};
 
-    /// What corosync 3.1.7 says on the first of two nodes whose other one never came.
+    /// The output of Corosync 3.1.7 on the first of two nodes, when the second has never joined.
     const ALONE: &str = include_str!("../tests/alone.txt");
 
     #[test]
@@ -134,7 +134,7 @@ mod tests {
             waits_for_all: true,
         };
         let said = format!("{}\n{}", quorum(&status, "Mon Dec 21 12:31:15 2026"), members(&status, false));
-        // Files have no blanks at the ends of their lines.
+        // The golden file has no trailing spaces.
         assert!(said.lines().map(str::trim_end).eq(ALONE.lines()), "{said}");
     }
 }

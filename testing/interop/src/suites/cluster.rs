@@ -1,5 +1,5 @@
-//! A web site with an address on a mirrored disk, run by Debian's resource agents, while things break: in a cluster of ours, and in one of
-//! the originals, Corosync and Pacemaker, where Lockstep has one part or the other.
+//! Fault scenarios for a web site with a floating address on DRBD, run by Debian's resource agents. They run
+//! on Lockstep's cluster, and on mixed stacks with a real Corosync or Pacemaker.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -19,7 +19,7 @@ const NEEDS: &[Need] = &[
 const COROSYNC: &[Need] = &[Need::All(NEEDS), Need::Program("corosync")];
 const PACEMAKER: &[Need] = &[Need::All(COROSYNC), Need::Program("pacemakerd")];
 
-/// The site that the scenario before has left, and who runs it.
+/// The site that the previous scenario left running, and its cluster stack.
 type Stage = Option<(Stack, Site)>;
 
 macro_rules! breaks {
@@ -31,7 +31,7 @@ macro_rules! breaks {
     };
 }
 
-/// Names are those of [`FAULTS`].
+/// The scenario names match those in [`FAULTS`].
 const SCENARIOS: &[Scenario<Stage>] = &[
     breaks!("power-cut", true),
     breaks!("killed-server", false),
@@ -80,7 +80,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     breaks!("pacemaker-mirror-killed", false, "mirror-killed", Stack::Pacemaker, PACEMAKER),
 ];
 
-/// The suite.
+/// Runs the selected cluster scenarios, and returns whether all passed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCENARIOS, selection, || Ok(None))
 }
@@ -92,14 +92,15 @@ fn breaks(stage: &mut Stage, stack: Stack, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One that a scenario has left broken is not used again.
+/// Runs `act` on a site with the given stack, reusing the cached one if possible. A site on which a scenario
+/// failed is discarded.
 fn on<T>(stage: &mut Stage, stack: Stack, act: impl FnOnce(&Site) -> T) -> anyhow::Result<T> {
     let result = catch_unwind(AssertUnwindSafe(|| {
         let left = stage.take().filter(|(theirs, _)| *theirs == stack);
         let site = left.map_or_else(|| Site::up("site", stack), |(_, site)| site);
         (act(&site), site)
     }));
-    let (value, site) = result.map_err(|_| anyhow::anyhow!("said above"))?;
+    let (value, site) = result.map_err(|_| anyhow::anyhow!("the scenario panicked; see the message above"))?;
     *stage = Some((stack, site));
     Ok(value)
 }

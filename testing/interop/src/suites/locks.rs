@@ -1,4 +1,4 @@
-//! Our lock manager and the kernel's in one lockspace.
+//! Runs Lockstep's lock manager in one lockspace with the kernel's DLM, in User Mode Linux.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -31,10 +31,10 @@ const NEEDS: &[Need] = &[
     Need::Program("ip"),
 ];
 
-/// Longer than a recovery takes.
+/// The timeout for any expected event, which is longer than a recovery takes.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Where ours is, as node 3.
+/// The node id and address of Lockstep's lock manager.
 const OURS: (u32, &str) = (3, "172.16.16.5");
 
 const fn scenario(
@@ -53,7 +53,7 @@ const SCENARIOS: &[Scenario<Table>] = &[
     scenario("ours-leaves-and-comes-back", false, ours_leaves),
 ];
 
-/// The suite.
+/// Runs the selected DLM scenarios in a network namespace, and returns whether all passed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     if selection.list || !rustix::process::geteuid().is_root() {
         return scenario::run(SCENARIOS, selection, || bail!("not root"));
@@ -66,27 +66,27 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCENARIOS, selection, || Ok(Table { segment, folder, scenes: 0 }))
 }
 
-/// Where scenarios take place.
+/// The network segment and scratch directory that all scenarios share.
 struct Table {
     segment: Segment,
     folder: TempDir,
     scenes: u32,
 }
 
-/// A node with the kernel's lock manager.
+/// A User Mode Linux node that runs the kernel's DLM.
 struct Kernel {
     node: Node,
     id: u32,
     said: PathBuf,
-    /// The lines that were waited for.
+    /// The indexes of the output lines that have already been matched.
     heard: BTreeSet<usize>,
 }
 
-/// Ours, with a program that locks.
+/// Lockstep's lock manager, with one client connected to it.
 struct Ours {
     locks: Arc<Locks>,
     program: Option<(UnixStream, BufReader<UnixStream>)>,
-    /// That are not off.
+    /// The nodes that count as alive.
     nodes: Vec<u32>,
 }
 
@@ -136,7 +136,7 @@ impl Kernel {
         self.node.run(&format!("echo '{line}' >/run/orders")).map(drop)
     }
 
-    /// Waits for a line that begins so, and returns the rest of it.
+    /// Waits for an unmatched output line with the given prefix, and returns the rest of that line.
     fn hear(&mut self, begin: &str) -> anyhow::Result<String> {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -146,14 +146,14 @@ impl Kernel {
                 self.heard.insert(at);
                 return Ok(line[begin.len()..].trim().to_owned());
             }
-            ensure!(Instant::now() < until, "node {} does not say `{begin}`, but:\n{said}", self.id);
+            ensure!(Instant::now() < until, "node {} did not print `{begin}`, but:\n{said}", self.id);
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 }
 
 impl Ours {
-    /// With the lock manager started and a program that wants the lockspace.
+    /// Starts the lock manager, and connects a client that joins the lockspace.
     fn join(&mut self) -> anyhow::Result<()> {
         match self.locks.answer(Request::Start) {
             Reply::Done => {}
@@ -166,19 +166,19 @@ impl Ours {
         self.order(&Order::Join(SPACE.to_owned()))?;
         let until = Instant::now() + PATIENCE;
         while self.locks.parts().1.is_empty() {
-            ensure!(Instant::now() < until, "it does not join");
+            ensure!(Instant::now() < until, "the client does not join the lockspace");
             std::thread::sleep(Duration::from_millis(10));
         }
         Ok(())
     }
 
     fn order(&mut self, order: &Order) -> anyhow::Result<()> {
-        let (to, _) = self.program.as_mut().context("a program")?;
+        let (to, _) = self.program.as_mut().context("no client is connected")?;
         Ok(frame::send(to, "order", None, order)?)
     }
 
     fn hear(&mut self) -> anyhow::Result<News> {
-        let (_, from) = self.program.as_mut().context("a program")?;
+        let (_, from) = self.program.as_mut().context("no client is connected")?;
         let bytes = frame::receive(from, "news", Some(PATIENCE))?;
         Ok(frame::decode("news", &bytes)?)
     }
@@ -202,7 +202,7 @@ impl Ours {
         self.order(&Order::Convert { lock, mode, flags: Flags::VALUE, value: bytes })
     }
 
-    /// Waits until a lock's order is done, and returns how it is now.
+    /// Waits until a lock's request is granted, and returns its status block.
     fn done(&mut self, lock: u64) -> anyhow::Result<State> {
         loop {
             match self.hear()? {
@@ -217,7 +217,7 @@ impl Ours {
 }
 
 impl Drop for Ours {
-    /// The next scenario has the port, too.
+    /// Stops the lock manager, because the next scenario needs its port.
     fn drop(&mut self) {
         self.locks.abandon();
         let ended = self.locks.answer(Request::Stop);
@@ -229,7 +229,7 @@ fn value(state: &State) -> String {
     state.value.iter().take_while(|byte| **byte != 0).map(|byte| char::from(*byte)).collect()
 }
 
-/// All go on together.
+/// Starts the lockspace on all given nodes, with them as its members.
 fn start(kernels: &mut [&mut Kernel], ours: Option<&mut Ours>) -> anyhow::Result<()> {
     let mut members: Vec<u32> = kernels.iter().map(|kernel| kernel.id).collect();
     members.extend(ours.as_ref().map(|_| OURS.0));
@@ -253,7 +253,7 @@ fn stop(kernels: &mut [&mut Kernel], ours: Option<&mut Ours>) -> anyhow::Result<
     Ok(())
 }
 
-/// One kernel and ours, which have just met.
+/// Sets up one kernel node and Lockstep as the members of a running lockspace.
 fn pair(table: &mut Table) -> anyhow::Result<(Kernel, Ours)> {
     let (mut kernel, mut ours) = (table.kernel(Seat::First)?, table.ours()?);
     start(&mut [&mut kernel], Some(&mut ours))?;
@@ -262,7 +262,7 @@ fn pair(table: &mut Table) -> anyhow::Result<(Kernel, Ours)> {
     Ok((kernel, ours))
 }
 
-/// Names for some of which either is the directory, and either the master.
+/// Enough resource names that each side is the directory node of some.
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 fn give_way(table: &mut Table) -> anyhow::Result<()> {
@@ -270,7 +270,7 @@ fn give_way(table: &mut Table) -> anyhow::Result<()> {
     take_turns(&mut kernel, &mut ours)
 }
 
-/// Each has locks that the other one wants, and values go with them.
+/// Each side in turn blocks the other's request, gets a callback, and passes a value block on.
 fn take_turns(kernel: &mut Kernel, ours: &mut Ours) -> anyhow::Result<()> {
     for (name, lock) in NAMES.into_iter().zip(1..) {
         kernel.order(&format!("lock {name} EX"))?;
@@ -299,7 +299,7 @@ fn take_turns(kernel: &mut Kernel, ours: &mut Ours) -> anyhow::Result<()> {
 fn kernel_dies(table: &mut Table) -> anyhow::Result<()> {
     let (mut kernel, mut ours) = pair(table)?;
     take_turns(&mut kernel, &mut ours)?;
-    // The kernel has them all in PW.
+    // The kernel holds all locks in PW.
     for lock in 1..=NAMES.len() as u64 {
         ours.convert(lock, Mode::Ex, "")?;
     }
@@ -324,7 +324,7 @@ fn kernel_leaves(table: &mut Table) -> anyhow::Result<()> {
     kernel.order("leave")?;
     stop(&mut [], Some(&mut ours))?;
     start(&mut [], Some(&mut ours))?;
-    // It waits for three minutes if nobody takes leave of it.
+    // The kernel waits three minutes if its FIN is not answered.
     kernel.hear("left")?;
     ours.convert(1, Mode::Ex, "")?;
     ours.done(1)?;
@@ -370,7 +370,7 @@ fn ours_leaves(table: &mut Table) -> anyhow::Result<()> {
     ours.program = None;
     let until = Instant::now() + PATIENCE;
     while !ours.locks.used_lockspaces().is_empty() {
-        ensure!(Instant::now() < until, "a program's locks outlive it");
+        ensure!(Instant::now() < until, "a client's locks outlive it");
         std::thread::sleep(Duration::from_millis(10));
     }
     stop(&mut [&mut kernel], Some(&mut ours))?;
@@ -384,7 +384,7 @@ fn ours_leaves(table: &mut Table) -> anyhow::Result<()> {
     stop(&mut [&mut kernel], None)?;
     start(&mut [&mut kernel], Some(&mut ours))?;
     ensure!(matches!(ours.hear()?, News::Joined { slot: 1.. }));
-    // The kernel had the last word: its value holds.
+    // The kernel held the lock throughout, so the value block is still valid.
     ours.lock(1, "a", Mode::Cr)?;
     let state = ours.done(1)?;
     ensure!(!state.is_value_invalid && value(&state) == "ours-a", "{state:?}");

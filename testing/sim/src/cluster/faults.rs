@@ -1,4 +1,4 @@
-//! What a cluster suffers.
+//! The faults that the cluster simulations inject.
 
 use cluster_engine::Event;
 
@@ -6,12 +6,12 @@ use super::load::Load;
 use super::world::{Happening, World};
 use crate::world::{MS, S};
 
-/// One of all machines.
+/// Picks a random machine, which may be the witness.
 pub fn somebody<L: Load>(world: &mut World<L>) -> usize {
     world.rng.below(world.machines.len() as u64) as usize
 }
 
-/// A node leaves in order, or its power fails; it comes back, sooner or later.
+/// Restarts a random machine after a random delay. Sometimes the node leaves cleanly first.
 pub fn power<L: Load>(world: &mut World<L>) {
     let at = somebody(world);
     if world.rng.chance(20) {
@@ -21,7 +21,7 @@ pub fn power<L: Load>(world: &mut World<L>) {
     cut(world, at);
 }
 
-/// A machine's power fails; it comes back, sooner or later.
+/// Cuts a random machine's power, and boots it again after a random delay.
 pub fn power_cut<L: Load>(world: &mut World<L>) {
     let at = somebody(world);
     cut(world, at);
@@ -33,7 +33,7 @@ fn cut<L: Load>(world: &mut World<L>, at: usize) {
     world.plan(delay, Happening::Boots { at });
 }
 
-/// The power of all of them fails.
+/// Cuts the power of all machines, and boots each again after a random delay.
 pub fn everybody<L: Load>(world: &mut World<L>) {
     for at in 0..world.machines.len() {
         world.power_off(at);
@@ -42,7 +42,7 @@ pub fn everybody<L: Load>(world: &mut World<L>) {
     }
 }
 
-/// A machine stands still: for less than a token, or for longer.
+/// Freezes a random machine, for less or more than a token timeout.
 pub fn pause<L: Load>(world: &mut World<L>) {
     let at = somebody(world);
     let token = world.config.token.as_nanos() as u64;
@@ -50,10 +50,10 @@ pub fn pause<L: Load>(world: &mut World<L>) {
     world.pause(at, ns);
 }
 
-/// Two parts that do not hear each other.
+/// Splits the network into two random partitions.
 pub fn partition<L: Load>(world: &mut World<L>) {
     let sides: Vec<bool> = world.machines.iter().map(|_| world.rng.chance(50)).collect();
-    world.note(|| format!("the network falls apart: {sides:?}"));
+    world.note(|| format!("the network is partitioned: {sides:?}"));
     for from in 0..sides.len() {
         for to in (0..sides.len()).filter(|to| sides[from] != sides[*to]) {
             world.network.cut(from, to);
@@ -61,7 +61,7 @@ pub fn partition<L: Load>(world: &mut World<L>) {
     }
 }
 
-/// Nothing leaves a machine any more, or nothing arrives there.
+/// Drops all packets from, or all packets to, one random machine.
 pub fn one_way<L: Load>(world: &mut World<L>) {
     let (at, leaves) = (somebody(world), world.rng.chance(50));
     world.note(|| format!("nothing {} {at}", if leaves { "leaves" } else { "reaches" }));
@@ -71,17 +71,17 @@ pub fn one_way<L: Load>(world: &mut World<L>) {
     }
 }
 
-/// Two that hear everybody else do not hear each other.
+/// Cuts the link between two random machines, which both still reach all others.
 pub fn one_cable<L: Load>(world: &mut World<L>) {
     let (a, b) = (somebody(world), somebody(world));
-    world.note(|| format!("{a} and {b} do not hear each other"));
+    world.note(|| format!("the link between {a} and {b} is cut"));
     world.network.cut(a, b);
     world.network.cut(b, a);
 }
 
-/// Much is lost on the way.
+/// Makes the whole network drop 5, 30 or 60 percent of its packets.
 pub fn loss<L: Load>(world: &mut World<L>) {
     world.network.loss_percent = world.rng.pick(&[5, 30, 60]);
     let percent = world.network.loss_percent;
-    world.note(|| format!("{percent} % are lost"));
+    world.note(|| format!("{percent} % packet loss"));
 }

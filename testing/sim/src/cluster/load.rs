@@ -1,28 +1,29 @@
-//! What runs on a cluster's nodes.
+//! The interface for workloads that run on top of the simulated membership.
 
 use std::fmt::Debug;
 
 use super::world::World;
 
-/// Programs that rely on who is in the cluster, and who may write.
+/// A workload that depends on the cluster's membership and write leases.
 pub trait Load: Sized {
-    /// What happens to them.
+    /// The workload's own events in the simulation's queue.
     type Event: Debug;
 
-    /// Something does.
+    /// Handles one of the workload's events when it is due.
     fn happen(world: &mut World<Self>, event: Self::Event);
 
-    /// A node's daemon has started.
+    /// Called when the cluster daemon on machine `at` has started.
     fn started(world: &mut World<Self>, at: usize);
 
-    /// It has ended, and if the machine `is_off`, everything there.
+    /// Called when the daemon on machine `at` has died. With `is_off`, the whole machine has.
     fn ended(world: &mut World<Self>, at: usize, is_off: bool);
 
-    /// A node is in another view, or may write in it. If it `was_lost`, the others have gone on without it before.
+    /// Called when a node has installed a view, has its first write lease in one, or has learned that it was
+    /// evicted.
     fn stands(world: &mut World<Self>, at: usize, was_lost: bool);
 }
 
-/// Nothing does.
+/// The empty workload, for simulating membership alone.
 impl Load for () {
     type Event = ();
 

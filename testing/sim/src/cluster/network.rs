@@ -1,41 +1,42 @@
-//! Datagrams: lost, late, out of order, twice; and cut one way or both.
+//! A datagram network that loses, delays, reorders and duplicates packets, and can be cut in one or both
+//! directions.
 
 use crate::rng::Rng;
 
-/// What all links are like.
+/// The latency, loss rate and cuts of the simulated network.
 #[derive(Debug)]
 pub struct Network {
-    /// Nanoseconds on the way, from and to.
+    /// The minimum and maximum one-way latency, in nanoseconds.
     pub latency: (u64, u64),
-    /// So many of a hundred do not arrive.
+    /// The percentage of datagrams that are dropped.
     pub loss_percent: u64,
-    /// Nothing arrives from the first of these at the second.
+    /// The (sender, receiver) pairs between which all packets are dropped.
     cuts: Vec<(usize, usize)>,
 }
 
 impl Network {
-    /// Whole.
+    /// Creates a network without loss or cuts.
     pub fn new(latency: (u64, u64)) -> Self {
         Self { latency, loss_percent: 0, cuts: Vec::new() }
     }
 
-    /// Nothing arrives any more.
+    /// Drops all packets from `from` to `to`, in that direction only.
     pub fn cut(&mut self, from: usize, to: usize) {
         self.cuts.push((from, to));
     }
 
-    /// All cables are mended.
+    /// Removes all cuts and packet loss.
     pub fn heal(&mut self) {
         self.cuts.clear();
         self.loss_percent = 0;
     }
 
-    /// Whether a connection from one to the other ends, for it needs both ways.
+    /// Whether either direction is cut, which breaks a TCP connection between the two machines.
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cuts.contains(&(from, to)) || self.cuts.contains(&(to, from))
     }
 
-    /// After how long each copy of a datagram arrives.
+    /// The delay of each delivered copy of a datagram: none if it is lost, two if it is duplicated.
     pub fn travels(&self, from: usize, to: usize, rng: &mut Rng) -> Vec<u64> {
         if self.cuts.contains(&(from, to)) || rng.chance(self.loss_percent) {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! A machine: what runs on it, and its clock.
+//! A simulated machine: its daemon, its clock and its persistent state.
 
 use cluster_engine::{Lease, Membership, Permit, View, Witness};
 use cluster_format::{History, ViewId};
@@ -6,46 +6,45 @@ use units::Instant;
 
 use crate::clock::Clock;
 
-/// What runs on a machine.
+/// The cluster software that runs on a machine.
 #[derive(Debug)]
 pub enum Program {
-    /// It is off.
+    /// The machine is off, or its daemon is dead.
     Nothing,
-    /// A node.
+    /// A cluster node's membership state machine.
     Node(Box<Membership>),
-    /// The witness.
+    /// The network witness's state machine.
     Witness(Box<Witness>),
 }
 
-/// A machine.
+/// One simulated machine, with the bookkeeping for the invariant checks.
 #[derive(Debug)]
 pub struct Machine {
-    /// Counts its starts.
+    /// A random id that changes at each boot.
     pub life: u64,
-    /// What runs.
     pub program: Program,
-    /// Its monotonic clock.
+    /// The machine's monotonic clock, which may drift.
     pub clock: Clock,
-    /// It stands still until then, by the world's clock.
+    /// The simulation time until which the machine is frozen.
     pub paused_until: u64,
-    /// The last one it got, and who was in that view.
+    /// The node's latest write lease, and the view that it was granted in.
     pub permit: (Permit, View),
-    /// Others have had leave to write in a view without it, and it has not heard that.
+    /// A view without this node has held a write lease, and the node has not learned of that yet.
     pub is_passed_over: bool,
-    /// It has had leave since it heard such a thing last.
+    /// The node has held a write lease since it last started or learned of an eviction.
     pub has_written: bool,
-    /// What the witness that runs there has to find when it starts again.
+    /// The witness's persistent state, which survives a restart.
     pub served: History,
-    /// What the node has to find then.
+    /// The node's persistent state, which survives a restart.
     pub permitted: ViewId,
-    /// Its part in the lease of a shared disk, if that is the witness.
+    /// The node's state machine for the witness disk, if the cluster has one.
     pub lease: Option<Lease>,
-    /// When its timer is due, by the world's clock.
+    /// The simulation time at which the node's timer is due.
     pub timer_at: u64,
 }
 
 impl Machine {
-    /// Off.
+    /// Creates a machine that is powered off.
     pub fn new(clock: Clock) -> Self {
         let permit = (Permit::default(), View::default());
         Self {
@@ -63,7 +62,7 @@ impl Machine {
         }
     }
 
-    /// The node that runs there.
+    /// The membership state machine, if a node daemon runs on this machine.
     pub fn node(&self) -> Option<&Membership> {
         match &self.program {
             Program::Node(node) => Some(node),
@@ -71,13 +70,13 @@ impl Machine {
         }
     }
 
-    /// The view whose permit it has.
+    /// The view in which this machine holds an unexpired write lease, if any.
     pub fn writes_in(&self) -> Option<&View> {
         let (permit, view) = &self.permit;
         (self.node().is_some() && permit.until > self.now()).then_some(view)
     }
 
-    /// What its clock shows.
+    /// The current time on this machine's own clock.
     pub fn now(&self) -> Instant {
         self.clock.now()
     }

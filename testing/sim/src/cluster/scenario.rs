@@ -1,17 +1,17 @@
-//! A whole run, by seed: the cluster starts, suffers, and is left in peace.
+//! One seeded run: the cluster boots, suffers random faults, and must converge once they end.
 
 use super::faults::{everybody, loss, one_cable, one_way, partition, pause, power};
 use super::load::Load;
 use super::world::{Happening, World, show};
 use crate::world::S;
 
-/// Something that happens to the cluster.
+/// Injects one fault.
 type Step = fn(&mut World<()>);
 
 const STEPS: [Step; 10] =
     [power, power, everybody, pause, pause, partition, partition, one_way, one_cable, loss];
 
-/// A whole run. What went wrong is in the world.
+/// Runs the scenario. Any violation is left in `world.fault`.
 pub fn run(world: &mut World<()>) {
     for at in 0..world.machines.len() {
         let delay = if world.rng.chance(70) { 0 } else { world.rng.within(0, 10 * S) };
@@ -25,7 +25,7 @@ pub fn run(world: &mut World<()>) {
         let pause = world.rng.within(0, 4 * token);
         world.run_for(pause);
         if world.rng.chance(40) {
-            world.note(|| "the network is whole".into());
+            world.note(|| "the network is healed".into());
             world.network.heal();
         }
         if world.rng.chance(30) {
@@ -38,12 +38,13 @@ pub fn run(world: &mut World<()>) {
     }
 }
 
-/// Tokens until all have found together: two that did not wait for each other ask again after ten.
+/// The token timeouts allowed for convergence. Two nodes that gave up on each other retry after about ten.
 const PATIENCE_TOKENS: u64 = 20;
 
-/// Nothing is broken any more, as soon as those who stand still go on.
+/// Ends all faults: heals the network, disables fencing and boots all machines. Frozen machines resume by
+/// themselves.
 pub fn mend<L: Load>(world: &mut World<L>) {
-    world.note(|| "nothing is broken any more".into());
+    world.note(|| "all faults have ended".into());
     world.network.heal();
     world.fencing_ns = None;
     for at in 0..world.machines.len() {
@@ -51,7 +52,7 @@ pub fn mend<L: Load>(world: &mut World<L>) {
     }
 }
 
-/// Then all are in one view and may write, and it stays so.
+/// Ends all faults, then checks that all nodes reach one view with write leases and stay in it.
 fn settle(world: &mut World<()>) {
     mend(world);
     let token = world.config.token.as_nanos() as u64;
@@ -63,11 +64,11 @@ fn settle(world: &mut World<()>) {
     }
     let unsettled_at_first = unsettled(world);
     world.run_for(3 * token);
-    let why = unsettled_at_first.or_else(|| unsettled(world).map(|why| format!("it does not last: {why}")));
-    world.fault = world.fault.take().or(why.map(|why| format!("nothing is broken any more, and {why}")));
+    let why = unsettled_at_first.or_else(|| unsettled(world).map(|why| format!("the cluster is not stable: {why}")));
+    world.fault = world.fault.take().or(why.map(|why| format!("all faults have ended, but {why}")));
 }
 
-/// What keeps them from being one cluster.
+/// Why the nodes are not yet one cluster with write leases, or `None` if they are.
 fn unsettled(world: &World<()>) -> Option<String> {
     let nodes = || world.nodes().map(|at| &world.machines[at]);
     let views: Vec<_> = nodes().filter_map(|machine| machine.node()).map(|node| node.view()).collect();

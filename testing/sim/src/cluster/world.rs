@@ -1,4 +1,5 @@
-//! The world of one run: a clock, a queue of events, machines, a network between them.
+//! The state of one simulation run: the clock, the event queue, the machines and the network, with the
+//! invariant checks.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,72 +16,72 @@ use crate::queue::Queue;
 use crate::rng::Rng;
 use crate::world::{MS, S, US};
 
-/// The witness's machine; node 1 runs on machine 1.
+/// The index of the witness's machine. Node N runs on machine N.
 const WITNESS_AT: usize = WITNESS as usize;
 
-/// Between two attempts to turn a machine off.
+/// The pause between attempts to fence a machine.
 const FENCE_INTERVAL: u64 = 500 * MS;
 
-/// What happens.
+/// An event in the simulation's queue. `E` is the workload's event type.
 #[derive(Debug)]
 pub enum Happening<E> {
-    /// Bytes reach a machine.
+    /// A datagram arrives at a machine.
     Arrives { to: usize, bytes: Rc<[u8]> },
-    /// What runs there has asked for it.
+    /// A node's membership timer fires.
     Timer { at: usize, life: u64, due: u64 },
-    /// A node looks at the shared disk.
+    /// A node starts a read of the witness disk.
     Looks { at: usize, life: u64 },
-    /// A write arrives at the shared disk, whatever has become of who sent it.
+    /// A write takes effect on the witness disk, even if its sender has died since.
     Lands(LeaseRecord),
-    /// What it had read when it is told so; with a record: that has been written.
+    /// A node's read of the witness disk completes, or its write if `written` is set.
     DiskDone { at: usize, life: u64, began: units::Instant, written: Option<LeaseRecord>, found: LeaseRecord },
-    /// A machine starts.
+    /// A machine boots, unless it is already running.
     Boots { at: usize },
-    /// A fence agent turns a machine off.
+    /// A fence agent tries to power off the target's machine.
     Fences { by: (usize, u64), target: Member },
-    /// It tells so.
+    /// The fence agent reports success to the node that ran it.
     Fenced { by: (usize, u64), target: Member },
-    /// Something of what runs there besides.
+    /// An event of the workload.
     Load(E),
 }
 
-/// Everything.
+/// The whole simulated cluster. All randomness derives from the seed, so a run can be replayed exactly.
 pub struct World<L: Load> {
     now: Rc<Cell<u64>>,
     queue: Queue<Happening<L::Event>>,
-    /// What runs on the machines besides.
+    /// The state of the workload on top of membership.
     pub load: L,
-    /// The witness, then the nodes.
+    /// The witness's machine, followed by those of the nodes.
     pub machines: Vec<Machine>,
-    /// Between them.
     pub network: Network,
-    /// The shared disk that is the witness; else that is a machine.
+    /// The record on the witness disk, or `None` if the witness is a machine or absent.
     pub disk: Option<LeaseRecord>,
-    /// What all nodes are told.
+    /// The membership configuration that all nodes share.
     pub config: Config,
-    /// There is a fence agent, and it needs so long.
+    /// The range of a fence agent's latency in nanoseconds, or `None` without fencing.
     pub fencing_ns: Option<(u64, u64)>,
-    /// So many of a hundred attempts fail.
+    /// The percentage of fencing attempts that fail.
     fencing_fails_percent: u64,
-    /// Randomness of the network.
+    /// The random source for packet loss and latency.
     net_rng: Rng,
-    /// Of the shared disk.
+    /// The random source for the witness disk.
     disk_rng: Rng,
-    /// Of everything else.
+    /// The random source for everything but the network and the disk.
     pub rng: Rng,
-    /// The first thing that went wrong.
+    /// The invariant violation that ended the run, if any.
     pub fault: Option<String>,
-    /// Events so far.
+    /// The number of events processed so far.
     pub events: u64,
-    /// Permits so far.
+    /// The number of write leases granted or extended so far.
     pub permits: u64,
-    /// Of the whole course of events.
+    /// A hash over the run's events, for checking that a seed replays identically.
     pub trace_hash: u64,
     tracing: bool,
 }
 
 impl<L: Load> World<L> {
-    /// As the seed says; every machine is off. There are as many nodes as one of `sizes`; `load` is for all machines. Clocks are wrong by up to `drift_permille`.
+    /// Builds a cluster from `seed`, with all machines off. The node count is drawn from `sizes`, and clocks
+    /// drift by up to `drift_permille`. The last argument builds the workload for a number of machines.
     pub fn new(
         seed: u64,
         tracing: bool,
@@ -134,34 +135,34 @@ impl<L: Load> World<L> {
         }
     }
 
-    /// Machines with nodes.
+    /// The indexes of the machines that run nodes, which excludes the witness.
     pub fn nodes(&self) -> std::ops::Range<usize> {
         1..self.machines.len()
     }
 
-    /// By the world's clock.
+    /// The simulation time in nanoseconds, free of any machine's drift.
     pub fn time(&self) -> u64 {
         self.now.get()
     }
 
-    /// How much longer a machine stands still.
+    /// The remaining nanoseconds for which a machine is frozen, or `None` if it is not.
     pub fn pause_left(&self, at: usize) -> Option<u64> {
         self.machines[at].paused_until.checked_sub(self.now.get()).filter(|left| *left > 0)
     }
 
-    /// Says what happens, to whoever reads along.
+    /// Prints a line with the simulation time, if tracing is on.
     pub fn note(&self, what: impl FnOnce() -> String) {
         if self.tracing {
             println!("{:10.3} ms  {}", self.now.get() as f64 / 1e6, what());
         }
     }
 
-    /// Plans something.
+    /// Queues an event to occur `in_ns` nanoseconds from now.
     pub fn plan(&mut self, in_ns: u64, what: Happening<L::Event>) {
         self.queue.add(self.now.get() + in_ns, what);
     }
 
-    /// Lets time pass, until something goes wrong.
+    /// Processes events for `ns` nanoseconds of simulation time, or until an invariant is violated.
     pub fn run_for(&mut self, ns: u64) {
         let end = self.now.get() + ns;
         while self.fault.is_none()
@@ -202,7 +203,7 @@ impl<L: Load> World<L> {
         match what {
             Happening::Arrives { to, bytes } => match Beat::decode(&bytes) {
                 Ok(beat) => self.hear(to, beat),
-                Err(why) => self.fault = Some(format!("a beat comes out as {why}")),
+                Err(why) => self.fault = Some(format!("a heartbeat does not decode: {why}")),
             },
             Happening::Timer { at, life, due } => {
                 let machine = &self.machines[at];
@@ -221,13 +222,13 @@ impl<L: Load> World<L> {
         }
     }
 
-    /// Turns a machine on.
+    /// Boots a machine with a new incarnation, unless it is already running.
     fn boot(&mut self, at: usize) {
         if !matches!(self.machines[at].program, Program::Nothing) {
             return;
         }
         self.note(|| format!("{at} boots"));
-        // Lives have no order.
+        // Incarnations are random, so the engine cannot rely on their order.
         let life = self.rng.next() | 1;
         let (config, machine) = (self.config.clone(), &mut self.machines[at]);
         let now = machine.now();
@@ -237,7 +238,7 @@ impl<L: Load> World<L> {
         (machine.has_written, machine.is_passed_over) = (false, false);
         machine.timer_at = 0;
         if at == WITNESS_AT && self.disk.is_some() {
-            // The disk needs no machine.
+            // A witness disk needs no machine.
         } else if at == WITNESS_AT {
             machine.program = Program::Witness(Box::new(Witness::new(config, life, now, machine.served)));
         } else {
@@ -252,27 +253,27 @@ impl<L: Load> World<L> {
         }
     }
 
-    /// Its power fails.
+    /// Cuts a machine's power, which ends its daemon and its workload.
     pub fn power_off(&mut self, at: usize) {
         self.note(|| format!("{at} is off"));
         self.machines[at].program = Program::Nothing;
         L::ended(self, at, true);
     }
 
-    /// The cluster's daemon is killed there, or the witness.
+    /// Kills the cluster or witness daemon on a machine, leaving the workload running.
     pub fn kill(&mut self, at: usize) {
         self.note(|| format!("the daemon of {at} is killed"));
         self.machines[at].program = Program::Nothing;
         L::ended(self, at, false);
     }
 
-    /// It stands still.
+    /// Freezes a machine for `ns` nanoseconds. Its events are postponed, but its clock keeps running.
     pub fn pause(&mut self, at: usize, ns: u64) {
-        self.note(|| format!("{at} stands still for {} ms", ns / MS));
+        self.note(|| format!("{at} is frozen for {} ms", ns / MS));
         self.machines[at].paused_until = self.now.get() + ns;
     }
 
-    /// How long the disk takes: a moment as a rule, and now and then very long.
+    /// Draws a disk latency: usually milliseconds, but sometimes several token timeouts.
     fn disk_latency(&mut self) -> u64 {
         let token = self.config.token.as_nanos() as u64;
         if self.disk_rng.chance(2) {
@@ -320,7 +321,7 @@ impl<L: Load> World<L> {
     }
 
     fn fence(&mut self, by: (usize, u64), target: Member) {
-        // Whoever wanted it may be off himself, or everything is well again.
+        // The requesting node may have died, or the target may have rejoined.
         let fencer = self.machines[by.0].node().filter(|_| self.machines[by.0].life == by.1);
         let is_wanted =
             fencer.is_some_and(|node| !node.view().members.iter().any(|member| member.node == target.node));
@@ -328,7 +329,7 @@ impl<L: Load> World<L> {
             return;
         }
         if self.rng.chance(self.fencing_fails_percent) {
-            self.note(|| format!("{} does not get {} fenced", by.0, target.node));
+            self.note(|| format!("{} fails to fence {}", by.0, target.node));
             return self.plan(FENCE_INTERVAL, Happening::Fences { by, target });
         }
         self.note(|| format!("{} fences {}", by.0, target.node));
@@ -361,7 +362,7 @@ impl<L: Load> World<L> {
         }
     }
 
-    /// Tells a node, and does what it says.
+    /// Passes an event to a node's state machine, performs its actions and checks the invariants.
     pub fn tell(&mut self, at: usize, event: Event) {
         let machine = &mut self.machines[at];
         let (now, life) = (machine.now(), machine.life);
@@ -394,7 +395,7 @@ impl<L: Load> World<L> {
                 }
                 Action::Install { view, was_lost } => {
                     self.note(|| {
-                        format!("{at} is in {}{}", show(&view), if was_lost { ", was lost" } else { "" })
+                        format!("{at} is in {}{}", show(&view), if was_lost { ", was evicted" } else { "" })
                     });
                     has_lost |= was_lost;
                     if was_lost {
@@ -414,7 +415,7 @@ impl<L: Load> World<L> {
                     self.machines[at].has_written = true;
                     self.permits += 1;
                     if self.machines[at].is_passed_over {
-                        let why = "does not know that others have gone on without it";
+                        let why = "has not learned of its eviction";
                         self.fault = Some(format!("{at} may write, and {why}"));
                     }
                     self.check_permit(at);
@@ -440,12 +441,12 @@ impl<L: Load> World<L> {
         }
     }
 
-    /// When all in a view know that one of them may write, they can do what needs them all: those outside have to hear that before they may
-    /// write again.
+    /// Marks the nodes outside `view` as evicted, once all its members know of a write lease in it. Those
+    /// nodes must learn of the eviction before they write again.
     fn pass_over(&mut self, view: &View) {
         let is_known = |member: &Member| {
             let machine = &self.machines[member.node as usize];
-            // Whoever hears of it in another view is too late for that.
+            // A member that learns of the lease only in a later view does not count.
             machine.permitted == view.id && machine.node().is_some_and(|node| node.view().id == view.id)
         };
         if !view.members.iter().all(is_known) {
@@ -458,7 +459,7 @@ impl<L: Load> World<L> {
         }
     }
 
-    /// Nobody outside the view of whoever may write has leave to write.
+    /// Checks the central invariant: of two nodes with write leases, the later view contains both.
     fn check_permit(&mut self, at: usize) {
         let Some(mine) = self.machines[at].writes_in() else { return };
         for other in self.nodes().filter(|other| *other != at) {
@@ -475,7 +476,7 @@ impl<L: Load> World<L> {
     }
 }
 
-/// For people.
+/// Formats a view as its number, coordinator and members, for traces and failure messages.
 pub fn show(view: &View) -> String {
     let nodes: Vec<_> = view.members.iter().map(|member| member.node.to_string()).collect();
     format!("view {} of {} {{{}}}", view.id.number, view.id.representative.node, nodes.join(" "))

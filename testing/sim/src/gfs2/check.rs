@@ -1,4 +1,4 @@
-//! What must be true at every step.
+//! The invariants that are checked at every step of the GFS2 simulation.
 
 use cluster_engine::dlm::Mode;
 use gfs2_fs::LockName;
@@ -7,13 +7,14 @@ use super::World;
 use super::disk::Content;
 
 impl World {
-    /// Whether a node relies on what it has locked: without leave to write it may have been lost.
+    /// Whether a node's mount has a write lease. Without one it may have been evicted, so its locks do not
+    /// count.
     fn may_write(&self, at: usize) -> bool {
         let clock_ns = self.machines[at].now().0;
         self.load.mounts[at].as_ref().is_some_and(|mount| mount.may_write(clock_ns))
     }
 
-    /// No two that may write have locks that exclude each other.
+    /// Checks that no two mounts with write leases hold conflicting locks.
     pub fn check_lock(&mut self, at: usize, name: LockName, mode: Mode) {
         if !self.may_write(at) {
             return;
@@ -22,17 +23,17 @@ impl World {
             let theirs = self.load.mounts[other].as_ref().and_then(|mount| mount.mode(name));
             if let Some(theirs) = theirs.filter(|theirs| !theirs.allows(mode) && self.may_write(other)) {
                 self.fault = Some(format!(
-                    "{at} has {name:?} in {mode:?}, which excludes that {other} has it in {theirs:?}"
+                    "{at} holds {name:?} in {mode:?}, which conflicts with {other} holding it in {theirs:?}"
                 ));
             }
         }
     }
 
-    /// Nobody sees what is not there any more.
+    /// Checks that a mount with a write lease never sees stale contents of a block.
     pub fn check_block(&mut self, at: usize, block: u64, content: Content) {
         let latest = self.load.disk.latest(block);
         if self.may_write(at) && content != latest {
-            self.fault = Some(format!("{at} takes {content:x} for what block {block} has: {latest:x}"));
+            self.fault = Some(format!("{at} sees {content:x} in block {block}, but the latest content is {latest:x}"));
         }
     }
 }

@@ -1,44 +1,44 @@
-//! TCP, as far as anybody sees it: what is said arrives in order, or nothing does any more.
+//! A model of a TCP connection: messages arrive in order until it breaks.
 
 use std::cell::Cell;
 
-/// Between two daemons; one may be connected with itself.
+/// A connection between two daemons. A daemon may be connected to itself.
 #[derive(Debug)]
 pub struct Connection {
-    /// Machine and life of who has called, and of who was called.
+    /// The machine and incarnation of the initiator and of the acceptor.
     ends: [(usize, u64); 2],
-    /// When the last word arrives at each end.
+    /// The arrival time of the latest message at each end.
     latest: [Cell<u64>; 2],
     is_broken: Cell<bool>,
 }
 
 impl Connection {
-    /// A new one.
+    /// Opens a connection between two daemons, each given as machine and incarnation.
     pub fn new(caller: (usize, u64), called: (usize, u64)) -> Self {
         Self { ends: [caller, called], latest: Default::default(), is_broken: Cell::new(false) }
     }
 
-    /// Nothing arrives any more at either end.
+    /// Breaks the connection, which drops all messages in flight.
     pub fn end(&self) {
         self.is_broken.set(true);
     }
 
-    /// Whether that is so.
+    /// Whether the connection has been closed or broken.
     pub fn is_broken(&self) -> bool {
         self.is_broken.get()
     }
 
-    /// Both ends: machine and life.
+    /// The machine and incarnation of both ends.
     pub fn ends(&self) -> [(usize, u64); 2] {
         self.ends
     }
 
-    /// The end that is not on this machine.
+    /// The machine at the other end from `at`.
     pub fn other(&self, at: usize) -> usize {
         self.ends[usize::from(self.ends[0].0 == at)].0
     }
 
-    /// When a word arrives that would be there at this time if nothing was said before.
+    /// The arrival time of a message that would be due at `time`, delayed if needed to keep the order.
     pub fn arrives(&self, to: usize, time: u64) -> u64 {
         let latest = &self.latest[usize::from(self.ends[1].0 == to)];
         latest.set(time.max(latest.get()));

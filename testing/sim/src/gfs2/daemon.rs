@@ -1,4 +1,5 @@
-//! A node's lock manager, as `cluster-node` drives it (`locks`, `resources::member`).
+//! A model of the cluster daemon around the real lock manager, mirroring `dlm` and `resources::executor` of
+//! `cluster-node`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -15,34 +16,34 @@ use super::stack::{Event, Said, Stack};
 use crate::cluster::world::Happening;
 use crate::world::{MS, US};
 
-/// What is due every now and then.
+/// The interval of the daemon's retry timer.
 const TEND_INTERVAL: u64 = 100 * MS;
 
-/// Names that nobody locks are forgotten each time that so much has been tended.
+/// Unused resources are dropped once in this many timer ticks.
 const FORGET_TURNS: u64 = 100;
 
-/// One daemon's.
+/// The DLM state of one node's daemon.
 #[derive(Debug)]
 pub struct Daemon {
-    /// The process.
+    /// The incarnation of the daemon process.
     pub life: u64,
     pub manager: Manager,
-    /// Another one when all is forgotten.
+    /// The lock manager's incarnation, which changes whenever all lock state is discarded.
     locks_life: u64,
     lives: BTreeMap<NodeId, u64>,
     parts: BTreeMap<String, Part>,
-    /// Where what is for a node is written.
+    /// The connection used for sending to each node.
     wires: BTreeMap<NodeId, Rc<Connection>>,
-    /// All to other lock managers.
+    /// All open connections to other lock managers.
     pub connections: Vec<Rc<Connection>>,
     called: BTreeSet<NodeId>,
-    /// With whoever decides, in which view.
+    /// The connection to the coordinator, and the view that it is for.
     session: Option<(Rc<Connection>, ViewId)>,
-    /// Whoever wants to decide in a view that this node is not in yet.
+    /// Connections from coordinators of views that this node has not installed yet.
     early: Vec<(Rc<Connection>, ViewId)>,
-    /// The last thing that it was told to do.
+    /// The number of the latest update from the coordinator.
     number: u64,
-    /// The others have gone on without this node, and not everything here has ended.
+    /// The node was evicted and has not discarded its locks yet.
     is_left_over: bool,
     pub leader: Option<Leader>,
     turns: u64,
@@ -69,15 +70,15 @@ impl Daemon {
     }
 }
 
-/// The daemon's, where it is known to run.
+/// Borrows the daemon of a machine on which it is known to run.
 macro_rules! daemon {
     ($world:expr, $at:expr) => {
-        $world.load.daemons[$at].as_mut().expect("it runs")
+        $world.load.daemons[$at].as_mut().expect("the daemon is running")
     };
 }
 
 impl World {
-    /// Has the lock manager do something, and does what follows.
+    /// Calls a node's lock manager, first pausing it if there is no write lease, and performs its outputs.
     pub fn lock(&mut self, at: usize, act: impl FnOnce(&mut Manager, &mut Vec<Output>)) {
         let may_lock = self.leave_to_write(at) > self.machines[at].now();
         let daemon = daemon!(self, at);
@@ -90,7 +91,7 @@ impl World {
             match output {
                 Output::Packet(to, packet) => match daemon!(self, at).wires.get(&to).cloned() {
                     Some(wire) => self.say(at, &wire, Said::Packet(packet)),
-                    // What may not be lost is said again on the first connection.
+                    // Reliable packets are retransmitted once the connection is up.
                     None => self.call(at, to),
                 },
                 Output::News(program, news) => self.tell_program(at, program, Some(news)),
@@ -99,7 +100,7 @@ impl World {
         }
     }
 
-    /// Until when programs may write: not before they have let go of what they had when the others went on without this node.
+    /// Until when clients may write. After an eviction they may not, until the old locks are discarded.
     fn leave_to_write(&self, at: usize) -> Instant {
         let is_left_over = self.load.daemons[at].as_ref().is_some_and(|daemon| daemon.is_left_over);
         if is_left_over { Instant::default() } else { self.machines[at].permit.0.until }
@@ -109,7 +110,7 @@ impl World {
         self.plan(self.load.socket_ns, Happening::Load(Event::News { at, mount: program, news }));
     }
 
-    /// A program says something, or has ended.
+    /// Passes a client's request to the lock manager. `None` stands for the client's disconnect.
     pub fn take_order(&mut self, at: usize, program: ProgramId, order: Option<Order>) {
         let Some(order) = order else {
             self.lock(at, |manager, out| manager.end(program, out));
@@ -125,7 +126,7 @@ impl World {
         }
     }
 
-    /// Tells whoever writes to what others share how long he may.
+    /// Sends the current write lease to the clients that write to shared storage.
     fn permit(&mut self, at: usize) {
         let until = self.leave_to_write(at);
         let programs: Vec<ProgramId> = daemon!(self, at).manager.guarded().collect();
@@ -134,7 +135,7 @@ impl World {
         }
     }
 
-    /// Tells whoever decides that parts are otherwise.
+    /// Reports the node's lockspaces to the coordinator, if they have changed.
     fn tell_parts(&mut self, at: usize) {
         let daemon = daemon!(self, at);
         let parts = daemon.manager.parts();
@@ -152,7 +153,7 @@ impl World {
         self.say(at, &session, Said::Has { number, life, parts, is_left_over });
     }
 
-    /// Does what is due every now and then.
+    /// Runs one tick of the daemon's timer, and schedules the next.
     pub fn tend(&mut self, at: usize, life: u64) {
         self.permit(at);
         let daemon = daemon!(self, at);
@@ -182,7 +183,7 @@ impl World {
         }
     }
 
-    /// A call is answered, or not.
+    /// Completes a connection attempt to another lock manager, if that node is reachable.
     pub fn called(&mut self, at: usize, node: NodeId) {
         daemon!(self, at).called.remove(&node);
         if let Some(connection) = self.connect(at, node as usize) {
@@ -191,7 +192,7 @@ impl World {
         }
     }
 
-    /// Whoever has no connection to write to takes this one, and first says what may have been lost.
+    /// Adds a connection. If it is the first to that node, unacknowledged packets are retransmitted on it.
     pub fn greet(&mut self, at: usize, connection: Rc<Connection>) {
         let node = connection.other(at) as NodeId;
         let daemon = daemon!(self, at);
@@ -205,7 +206,7 @@ impl World {
         }
     }
 
-    /// A connection has ended.
+    /// Removes a connection after the daemon has noticed that it is closed.
     pub fn hang_up(&mut self, at: usize, connection: &Rc<Connection>) {
         let daemon = daemon!(self, at);
         daemon.wires.retain(|_, wire| !Rc::ptr_eq(wire, connection));
@@ -216,7 +217,7 @@ impl World {
         self.lose_follower(at, connection);
     }
 
-    /// Somebody wants to decide for a view.
+    /// Accepts a coordinator's connection, or parks it until this node has installed its view.
     pub fn follow(&mut self, at: usize, connection: Rc<Connection>, view: ViewId) {
         let own = self.machines[at].node().map(|node| node.view().id);
         let daemon = daemon!(self, at);
@@ -228,7 +229,8 @@ impl World {
         }
     }
 
-    /// Does what has been decided.
+    /// Applies the coordinator's update and reports back. An update from a stale session closes the
+    /// connection.
     pub fn obey(&mut self, at: usize, connection: &Rc<Connection>, told: Told) {
         let own = self.machines[at].node().map(|node| node.view().id);
         let daemon = daemon!(self, at);
@@ -255,7 +257,7 @@ impl World {
         self.report(at);
     }
 
-    /// The node is in another view, or may write in it.
+    /// Reacts to a new view, a new write lease or an eviction.
     pub fn stand(&mut self, at: usize, was_lost: bool) {
         let view = self.machines[at].node().map(|node| node.view().id);
         let daemon = daemon!(self, at);
@@ -265,12 +267,12 @@ impl World {
         if was_lost {
             daemon.is_left_over = true;
             let life = daemon.life;
-            // Whoever sees to that may still be stopping something else.
+            // The thread that discards the locks may still be busy stopping a resource.
             let delay = self.rng.pick(&[10 * US, MS, 500 * MS]);
             self.plan(delay, Happening::Load(Event::Abandons { at, life }));
         }
         for (connection, early) in std::mem::take(&mut daemon!(self, at).early) {
-            // Whoever is not there yet waits on.
+            // A coordinator whose view is still not installed is parked again.
             if !connection.is_broken() {
                 self.follow(at, connection, early);
             }
@@ -278,7 +280,7 @@ impl World {
         self.begin_to_lead(at);
     }
 
-    /// The others have gone on without this node: nobody here has a lock any more.
+    /// Discards all locks and disconnects all clients and peers after an eviction.
     pub fn abandon(&mut self, at: usize) {
         let life = self.rng.next();
         let daemon = daemon!(self, at);
@@ -295,7 +297,7 @@ impl World {
 }
 
 impl Stack {
-    /// Whether a daemon runs in this life.
+    /// Whether this incarnation of the daemon is running on machine `at`.
     pub fn runs(&self, at: usize, life: u64) -> bool {
         self.daemons[at].as_ref().is_some_and(|daemon| daemon.life == life)
     }

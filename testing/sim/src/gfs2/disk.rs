@@ -1,75 +1,77 @@
-//! The disk that all nodes share: blocks, journals, and what must be there.
+//! A model of the shared disk, with blocks and journals. It tracks the latest committed contents for the
+//! checks.
 
 use std::collections::BTreeMap;
 
-/// What a block holds: each change writes a number that was never there before. 0: nobody has written it.
+/// The contents of a block. Every change writes a unique number, and 0 means never written.
 pub type Content = u64;
 
-/// A change of a block.
+/// One transaction's change to a block.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Change {
-    /// What whoever made it has seen there.
+    /// The contents that the writer saw before the change.
     pub before: Content,
-    /// What is there from then on.
+    /// The contents after the change.
     pub after: Content,
 }
 
-/// A transaction, by blocks.
+/// The changes of one transaction, by block number.
 pub type Transaction = BTreeMap<u64, Change>;
 
-/// One node's journal.
+/// The on-disk journal of one node.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Journal {
-    /// What has to be put back if its node dies, in this order.
+    /// The transactions to replay, in order, if the node dies.
     pub transactions: Vec<Transaction>,
-    /// Its node has not unmounted.
+    /// The journal's node has not unmounted cleanly.
     pub is_dirty: bool,
 }
 
-/// What a mount wants of the disk.
+/// A request from a mount to the disk.
 #[derive(Clone, Debug)]
 pub enum Io {
-    /// A block.
+    /// Reads the block with this number.
     Read(u64),
-    /// To where it belongs, what a journal has.
+    /// Writes journaled contents to a block's home location.
     Write(u64, Content),
-    /// A journal.
+    /// Reads the journal with this number.
     ReadJournal(u64),
-    /// One more transaction in a journal.
+    /// Appends a transaction to a journal.
     Commit(u64, Transaction),
-    /// Everything in it is where it belongs. It goes on, or its node unmounts.
+    /// Empties a journal after a checkpoint, and sets whether it stays dirty (still mounted).
     Empty(u64, bool),
 }
 
-/// What has been read.
+/// The result of a disk request.
 #[derive(Clone, Debug)]
 pub enum Found {
-    /// It was written.
+    /// A write has completed.
     Nothing,
-    /// A block's content.
+    /// The contents of the block that was read.
     Block(Content),
-    /// A journal.
+    /// The contents of the journal that was read.
     Journal(Journal),
 }
 
-/// The disk.
+/// The blocks and journals that all nodes share.
 #[derive(Debug)]
 pub struct Disk {
     blocks: Vec<Content>,
     journals: Vec<Journal>,
-    /// What nobody may lose: the last change of each block that is in a journal, or where it belongs.
+    /// The latest committed contents of each block, whether in a journal or at its home location. These must
+    /// never be lost.
     latest: Vec<Content>,
 }
 
 impl Io {
-    /// Whether leave to write is needed.
+    /// Whether the request changes the disk, and so needs a write lease.
     pub fn writes(&self) -> bool {
         !matches!(self, Self::Read(_) | Self::ReadJournal(_))
     }
 }
 
 impl Disk {
-    /// An empty one.
+    /// Creates a disk with zeroed blocks and clean journals.
     pub fn new(blocks: usize, journals: usize) -> Self {
         Self {
             blocks: vec![0; blocks],
@@ -78,25 +80,25 @@ impl Disk {
         }
     }
 
-    /// How many blocks it has.
+    /// The number of blocks on the disk.
     pub fn blocks(&self) -> u64 {
         self.blocks.len() as u64
     }
 
-    /// How many journals.
+    /// The number of journals on the disk.
     pub fn journals(&self) -> u64 {
         self.journals.len() as u64
     }
 
-    /// What whoever may read a block must see there.
+    /// The latest committed contents of `block`, which any lock holder must see.
     pub fn latest(&self, block: u64) -> Content {
         self.latest[block as usize]
     }
 
-    /// Reads or writes.
+    /// Performs a read or write.
     ///
     /// # Errors
-    /// Somebody writes over what he has not seen.
+    /// If a commit overwrites contents that its writer has not seen (a lost update).
     pub fn take(&mut self, io: &Io) -> Result<Found, String> {
         match io {
             Io::Read(block) => return Ok(Found::Block(self.blocks[*block as usize])),
@@ -119,7 +121,7 @@ impl Disk {
         let latest = &mut self.latest[block as usize];
         if *latest != change.before {
             return Err(format!(
-                "block {block}: {:x} is written over {:x} by who has seen {:x}",
+                "block {block}: {:x} is written over {:x} by a node that saw {:x}",
                 change.after, latest, change.before
             ));
         }
@@ -127,7 +129,7 @@ impl Disk {
         Ok(())
     }
 
-    /// What is not as it should be when everybody has unmounted.
+    /// Describes a block or journal that is wrong after all nodes have unmounted, if there is one.
     pub fn disorder(&self) -> Option<String> {
         let lost = (0..self.blocks.len()).find(|block| self.blocks[*block] != self.latest[*block]);
         if let Some(block) = lost {

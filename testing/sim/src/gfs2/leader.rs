@@ -1,4 +1,5 @@
-//! Who decides which node has which lockspace (`cluster-node`'s `resources::lead`).
+//! A model of the coordinator that decides lockspace membership, mirroring `resources::coordinator` of
+//! `cluster-node`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -13,10 +14,10 @@ use super::stack::{Event, Said};
 use crate::cluster::world::Happening;
 use crate::world::MS;
 
-/// Between two calls of a member that does not answer.
+/// The pause between attempts to connect to a member.
 const CALL_INTERVAL: u64 = 50 * MS;
 
-/// Decides for a view.
+/// The coordinator's state for one view.
 #[derive(Debug)]
 pub struct Leader {
     view: ViewId,
@@ -29,13 +30,13 @@ impl World {
         self.load.daemons[at].as_mut()?.leader.as_mut()
     }
 
-    /// Leads if it is this node's turn.
+    /// Starts or ends this node's role as coordinator, according to its current view.
     pub fn begin_to_lead(&mut self, at: usize) {
         let Some(view) = self.machines[at].node().map(|node| node.view().clone()) else { return };
         if self.leader(at).is_some_and(|leader| leader.view == view.id) {
             return self.lead(at);
         }
-        let daemon = self.load.daemons[at].as_mut().expect("it runs");
+        let daemon = self.load.daemons[at].as_mut().expect("the daemon is running");
         let former = daemon.leader.take();
         former.into_iter().flat_map(|leader| leader.followers.into_values()).for_each(|end| end.end());
         if view.id.representative.node as usize != at {
@@ -49,7 +50,7 @@ impl World {
         }
     }
 
-    /// Calls a member.
+    /// Connects to a member of `view`, and retries later if it is unreachable.
     pub fn call_member(&mut self, at: usize, node: NodeId, view: ViewId) {
         if self.leader(at).is_none_or(|leader| leader.view != view) {
             return;
@@ -64,11 +65,11 @@ impl World {
     }
 
     fn call_later(&mut self, at: usize, node: NodeId, view: ViewId) {
-        let life = self.load.daemons[at].as_ref().expect("it leads").life;
+        let life = self.load.daemons[at].as_ref().expect("the coordinator's daemon is running").life;
         self.plan(CALL_INTERVAL, Happening::Load(Event::Leads { at, life, node, view }));
     }
 
-    /// A connection has ended: perhaps to a member.
+    /// If a closed connection led to a member, discards that member's reports and reconnects.
     pub fn lose_follower(&mut self, at: usize, connection: &Rc<Connection>) {
         let Some(leader) = self.leader(at) else { return };
         let lost = leader.followers.iter().find(|(_, other)| Rc::ptr_eq(other, connection));
@@ -80,7 +81,7 @@ impl World {
         }
     }
 
-    /// A member says what it has.
+    /// Passes a member's lockspace reports to the coordinator, and sends any updates that follow.
     pub fn hear_member(
         &mut self,
         at: usize,
@@ -98,7 +99,7 @@ impl World {
         }
     }
 
-    /// Decides what can be decided.
+    /// Sends the pending lockspace updates, provided that the view has an agreed write lease.
     pub fn lead(&mut self, at: usize) {
         let machine = &self.machines[at];
         let (now, permit) = (machine.now(), machine.permit.0);

@@ -1,7 +1,8 @@
-//! A node that has the file system mounted: what `gfs2-fs` and `gfs2-mount` do with locks, journals and blocks, on a simulated clock.
+//! A model of one node's mount: what `gfs2-fs` and `gfs2-mount` do with locks, journals and blocks, on a
+//! simulated clock.
 //!
-//! Its threads are futures that only wait for what is in [`State`]. Whenever something happens to the mount, all of them are asked
-//! whether they can go on.
+//! Its threads are futures that wait only for conditions on [`State`]. All of them are polled after every
+//! event.
 
 mod journal;
 mod locks;
@@ -22,96 +23,96 @@ use super::disk::{Content, Found, Io, Transaction};
 use crate::rng::Rng;
 use locks::Holding;
 
-/// The totals of the file system are there, which change with every journal that is replayed.
+/// The block with the statfs counters, which every journal replay changes.
 const TOTALS: u64 = 0;
 
-/// What a mount wants, or says.
+/// A request from a mount to the simulation, or an observation for the invariant checks.
 #[derive(Debug)]
 pub enum Out {
-    /// For the lock manager.
+    /// Sends a request to the lock manager.
     Order(Order),
-    /// Of the disk.
+    /// Submits a disk request with this id.
     Io(u64, Io),
-    /// To hear of the time then.
+    /// Asks to be polled again at this simulation time.
     Wake(u64),
-    /// It relies on a lock from now on.
+    /// The mount now relies on holding this lock in this mode.
     Has(LockName, Mode),
-    /// The lock manager says that this is what a block holds.
+    /// A valid lock value block claims these contents for the block.
     Value(u64, Content),
-    /// A block is read and holds this, without any change that only this node knows.
+    /// The mount read these contents from a block that has no local changes.
     Saw(u64, Content),
-    /// An operation has come to its end.
+    /// A file system operation has completed.
     Done,
-    /// Everything is in order: it has ended.
+    /// The mount has unmounted cleanly.
     Left,
 }
 
 type Thread = Pin<Box<dyn Future<Output = ()>>>;
 
-/// What all threads of a mount share.
+/// The state that all threads of a mount share.
 #[derive(Debug)]
 struct State {
-    /// The world's.
+    /// The simulation time in nanoseconds.
     now: u64,
-    /// The machine's.
+    /// The time on the machine's own clock.
     clock_ns: u64,
     rng: Rng,
     blocks: u64,
     journals: u64,
     out: Vec<Out>,
-    /// Somebody went on: others may be able to, too.
+    /// A thread made progress, so all must be polled again.
     is_busy: bool,
     begun: Vec<Begun>,
 
     has_joined: bool,
     permitted_until_ns: u64,
-    /// The lock manager's number of each lock, and what this node has of it.
+    /// For each lock, its id at the lock manager and the mode that this node holds.
     locks: BTreeMap<LockName, (u64, Option<Mode>)>,
     names: BTreeMap<u64, LockName>,
     latest_lock: u64,
     answers: BTreeMap<u64, (Answer, Option<dlm::State>)>,
-    /// How often somebody was gone who may have left something to be put in order.
+    /// The number of `NodeFailed` events received, each of which needs journal recovery.
     gone: u32,
-    /// Of those, so many have left nothing any more.
+    /// How many of those failures have been recovered.
     recovered: u32,
 
     held: BTreeMap<LockName, Holding>,
     wanted: BTreeMap<LockName, Mode>,
 
     cache: BTreeMap<u64, Content>,
-    /// What goes with a block's lock.
+    /// The contents to store in each block's lock value block.
     values: BTreeMap<u64, Content>,
-    /// Not in the journal yet.
+    /// Changes that are not committed to the journal yet.
     changed: Transaction,
-    /// In the journal, or on the way there, and not yet where it belongs.
+    /// Changes that are committed, or being committed, but not yet written to their home locations.
     committed: BTreeMap<u64, Content>,
     is_committing: bool,
-    /// This node's own; none: that is being found out.
+    /// The number of this node's journal, or `None` while mounting.
     journal: Option<u64>,
     is_mounted: bool,
     found: BTreeMap<u64, Found>,
     latest_io: u64,
     latest_content: Content,
-    /// Operations that are not at their end.
+    /// The number of worker threads that are still running.
     operations: u32,
-    /// Everybody comes to his end, and it is unmounted.
+    /// The workers are to finish, and the last one unmounts.
     ends: bool,
-    /// Nobody uses it any more.
+    /// The unmount has begun, so no locks are used any more.
     leaves: bool,
 }
 
-/// A thread that another one begins.
+/// The kind of a thread that is to be spawned.
 #[derive(Debug)]
 enum Begun {
     Worker,
     Giver,
 }
 
-/// One mount.
+/// One mount of the file system on one node, with its threads.
 pub struct Mount {
-    /// Never used before.
+    /// A unique id, which is also the mount's client id at the lock manager.
     pub number: u64,
-    /// The life of the daemon that it talks to.
+    /// The incarnation of the cluster daemon that the mount is connected to.
     pub daemon: u64,
     threads: Vec<Thread>,
     fs: Fs,
@@ -123,12 +124,12 @@ impl Debug for Mount {
     }
 }
 
-/// What a thread has of it.
+/// A thread's handle to the mount's shared state.
 #[derive(Clone)]
 struct Fs(Rc<RefCell<State>>);
 
 impl Fs {
-    /// Waits until something is as it should be.
+    /// Suspends the thread until `until` returns a value.
     async fn wait<T>(&self, until: impl Fn(&mut State) -> Option<T>) -> T {
         poll_fn(|_| {
             let state = &mut *self.0.borrow_mut();
@@ -152,7 +153,7 @@ impl Fs {
         self.wait(|state| (state.now >= until).then_some(())).await;
     }
 
-    /// Has the disk do something. Nothing is written without leave.
+    /// Performs a disk request. A write first waits for a write lease.
     async fn io(&self, io: Io) -> Found {
         if io.writes() {
             self.wait(|state| (state.permitted_until_ns > state.clock_ns).then_some(())).await;
@@ -167,7 +168,7 @@ impl Fs {
 }
 
 impl Mount {
-    /// Begins to mount a disk with so many blocks and journals.
+    /// Starts mounting a disk with the given numbers of blocks and journals.
     pub fn new(number: u64, daemon: u64, blocks: u64, journals: u64, rng: Rng) -> Self {
         let state = State {
             now: 0,
@@ -207,7 +208,7 @@ impl Mount {
         Self { number, daemon, threads, fs }
     }
 
-    /// The lock manager says something.
+    /// Records an event from the lock manager for the mount's threads.
     pub fn hear(&mut self, news: News) {
         self.fs.with(|state| match news {
             News::Joined { .. } => state.has_joined = true,
@@ -220,32 +221,32 @@ impl Mount {
                 }
             }
             News::Gone => state.gone += 1,
-            News::Range { .. } => unreachable!("it locks no bytes"),
-            News::Refused(why) => panic!("the lock manager refuses an order: {why}"),
+            News::Range { .. } => unreachable!("the model mount uses no plocks"),
+            News::Refused(why) => panic!("the lock manager refuses a request: {why}"),
         });
     }
 
-    /// The disk has done something.
+    /// Records the result of the disk request with id `io`.
     pub fn found(&mut self, io: u64, found: Found) {
         self.fs.with(|state| state.found.insert(io, found));
     }
 
-    /// Everything is to come to its end.
+    /// Asks the mount to finish its operations and unmount cleanly.
     pub fn end(&mut self) {
         self.fs.with(|state| state.ends = true);
     }
 
-    /// Whether it may write, as far as it knows.
+    /// Whether the mount's write lease is still valid at `clock_ns`.
     pub fn may_write(&self, clock_ns: u64) -> bool {
         self.fs.0.borrow().permitted_until_ns > clock_ns
     }
 
-    /// What it relies on.
+    /// The mode in which the mount relies on a lock, if any.
     pub fn mode(&self, name: LockName) -> Option<Mode> {
         self.fs.0.borrow().locks.get(&name).and_then(|(_, mode)| *mode)
     }
 
-    /// Lets all threads go on as far as they can.
+    /// Polls all threads until none can make progress, and returns their outputs.
     pub fn run(&mut self, now: u64, clock_ns: u64) -> Vec<Out> {
         self.fs.with(|state| (state.now, state.clock_ns) = (now, clock_ns));
         loop {
@@ -267,12 +268,12 @@ impl Mount {
     }
 }
 
-/// The lock of a block.
+/// The inode lock that protects a block.
 fn lock_of(block: u64) -> LockName {
     LockName { kind: LockKind::Inode, number: block }
 }
 
-/// The block of a lock, if it is of one.
+/// The block that a lock protects, if it is an inode lock.
 fn block_of(name: LockName) -> Option<u64> {
     (name.kind == LockKind::Inode).then_some(name.number)
 }

@@ -1,4 +1,5 @@
-//! A whole run, by seed: nodes mount the file system, suffer, and are left in peace.
+//! One seeded run: nodes mount the file system, suffer random faults, and must all unmount cleanly once the
+//! faults end.
 
 use super::World;
 use super::stack::Event;
@@ -7,7 +8,7 @@ use crate::cluster::scenario::mend;
 use crate::cluster::world::Happening;
 use crate::world::{MS, S};
 
-/// Something that happens to the cluster.
+/// Injects one fault.
 type Step = fn(&mut World);
 
 const STEPS: [Step; 15] = [
@@ -28,11 +29,11 @@ const STEPS: [Step; 15] = [
     hang_up,
 ];
 
-/// Tokens until all have found together, have done what there was to do, and unmounted; for each node, as one looks after journals after the
-/// other.
+/// The token timeouts allowed for converging, finishing all work and unmounting. It applies for each node,
+/// because journals are recovered one after another.
 const PATIENCE_TOKENS: u64 = 60;
 
-/// A whole run. What went wrong is in the world.
+/// Runs the scenario. Any violation is left in `world.fault`.
 pub fn run(world: &mut World) {
     for at in 0..world.machines.len() {
         let delay = if world.rng.chance(70) { 0 } else { world.rng.within(0, 3 * S) };
@@ -46,7 +47,7 @@ pub fn run(world: &mut World) {
         let pause = world.rng.within(0, 3 * token);
         world.run_for(pause);
         if world.rng.chance(40) {
-            world.note(|| "the network is whole".into());
+            world.note(|| "the network is healed".into());
             world.network.heal();
         }
     }
@@ -55,7 +56,7 @@ pub fn run(world: &mut World) {
     }
 }
 
-/// The cluster's daemon ends, and is started again.
+/// Kills a random machine's cluster daemon, and restarts it after a delay.
 fn kill_daemon(world: &mut World) {
     let at = somebody(world);
     world.kill(at);
@@ -63,7 +64,7 @@ fn kill_daemon(world: &mut World) {
     world.plan(delay, Happening::Boots { at });
 }
 
-/// A mount ends without a word.
+/// Kills a random node's mount without a clean unmount.
 fn kill_mount(world: &mut World) {
     let at = somebody(world);
     if let Some(number) = world.load.mounts[at].as_ref().map(|mount| mount.number) {
@@ -71,7 +72,7 @@ fn kill_mount(world: &mut World) {
     }
 }
 
-/// A mount comes to its end in order; the file system is mounted again later.
+/// Unmounts a random node cleanly. It mounts again later.
 fn unmount(world: &mut World) {
     let at = somebody(world);
     if let Some(number) = world.load.mounts[at].as_ref().map(|mount| mount.number) {
@@ -80,7 +81,7 @@ fn unmount(world: &mut World) {
     }
 }
 
-/// Connections between lock managers break, and what is on the way there is lost.
+/// Breaks a random node's DLM connections, losing the packets in flight.
 fn hang_up(world: &mut World) {
     let at = somebody(world);
     world.note(|| format!("{at} loses its connections"));
@@ -88,7 +89,7 @@ fn hang_up(world: &mut World) {
     connections.into_iter().flatten().for_each(|connection| world.disconnect(&connection));
 }
 
-/// When nothing is broken any more, every node gets every lock, and unmounts; then nothing is left.
+/// Ends all faults, then checks that every node gets every lock and unmounts, leaving a consistent disk.
 fn settle(world: &mut World, token: u64) {
     mend(world);
     world.load.ends = true;
@@ -110,21 +111,21 @@ fn settle(world: &mut World, token: u64) {
         world.nodes().for_each(|at| tell(world, at));
     }
     let why = unsettled(world).or_else(|| world.load.disk.disorder());
-    world.fault = world.fault.take().or(why.map(|why| format!("nothing is broken any more, and {why}")));
+    world.fault = world.fault.take().or(why.map(|why| format!("all faults have ended, but {why}")));
 }
 
-/// What is not over.
+/// Describes a node that has not unmounted or still has DLM state, if there is one.
 fn unsettled(world: &World) -> Option<String> {
     let busy = world.nodes().find(|at| !world.load.has_ended[*at]);
     if let Some(at) = busy {
-        return Some(format!("{at} does not come to its end"));
+        return Some(format!("{at} does not finish unmounting"));
     }
     let daemons = || world.nodes().filter_map(|at| Some((at, world.load.daemons[at].as_ref()?)));
     let left = daemons().find(|(_, daemon)| !daemon.manager.is_over());
-    left.map(|(at, _)| format!("something is left of what {at} had locked"))
+    left.map(|(at, _)| format!("the lock manager of {at} still has state"))
 }
 
-/// Says how things are on a node, to whoever reads along.
+/// Prints a node's mount and lock state to the trace, for diagnosing a hang.
 fn tell(world: &World, at: usize) {
     let Some(daemon) = &world.load.daemons[at] else { return };
     world.note(|| format!("{at}: {:?}", world.load.mounts[at]));
@@ -134,5 +135,5 @@ fn tell(world: &World, at: usize) {
         world.note(|| format!("{at}: {name}, master {master:?}: {:?}", resource.locks));
     }
     let unheard: Vec<_> = daemon.manager.unheard().collect();
-    world.note(|| format!("{at} waits until {unheard:?} have heard what was said"));
+    world.note(|| format!("{at} waits for ACKs from {unheard:?}"));
 }

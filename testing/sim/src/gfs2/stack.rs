@@ -1,4 +1,5 @@
-//! What runs on the nodes: daemons with their lock managers, mounts above them, and the disk below all.
+//! The GFS2 simulation's workload: the daemons with their lock managers, the mounts above them, and the
+//! shared disk.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,70 +18,70 @@ use crate::cluster::world::Happening;
 use crate::rng::Rng;
 use crate::world::{MS, S, US};
 
-/// What daemons say to each other.
+/// A message between two daemons over a TCP connection.
 #[derive(Clone, Debug)]
 pub enum Said {
-    /// Somebody calls.
+    /// Opens a connection between two lock managers.
     Hello,
-    /// Of a lock manager.
+    /// A DLM packet between two lock managers.
     Packet(Packet),
-    /// Somebody wants to decide for a view.
+    /// Opens the coordinator's session with a member, for this view.
     Leads(ViewId),
-    /// What is to be done with lockspaces.
+    /// The coordinator's lockspace commands for a member.
     Told(Told),
-    /// What lockspaces there are.
+    /// A member's lockspace reports for the coordinator.
     Has { number: u64, life: u64, parts: BTreeMap<String, Part>, is_left_over: bool },
 }
 
-/// What happens.
+/// An event of the GFS2 workload in the simulation's queue.
 #[derive(Debug)]
 pub enum Event {
-    /// Something that was said arrives.
+    /// A message arrives at a daemon.
     Arrives { to: usize, connection: Rc<Connection>, said: Said },
-    /// An end notices that there is no connection any more.
+    /// A daemon notices that a connection is closed.
     Ends { at: usize, connection: Rc<Connection> },
-    /// A call reaches another lock manager.
+    /// A lock manager's attempt to connect to `node` completes.
     Calls { at: usize, life: u64, node: NodeId },
-    /// Whoever decides calls a member.
+    /// The coordinator connects to a member.
     Leads { at: usize, life: u64, node: NodeId, view: ViewId },
-    /// A daemon does what is due every now and then.
+    /// A daemon's periodic timer fires.
     Tends { at: usize, life: u64 },
-    /// It notices that the others have gone on without it.
+    /// An evicted daemon discards its locks.
     Abandons { at: usize, life: u64 },
-    /// A mount says something to its lock manager, or has ended.
+    /// A mount's request reaches its lock manager. `None` stands for the mount's disconnect.
     Order { at: usize, life: u64, mount: u64, order: Option<Order> },
-    /// It hears something, or that nothing more is to be heard.
+    /// A lock manager's event reaches a mount. `None` means that the connection was closed.
     News { at: usize, mount: u64, news: Option<News> },
-    /// The disk does something for it.
+    /// The disk performs a mount's request.
     Io { at: usize, mount: u64, number: u64, io: Io },
-    /// It is told so.
+    /// The result of a disk request reaches the mount.
     Found { at: usize, mount: u64, number: u64, found: Found },
-    /// It wants to hear of the time.
+    /// A mount's sleep ends.
     Wakes { at: usize, mount: u64 },
-    /// Somebody mounts the file system.
+    /// The file system is mounted on a node.
     Mounts { at: usize },
 }
 
-/// Everything above the cluster's membership.
+/// The state of everything that runs on top of membership.
 #[derive(Debug)]
 pub struct Stack {
     pub daemons: Vec<Option<Daemon>>,
     pub mounts: Vec<Option<Mount>>,
     pub disk: Disk,
-    /// Between a program and its daemon.
+    /// The latency between a client and its local daemon.
     pub socket_ns: u64,
-    /// Mounts so far.
+    /// The id of the latest mount.
     latest: u64,
-    /// Everything comes to its end: nothing is mounted any more on a node that has had it mounted to the end.
+    /// The run is finishing: a node that has unmounted cleanly does not mount again.
     pub ends: bool,
     pub has_ended: Vec<bool>,
-    /// Operations so far.
+    /// The number of file system operations completed so far.
     pub done: u64,
     pub rng: Rng,
 }
 
 impl Stack {
-    /// For so many machines, one of them without a node.
+    /// Creates the workload for `machines` machines, of which the first is the witness's.
     pub fn new(machines: usize, mut rng: Rng) -> Self {
         let blocks = rng.within(2, 6) as usize;
         Self {
@@ -143,7 +144,7 @@ impl Load for Stack {
             return world.plan(pause, Happening::Load(event));
         }
         match event {
-            Event::Io { .. } => unreachable!("the disk never stands still"),
+            Event::Io { .. } => unreachable!("disk requests are handled above"),
             Event::Arrives { connection, said, .. } => world.arrive(at, connection, said),
             Event::Ends { connection, .. }
                 if connection
@@ -177,13 +178,13 @@ impl Load for Stack {
 }
 
 impl World {
-    /// How long something is on its way.
+    /// Draws a one-way network latency in nanoseconds.
     pub fn latency(&mut self) -> u64 {
         let (low, high) = self.network.latency;
         self.load.rng.within(low, high)
     }
 
-    /// A connection between two daemons, if they reach each other.
+    /// Opens a connection between two daemons, if both run and the network allows it.
     pub fn connect(&mut self, from: usize, to: usize) -> Option<Rc<Connection>> {
         if self.network.is_cut(from, to) {
             return None;
@@ -192,7 +193,7 @@ impl World {
         Some(Rc::new(Connection::new(life(from)?, life(to)?)))
     }
 
-    /// Says something over a connection.
+    /// Sends a message to the other end of a connection, in order.
     pub fn say(&mut self, from: usize, connection: &Rc<Connection>, said: Said) {
         let to = connection.other(from);
         let delay = if from == to { self.load.socket_ns } else { self.latency() };
@@ -224,7 +225,7 @@ impl World {
         }
     }
 
-    /// Nothing arrives any more, which both ends notice sooner or later.
+    /// Breaks a connection. Each end notices after a random delay.
     pub fn disconnect(&mut self, connection: &Rc<Connection>) {
         connection.end();
         for (at, _) in connection.ends() {
@@ -253,17 +254,17 @@ impl World {
         });
     }
 
-    /// It has ended, or ends now. Somebody mounts it again soon.
+    /// Removes a mount, cleanly unmounted or not, and schedules the next mount on that node.
     pub fn unmount(&mut self, at: usize, number: u64) {
         let Some(mount) = self.load.mounts[at].take_if(|mount| mount.number == number) else { return };
-        self.note(|| format!("{at} has it mounted no more"));
+        self.note(|| format!("{at} is unmounted"));
         let order = Event::Order { at, life: mount.daemon, mount: number, order: None };
         self.plan(self.load.socket_ns, Happening::Load(order));
         let delay = self.load.rng.pick(&[MS, 100 * MS, S]);
         self.plan(delay, Happening::Load(Event::Mounts { at }));
     }
 
-    /// Something happens to a mount, and it goes on.
+    /// Applies `happens` to a mount, runs its threads, and performs their outputs.
     pub fn mount(&mut self, at: usize, number: u64, happens: impl FnOnce(&mut Mount)) {
         let (now, clock_ns) = (self.time(), self.machines[at].now().0);
         let Some(mount) = self.load.mounts[at].as_mut().filter(|mount| mount.number == number) else {
@@ -298,7 +299,7 @@ impl World {
     fn io(&mut self, at: usize, mount: u64, number: u64, io: &Io) {
         let is_there = self.load.mounts[at].as_ref().is_some_and(|known| known.number == mount);
         if !is_there && self.load.rng.chance(50) {
-            // It was on the way when its node died.
+            // The request was in flight when its node died, and may or may not take effect.
             return;
         }
         self.note(|| format!("{at}: {io:x?}"));

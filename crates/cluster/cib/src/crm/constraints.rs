@@ -7,7 +7,7 @@ use crate::element::Element;
 
 /// `inf:`, `100:`, `Mandatory:`.
 fn weight(word: &Word) -> Result<&str, Diagnostic> {
-    let no_score = |expected: &str| word.error(format!("`{}` is no score", word.text), expected);
+    let no_score = |expected: &str| word.error(format!("`{}` is not a valid score", word.text), expected);
     let text: &str =
         word.text.strip_suffix(':').ok_or_else(|| no_score("a score ends in a colon: `inf:`"))?;
     Ok(match text.to_ascii_lowercase().as_str() {
@@ -126,7 +126,7 @@ fn sets(id: &Word, words: &[&Word], role: &str) -> Result<Vec<Element>, Diagnost
             "(" if !is_open => (is_open, begins) = (true, true),
             ")" if is_open => (is_open, begins) = (false, true),
             "(" | ")" | "[" | "]" => {
-                let expected = "only `( … )` is known here, and not within another";
+                let expected = "only `( … )` is supported, and it cannot be nested";
                 return Err(word.error(format!("`{}` is unsupported here", word.text), expected));
             }
             _ => {
@@ -175,7 +175,7 @@ pub(super) fn pair(tag: &str, keyword: &Word, words: &[Word]) -> Result<Element,
     match resources[..] {
         [] | [_] => {
             let message = format!("`{}` has {} resources", id.text, resources.len());
-            return Err(id.error(message, "two are expected, or more"));
+            return Err(id.error(message, "at least two are expected"));
         }
         [one, other] => {
             for ((resource, role), word) in names.into_iter().zip([one, other]) {
@@ -215,7 +215,7 @@ pub(super) fn topology(words: &[Word]) -> Result<Element, Diagnostic> {
                 let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
                 (level.with("target-attribute", name).with("target-value", value), 0)
             }
-            Some(_) => return Err(word.error(format!("`{}` is no target", word.text), "`NODE:` is expected")),
+            Some(_) => return Err(word.error(format!("`{}` is not a valid target", word.text), "`NODE:` is expected")),
         };
     }
     match words.last() {

@@ -29,7 +29,7 @@ pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Str
             }
         }
         if let Some((statement, id)) = postponed.first().filter(|_| postponed.len() == count) {
-            return Err(format!("{}: there is no resource `{id}` that is free to be in it", statement.id()));
+            return Err(format!("{}: the resource `{id}` does not exist, or already belongs to a group or clone", statement.id()));
         }
         statements = postponed.into_iter().map(|(statement, _)| statement).collect();
     }
@@ -232,7 +232,7 @@ pub fn delete(cib: &mut Element, ids: &[&str]) -> Result<(), String> {
             is_it(object) || object.descendants().into_iter().any(|inner| inner.is_resource() && is_it(inner))
         };
         if !before.children.iter().any(|section| is_topology(section) || section.children.iter().any(is_in)) {
-            return Err(format!("there is no `{id}`"));
+            return Err(format!("there is no object `{id}` in the configuration"));
         }
         configuration.children.retain(|section| !is_topology(section));
         for section in &mut configuration.children {

@@ -85,10 +85,10 @@ pub(super) fn statement(words: &[Word]) -> Result<Element, Diagnostic> {
         )),
         other => {
             let error =
-                keyword.error(format!("`{other}` is not known here"), "a statement begins with a keyword");
+                keyword.error(format!("unknown keyword `{other}`"), "a statement begins with a keyword");
             Err(match conf::nearest(other, KEYWORDS.iter().copied()) {
-                Some(nearest) => error.help(format!("`{nearest}` is one")),
-                None => error.help(format!("there are {}", KEYWORDS.join(", "))),
+                Some(nearest) => error.help(format!("did you mean `{nearest}`?")),
+                None => error.help(format!("the keywords are {}", KEYWORDS.join(", "))),
             })
         }
     }
@@ -172,7 +172,7 @@ fn sections(element: &mut Element, implied: &str, words: &[Word]) -> Result<(), 
     }
     if let Some(word) = leading.iter().find(|word| !word.text.contains('=')) {
         return Err(
-            word.error(format!("`{}` is not known here", word.text), "`params`, `meta` or `op` is expected")
+            word.error(format!("unexpected word `{}`", word.text), "`params`, `meta` or `op` is expected")
         );
     }
     if !leading.is_empty() {
@@ -264,8 +264,8 @@ fn primitive(keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
         [class, kind] => (class, None, kind),
         ["ocf", provider, kind] => ("ocf", Some(provider), kind),
         _ => {
-            let expected = "`ocf:heartbeat:IPaddr2` or `systemd:nginx` are agents";
-            return Err(agent.error(format!("`{}` is no agent", agent.text), expected));
+            let expected = "a name such as `ocf:heartbeat:IPaddr2` or `systemd:nginx` is expected";
+            return Err(agent.error(format!("`{}` is not a valid agent name", agent.text), expected));
         }
     };
     primitive.set("class", class);
@@ -284,7 +284,7 @@ fn container(tag: &str, keyword: &Word, words: &[Word]) -> Result<Element, Diagn
     let mut element = Element::new(tag).with("id", id.id()?);
     sections(&mut element, "meta_attributes", rest)?;
     match (tag, members) {
-        (_, []) => return Err(id.lacks("what is in it")),
+        (_, []) => return Err(id.lacks("its members")),
         ("clone", [_, more, ..]) => {
             return Err(more.error("more than one resource in a clone", "put them into a group first"));
         }

@@ -28,7 +28,7 @@ impl Word {
     /// `name=value`.
     pub(super) fn assignment(&self) -> Result<(&str, &str), Diagnostic> {
         let parts = self.text.split_once('=').filter(|(name, _)| !name.is_empty());
-        parts.ok_or_else(|| self.error(format!("`{}` says nothing", self.text), "`name=value` is expected"))
+        parts.ok_or_else(|| self.error(format!("`{}` has no value", self.text), "`name=value` is expected"))
     }
 
     /// The id of a new object.
@@ -102,7 +102,7 @@ impl Lexer<'_> {
             }
         }
         match quote {
-            Some(_) => Err(word.error("a quote without an end", "it begins here")),
+            Some(_) => Err(word.error("the quote is not closed", "it begins here")),
             None => Ok(word),
         }
     }

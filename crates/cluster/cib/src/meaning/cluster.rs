@@ -41,7 +41,7 @@ pub fn properties<'a>(
     if let Some(policy) = reader.take(&pairs, "no-quorum-policy")
         && matches!(reader.word(policy), Some("ignore" | "freeze"))
     {
-        let remark = "a node without a majority stops what runs on it, but for the lock manager and GFS2, whatever is said here";
+        let remark = "regardless of this setting, a node without quorum stops its resources, except for the lock manager and GFS2";
         reader.warn(section, policy, remark);
     }
     Properties {

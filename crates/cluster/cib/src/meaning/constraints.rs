@@ -118,7 +118,7 @@ impl<'a> Constraints<'a, '_> {
                     element,
                     "resource_set",
                     Risk::Degraded,
-                    "there is nothing in it".to_owned(),
+                    "it has no members".to_owned(),
                 );
             }
             let sides: Vec<Side> =

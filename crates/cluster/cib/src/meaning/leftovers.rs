@@ -34,7 +34,7 @@ fn inside<'a>(reader: &mut Reader<'a>, element: &'a Element) {
             Some(Support::NoEffect(_)) => {}
             Some(Support::Unsupported(risk, reason)) => reader.unsupported(child, &child.name, risk, reason),
             Some(Support::Implemented) => {
-                let reason: String = format!("this {} cannot have it besides what else it has", element.name);
+                let reason: String = format!("this {} cannot have it together with its other contents", element.name);
                 reader.invalid(child, &child.name, Risk::Unsafe, reason);
             }
             None => {
@@ -52,7 +52,7 @@ fn attribute<'a>(reader: &mut Reader<'a>, setting: Setting<'a>) {
         Some((_, Support::Unsupported(risk, reason))) => reader.unsupported(element, setting, risk, reason),
         // The daemon reads the version of the document.
         Some((Support::Implemented, _)) if element.name != "cib" => {
-            let reason: String = format!("this {} cannot have it besides what else it has", element.name);
+            let reason: String = format!("this {} cannot have it together with its other contents", element.name);
             reader.invalid(element, name, Risk::Unsafe, reason);
         }
         Some(_) => check_syntax(reader, scope, setting),

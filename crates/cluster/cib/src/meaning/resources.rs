@@ -201,7 +201,7 @@ impl<'a> Resources<'a, '_> {
             members = self.reader.children(group, "primitive");
         }
         if members.is_empty() {
-            self.reader.invalid(element, &element.name, Risk::Degraded, "there is nothing in it".to_owned());
+            self.reader.invalid(element, &element.name, Risk::Degraded, "it has no members".to_owned());
         }
         for member in members {
             let position: usize = self.configuration.primitives.len();
@@ -333,7 +333,7 @@ impl<'a> Resources<'a, '_> {
             Some(Support::NoEffect(_)) => {
                 let id: &str = element.id();
                 self.reader.remark(format!(
-                    "{id}: {name} turns nobody off: a node that is only cut off may go on writing"
+                    "{id}: {name} does not power nodes off: a node that is only unreachable may keep writing"
                 ));
             }
             _ => {}

@@ -1,4 +1,5 @@
-//! One node's part of a lockspace: its own locks, the resources that it is the master of, and its part of the directory.
+//! One node's state of a lockspace: its own locks, the resources that it masters, and its share of the
+//! resource directory.
 
 use std::collections::BTreeMap;
 
@@ -17,64 +18,66 @@ use super::resource::{Answer, Flags, Lock, LockId, Notice, Resource, Value};
 use super::slots::Slots;
 use super::status::{LockStatus, RangeStatus, ResourceStatus};
 
-/// What follows from an order or a message.
+/// An action that results from a lock operation or a received message, for the [`Manager`](super::Manager) to
+/// perform.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Effect {
-    /// Between two nodes no message may be lost, and none may overtake another.
+    /// Sends a lock message. Messages between two nodes must arrive reliably and in order.
     Send {
-        /// For whom.
         to: NodeId,
-        /// About a lock.
         message: Message,
     },
-    /// A step of recovery (`struct dlm_rcom`), on the same way as messages.
+    /// Sends a recovery message (`struct dlm_rcom`) on the same channel as lock messages.
     Recover {
-        /// For whom.
         to: NodeId,
-        /// A question or an answer.
         recovery: Recovery,
     },
-    /// Something about bytes of a file, on the same way as messages. No kernel understands it.
+    /// Sends a POSIX lock message on the same channel as lock messages. The kernel DLM does not understand
+    /// it.
     Range {
-        /// For whom.
         to: NodeId,
-        /// What.
         message: RangeMessage,
     },
-    /// A program's order about bytes of a file has its end.
+    /// A client's POSIX lock request has completed.
     RangeDone {
-        /// Whose.
         program: ProgramId,
-        /// His number for it.
+        /// The id that the client gave to the request.
         number: u64,
-        /// What came of it.
         answer: RangeAnswer,
     },
-    /// An order of this node has its end (completion AST). It is never [`Answer::Queued`], and [`Answer::Nothing`] only if the lock was granted
-    /// before it could be cancelled, which has been said.
+    /// The completion AST for a local lock. The result is never [`LockResult::Queued`]. It is
+    /// [`LockResult::NoOp`] only if a cancel came too late, and then the grant has already been reported.
     Done(u32, Answer),
-    /// A lock of this node is in the way of somebody who wants this mode (blocking AST).
+    /// The blocking AST for a local lock, with the mode of the request that it blocks.
     Blocking(u32, Mode),
 }
 
-/// Why an order is not even tried.
+/// Why a lock operation was rejected without being attempted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refused {
-    /// Members change; to be tried again when that is over.
-    #[error("the lockspace recovers")]
+    /// The lockspace is recovering from a membership change. Retry afterwards.
+    #[error("the lockspace is recovering")]
     Recovering,
-    /// `EINVAL`
-    #[error("a resource's name has 1 to {NAME_BYTES_MAX} bytes, not {0}")]
+    /// The resource name is empty or too long (`EINVAL`).
+    #[error("a resource name must have 1 to {NAME_BYTES_MAX} bytes, not {0}")]
     Name(usize),
-    /// `ENOENT`
+    /// This node has no lock with that id (`ENOENT`).
     #[error("there is no lock {0}")]
     Unknown(u32),
-    /// `EBUSY`
-    #[error("lock {0} still waits for the order before")]
+    /// Another operation on the lock is still in progress (`EBUSY`).
+    #[error("lock {0} is busy: its previous operation has not completed")]
     Busy(u32),
 }
 
-/// `struct dlm_ls`.
+/// One node's state of a lockspace (`struct dlm_ls`).
+///
+/// The caller passes in local lock operations and messages from other members, and performs the [`Effect`]s
+/// that are appended to `out`. On a membership change, all members must [`stop`](Self::stop) before any is
+/// [`start`](Self::start)ed. Until recovery completes, lock operations are rejected and lock messages are
+/// queued.
+///
+/// Only a resource's master grants locks on it. The state of a lock is either in the master's queues or, on
+/// its owner's node if that is not the master, in a process copy.
 #[derive(Clone, Debug)]
 pub struct Lockspace {
     pub(super) me: NodeId,
@@ -85,68 +88,70 @@ pub struct Lockspace {
     pub(super) ranges: Ranges,
     pub(super) slots: Slots,
     pub(super) recovering: Option<Recovering>,
-    /// How far recovery is (`DLM_RS_…`).
+    /// This node's recovery progress (`DLM_RS_…`).
     pub(super) status: u32,
-    /// Which recovery that is.
+    /// Counts recoveries, so that replies from an earlier one can be ignored.
     pub(super) sequence: u64,
-    /// The last question's number.
+    /// The id of the latest recovery request that this node sent.
     pub(super) questions: u64,
 }
 
-/// A lock that this node has, or that another one has and this one is the master of.
+/// A lock known to this node (`struct dlm_lkb`): a local lock, or the master copy of another node's lock.
 #[derive(Clone, Debug)]
 pub(super) struct Held {
     pub(super) name: Vec<u8>,
     pub(super) owner: NodeId,
     pub(super) pid: u32,
-    /// Its number on the other node; 0: that has none, or it is not known yet.
+    /// The lock id on the other node, or 0 if there is none or it is not known yet.
     pub(super) remote_id: u32,
-    /// This node's own lock whose master is another one, or is still sought. All others are with their [`Resource`].
+    /// The state of a local lock whose master is remote or still unknown. The state of any other lock is in
+    /// its resource's [`LockQueues`].
     pub(super) away: Option<Lock>,
-    /// Whom this node has asked about it last: later the master.
+    /// The node that this lock's latest message went to: the directory node at first, then the master.
     pub(super) master: NodeId,
-    /// What has been sent for it and not been answered.
+    /// The message that was sent for this lock and has no reply yet.
     pub(super) asked: Option<MessageKind>,
-    /// Values go with it.
+    /// Messages about this lock carry the lock value block.
     pub(super) has_value: bool,
-    /// What another owner has noted about it, and wants to have back with every answer (the lower half of `m_flags`).
+    /// Flags of a remote owner that must be echoed in every reply (the lower half of `m_flags`).
     pub(super) owners_notes: u32,
-    /// It is to be cancelled as soon as its master knows it.
+    /// The request is to be cancelled as soon as the master has queued it.
     pub(super) is_unwanted: bool,
-    /// While the lockspace recovers: its order has to be given again unless an answer is on its way.
+    /// The request must be sent again after recovery, unless a reply arrives first.
     pub(super) is_lost: bool,
 }
 
-/// What this node knows of a name (`struct dlm_rsb`).
+/// A resource known to this node (`struct dlm_rsb`). It also serves as the directory entry.
 #[derive(Clone, Debug)]
 pub(super) struct Place {
     pub(super) master: Master,
-    /// Empty unless this node is the master.
+    /// The resource's lock queues, which are empty unless this node is the master.
     pub(super) resource: Resource,
 }
 
+/// The master of a resource, as far as this node knows.
 #[derive(Clone, Debug)]
 pub(super) enum Master {
     At(NodeId),
-    /// The first of this node's locks here looks for him, the others wait for what it finds.
+    /// The lock `first` is looking up the master, and the `others` wait for the result.
     Sought {
         first: u32,
         others: Vec<u32>,
     },
 }
 
-/// Of `m_flags`: the sender is the lock's master.
+/// In `m_flags`: the sender holds the master copy of the lock.
 const MASTER_COPY: u32 = 0x1_0000;
 
-/// Of `m_sbflags` (`DLM_SBF_…`).
+/// Bits of `m_sbflags` (`DLM_SBF_…`).
 const DEMOTED: u32 = 1;
 const VALUE_INVALID: u32 = 2;
 const ALTERNATIVE: u32 = 4;
 
-/// `m_result` of one who is asked as the master and is not (`EBADR`).
+/// The `m_result` of a node that receives a request but is not the master (`EBADR`).
 const NOT_THE_MASTER: i32 = -53;
 
-/// What becomes of orders, as `m_result`.
+/// The `m_result` code of each result.
 const RESULTS: [(Answer, i32); 7] = [
     (Answer::Granted, 0),
     (Answer::Queued, -115),
@@ -158,7 +163,7 @@ const RESULTS: [(Answer, i32); 7] = [
 ];
 
 impl Lockspace {
-    /// An empty one. `members` are all nodes that have it, this one among them.
+    /// Creates an empty, running lockspace. `members` must include `me`.
     pub fn new(me: NodeId, mut members: Vec<NodeId>) -> Self {
         members.sort_unstable();
         assert!(members.contains(&me), "node {me} is not one of {members:?}");
@@ -177,42 +182,42 @@ impl Lockspace {
         }
     }
 
-    /// A lock of this node; none: it does not exist (any more).
+    /// The state of a local lock, or `None` if this node has no lock with that id.
     pub fn lock(&self, number: u32) -> Option<&Lock> {
         self.locks.get(&number).filter(|held| held.owner == self.me).and_then(|held| self.state(number, held))
     }
 
-    /// What such a lock is on.
+    /// The name of the resource that a lock is on.
     pub fn name(&self, number: u32) -> Option<&[u8]> {
         self.locks.get(&number).map(|held| &held.name[..])
     }
 
-    /// Numbers of this node's locks.
+    /// The ids of the locks that this node owns, without master copies.
     pub fn own(&self) -> impl Iterator<Item = u32> {
         self.locks.iter().filter(|(_, held)| held.owner == self.me).map(|(number, _)| *number)
     }
 
-    /// All nodes that have it, by number.
+    /// The members of the lockspace, sorted by node id.
     pub fn members(&self) -> &[NodeId] {
         &self.members
     }
 
-    /// Grows with each change of members that all have heard of (`ls_generation`).
+    /// Increases with each membership change that reached slot assignment (`ls_generation`).
     pub fn generation(&self) -> u32 {
         self.slots.generation
     }
 
-    /// What this node has among them, from 1 on; 0: nothing yet.
+    /// This node's slot, from 1 up, or 0 before the first assignment.
     pub fn slot(&self) -> u16 {
         self.slots.own
     }
 
-    /// How often they have changed.
+    /// How many times the lockspace has been stopped for a membership change.
     pub fn changes(&self) -> u64 {
         self.sequence
     }
 
-    /// All that is locked, as this node knows it.
+    /// Every resource on which this node knows a lock, for `dlm_tool lockdebug`.
     pub fn resources(&self) -> Vec<ResourceStatus> {
         let mut locks: BTreeMap<&[u8], Vec<LockStatus>> = BTreeMap::new();
         for (number, held) in &self.locks {
@@ -237,16 +242,17 @@ impl Lockspace {
         resources.collect()
     }
 
-    /// How many locks this node has, and how many of them wait.
+    /// The number of local locks, and how many of them wait for a grant.
     pub fn lock_counts(&self) -> (usize, usize) {
-        // No lookup by name for each lock: locking waits while this runs.
+        // Avoid a lookup by name for each lock: locking is blocked while this runs.
         let own = || self.locks.values().filter(|held| held.owner == self.me);
         let elsewhere = own().filter_map(|held| held.away.as_ref()?.requested).count();
         let here: usize = self.places.values().map(|place| place.resource.waiting_of(self.me)).sum();
         (own().count(), elsewhere + here)
     }
 
-    /// This node's part of the directory is told who is the master of some names.
+    /// Records `master` as the master of `names` in the directory, except for resources that this node
+    /// masters.
     pub fn learn(&mut self, master: NodeId, names: impl IntoIterator<Item = Vec<u8>>) {
         for name in names {
             if !self.places.get(&name).is_some_and(|place| place.is_at(self.me)) {
@@ -255,10 +261,10 @@ impl Lockspace {
         }
     }
 
-    /// Orders a new lock, and gives its number.
+    /// Requests a new lock and returns its id. The result follows as an [`Effect::Completion`].
     ///
     /// # Errors
-    /// If the name is none.
+    /// If the name is empty or too long, or the lockspace is recovering.
     pub fn request(
         &mut self,
         name: &[u8],
@@ -283,11 +289,11 @@ impl Lockspace {
         Ok(number)
     }
 
-    /// Orders another mode for a lock. `value` is for the next one if the lock could write it. Between PR and CW the lock is worth no more than
-    /// CR until the order is done.
+    /// Converts a granted lock to `mode`. A PW or EX holder may store `lvb` with it. During a conversion
+    /// between PR and CW, the lock protects no more than CR.
     ///
     /// # Errors
-    /// If it is not granted, or has another order.
+    /// If the lock is unknown or has an operation in progress, or the lockspace is recovering.
     pub fn convert(
         &mut self,
         number: u32,
@@ -310,18 +316,19 @@ impl Lockspace {
         let is_weaker = lock.granted.is_some_and(|granted| mode.is_weaker_than(granted));
         self.ask(number, MessageKind::Convert, out);
         if is_weaker {
-            let held = self.locks.get_mut(&number).expect("just asked for");
-            let lock = held.away.as_mut().expect("its master is elsewhere");
+            let held = self.locks.get_mut(&number).expect("the lock was just looked up");
+            let lock = held.away.as_mut().expect("the lock has a remote master");
             (lock.granted, lock.requested, held.asked) = (Some(mode), None, None);
             out.push(Effect::Done(number, Answer::Granted));
         }
         Ok(())
     }
 
-    /// Gives a lock up. `value` is for the next one if the lock could write it.
+    /// Releases a granted lock. A PW or EX holder may store `lvb` with it.
     ///
     /// # Errors
-    /// If it is not granted, or has another order: that can be cancelled.
+    /// If the lock is unknown or has an operation in progress (cancel that first), or the lockspace is
+    /// recovering.
     pub fn unlock(
         &mut self,
         number: u32,
@@ -335,19 +342,19 @@ impl Lockspace {
         if let Some(lock) = &mut held.away {
             (lock.flags, lock.value) = (lock.flags.and(flags), value);
             self.ask(number, MessageKind::Unlock, out);
-            // Its master may grant others something before he answers.
+            // The master may grant the resource to others before it replies.
             let away = self.locks.get_mut(&number).and_then(|held| held.away.as_mut());
-            away.expect("just asked for").granted = None;
+            away.expect("the lock was just looked up").granted = None;
         } else {
             self.act_here(number, |resource, id, told| resource.unlock(id, flags, value, told), out);
         }
         Ok(())
     }
 
-    /// Ends a lock's waiting. If it is granted meanwhile, nothing more is said about it.
+    /// Cancels a waiting request or conversion. If the grant wins the race, only the grant is reported.
     ///
     /// # Errors
-    /// If there is no such lock.
+    /// If the lock is unknown, or the lockspace is recovering.
     pub fn cancel(&mut self, number: u32, out: &mut Vec<Effect>) -> Result<(), Refused> {
         if !self.is_running() {
             return Err(Refused::Recovering);
@@ -366,7 +373,7 @@ impl Lockspace {
         Ok(())
     }
 
-    /// Forgets names that nobody locks, and says so to their directories.
+    /// Drops resources without locks. For those that this node masters, it notifies their directory nodes.
     pub fn forget_unused(&mut self, out: &mut Vec<Effect>) {
         if !self.is_running() {
             return;
@@ -390,7 +397,8 @@ impl Lockspace {
         });
     }
 
-    /// Takes a message from another member. What makes no sense is ignored.
+    /// Processes a lock message from another member, or queues it during recovery. Invalid messages are
+    /// ignored.
     pub fn receive(&mut self, from: NodeId, message: Message, out: &mut Vec<Effect>) {
         if !self.members.contains(&from) {
             return;
@@ -412,13 +420,13 @@ impl Lockspace {
                     self.places.remove(&message.extra);
                 }
             }
-            // All locks have an owner here.
+            // Orphans are purged on their own node, so there is nothing to do for a remote purge.
             MessageKind::Purge => {}
             _ => self.take_answer(from, &message, out),
         }
     }
 
-    /// Takes what another member says about bytes of files.
+    /// Processes a POSIX lock message. Messages from non-members are ignored.
     pub fn receive_range(&mut self, from: NodeId, message: RangeMessage, out: &mut Vec<Effect>) {
         if self.members.contains(&from) {
             self.ranges.receive(from, message, out);
@@ -426,7 +434,7 @@ impl Lockspace {
         }
     }
 
-    /// Does something about bytes of a file for a program, which has this number for it.
+    /// Starts a POSIX lock operation for `client`. The completion carries the client's request id `number`.
     pub fn order_range(
         &mut self,
         program: ProgramId,
@@ -438,22 +446,22 @@ impl Lockspace {
         self.ranges.order(program, number, act, range, out);
     }
 
-    /// Such an order is not waited for any more.
+    /// Cancels a client's waiting POSIX lock request.
     pub fn cancel_range(&mut self, program: ProgramId, number: u64, out: &mut Vec<Effect>) {
         self.ranges.cancel(program, number, out);
     }
 
-    /// A program has ended: what bytes it had locked is anybody's.
+    /// Releases all POSIX locks and requests of a client that has disconnected.
     pub fn end_ranges(&mut self, program: ProgramId, out: &mut Vec<Effect>) {
         self.ranges.end(program, out);
     }
 
-    /// Bytes of files that are locked, as this node knows it.
+    /// The POSIX locks that this node knows, for `dlm_tool plocks`.
     pub fn locked_ranges(&self) -> Vec<RangeStatus> {
         self.ranges.status()
     }
 
-    /// Brings a new lock of this node to its master, or asks who that is.
+    /// Routes a new local request to its master, looking the master up first if it is unknown.
     pub(super) fn find_master(&mut self, number: u32, out: &mut Vec<Effect>) {
         let name = &self.locks[&number].name;
         let directory = directory_node(name_hash(name), &self.members);
@@ -476,7 +484,7 @@ impl Lockspace {
         }
     }
 
-    /// The directory has named the master: whoever asked may be it.
+    /// Handles the directory's reply to a lookup. The master may be this node.
     fn found(&mut self, number: u32, master: NodeId, out: &mut Vec<Effect>) {
         let Some(held) = self.locks.get_mut(&number).filter(|held| held.asked == Some(MessageKind::Lookup))
         else {
@@ -490,7 +498,7 @@ impl Lockspace {
         }
     }
 
-    /// The master of a lock's resource is known for certain: those who waited for that go there.
+    /// Records the confirmed master of a lock's resource, and sends the requests that waited for the lookup.
     fn settle(&mut self, number: u32, master: NodeId, out: &mut Vec<Effect>) {
         let Some(place) = self.places.get_mut(&self.locks[&number].name) else { return };
         let Master::Sought { first, others } = &mut place.master else { return };
@@ -502,13 +510,13 @@ impl Lockspace {
         }
     }
 
-    /// A new lock of this node, which is the master.
+    /// Handles a new local request on a resource that this node masters.
     fn request_here(&mut self, number: u32, out: &mut Vec<Effect>) {
-        let held = self.locks.get_mut(&number).expect("a lock of this node");
-        // If somebody has answered for a master that he is not, there is nothing to be asked for any more.
+        let held = self.locks.get_mut(&number).expect("the lock exists");
+        // A reply from a node that is not the master may already have ended the request.
         let Some(mode) = held.away.as_ref().and_then(|lock| lock.requested) else { return };
-        let lock = held.away.take().expect("it wants something");
-        let resource = &mut self.places.get_mut(&held.name).expect("its master is here").resource;
+        let lock = held.away.take().expect("the lock has a pending request");
+        let resource = &mut self.places.get_mut(&held.name).expect("this node masters the resource").resource;
         let mut notices = Vec::new();
         let answer = resource.request(lock.id, mode, lock.flags, lock.wants_notice, &mut notices);
         let is_unwanted = std::mem::take(&mut held.is_unwanted) && answer == Answer::Queued;
@@ -519,7 +527,7 @@ impl Lockspace {
         }
     }
 
-    /// Carries out an order for a lock of this node, which is its master.
+    /// Applies an operation to a local lock on a resource that this node masters, and delivers the callbacks.
     fn act_here(
         &mut self,
         number: u32,
@@ -533,10 +541,10 @@ impl Lockspace {
     }
 
     pub(super) fn resource(&mut self, number: u32) -> &mut Resource {
-        &mut self.places.get_mut(&self.locks[&number].name).expect("its master is here").resource
+        &mut self.places.get_mut(&self.locks[&number].name).expect("this node masters the resource").resource
     }
 
-    /// This node's part of the directory is asked for a name's master.
+    /// Answers a master lookup as the directory node. The requester becomes the master if there is none.
     fn look_up(&mut self, from: NodeId, message: &Message, out: &mut Vec<Effect>) {
         let place = self.places.entry(message.extra.clone()).or_insert_with(|| Place::at(from));
         match place.master {
@@ -547,12 +555,12 @@ impl Lockspace {
                 let message = Message { kind: MessageKind::LookupReply, lock, extra: Vec::new() };
                 out.push(Effect::Send { to: from, message });
             }
-            // Only who is not its directory seeks a master.
+            // A directory node never looks up its own resources.
             Master::Sought { .. } => {}
         }
     }
 
-    /// Another node wants a lock of this one.
+    /// Handles another node's request for a new lock. Replies with `EBADR` if this node is not the master.
     fn take_request(&mut self, from: NodeId, message: &Message, out: &mut Vec<Effect>) {
         let Message { lock, extra: name, .. } = message;
         let kind = MessageKind::RequestReply;
@@ -580,7 +588,7 @@ impl Lockspace {
         self.tell(notices, out);
     }
 
-    /// Another node wants something else for a lock that this one is the master of.
+    /// Handles another node's conversion, unlock or cancel as the master.
     fn take_order(&mut self, from: NodeId, message: &Message, out: &mut Vec<Effect>) {
         let Message { kind, lock, extra } = message;
         let number = lock.remote_id.get();
@@ -608,7 +616,7 @@ impl Lockspace {
         if let Some(kind) = reply {
             let mut state = resource.lock(id).cloned().unwrap_or_else(|| before.gone(flags));
             if matches!(answer, Answer::Busy | Answer::Deadlock) {
-                // Refused, it still says what was wanted.
+                // The reply to a refused conversion still carries the requested mode.
                 state.requested = mode(lock.requested.get());
             }
             out.push(answer_message(from, kind, number, &held, &state, answer));
@@ -619,7 +627,7 @@ impl Lockspace {
         self.tell(notices, out);
     }
 
-    /// The master has decided about a lock of this node.
+    /// Handles the master's reply, grant or blocking AST for a local lock.
     fn take_answer(&mut self, from: NodeId, message: &Message, out: &mut Vec<Effect>) {
         let Message { kind, lock, extra } = message;
         let kind = *kind;
@@ -630,7 +638,7 @@ impl Lockspace {
             MessageKind::RequestReply => {
                 matches!(held.asked, Some(MessageKind::Lookup | MessageKind::Request))
             }
-            // It may have been cancelled since.
+            // A cancel may have been sent since the conversion.
             MessageKind::ConvertReply => {
                 matches!(held.asked, Some(MessageKind::Convert | MessageKind::Cancel))
             }
@@ -684,25 +692,27 @@ impl Lockspace {
         }
     }
 
-    /// Who was thought to be the master has forgotten the resource.
+    /// Finds the master again after the presumed master replied that it has dropped the resource.
     fn seek_anew(&mut self, number: u32, from: NodeId, out: &mut Vec<Effect>) {
         let name = self.locks[&number].name.clone();
         if directory_node(name_hash(&name), &self.members) == self.me {
-            // He said so before: if he is in the directory again, he has asked for it since, and will soon hear that he is the master.
+            // That node's `Remove` arrived before this reply. If the directory lists it again, it has looked
+            // the name up since and is about to become the master.
             return self.find_master(number, out);
         }
         let mut due = vec![number];
         match self.places.get_mut(&name).map(|place| &mut place.master) {
             Some(Master::Sought { first, others }) if *first == number => due.append(others),
             Some(Master::At(master)) if *master == from => {}
-            // Another lock has found that out before.
+            // Another lock has already discovered the stale master.
             _ => return self.find_master(number, out),
         }
         self.places.remove(&name);
         due.into_iter().for_each(|number| self.find_master(number, out));
     }
 
-    /// The lock's owner hears what has become of his order, unless it waits; a lock that is none is forgotten.
+    /// Emits the completion AST for a local lock unless it is still queued, and frees a lock that has no mode
+    /// left.
     pub(super) fn finish(&mut self, number: u32, answer: Answer, out: &mut Vec<Effect>) {
         if !matches!(answer, Answer::Queued | Answer::Nothing) && self.locks[&number].owner == self.me {
             out.push(Effect::Done(number, answer));
@@ -717,12 +727,12 @@ impl Lockspace {
         }
     }
 
-    /// Tells owners what has become of their locks here.
+    /// Delivers grants and blocking ASTs: as effects for local locks, and as messages for remote ones.
     pub(super) fn tell(&self, notices: Vec<Notice>, out: &mut Vec<Effect>) {
         for notice in notices {
             let (Notice::Granted(id) | Notice::Blocking(id, _)) = notice;
             let held = &self.locks[&id.1];
-            let lock = self.state(id.1, held).expect("it was just told of");
+            let lock = self.state(id.1, held).expect("a callback refers to an existing lock");
             out.push(match notice {
                 Notice::Granted(_) if id.0 == self.me => Effect::Done(id.1, Answer::Granted),
                 Notice::Blocking(_, mode) if id.0 == self.me => Effect::Blocking(id.1, mode),
@@ -738,15 +748,15 @@ impl Lockspace {
         }
     }
 
-    /// Sends an order to the lock's master.
+    /// Sends a conversion, unlock or cancel to the lock's master.
     fn ask(&mut self, number: u32, kind: MessageKind, out: &mut Vec<Effect>) {
         self.ask_of(self.locks[&number].master, number, kind, out);
     }
 
     fn ask_of(&mut self, to: NodeId, number: u32, kind: MessageKind, out: &mut Vec<Effect>) {
-        let held = self.locks.get_mut(&number).expect("a lock of this node");
+        let held = self.locks.get_mut(&number).expect("the lock exists");
         (held.asked, held.master) = (Some(kind), to);
-        let lock = held.away.as_ref().expect("its master is elsewhere");
+        let lock = held.away.as_ref().expect("the lock has a remote master");
         let is_new = matches!(kind, MessageKind::Lookup | MessageKind::Request);
         let has_value = held.has_value && kind != MessageKind::Cancel;
         let extra = match (is_new, has_value) {
@@ -760,14 +770,14 @@ impl Lockspace {
         out.push(Effect::Send { to, message: Message { kind, lock, extra } });
     }
 
-    /// A lock of this node that is granted and has no order.
+    /// Looks up a local lock that is granted and has no operation in progress.
     fn idle(&mut self, number: u32) -> Result<&mut Held, Refused> {
         if !self.is_running() {
             return Err(Refused::Recovering);
         }
         let lock = self.lock(number).ok_or(Refused::Unknown(number))?;
         let is_idle = lock.requested.is_none();
-        let held = self.locks.get_mut(&number).expect("it has a state");
+        let held = self.locks.get_mut(&number).expect("the lock exists");
         if is_idle && held.asked.is_none() { Ok(held) } else { Err(Refused::Busy(number)) }
     }
 
@@ -799,7 +809,7 @@ impl Held {
     }
 }
 
-/// Another node's lock whose master this one becomes.
+/// Rebuilds another node's lock from the record that it sent to this node as the new master.
 pub(super) fn lock_from_record(id: LockId, record: &LockRecord, value: &[u8]) -> Lock {
     let flags = Flags(record.flags.get());
     let wanted = mode(record.requested.into());
@@ -808,13 +818,13 @@ pub(super) fn lock_from_record(id: LockId, record: &LockRecord, value: &[u8]) ->
         requested: wanted,
         value: value.try_into().unwrap_or_default(),
         value_sequence: record.value_sequence.get(),
-        // Nothing is sent of what the owner knows to be lost.
+        // An owner that knows its value block to be invalid does not send it.
         is_value_invalid: value.is_empty(),
         ..Lock::new(id, Mode::Nl, flags, record.notices & 2 != 0)
     }
 }
 
-/// What the master says about a lock to its owner.
+/// Builds the master's reply or grant message to a lock's owner.
 fn answer_message(
     to: NodeId,
     kind: MessageKind,
@@ -830,7 +840,7 @@ fn answer_message(
     Effect::Send { to, message: Message { kind, lock, extra } }
 }
 
-/// All that is known of a lock, from one side for the other.
+/// Converts a lock to its wire form, for either direction between owner and master.
 pub(super) fn message(number: u32, held: &Held, lock: &Lock) -> LockState {
     let is_copy = held.away.is_none();
     let number_of = |mode: Option<Mode>| mode.map_or(-1, |mode| mode as i32).into();
@@ -863,7 +873,7 @@ pub(super) fn message(number: u32, held: &Held, lock: &Lock) -> LockState {
     }
 }
 
-/// −1 is none.
+/// Converts a mode from its wire form, in which −1 means none.
 fn mode(number: i32) -> Option<Mode> {
     Mode::ALL.get(usize::try_from(number).ok()?).copied()
 }

@@ -1,4 +1,4 @@
-//! A node's lock manager: its lockspaces, the programs that use them, and what it says to other nodes.
+//! A node's lock manager: its lockspaces, their local clients, and the sessions with other nodes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,80 +13,88 @@ use super::resource::{Answer, Flags, VALUE_BYTES};
 use super::sharing::{Change, Part};
 use super::status::{LockspaceStatus, MembersChange, RangeStatus, ResourceStatus};
 
-/// One program's connection.
+/// Identifies the connection of one local client.
 pub type ProgramId = u64;
 
-/// What follows.
+/// An action for the caller to perform: send a packet to a peer, deliver an event to a local client, or
+/// disconnect a client whose locks are no longer valid.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Output {
-    /// For another node. Those without a number may be lost.
+    /// Sends a packet to a peer. Packets without a sequence number may be lost.
     Packet(NodeId, Packet),
-    /// For a program.
+    /// Delivers an event to a local client.
     News(ProgramId, News),
-    /// A program's locks are worth nothing any more: its connection ends.
+    /// Closes the connection of a client whose locks are no longer valid.
     End(ProgramId),
 }
 
-/// See the module.
+/// The lock manager of one node, as a state machine without I/O.
+///
+/// The caller passes in client requests, packets from peers and the coordinator's membership changes, calls
+/// [`retry`](Self::retry) periodically, and performs the [`Output`]s. Requests that arrive while a lockspace
+/// is stopped or recovering are deferred in order. The locks of a client that dies while it needs recovery
+/// are never released one by one: the node leaves the lockspace instead.
 #[derive(Debug)]
 pub struct Manager {
     me: NodeId,
     spaces: BTreeMap<String, Space>,
-    /// What each program uses.
+    /// The lockspace that each client has joined.
     programs: BTreeMap<ProgramId, String>,
     lines: BTreeMap<NodeId, Line>,
 }
 
+/// A lockspace with its membership state and its local clients.
 #[derive(Debug)]
 struct Space {
     id: u32,
     lockspace: Lockspace,
     is_started: bool,
-    /// Was started once, with whom the lockspace knows.
+    /// The lockspace has been started at least once, so its member list is meaningful.
     was_started: bool,
     last_change: MembersChange,
-    /// The members when it ran last, and the generation of that.
+    /// The members with which the lockspace last completed recovery. `generation` belongs to that recovery.
     ran_with: Vec<NodeId>,
     generation: u32,
-    /// Members that did not leave, and are gone.
+    /// Members that failed instead of leaving cleanly.
     lost: BTreeSet<NodeId>,
-    /// A guarded program has died: this node leaves, and the others forget its locks when they go on without it.
+    /// A client died while it needed recovery. This node leaves the lockspace, and the other members drop its
+    /// locks when they recover.
     is_broken: bool,
     programs: BTreeMap<ProgramId, Program>,
-    /// Whose each lock is, and his number for it.
+    /// For each lock id, the owning client and the client's own id for the lock.
     owners: BTreeMap<u32, (ProgramId, u64)>,
-    /// Locks that have outlived their programs.
+    /// Persistent locks whose clients have disconnected.
     orphans: BTreeSet<u32>,
-    /// Came while the lockspace did not run; no order: the program has gone.
+    /// Requests that wait for the lockspace to run. `None` stands for the client's disconnect.
     held_up: VecDeque<(ProgramId, Option<Order>)>,
 }
 
 #[derive(Debug, Default)]
 struct Program {
     has_joined: bool,
-    /// Others have to put in order what it leaves behind.
+    /// If this client dies, other nodes must recover the data that it was changing.
     is_guarded: bool,
-    /// It ends, and its locks with it.
+    /// The client has disconnected, and its locks are being released.
     is_gone: bool,
-    /// The lockspace's numbers of its locks.
+    /// Maps the client's lock ids to the lockspace's lock ids.
     locks: BTreeMap<u64, u32>,
 }
 
 impl Manager {
-    /// One without lockspaces.
+    /// Creates the lock manager of node `me`, without lockspaces.
     pub fn new(me: NodeId) -> Self {
         Self { me, spaces: BTreeMap::new(), programs: BTreeMap::new(), lines: BTreeMap::new() }
     }
 
-    /// What this node says of its lockspaces to whoever decides who has which.
+    /// The state of each local lockspace, to be reported to the coordinator.
     pub fn parts(&self) -> BTreeMap<String, Part> {
-        // Who is still taking leave of others is not to meet them again before that is over.
+        // Do not join a new lockspace while a FIN handshake is in progress: the peer could be a member.
         let is_leaving = self.lines.values().any(Line::is_ending);
         let spaces = self.spaces.iter().filter(|(_, space)| space.was_started || !is_leaving);
         spaces.map(|(name, space)| (name.clone(), space.part())).collect()
     }
 
-    /// Does what whoever decides that has decided.
+    /// Applies the coordinator's stop, start or drop command to the named lockspace.
     pub fn change(&mut self, name: &str, change: Change, out: &mut Vec<Output>) {
         let Some(space) = self.spaces.get_mut(name) else { return };
         match change {
@@ -97,7 +105,7 @@ impl Manager {
                 space.last_change = space.difference(&members);
                 (space.is_started, space.was_started) = (true, true);
                 if space.last_change.left + space.last_change.failed > 0 {
-                    // Before anything that follows from it.
+                    // Clients must learn of the failure before they get any lock that it frees.
                     let guarded = space.programs.iter().filter(|(_, program)| program.is_guarded);
                     out.extend(guarded.map(|(id, _)| Output::News(*id, News::Gone)));
                 }
@@ -107,13 +115,13 @@ impl Manager {
                 let has = |space: &Space, node: &NodeId| {
                     space.lockspace.members().contains(node) && !space.lost.contains(node)
                 };
-                // What was said to them after they were gone nobody hears.
+                // Drop the sessions with failed nodes: their packets will never be acknowledged.
                 self.lines
                     .retain(|node, _| !lost.contains(node) || spaces.values().any(|space| has(space, node)));
                 let others: Vec<&Space> =
                     spaces.iter().filter(|(other, _)| *other != name).map(|(_, space)| space).collect();
                 for node in spaces[name].lockspace.members().iter().filter(|node| **node != self.me) {
-                    // Both begin anew: neither has to hear what was said last, nor its end.
+                    // Both sides restart the session, so neither needs the old packets or a FIN.
                     let is_new = new.contains(node) || new.contains(&self.me);
                     if is_new && !others.iter().any(|space| has(space, node)) {
                         self.lines.insert(*node, Line::beginning_with(self.me, first));
@@ -123,7 +131,7 @@ impl Manager {
                 self.catch_up(name, out);
             }
             Change::Start { .. } => {}
-            // Somebody may have come since.
+            // A client may have joined since the coordinator decided.
             Change::Drop if space.programs.is_empty() => drop(self.spaces.remove(name)),
             Change::Drop => {
                 let programs = std::mem::take(&mut space.programs);
@@ -134,7 +142,8 @@ impl Manager {
         self.take_leave(out);
     }
 
-    /// A node is lost, or has left the cluster. Whatever comes from there next is of another life.
+    /// Drops the session with a node that failed or left the cluster. Later packets from it belong to a new
+    /// incarnation.
     pub fn forget(&mut self, node: NodeId) {
         self.lines.remove(&node);
         for space in self.spaces.values_mut().filter(|space| space.lockspace.members().contains(&node)) {
@@ -142,23 +151,25 @@ impl Manager {
         }
     }
 
-    /// The others have gone on without this node: no lock here is worth anything. Returns the programs that had some.
+    /// Discards all lockspaces and sessions after this node was evicted. Returns the clients, whose locks are
+    /// now invalid.
     pub fn abandon(&mut self) -> Vec<ProgramId> {
         self.lines.clear();
         self.spaces.clear();
         std::mem::take(&mut self.programs).into_keys().collect()
     }
 
-    /// Locks nothing until it is started again: this node may have been lost.
+    /// Stops all lockspaces until the coordinator restarts them, because this node may have been evicted.
     pub fn pause(&mut self) {
         self.spaces.values_mut().filter(|space| space.is_started).for_each(Space::stop);
     }
 
-    /// Takes a program's order.
+    /// Handles a request from a local client. Lock operations are deferred while the lockspace is not
+    /// running.
     pub fn order(&mut self, program: ProgramId, order: Order, out: &mut Vec<Output>) {
         if let Order::Join(name) = order {
             if self.programs.contains_key(&program) {
-                return out.push(refusal(program, "it has a lockspace already"));
+                return out.push(refusal(program, "this connection has already joined a lockspace"));
             }
             self.programs.insert(program, name.clone());
             let space = self.spaces.entry(name.clone()).or_insert_with(|| Space::new(&name, self.me));
@@ -166,7 +177,7 @@ impl Manager {
             return self.catch_up(&name, out);
         }
         let Some(name) = self.programs.get(&program).cloned() else {
-            return out.push(refusal(program, "it has no lockspace yet"));
+            return out.push(refusal(program, "this connection has not joined a lockspace"));
         };
         let space = self.space(&name);
         if let Order::Guard | Order::Unguard = order {
@@ -179,7 +190,8 @@ impl Manager {
         self.catch_up(&name, out);
     }
 
-    /// A program has ended, and gives up all that it has.
+    /// Handles a client's disconnect by releasing its locks. If the client needed recovery, the node instead
+    /// leaves the lockspace and disconnects its other clients.
     pub fn end(&mut self, program: ProgramId, out: &mut Vec<Output>) {
         let Some(name) = self.programs.remove(&program) else { return };
         let space = self.space(&name);
@@ -197,10 +209,11 @@ impl Manager {
         self.catch_up(&name, out);
     }
 
-    /// Takes what another node says.
+    /// Handles a packet from a peer: acknowledges it and passes it to its lockspace.
     pub fn receive(&mut self, from: NodeId, packet: Packet, out: &mut Vec<Output>) {
         if let Some(sequence) = packet.sequence.filter(|_| !self.meets(from)) {
-            // Both take leave, or have done so, or the others have gone on without him: whatever he has said, it is over when he hears that.
+            // The sender shares no lockspace with this node: it is leaving, has left or was evicted.
+            // Acknowledge the packet so that it can finish.
             let body = Body::Ack(sequence.wrapping_add(1));
             out.push(Output::Packet(from, Packet { from: self.me, sequence: None, body }));
             if let Some(line) = self.lines.get_mut(&from).filter(|_| packet.body == Body::Fin) {
@@ -212,7 +225,7 @@ impl Manager {
             return;
         }
         let (said, ack) = if packet.sequence.is_none() && !matches!(packet.body, Body::Ack(_)) {
-            // Nobody counts it, so both have a line or neither.
+            // An unsequenced packet must not create a session on one side only.
             (Some(packet.body), None)
         } else {
             self.lines.entry(from).or_insert_with(|| Line::new(self.me)).receive(packet)
@@ -240,33 +253,33 @@ impl Manager {
         self.catch_up(&name, out);
     }
 
-    /// Whether a node is a member of what this one has.
+    /// Whether `node` is a member of any local lockspace.
     fn meets(&self, node: NodeId) -> bool {
         self.spaces.values().any(|space| space.lockspace.members().contains(&node))
     }
 
-    /// There is a new connection to a node: what may have been lost on the last one.
+    /// The packets to retransmit to `node` after a reconnect.
     pub fn repeat(&self, node: NodeId) -> Vec<Packet> {
         self.lines.get(&node).into_iter().flat_map(Line::repeat).cloned().collect()
     }
 
-    /// Programs that write to what others share.
+    /// The clients that write to shared storage and have therefore requested recovery.
     pub fn guarded(&self) -> impl Iterator<Item = ProgramId> {
         let programs = self.spaces.values().flat_map(|space| &space.programs);
         programs.filter(|(_, program)| program.is_guarded).map(|(id, _)| *id)
     }
 
-    /// Nodes that may not have heard all that was said.
+    /// The peers that have not acknowledged all packets.
     pub fn unheard(&self) -> impl Iterator<Item = NodeId> {
         self.lines.iter().filter(|(_, line)| line.repeat().next().is_some()).map(|(node, _)| *node)
     }
 
-    /// It has no lockspace, and all others know that.
+    /// Whether the node has no lockspaces and has closed all sessions with its peers.
     pub fn is_over(&self) -> bool {
         self.spaces.is_empty() && self.lines.is_empty()
     }
 
-    /// Asks again where nobody has answered: to be called every now and then.
+    /// Repeats unanswered recovery requests and unacknowledged packets. Call it periodically.
     pub fn ask_again(&mut self, out: &mut Vec<Output>) {
         self.each(|lockspace, effects| lockspace.ask_again(effects), out);
         for (node, line) in &mut self.lines {
@@ -277,17 +290,17 @@ impl Manager {
         self.lines.retain(|_, line| !line.is_over());
     }
 
-    /// Whether something may have to be asked again.
+    /// Whether a started lockspace is still recovering, and so depends on [`retry`](Self::retry).
     pub fn is_waiting(&self) -> bool {
         self.spaces.values().any(|space| space.is_started && !space.lockspace.is_running())
     }
 
-    /// Forgets names that nobody locks: to be called every now and then.
+    /// Drops resources without locks in all lockspaces. Call it periodically.
     pub fn forget_unused(&mut self, out: &mut Vec<Output>) {
         self.each(|lockspace, effects| lockspace.forget_unused(effects), out);
     }
 
-    /// All lockspaces, for people.
+    /// The status of each lockspace, for `dlm_tool ls`.
     pub fn status(&self) -> Vec<LockspaceStatus> {
         let spaces = self.spaces.iter().map(|(name, space)| LockspaceStatus {
             name: name.clone(),
@@ -301,23 +314,24 @@ impl Manager {
         spaces.collect()
     }
 
-    /// How many locks this node has in one, and how many of them wait; none: there is no such lockspace here.
+    /// The number of local locks in a lockspace and how many of them wait, or `None` if the lockspace is
+    /// unknown.
     pub fn lock_counts(&self, name: &str) -> Option<(usize, usize)> {
         self.spaces.get(name).map(|space| space.lockspace.lock_counts())
     }
 
-    /// All that is locked in one, as this node knows it; none: there is no such lockspace here.
+    /// The locked resources that this node knows in a lockspace, or `None` if the lockspace is unknown.
     pub fn resources(&self, name: &str) -> Option<Vec<ResourceStatus>> {
         self.spaces.get(name).map(|space| space.lockspace.resources())
     }
 
-    /// Bytes of files that are locked in one, as this node knows it; none: there is no such lockspace here.
+    /// The POSIX locks that this node knows in a lockspace, or `None` if the lockspace is unknown.
     pub fn ranges(&self, name: &str) -> Option<Vec<RangeStatus>> {
         self.spaces.get(name).map(|space| space.lockspace.locked_ranges())
     }
 
     fn space(&mut self, name: &str) -> &mut Space {
-        self.spaces.get_mut(name).expect("a program has it")
+        self.spaces.get_mut(name).expect("the lockspace exists while it has clients")
     }
 
     fn each(&mut self, act: impl Fn(&mut Lockspace, &mut Vec<Effect>), out: &mut Vec<Output>) {
@@ -328,7 +342,7 @@ impl Manager {
         }
     }
 
-    /// Does all that was ordered while the lockspace did not run, if it runs.
+    /// If the lockspace is running, confirms pending joins and executes the deferred requests in order.
     fn catch_up(&mut self, name: &str, out: &mut Vec<Output>) {
         loop {
             let space = self.space(name);
@@ -357,7 +371,7 @@ impl Manager {
         }
     }
 
-    /// Sends and tells what follows from something in a lockspace.
+    /// Turns a lockspace's effects into packets for peers and events for clients.
     fn follow(&mut self, name: &str, effects: Vec<Effect>, out: &mut Vec<Output>) {
         let id = self.space(name).id;
         let mut effects = VecDeque::from(effects);
@@ -390,7 +404,8 @@ impl Manager {
 
     fn send(&mut self, to: NodeId, body: Body, out: &mut Vec<Output>) {
         let is_counted = match &body {
-            // Their answers are waited for, and they are asked again.
+            // Status and names requests are repeated until they are answered, so they need no sequence
+            // number.
             Body::Recovery { recovery, .. } => !matches!(
                 recovery.body,
                 RecoveryBody::Status { .. }
@@ -408,7 +423,8 @@ impl Manager {
         out.push(Output::Packet(to, packet));
     }
 
-    /// Whoever has nothing more to say to a node, and knows that it has not either, says so. The one that leaves its last lockspace begins.
+    /// Sends FIN to peers that share no lockspace with this node any more. The node that leaves its last
+    /// lockspace sends FIN first.
     fn take_leave(&mut self, out: &mut Vec<Output>) {
         let leaves = self.spaces.values().all(|space| !space.was_started);
         for (node, line) in &mut self.lines {
@@ -455,7 +471,8 @@ impl Space {
         }
     }
 
-    /// Between the last members and the next.
+    /// Counts the nodes that joined, left and failed between the previous members and `members`, and clears
+    /// the failed set.
     fn difference(&mut self, members: &[NodeId]) -> MembersChange {
         let before = if self.was_started { self.lockspace.members() } else { &[] };
         let gone: Vec<_> = before.iter().filter(|node| !members.contains(node)).collect();
@@ -472,23 +489,23 @@ impl Space {
     }
 
     fn act(&mut self, program: ProgramId, order: Order, out: &mut Vec<Effect>) -> Result<(), String> {
-        let known = self.programs.get_mut(&program).expect("it ends after its orders");
+        let known = self.programs.get_mut(&program).expect("a disconnect is queued after the client's requests");
         let number =
-            |lock: u64| known.locks.get(&lock).copied().ok_or_else(|| format!("it has no lock {lock}"));
+            |lock: u64| known.locks.get(&lock).copied().ok_or_else(|| format!("this client has no lock {lock}"));
         let refused = |why: Refused| why.to_string();
-        // Processes are nobody's business on other nodes.
+        // The client id stands in for the pid, which means nothing on other nodes.
         let pid = program as u32;
         match order {
-            Order::Join(_) | Order::Guard | Order::Unguard => unreachable!("they are never held up"),
+            Order::Join(_) | Order::Guard | Order::Unguard => unreachable!("these requests are never deferred"),
             Order::Lock { lock, name, mode, flags, wants_notice } => {
                 if number(lock).is_ok() {
-                    return Err(format!("it has a lock {lock} already"));
+                    return Err(format!("this client already has a lock {lock}"));
                 }
                 if flags.has(Flags::ORPHAN) {
                     let number = self.orphan(&name, mode)?;
                     self.orphans.remove(&number);
                     self.owners.insert(number, (program, lock));
-                    let known = self.programs.get_mut(&program).expect("it orders something");
+                    let known = self.programs.get_mut(&program).expect("the requesting client exists");
                     known.locks.insert(lock, number);
                     out.push(Effect::Done(number, Answer::Granted));
                     return Ok(());
@@ -536,15 +553,16 @@ impl Space {
         locks.into_iter().for_each(|number| self.give_up(program, number, out));
     }
 
-    /// The orphan of this node with this name.
+    /// Finds the local orphan lock on resource `name`, which must be granted in `mode`.
     fn orphan(&self, name: &[u8], mode: Mode) -> Result<u32, String> {
         let is_meant = |number: &u32| self.lockspace.name(*number) == Some(name);
-        let found = self.orphans.iter().copied().find(is_meant).ok_or("there is no such orphan")?;
+        let found = self.orphans.iter().copied().find(is_meant).ok_or("there is no orphan lock on this resource")?;
         let has = self.lockspace.lock(found).and_then(|lock| lock.granted);
-        if has == Some(mode) { Ok(found) } else { Err(format!("the orphan has {has:?}, not {mode:?}")) }
+        if has == Some(mode) { Ok(found) } else { Err(format!("the orphan lock has mode {has:?}, not {mode:?}")) }
     }
 
-    /// A lock whose program has gone. It may have died before it wrote the value.
+    /// Releases a lock of a disconnected client, or orphans it if it is persistent. The value block is
+    /// invalidated, because the client may have died before updating it.
     fn give_up(&mut self, program: ProgramId, number: u32, out: &mut Vec<Effect>) {
         let lock = self.lockspace.lock(number);
         if lock.is_some_and(|lock| {
@@ -563,13 +581,14 @@ impl Space {
         }
         match self.lockspace.unlock(number, Flags::INVALIDATE_VALUE, [0; VALUE_BYTES], 0, out) {
             Err(Refused::Recovering) => self.held_up.push_back((program, None)),
-            // Then there is an answer, and it is given up after it.
+            // The lock is released when the cancel completes.
             Err(Refused::Busy(_)) => drop(self.lockspace.cancel(number, out)),
             _ => {}
         }
     }
 
-    /// A lock's order has its end: what its program hears, and what else follows.
+    /// Handles the completion of a lock operation. Returns the event for the client, and further effects if
+    /// the client is gone.
     fn done(&mut self, number: u32, answer: Answer) -> (Option<Output>, Vec<Effect>) {
         let state = self.lockspace.lock(number).map(State::from).filter(|state| state.mode.is_some());
         let Some(&(program, lock)) = self.owners.get(&number) else { return (None, Vec::new()) };
@@ -577,7 +596,7 @@ impl Space {
             return (None, Vec::new());
         }
         let is_over = state.is_none();
-        let known = self.programs.get_mut(&program).expect("it has a lock");
+        let known = self.programs.get_mut(&program).expect("a lock's owner exists");
         if is_over {
             known.locks.remove(&lock);
             self.owners.remove(&number);

@@ -1,41 +1,41 @@
-//! Lock modes, and what they allow each other.
+//! The six DLM lock modes and their compatibility.
 
 use serde::{Deserialize, Serialize};
 
-/// From the weakest to the strongest (`DLM_LOCK_…`), though neither of CW and PR contains the other.
+/// A lock mode (`DLM_LOCK_…`), ordered from weakest to strongest. CW and PR are really incomparable.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[repr(u8)]
 pub enum Mode {
-    /// Null: it only keeps a place.
+    /// Null: grants no access, but keeps the resource and its value block alive.
     Nl,
-    /// Concurrent read.
+    /// Concurrent read: other holders may read and write.
     Cr,
-    /// Concurrent write.
+    /// Concurrent write: other holders may read and write without protection.
     Cw,
-    /// Protected read: others read, too.
+    /// Protected read: other holders may only read.
     Pr,
-    /// Protected write: others read without protection.
+    /// Protected write: other holders may only read without protection (CR).
     Pw,
-    /// Exclusive.
+    /// Exclusive: other holders may only have NL.
     Ex,
 }
 
-/// What happens to the resource's value when a lock changes its mode.
+/// What a mode change does with the resource's lock value block.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Transfer {
-    /// The lock's owner gets it.
+    /// The value block is copied to the lock's owner.
     Read,
-    /// The lock's owner sets it.
+    /// The owner's copy is stored in the resource.
     Write,
-    /// Nothing.
+    /// Neither copy changes.
     Keep,
 }
 
 impl Mode {
-    /// All of them.
+    /// All modes, indexed by their wire value.
     pub const ALL: [Self; 6] = [Self::Nl, Self::Cr, Self::Cw, Self::Pr, Self::Pw, Self::Ex];
 
-    /// Whether two locks on the same resource may have these modes at a time.
+    /// Whether two locks on the same resource may be granted in these modes at the same time.
     pub fn allows(self, other: Self) -> bool {
         use Mode::{Cr, Cw, Ex, Nl, Pr, Pw};
         match (self.min(other), self.max(other)) {
@@ -46,7 +46,8 @@ impl Mode {
         }
     }
 
-    /// What a change from `granted` (none: it is a new lock) to this mode does to the value (`dlm_lvb_operations`).
+    /// The value block operation for a change from `granted` (`None` for a new lock) to this mode
+    /// (`dlm_lvb_operations`).
     pub(super) fn transfer(self, granted: Option<Self>) -> Transfer {
         match granted {
             Some(Self::Pw) if self == Self::Ex => Transfer::Read,
@@ -56,12 +57,13 @@ impl Mode {
         }
     }
 
-    /// Whether nobody has to be asked for the change from `other` to this mode (`down_conversion`).
+    /// Whether converting from `other` to this mode can never conflict, and so is granted at once
+    /// (`down_conversion`).
     pub(super) fn is_weaker_than(self, other: Self) -> bool {
         self < other && (self, other) != (Self::Cw, Self::Pr)
     }
 
-    /// Whether a conversion from `self` may ask to be queued (`DLM_LKF_QUECVT`): only to something stronger, or between CW and PR.
+    /// Whether a conversion from `self` to `to` may use `DLM_LKF_QUECVT`: only upwards, or between CW and PR.
     pub fn may_queue_to(self, to: Self) -> bool {
         self < to || (self, to) == (Self::Pr, Self::Cw)
     }

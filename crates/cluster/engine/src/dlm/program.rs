@@ -1,171 +1,164 @@
-//! What programs on a node say to its lock manager, and hear from it.
+//! The protocol between local clients and the node's lock manager (the role of libdlm).
 
 use serde::{Deserialize, Serialize};
 
 use super::mode::Mode;
 use super::resource::{Answer, Flags, Lock, Value};
 
-/// From a program. Locks have the numbers that it gives them.
+/// A request from a local client to the lock manager. The client chooses its own lock ids.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Order {
-    /// First of all: which lockspace it uses.
+    /// Joins the named lockspace. This must be the first request on a connection.
     Join(String),
-    /// A new lock.
+    /// Requests a new lock.
     Lock {
-        /// Its number from now on.
+        /// The id by which the client will refer to this lock.
         lock: u64,
-        /// What is locked: 1 to 64 bytes.
+        /// The resource name, 1 to 64 bytes.
         name: Vec<u8>,
-        /// How.
         mode: Mode,
-        /// See [`Flags`].
         flags: Flags,
-        /// The program wants to hear when it is in somebody's way.
+        /// The client wants a blocking callback (BAST) when this lock blocks another request.
         wants_notice: bool,
     },
-    /// Another mode for one that is granted.
+    /// Converts a granted lock to another mode.
     Convert {
-        /// Which.
         lock: u64,
-        /// How from now on.
+        /// The mode to convert to.
         mode: Mode,
-        /// See [`Flags`].
         flags: Flags,
-        /// For the next one, if the lock could write it and the flags say so.
+        /// The new lock value block. It is stored only with [`Flags::VALBLK`], and only from PW or EX.
         value: Value,
     },
-    /// It is given up.
+    /// Releases a granted lock.
     Unlock {
-        /// Which.
         lock: u64,
-        /// See [`Flags`].
         flags: Flags,
-        /// As with a conversion.
+        /// The new lock value block. It is stored only with [`Flags::VALBLK`], and only from PW or EX.
         value: Value,
     },
-    /// It is not waited for any more.
+    /// Cancels the pending request or conversion of the lock with this id.
     Cancel(u64),
-    /// All orphans of this node are given up.
+    /// Releases all orphan locks of this node.
     Purge,
-    /// Bytes of a file, for fcntl(2).
+    /// Sets, clears or tests a POSIX byte-range lock (fcntl(2)).
     Range {
-        /// The program's number for this order.
+        /// The client's id for this request, which the completion repeats.
         number: u64,
-        /// What about them.
         act: RangeAct,
-        /// Which.
         range: FileRange,
     },
-    /// Such an order is not waited for any more.
+    /// Cancels the waiting plock request with this id.
     CancelRange(u64),
-    /// What the program changes has to be put in order if it dies. Until it says that this is done, its locks go to nobody before the others have
-    /// heard that it is gone; and it hears of others.
+    /// Declares that the client changes shared data, which needs recovery if the client dies. In that case
+    /// its locks stay held until the other nodes have been notified. The client in turn receives
+    /// [`ClientEvent::NodeFailed`] and [`ClientEvent::WriteLease`].
     Guard,
-    /// Everything is in order.
+    /// Reverts [`ClientRequest::RequireRecovery`]: the shared data is consistent, as after a clean unmount.
     Unguard,
 }
 
-/// Some bytes of a file, and for whom.
+/// The byte range, owner and type of a POSIX lock request.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct FileRange {
-    /// The file.
+    /// The number that identifies the file within the lockspace.
     pub file: u64,
-    /// The first byte.
+    /// The offset of the first byte.
     pub start: u64,
-    /// The last one.
+    /// The offset of the last byte (inclusive).
     pub end: u64,
-    /// What the node tells those apart by who have locks there.
+    /// The lock owner token, unique on this node.
     pub owner: u64,
-    /// His process.
+    /// The owner's process id.
     pub pid: u32,
-    /// He is to have them alone.
+    /// `true` for a write lock, `false` for a read lock.
     pub is_exclusive: bool,
 }
 
-/// What is to become of some bytes.
+/// The fcntl(2) operation of a POSIX lock request.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum RangeAct {
-    /// They are locked now, or not at all (`F_SETLK`).
+    /// Locks the range, or fails at once if it conflicts (`F_SETLK`).
     Try,
-    /// They are locked as soon as they can be (`F_SETLKW`).
+    /// Locks the range, waiting for conflicting locks to be released (`F_SETLKW`).
     Wait,
-    /// They are not locked any more (`F_UNLCK`).
+    /// Unlocks the range (`F_UNLCK`).
     Unlock,
-    /// Nothing: who has them? (`F_GETLK`)
+    /// Looks for a conflicting lock without changing anything (`F_GETLK`).
     Test,
 }
 
-/// What became of an order about some bytes.
+/// The outcome of a POSIX lock request.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum RangeAnswer {
-    /// It is done. Nobody has what was tested.
+    /// The request succeeded. For [`PlockOp::Test`], no lock conflicts.
     Done,
-    /// Others have this of it.
+    /// The request conflicts with this lock of another owner.
     Busy {
-        /// The first byte.
+        /// The offset of the conflicting lock's first byte.
         start: u64,
-        /// The last one.
+        /// The offset of the conflicting lock's last byte (inclusive).
         end: u64,
-        /// For themselves alone.
+        /// The conflicting lock is a write lock.
         is_exclusive: bool,
-        /// Their process; 0: it runs on another node.
+        /// The process that holds the conflicting lock, or 0 if it runs on another node.
         pid: u32,
     },
-    /// It was not waited for any more.
+    /// The request was cancelled while it waited.
     Cancelled,
 }
 
-/// To a program.
+/// An event from the lock manager to a local client.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum News {
-    /// The lockspace runs, and this node is one of its members. It has this slot among them, from 1 on, for as long as it is one.
+    /// The lockspace is running with this node as a member.
     Joined {
-        /// GFS2 takes the journal of that number, less one.
+        /// This node's slot, from 1 up, stable while the node is a member. GFS2 uses journal `slot - 1`.
         slot: u16,
     },
-    /// An order has its end: the one that this lock had.
+    /// The completion callback (AST) for a lock's request, conversion or unlock.
     Done {
-        /// Which.
         lock: u64,
-        /// What came of it.
         answer: Answer,
-        /// How it is now; none: it is gone.
+        /// The lock's state after the operation, or `None` if the lock no longer exists.
         state: Option<State>,
     },
-    /// An order about bytes of a file has its end.
+    /// A POSIX lock request has completed.
     Range {
-        /// Its number.
+        /// The id that the client gave to the request.
         number: u64,
-        /// What came of it.
         answer: RangeAnswer,
     },
-    /// A lock is in the way of somebody who wants this mode.
+    /// A blocking callback (BAST): one of the client's locks blocks another request.
     Blocking {
-        /// Which.
         lock: u64,
-        /// What for.
+        /// The mode that the blocked request wants.
         mode: Mode,
     },
-    /// Some who had the lockspace have it no more, and may have died over something. Nobody has got their locks yet.
+    /// A member has left the lockspace and may have died in the middle of a change. Sent before any of its
+    /// locks are granted to others.
     Gone,
-    /// To a guarded one, again and again: until when this node may write, in nanoseconds of `CLOCK_BOOTTIME`. Afterwards others may have its locks.
+    /// The deadline of this node's write lease, in nanoseconds of `CLOCK_BOOTTIME`. After it, other nodes may
+    /// take over the client's locks. Sent repeatedly to clients that requested
+    /// [`ClientRequest::RequireRecovery`].
     Permit(u64),
-    /// An order makes no sense. Nothing has changed.
+    /// A request was invalid and had no effect. The text gives the reason.
     Refused(String),
 }
 
-/// A lock as its program sees it.
+/// The lock status block: a lock as its client sees it (`struct dlm_lksb`).
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct State {
-    /// What it has.
+    /// The granted mode, or `None` while a new request waits.
     pub mode: Option<Mode>,
-    /// What was last written there, if it was asked for.
+    /// The lock value block, if the request had [`Flags::VALBLK`].
     pub value: Value,
-    /// Whoever could write it may have died before he did.
+    /// The value block may be stale, because a PW or EX holder died or invalidated it
+    /// (`DLM_SBF_VALNOTVALID`).
     pub is_value_invalid: bool,
-    /// It was taken down to NL because of a deadlock.
+    /// The lock was demoted to NL to resolve a conversion deadlock (`DLM_SBF_DEMOTED`).
     pub is_demoted: bool,
-    /// It has the other mode that was asked for rather than to wait.
+    /// The lock was granted in the alternate mode that the request allowed (`DLM_SBF_ALTMODE`).
     pub is_alternative: bool,
 }
 

@@ -1,7 +1,8 @@
-//! Locks of bytes of files, as fcntl(2) has them: a node's own, and those of files that it is the master of.
+//! POSIX byte-range locks (plocks): those of local clients, and those on files that this node masters.
 //!
-//! A file's master follows from its number and the members. When these change, each member tells the new masters what it has as a step of the lockspace's
-//! recovery, and asks again what was not answered. Nothing is decided before all have done so: whoever is gone has left nothing.
+//! A file's master is derived from the file number and the member list. During lockspace recovery, each
+//! member reclaims its locks at the new masters and then repeats its unanswered requests. No master grants
+//! anything until all members have reclaimed, so the locks of departed nodes simply disappear.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,30 +14,30 @@ use super::manager::ProgramId;
 use super::program::{FileRange, RangeAct, RangeAnswer};
 use super::status::RangeStatus;
 
-/// See the module.
+/// One node's POSIX lock state in a lockspace, both as a requester and as the master of some files.
 #[derive(Clone, Debug)]
 pub(super) struct Ranges {
     me: NodeId,
     members: Vec<NodeId>,
-    /// All members have said what they have.
+    /// All members have reclaimed their locks since the last membership change.
     is_complete: bool,
-    /// What this node's programs have, by file.
+    /// The locks that local clients hold, by client and file.
     own: BTreeMap<(ProgramId, u64), Locks>,
-    /// What has not been answered, by the number under which it was asked.
+    /// Requests without a reply, by request id.
     asked: BTreeMap<u64, Asked>,
     latest: u64,
-    /// What masters have not confirmed yet that they know.
+    /// The ids of reclaim messages that the masters have not confirmed yet.
     untold: BTreeSet<u64>,
-    /// Those that this node is the master of.
+    /// The files that this node masters.
     files: BTreeMap<u64, File>,
-    /// Came while not all was known.
+    /// Requests that arrived during recovery.
     later: Vec<(NodeId, RangeMessage)>,
 }
 
 #[derive(Clone, Debug)]
 struct Asked {
     program: ProgramId,
-    /// The program's number; none: it has gone.
+    /// The client's id for the request, or `None` if the client has disconnected.
     number: Option<u64>,
     is_cancelled: bool,
     message: RangeMessage,
@@ -48,7 +49,7 @@ struct File {
     waiting: Vec<(NodeId, RangeMessage)>,
 }
 
-/// All of one file. None excludes another one.
+/// The granted locks on one file. No two of them conflict.
 #[derive(Clone, Debug, Default)]
 struct Locks(Vec<RangeLock>);
 
@@ -61,13 +62,13 @@ fn overlap(one: &RangeLock, other: &RangeLock) -> bool {
 }
 
 impl Locks {
-    /// One that somebody else has, and that excludes this.
+    /// A lock of another owner that conflicts with `wanted`.
     fn in_the_way_of(&self, wanted: &RangeLock) -> Option<&RangeLock> {
         let excludes = |lock: &&RangeLock| lock.exclusive == 1 || wanted.exclusive == 1;
         self.0.iter().filter(excludes).find(|lock| overlap(lock, wanted) && !is_same_owner(lock, wanted))
     }
 
-    /// From now on its owner has these bytes so, or not at all.
+    /// Locks or unlocks the range for its owner, splitting the owner's overlapping locks as POSIX requires.
     fn set(&mut self, lock: &RangeLock, has: bool) {
         let mut parts: Vec<RangeLock> = has.then_some(*lock).into_iter().collect();
         self.0.retain(|before| {
@@ -83,7 +84,7 @@ impl Locks {
         parts.into_iter().for_each(|part| self.add(part));
     }
 
-    /// Those side by side that are alike are one.
+    /// Inserts a lock, merging it with adjacent locks of the same owner, process and type.
     fn add(&mut self, mut lock: RangeLock) {
         let follows =
             |one: &RangeLock, next: &RangeLock| one.end.get().checked_add(1) == Some(next.start.get());
@@ -102,7 +103,6 @@ impl Locks {
 }
 
 impl Ranges {
-    /// None yet.
     pub(super) fn new(me: NodeId, members: &[NodeId]) -> Self {
         Self {
             me,
@@ -117,19 +117,20 @@ impl Ranges {
         }
     }
 
-    /// Decides nothing more.
+    /// Stops granting locks until recovery has completed.
     pub(super) fn stop(&mut self) {
         self.is_complete = false;
         self.untold.clear();
     }
 
-    /// Goes on with these members, all of which have stopped: from now on they may say what they have.
+    /// Switches to the new member list and drops the master state. All members must have stopped.
     pub(super) fn start(&mut self, members: &[NodeId]) {
         (self.members, self.files) = (members.to_vec(), BTreeMap::new());
-        assert!(!self.is_complete, "it was stopped");
+        assert!(!self.is_complete, "plocks are stopped before they are started");
     }
 
-    /// All that was said before the members changed has come. Says what this node has.
+    /// Sends every local lock to its new master. All messages from before the membership change must have
+    /// arrived.
     pub(super) fn tell_masters(&mut self, out: &mut Vec<Effect>) {
         self.later.clear();
         let locks: Vec<RangeLock> = self.own.values().flat_map(|locks| &locks.0).copied().collect();
@@ -141,12 +142,12 @@ impl Ranges {
         }
     }
 
-    /// The masters know all that this node has.
+    /// Whether the masters have confirmed all reclaimed locks.
     pub(super) fn is_told(&self) -> bool {
         self.untold.is_empty()
     }
 
-    /// All members have said that.
+    /// Resumes once all members have reclaimed: repeats unanswered requests and handles deferred ones.
     pub(super) fn go_on(&mut self, out: &mut Vec<Effect>) {
         self.is_complete = true;
         for message in self.asked.values().map(|asked| asked.message).collect::<Vec<_>>() {
@@ -157,7 +158,7 @@ impl Ranges {
         }
     }
 
-    /// Takes a program's order, which has this number there.
+    /// Starts a client's request. The completion carries the client's request id `number`.
     pub(super) fn order(
         &mut self,
         program: ProgramId,
@@ -200,13 +201,13 @@ impl Ranges {
         }
     }
 
-    /// A program does not wait for an order any more. If it is done before that is known, it is done.
+    /// Cancels a client's waiting request. If the grant wins the race, the request succeeds.
     pub(super) fn cancel(&mut self, program: ProgramId, number: u64, out: &mut Vec<Effect>) {
         let is_meant = |asked: &&mut Asked| {
             (asked.program, asked.number, asked.message.kind) == (program, Some(number), RangeKind::Wait)
         };
         let Some(asked) = self.asked.values_mut().find(is_meant) else { return };
-        // Should it have to be asked again, it is not to wait.
+        // If recovery repeats the request, it must not wait again.
         (asked.message.kind, asked.is_cancelled) = (RangeKind::Try, true);
         let message = RangeMessage { kind: RangeKind::Cancel, ..asked.message };
         if self.is_complete {
@@ -214,7 +215,7 @@ impl Ranges {
         }
     }
 
-    /// A program has ended, and has nothing any more.
+    /// Cancels the requests and releases the locks of a disconnected client.
     pub(super) fn end(&mut self, program: ProgramId, out: &mut Vec<Effect>) {
         let open = self.asked.values().filter(|asked| asked.program == program);
         let open: Vec<u64> = open.filter_map(|asked| asked.number).collect();
@@ -230,10 +231,10 @@ impl Ranges {
         }
     }
 
-    /// Takes what a member says.
+    /// Handles a POSIX lock message from a member, which may be this node.
     pub(super) fn receive(&mut self, from: NodeId, message: RangeMessage, out: &mut Vec<Effect>) {
         match message.kind {
-            // Otherwise it was said when the members were others.
+            // A reclaim in any other state is left over from an earlier membership.
             RangeKind::Have if !self.is_complete && self.master(&message.lock) == self.me => {
                 self.files.entry(message.lock.number.get()).or_default().locks.set(&message.lock, true);
                 self.tell(from, RangeMessage { kind: RangeKind::Done, ..message }, out);
@@ -246,7 +247,7 @@ impl Ranges {
         }
     }
 
-    /// What this node knows, for people: all of files that it is the master of, and what its programs have of others.
+    /// All locks and waiters on the files that this node masters, and the local locks on other files.
     pub(super) fn status(&self) -> Vec<RangeStatus> {
         let status = |lock: &RangeLock, is_waiting| RangeStatus {
             file: lock.number.get(),
@@ -281,7 +282,7 @@ impl Ranges {
         }
     }
 
-    /// As the file's master.
+    /// Handles a request as the file's master, then grants any waiters that it unblocks.
     fn decide(&mut self, from: NodeId, message: RangeMessage, out: &mut Vec<Effect>) {
         let RangeMessage { kind, lock, .. } = message;
         let answer = |kind, lock| RangeMessage { kind, lock, ..message };
@@ -294,7 +295,7 @@ impl Ranges {
             (RangeKind::Cancel, _) => {
                 let before = file.waiting.len();
                 file.waiting.retain(|(node, other)| (*node, other.id) != (from, message.id));
-                // Otherwise it has been answered.
+                // If it is no longer waiting, the request has already been answered.
                 (file.waiting.len() < before).then(|| answer(RangeKind::Cancelled, lock))
             }
             (RangeKind::Wait, Some(_)) => {
@@ -309,7 +310,7 @@ impl Ranges {
             }
         };
         let mut answers: Vec<_> = answer.map(|answer| (from, answer)).into_iter().collect();
-        // First come, first served.
+        // Grant waiters in order of arrival.
         while let Some(at) =
             file.waiting.iter().position(|(_, due)| file.locks.in_the_way_of(&due.lock).is_none())
         {
@@ -349,7 +350,7 @@ impl Ranges {
         };
         match number {
             Some(number) => out.push(Effect::RangeDone { program, number, answer }),
-            // Nobody is there to have it.
+            // The client has disconnected, so release the lock at once.
             None if is_done && matches!(kind, RangeKind::Try | RangeKind::Wait) => {
                 self.ask(program, None, RangeKind::Unlock, lock, out);
             }

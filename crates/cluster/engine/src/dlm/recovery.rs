@@ -1,7 +1,8 @@
-//! A lockspace whose members change: the directory is built anew, and what the gone were masters of gets other ones.
+//! Lockspace recovery after a membership change: rebuilds the directory and remasters the resources of
+//! departed nodes.
 //!
-//! The steps are the kernel's (`ls_recover`). None begins before all members have finished the one before it: the one with the lowest
-//! number asks all, and the others ask him.
+//! The steps are those of the kernel's `ls_recover`, with a barrier after each. The member with the lowest id
+//! polls all others for their progress, and the others poll that member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,29 +15,31 @@ use super::lockspace::{Effect, Held, Lockspace, Master, Place, lock_from_record,
 use super::mode::Mode;
 use super::resource::{Answer, Flags, Resource, VALUE_BYTES, Value};
 
-/// What a node says when it has finished a step, and what the lowest one says when all have (`DLM_RS_…`): members, directory, locks, all.
+/// For each step, the `DLM_RS_…` bits for "this node has finished" and "all nodes have finished". The steps
+/// are members, directory, locks and done.
 const STEPS: [(u32, u32); 4] = [(0x1, 0x2), (0x4, 0x8), (0x10, 0x20), (0x40, 0x80)];
 
-/// `DLM_RSF_NEED_SLOTS`
+/// Asks for the slot table in a status reply (`DLM_RSF_NEED_SLOTS`).
 const NEEDS_SLOTS: u32 = 1;
 
-/// No node has this number.
+/// Marks a master that has left. No node has this id.
 const NOBODY: NodeId = 0;
 
-/// What a lockspace does while it does not lock.
+/// The state of a lockspace from the time it is stopped until recovery completes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recovering {
-    /// Of [`STEPS`]; none before it is known who the members are.
+    /// The index into [`STEPS`], or `None` until the new members are known.
     step: Option<usize>,
-    /// How far others are.
+    /// The latest `DLM_RS_…` bits that each other member has reported.
     reports: BTreeMap<NodeId, u32>,
-    /// Questions without an answer, by their numbers.
+    /// Recovery requests without a reply, by request id.
     open: BTreeMap<u64, Question>,
-    /// Locks of nodes that are gone, by this one's numbers. Such a node may be a member again before the others have gone on without it.
+    /// The ids of the master copies of departed nodes' locks. They are tracked by lock, because such a node
+    /// may rejoin before recovery completes.
     left: BTreeSet<u32>,
-    /// Came meanwhile.
+    /// Lock messages that arrived during recovery, with their senders.
     pub(super) later: Vec<(NodeId, Message)>,
-    /// Conversions whose master has died, to be ordered again.
+    /// Conversions whose master died before replying, to be repeated after recovery.
     conversions: Vec<(u32, Mode, Flags, Value)>,
 }
 
@@ -48,9 +51,9 @@ enum Question {
 }
 
 impl Lockspace {
-    /// Locks nothing until [`start`](Self::start).
+    /// Suspends locking for a membership change, until [`start`](Self::start) and the recovery that follows.
     pub fn stop(&mut self) {
-        // One may be lost while the others recover from the loss of another one.
+        // Keep the work of an interrupted recovery: a second node may fail during it.
         let Recovering { later, conversions, left, .. } = self.recovering.take().unwrap_or_default();
         self.recovering = Some(Recovering { later, conversions, left, ..Recovering::default() });
         self.ranges.stop();
@@ -58,14 +61,16 @@ impl Lockspace {
         self.sequence += 1;
     }
 
-    /// Whether orders are taken.
+    /// Whether lock operations are accepted, which is the case unless the lockspace is stopped or recovering.
     pub fn is_running(&self) -> bool {
         self.recovering.is_none()
     }
 
-    /// Goes on with other members, as soon as all of them are as far. Those who are not among them any more are off, and all who are have
-    /// stopped: only then may anybody start. One that was lost can be a member again when the others have been started without it. What others
-    /// know of those who are `new` is old: these say again what they have, if they have anything.
+    /// Begins recovery with a new member list.
+    ///
+    /// The caller must ensure that all `members` have stopped and that former members can no longer write. A
+    /// lost node may rejoin only after the others were started without it. All state about the nodes in `new`
+    /// is discarded, and they send their locks again if they have any.
     pub fn start(&mut self, mut members: Vec<NodeId>, new: &[NodeId], out: &mut Vec<Effect>) {
         members.sort_unstable();
         assert!(members.contains(&self.me), "node {} is not one of {members:?}", self.me);
@@ -73,7 +78,7 @@ impl Lockspace {
         let is_known = |node: &NodeId| *node == self.me || !is_new && !new.contains(node);
         let known: Vec<NodeId> = members.iter().copied().filter(is_known).collect();
         self.bury(&known);
-        self.recovering.as_mut().expect("it was stopped").step = Some(0);
+        self.recovering.as_mut().expect("the lockspace was stopped").step = Some(0);
         self.ranges.start(&members);
         self.slots.start();
         self.members = members;
@@ -81,9 +86,10 @@ impl Lockspace {
         self.advance(out);
     }
 
-    /// Whoever is no member any more is nobody's master, has said nothing, and has no locks that count.
+    /// Discards the mastership and queued messages of nodes outside `members`, and marks their locks for
+    /// removal.
     fn bury(&mut self, members: &[NodeId]) {
-        let recovering = self.recovering.as_mut().expect("it was stopped");
+        let recovering = self.recovering.as_mut().expect("the lockspace was stopped");
         recovering.later.retain(|(from, _)| members.contains(from));
         for (number, held) in &mut self.locks {
             if !members.contains(&held.owner) {
@@ -102,11 +108,12 @@ impl Lockspace {
         }
     }
 
-    /// Asks those again who were not as far: to be called every now and then while it does not run.
+    /// Repeats unanswered names requests, or polls the members that this node waits for. Call it periodically
+    /// during recovery.
     pub fn ask_again(&mut self, out: &mut Vec<Effect>) {
         let Some(Recovering { step: Some(step), reports, open, .. }) = &self.recovering else { return };
         if !open.is_empty() {
-            // All other questions are counted packets.
+            // Midcomms retransmits all other recovery requests.
             for (id, question) in open {
                 if let Question::Names { node, after } = question {
                     self.ask_member(*node, *id, RecoveryBody::Names { after: after.clone() }, out);
@@ -128,7 +135,7 @@ impl Lockspace {
         }
     }
 
-    /// Takes a question or an answer from another member.
+    /// Handles a recovery request or reply from another member.
     pub fn recover(&mut self, from: NodeId, said: Recovery, out: &mut Vec<Effect>) {
         let is_status = matches!(said.body, RecoveryBody::Status { .. });
         if !is_status && (self.is_running() || !self.members.contains(&from)) {
@@ -189,7 +196,7 @@ impl Lockspace {
         self.questions += 1;
         let id = self.questions;
         self.ask_member(to, id, body, out);
-        self.recovering.as_mut().expect("it recovers").open.insert(id, question);
+        self.recovering.as_mut().expect("the lockspace is recovering").open.insert(id, question);
     }
 
     fn ask_names(&mut self, node: NodeId, after: Vec<u8>, out: &mut Vec<Effect>) {
@@ -197,7 +204,8 @@ impl Lockspace {
         self.question(node, Question::Names { node, after }, body, out);
     }
 
-    /// Keeps of all names only where they are, if this node has a lock there. Orders that nobody may know of are marked.
+    /// Drops the directory, keeping only the masters of resources on which this node has locks. Marks
+    /// requests that may have been lost for resending.
     fn forget_directory(&mut self) {
         let members = &self.members;
         for held in self.locks.values_mut().filter(|held| held.away.is_some() && held.remote_id == 0) {
@@ -208,7 +216,8 @@ impl Lockspace {
             self.locks.values().filter(|held| held.remote_id != 0).map(|held| &held.name).collect();
         let me = self.me;
         self.places.retain(|name, place| match place.master {
-            // What belongs into this node's directory its masters will tell: whoever is none any more may have said so, and nobody heard it.
+            // Masters will report this node's directory entries again. An old entry may be stale, because its
+            // `Remove` may have been lost.
             Master::At(master) => {
                 master == me || used.contains(name) && directory_node(name_hash(name), members) != me
             }
@@ -243,7 +252,7 @@ impl Lockspace {
         self.advance(out);
     }
 
-    /// Does whatever can be done now.
+    /// Runs as many recovery steps as the progress of the other members allows.
     pub(super) fn advance(&mut self, out: &mut Vec<Effect>) {
         while let Some(Recovering { step: Some(step), reports, open, .. }) = &mut self.recovering {
             if !open.is_empty() || !self.ranges.is_told() {
@@ -285,11 +294,12 @@ impl Lockspace {
         }
     }
 
-    /// What the gone were masters of, and this node has locks on, needs another one.
+    /// Finds new masters for the resources whose master has left and on which this node has locks.
     fn find_successors(&mut self, out: &mut Vec<Effect>) {
         let members = self.members.clone();
-        let recovering = self.recovering.as_mut().expect("it recovers");
-        // All that was sent before has come by now. Directories were asked anew, or will be.
+        let recovering = self.recovering.as_mut().expect("the lockspace is recovering");
+        // All earlier messages have arrived by now. Directory messages are obsolete, because lookups are
+        // repeated.
         recovering.later.retain(|(from, message)| {
             let is_directory =
                 matches!(message.kind, MessageKind::Lookup | MessageKind::LookupReply | MessageKind::Remove);
@@ -319,7 +329,8 @@ impl Lockspace {
                             (lock.granted, mode),
                             (Some(Mode::Pr), Mode::Cw) | (Some(Mode::Cw), Mode::Pr)
                         ) {
-                            // Its master may have granted others what goes with the new mode.
+                            // The old master may have granted others a mode that is compatible only with the
+                            // new one.
                             lock.granted = Some(Mode::Cr);
                         }
                     }
@@ -347,7 +358,8 @@ impl Lockspace {
         }
     }
 
-    /// This node's part of the directory says who is the master now: the first who asks, if the last one has gone.
+    /// As the directory node, returns a resource's master. If the old one has left, the first requester
+    /// becomes the master.
     fn successor(&mut self, name: &[u8], asks: NodeId) -> NodeId {
         match self.places.get(name).map(|place| &place.master) {
             Some(Master::At(master)) if self.members.contains(master) => *master,
@@ -358,7 +370,7 @@ impl Lockspace {
         }
     }
 
-    /// This node's locks on a name go to its new master.
+    /// Transfers this node's locks on a resource to the resource's new master.
     fn move_locks(&mut self, name: &[u8], master: NodeId, out: &mut Vec<Effect>) {
         if !self.places.get(name).is_some_and(|place| place.is_at(master)) {
             self.places.insert(name.to_vec(), Place::at(master));
@@ -373,7 +385,7 @@ impl Lockspace {
             let held = self.locks.get_mut(&number).expect("just found");
             if master == self.me {
                 held.remote_id = 0;
-                let lock = held.away.take().expect("its master was elsewhere");
+                let lock = held.away.take().expect("the lock had a remote master");
                 self.resource(number).recover(lock);
             } else if let Some(lock) = &held.away {
                 let record = LockRecord::new(&message(number, held, lock), name);
@@ -389,7 +401,7 @@ impl Lockspace {
         }
     }
 
-    /// This node is a lock's new master, and gives it a number.
+    /// As the new master, creates the master copy of a recovered lock and returns its id.
     fn adopt(&mut self, from: NodeId, record: &LockRecord, value: &[u8]) -> u32 {
         let name = record.name().to_vec();
         if !self.places.get(&name).is_some_and(|place| place.is_at(self.me)) {
@@ -399,7 +411,7 @@ impl Lockspace {
             held.owner == from && held.remote_id == record.id.get() && held.name == name
         };
         if let Some((number, _)) = self.locks.iter().find(is_known) {
-            // The recovery before this one was not finished.
+            // An interrupted recovery has already transferred this lock.
             return *number;
         }
         let number = self.new_number();
@@ -416,9 +428,9 @@ impl Lockspace {
         number
     }
 
-    /// The gone have no locks any more, and values and queues are what follows from those that are left.
+    /// Removes the locks of departed nodes, recovers the value blocks, and grants what has become grantable.
     fn settle_resources(&mut self, out: &mut Vec<Effect>) {
-        let left = std::mem::take(&mut self.recovering.as_mut().expect("it recovers").left);
+        let left = std::mem::take(&mut self.recovering.as_mut().expect("the lockspace is recovering").left);
         let me = self.me;
         let mut all = Vec::new();
         for place in self.places.values_mut().filter(|place| place.is_at(me)) {
@@ -430,9 +442,9 @@ impl Lockspace {
         self.tell(all, out);
     }
 
-    /// Locks again: first what came meanwhile, then what nobody has heard of.
+    /// Resumes locking: handles the deferred messages first, then resends lost requests and conversions.
     fn go_on(&mut self, out: &mut Vec<Effect>) {
-        let recovering = self.recovering.take().expect("it recovers");
+        let recovering = self.recovering.take().expect("the lockspace is recovering");
         self.ranges.go_on(out);
         for (from, message) in recovering.later {
             self.receive(from, message, out);

@@ -1,4 +1,4 @@
-//! One resource at its master: who has it, who waits for it, and what follows from a change.
+//! The lock queues of one resource on its master, and the rules for granting, converting and blocking.
 
 use std::collections::BTreeSet;
 
@@ -7,92 +7,94 @@ use serde::{Deserialize, Serialize};
 
 use super::mode::{Mode, Transfer};
 
-/// A resource's value (lock value block) has so many bytes: GFS2's and what programs get.
+/// The size of a lock value block, for GFS2 and all other clients.
 pub const VALUE_BYTES: usize = 32;
 
-/// What locks' owners tell each other with a lock.
+/// A lock value block (LVB): a few bytes stored with a resource, through which lock holders pass data to each
+/// other.
 pub type Value = [u8; VALUE_BYTES];
 
-/// A lock: its owner's node, and its number at the master.
+/// Identifies a lock on its master: the owner's node and the master's lock id.
 pub type LockId = (NodeId, u32);
 
-/// What is asked for with a request, a conversion or an unlock (`DLM_LKF_…`).
+/// The options of a request, conversion or unlock (`DLM_LKF_…`).
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Flags(pub u32);
 
 impl Flags {
-    /// Now or not at all.
+    /// Fails instead of waiting (`DLM_LKF_NOQUEUE`).
     pub const NO_QUEUE: Self = Self(0x1);
-    /// It is a conversion.
+    /// Marks the operation as a conversion (`DLM_LKF_CONVERT`).
     pub const CONVERSION: Self = Self(0x4);
-    /// With the value: it is read or written, as the modes have it.
+    /// Reads or writes the lock value block, depending on the mode change (`DLM_LKF_VALBLK`).
     pub const VALUE: Self = Self(0x8);
-    /// A conversion waits for those that came before it.
+    /// Queues the conversion behind earlier conversions (`DLM_LKF_QUECVT`).
     pub const QUEUE_CONVERSION: Self = Self(0x10);
-    /// The value does not hold any more.
+    /// Marks the lock value block as invalid (`DLM_LKF_IVVALBLK`).
     pub const INVALIDATE_VALUE: Self = Self(0x20);
-    /// A conversion that would be a deadlock is granted from NL on.
+    /// Resolves a conversion deadlock by demoting this lock to NL while it waits (`DLM_LKF_CONVDEADLK`).
     pub const DEMOTE: Self = Self(0x40);
-    /// The lock outlives its program, as an orphan, with what it has then. Conversions say so again.
+    /// Keeps the lock as an orphan when its client disconnects. Each conversion must repeat the flag
+    /// (`DLM_LKF_PERSISTENT`).
     pub const PERSISTENT: Self = Self(0x80);
-    /// A conversion that would be a deadlock is not refused.
+    /// Queues a conversion even if it deadlocks (`DLM_LKF_NODLCKWT`).
     pub const NO_DEADLOCK_CHECK: Self = Self(0x100);
-    /// A new NL lock does not wait for anybody.
+    /// Grants a new NL lock at once, ahead of all waiters (`DLM_LKF_EXPEDITE`).
     pub const EXPEDITE: Self = Self(0x400);
-    /// Those in the way are told also if the lock is refused.
+    /// Sends blocking callbacks even if a `NO_QUEUE` request fails (`DLM_LKF_NOQUEUEBAST`).
     pub const TELL_BLOCKING: Self = Self(0x800);
-    /// The first of those that wait.
+    /// Puts the request at the head of its queue (`DLM_LKF_HEADQUE`).
     pub const HEAD: Self = Self(0x1000);
-    /// As soon as it can be, whoever else waits.
+    /// Grants the request as soon as its mode is compatible, ignoring queue order (`DLM_LKF_NOORDER`).
     pub const NO_ORDER: Self = Self(0x2000);
-    /// No new lock, but the orphan that is on this node.
+    /// Adopts an orphan lock of this node instead of creating a lock (`DLM_LKF_ORPHAN`).
     pub const ORPHAN: Self = Self(0x4000);
-    /// Rather PR than to wait.
+    /// Accepts PR if the requested mode cannot be granted (`DLM_LKF_ALTPR`).
     pub const OR_PR: Self = Self(0x8000);
-    /// Rather CW than to wait.
+    /// Accepts CW if the requested mode cannot be granted (`DLM_LKF_ALTCW`).
     pub const OR_CW: Self = Self(0x1_0000);
 
-    /// Whether all of these are there.
+    /// Whether all flags of `other` are set.
     pub fn has(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
 
-    /// Both.
+    /// The flags that are set in either operand.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 }
 
-/// A lock as its master has it (`struct dlm_lkb`).
+/// The modes, flags and value block of one lock (part of `struct dlm_lkb`).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Lock {
-    /// Whose.
     pub id: LockId,
-    /// None: it never was.
+    /// The granted mode, or `None` while a new request waits.
     pub granted: Option<Mode>,
-    /// What it waits for.
+    /// The mode that a pending request or conversion waits for.
     pub requested: Option<Mode>,
-    /// Of the last request or conversion.
+    /// The flags of the latest request or conversion.
     pub flags: Flags,
-    /// Its owner wants to know when it is in somebody's way.
+    /// The owner wants a blocking callback (BAST) when this lock blocks another request.
     pub wants_notice: bool,
-    /// The owner's copy of the value.
+    /// The owner's copy of the lock value block.
     pub value: Value,
-    /// Which of the resource's values that is, counted by its changes.
+    /// The resource's write count at the time of that copy. Recovery uses it to find the newest copy.
     pub value_sequence: u32,
-    /// The value did not hold when it was read (`DLM_SBF_VALNOTVALID`).
+    /// The resource's value block was invalid when this lock was granted (`DLM_SBF_VALNOTVALID`).
     pub is_value_invalid: bool,
-    /// It was taken down to NL because of a deadlock (`DLM_SBF_DEMOTED`).
+    /// The lock was demoted to NL to resolve a conversion deadlock (`DLM_SBF_DEMOTED`).
     pub is_demoted: bool,
-    /// It has the other mode that its owner would rather have than wait (`DLM_SBF_ALTMODE`).
+    /// The lock was granted in the alternate mode that the request allowed (`DLM_SBF_ALTMODE`).
     pub is_alternative: bool,
-    /// Its owner knows of a request for this mode.
+    /// The highest mode for which the owner has had a blocking callback since the last grant
+    /// (`lkb_highbast`).
     pub(super) told: Option<Mode>,
 }
 
 impl Lock {
-    /// One that nobody has granted yet.
+    /// Creates a request for `mode` that has not been granted yet.
     pub(super) fn new(id: LockId, mode: Mode, flags: Flags, wants_notice: bool) -> Self {
         Self {
             id,
@@ -109,42 +111,46 @@ impl Lock {
         }
     }
 
-    /// As its master tells its owner that it has been given up.
+    /// The state that the master reports to the owner after an unlock or cancel: no granted or requested
+    /// mode.
     pub(super) fn gone(mut self, flags: Flags) -> Self {
         (self.granted, self.requested, self.flags) = (None, None, flags);
         self
     }
 }
 
-/// What becomes of an order at once.
+/// The result of a lock request, conversion, unlock or cancel.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Answer {
-    /// It is done.
+    /// The lock was granted in the requested or the alternate mode.
     Granted,
-    /// It waits (`EINPROGRESS`).
+    /// The request waits in a queue (`EINPROGRESS`).
     Queued,
-    /// Others are in the way, and it was not to wait (`EAGAIN`).
+    /// The request conflicts and had [`Flags::NO_QUEUE`] (`EAGAIN`).
     Busy,
-    /// Two would wait for each other for ever; the lock is as it was (`EDEADLK`).
+    /// The conversion would deadlock, so the lock keeps its old mode (`EDEADLK`).
     Deadlock,
-    /// It is gone (`DLM_EUNLOCK`).
+    /// The lock was released (`DLM_EUNLOCK`).
     Unlocked,
-    /// A request is gone, a conversion is as before it (`DLM_ECANCEL`).
+    /// A waiting request was removed, or a conversion was reverted to its granted mode (`DLM_ECANCEL`).
     Cancelled,
-    /// There was nothing to cancel, or there is no such lock.
+    /// There was nothing to cancel, or the lock does not exist.
     Nothing,
 }
 
-/// What the owners of other locks are told.
+/// A callback that an operation triggers for another lock on the same resource.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Notice {
-    /// What waited is granted (completion AST).
+    /// A waiting request or conversion was granted (completion AST).
     Granted(LockId),
-    /// Somebody wants this mode, and the lock is in his way (blocking AST).
+    /// The lock blocks a request for this mode (blocking AST).
     Blocking(LockId, Mode),
 }
 
-/// A name that is locked (`struct dlm_rsb`).
+/// The grant, convert and wait queues of one resource, with its lock value block (part of `struct dlm_rsb`).
+///
+/// Only the resource's master keeps them. Each operation returns its own result and appends the [`Callback`]s
+/// for other locks to `out`. The granted modes of all locks are always compatible with each other.
 #[derive(Clone, Debug, Default)]
 pub struct Resource {
     granted: Vec<Lock>,
@@ -153,46 +159,46 @@ pub struct Resource {
     value: Option<Value>,
     value_sequence: u32,
     is_value_invalid: bool,
-    /// Its locks came from their owners, and nothing has followed from them yet.
+    /// The locks were rebuilt on a new master, and the value block has not been recovered from them yet.
     is_recovered: bool,
 }
 
-/// When a lock is tried.
+/// The occasion on which the master tries to grant a lock.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Turn {
-    /// With the order itself.
+    /// The request has just arrived.
     Now,
-    /// From its queue, with so many before it there.
+    /// The request is on its queue, behind this many others.
     Later(usize),
 }
 
 impl Resource {
-    /// How many requests and conversions of a node are not granted yet.
+    /// How many requests and conversions of `node` wait for a grant.
     pub fn waiting_of(&self, node: NodeId) -> usize {
         self.converting.iter().chain(&self.waiting).filter(|lock| lock.id.0 == node).count()
     }
 
-    /// Nobody has or wants it.
+    /// Whether all three queues are empty.
     pub fn is_unused(&self) -> bool {
         self.locks().next().is_none()
     }
 
-    /// All locks: granted, converting, waiting.
+    /// All locks, in the order granted, converting, waiting.
     pub fn locks(&self) -> impl Iterator<Item = &Lock> {
         self.granted.iter().chain(&self.converting).chain(&self.waiting)
     }
 
-    /// One of them.
+    /// Finds a lock on any of the three queues.
     pub fn lock(&self, id: LockId) -> Option<&Lock> {
         self.locks().find(|lock| lock.id == id)
     }
 
-    /// The value, if there is one that holds.
+    /// The lock value block, or `None` if it was never written or is invalid.
     pub fn value(&self) -> Option<&Value> {
         self.value.as_ref().filter(|_| !self.is_value_invalid)
     }
 
-    /// A new lock.
+    /// Grants a new lock, queues it, or refuses it if it conflicts and has [`Flags::NO_QUEUE`].
     pub fn request(
         &mut self,
         id: LockId,
@@ -218,7 +224,8 @@ impl Resource {
         Answer::Queued
     }
 
-    /// Another mode for a granted lock. `value` is written to the resource if the modes and the flags say so.
+    /// Converts a granted lock to `mode`. Stores `lvb` in the resource if the mode change and the flags call
+    /// for it.
     pub fn convert(
         &mut self,
         id: LockId,
@@ -243,7 +250,7 @@ impl Resource {
             }
         }
         if lock.is_demoted {
-            // What it held back may go first.
+            // Conversions that the old mode blocked go first.
             self.grant_converting(out);
             is_granted = self.can_be_granted(&lock, Turn::Now);
         }
@@ -266,7 +273,7 @@ impl Resource {
         Answer::Queued
     }
 
-    /// Gives a lock up, granted or not.
+    /// Removes a lock from whichever queue it is on, and grants what it blocked.
     pub fn unlock(&mut self, id: LockId, flags: Flags, value: Value, out: &mut Vec<Notice>) -> Answer {
         let Some(lock) = self.take(id) else { return Answer::Nothing };
         if lock.granted >= Some(Mode::Pw) {
@@ -280,7 +287,7 @@ impl Resource {
         Answer::Unlocked
     }
 
-    /// Ends the waiting of a lock.
+    /// Removes a waiting request, or reverts a waiting conversion to its granted mode.
     pub fn cancel(&mut self, id: LockId, out: &mut Vec<Notice>) -> Answer {
         if let Some(at) = self.converting.iter().position(|lock| lock.id == id) {
             let mut lock = self.converting.remove(at);
@@ -295,7 +302,8 @@ impl Resource {
         Answer::Cancelled
     }
 
-    /// Takes a lock that another master had. When all are there, [`settle`](Self::settle) has to follow.
+    /// Adds a lock from the resource's former master. Call [`finish_recovery`](Self::finish_recovery) after
+    /// the last one.
     pub(super) fn recover(&mut self, mut lock: Lock) {
         (lock.told, self.is_recovered) = (None, true);
         match (lock.granted, lock.requested) {
@@ -306,18 +314,19 @@ impl Resource {
         .push(lock);
     }
 
-    /// What follows from the locks that were recovered, and from forgetting those that nodes have `left` which are off. The value holds only if
-    /// nobody can have written a later one: if somebody has a lock that excludes writers.
+    /// Removes the locks of departed nodes, recovers the value block after a remaster, and grants what has
+    /// become grantable. A recovered value block is valid only if it comes from a lock whose mode excludes
+    /// other writers.
     pub fn settle(&mut self, left: &BTreeSet<u32>, out: &mut Vec<Notice>) {
         let is_theirs = |lock: &Lock| left.contains(&lock.id.1);
-        // Whoever could write it may have died before he did.
+        // A departed PW or EX holder may have died before it updated the value block.
         let is_lost = self.locks().any(|lock| is_theirs(lock) && lock.granted >= Some(Mode::Pw));
         for queue in [&mut self.granted, &mut self.converting, &mut self.waiting] {
             queue.retain(|lock| !is_theirs(lock));
         }
         self.is_value_invalid |= is_lost;
         if std::mem::take(&mut self.is_recovered) {
-            // Whoever was told that the value was lost has what it was before.
+            // A lock that was granted with `VALNOTVALID` holds an outdated copy.
             let excludes_writers = |lock: &Lock| lock.granted > Some(Mode::Cr) && !lock.is_value_invalid;
             let with_value =
                 self.locks().filter(|lock| lock.granted.is_some() && lock.flags.has(Flags::VALUE));
@@ -338,7 +347,8 @@ impl Resource {
         })
     }
 
-    /// Whether it can have what it wants, or what it would take instead; then that is what it wants.
+    /// Whether the lock can be granted in its requested or alternate mode. In the latter case, the requested
+    /// mode is replaced.
     fn try_modes(&self, lock: &mut Lock, turn: Turn) -> bool {
         if self.can_be_granted(lock, turn) {
             return true;
@@ -359,12 +369,12 @@ impl Resource {
         lock.is_alternative
     }
 
-    /// `_can_be_granted`. The lock itself is in no queue meanwhile.
+    /// The kernel's `_can_be_granted`. The caller has taken `lock` off its queue.
     fn can_be_granted(&self, lock: &Lock, turn: Turn) -> bool {
         if lock.flags.has(Flags::EXPEDITE) {
             return true;
         }
-        let wanted = lock.requested.expect("it wants something");
+        let wanted = lock.requested.expect("the lock has a pending request");
         let is_in_the_way = |other: &Lock| other.granted.is_some_and(|mode| !mode.allows(wanted));
         if self.granted.iter().chain(&self.converting).any(is_in_the_way) {
             return false;
@@ -378,7 +388,8 @@ impl Resource {
         }
     }
 
-    /// Whether a conversion would wait for one that waits for it (`conversion_deadlock_detect`).
+    /// Whether a conversion would wait for another conversion that waits for it
+    /// (`conversion_deadlock_detect`).
     fn would_deadlock(&self, lock: &Lock, turn: Turn) -> bool {
         let (Some(granted), Some(wanted)) = (lock.granted, lock.requested) else { return false };
         let ahead = match turn {
@@ -392,9 +403,9 @@ impl Resource {
         })
     }
 
-    /// Gives the lock what it wants, and the value its way.
+    /// Grants the requested mode, and reads or writes the value block as the mode change requires.
     fn grant(&mut self, lock: &mut Lock) {
-        let mode = lock.requested.take().expect("it wants something");
+        let mode = lock.requested.take().expect("the lock has a pending request");
         let with_value = lock.flags.has(Flags::VALUE);
         match mode.transfer(lock.granted) {
             Transfer::Write if lock.flags.has(Flags::INVALIDATE_VALUE) => self.is_value_invalid = true,
@@ -418,7 +429,8 @@ impl Resource {
         self.value_sequence += 1;
     }
 
-    /// Grants whatever can be now, and tells those who are still in the way.
+    /// Grants all queued locks that can now be granted, and sends blocking callbacks to the holders that
+    /// still conflict.
     fn grant_pending(&mut self, out: &mut Vec<Notice>) {
         self.grant_converting(out);
         let mut at = 0;
@@ -439,7 +451,7 @@ impl Resource {
         let has_writer = blocked.contains(&Mode::Cw);
         for lock in self.granted.iter_mut().filter(|lock| lock.wants_notice) {
             let Some(mode) = lock.granted else { continue };
-            // Of CW and PR neither is the higher one.
+            // A PR holder does not block PR, but it does block a waiting CW, which sorts lower.
             let wanted =
                 if has_writer && mode == Mode::Pr && highest == Mode::Pr { Mode::Cw } else { highest };
             if !mode.allows(wanted) && lock.told < Some(wanted) {
@@ -457,7 +469,7 @@ impl Resource {
                 self.grant(&mut lock);
                 out.push(Notice::Granted(lock.id));
                 self.granted.push(lock);
-                // One before it may have waited for just that.
+                // Start over: this grant may have unblocked an earlier conversion.
                 at = 0;
             } else {
                 self.converting.insert(at, lock);
@@ -466,9 +478,10 @@ impl Resource {
         }
     }
 
-    /// Tells those who are in the way of a lock; `everybody`: also those who wait for another mode themselves.
+    /// Sends blocking callbacks to the granted locks that conflict with `lock`, and optionally to converting
+    /// locks too.
     fn tell_blocking(&mut self, lock: &Lock, everybody: bool, out: &mut Vec<Notice>) {
-        let wanted = lock.requested.expect("it wants something");
+        let wanted = lock.requested.expect("the lock has a pending request");
         let converting = if everybody { &mut self.converting[..] } else { &mut [] };
         for other in self.granted.iter_mut().chain(converting).filter(|other| other.wants_notice) {
             if other.granted.is_some_and(|mode| !mode.allows(wanted)) && other.told < Some(wanted) {

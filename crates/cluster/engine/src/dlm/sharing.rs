@@ -1,4 +1,5 @@
-//! Who has a lockspace. One node decides that for all, and knows what each has said of it.
+//! Lockspace membership, the job of `dlm_controld`. The view's coordinator collects a report from every node
+//! and tells each when to stop, start or drop a lockspace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -6,56 +7,59 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use cluster_format::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// What a node says of a lockspace that it has.
+/// One node's report to the coordinator about one of its lockspaces.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Part {
-    /// Somebody there uses it.
+    /// The lockspace has clients or orphan locks on that node.
     pub is_wanted: bool,
-    /// It has been started with [`members`](Self::members), and not stopped since.
+    /// The lockspace was started with [`members`](Self::members) and has not been stopped since.
     pub is_started: bool,
-    /// With whom it was started last; empty: it never was.
+    /// The members of the latest start, or empty if it was never started.
     pub members: Vec<NodeId>,
-    /// With whom it has locked anything last, and the generation of that: later ones are higher.
+    /// The members with which the lockspace last completed recovery.
     pub ran_with: Vec<NodeId>,
-    /// See [`ran_with`](Self::ran_with).
+    /// The slot generation of that last completed recovery. Later recoveries have higher values.
     pub generation: u32,
-    /// How often it was stopped.
+    /// How many times the lockspace has been stopped.
     pub changes: u64,
 }
 
-/// What a node is to do with a lockspace that it has.
+/// The coordinator's command to one node for one lockspace.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Change {
-    /// Lock nothing.
+    /// Suspends locking.
     Stop,
-    /// Go on.
+    /// Recovers with a new member list, then resumes locking.
     Start {
-        /// With these.
         members: Vec<NodeId>,
-        /// Those of them of whom the others know nothing that counts.
+        /// The members whose earlier state, if any, the others must discard.
         new: Vec<NodeId>,
-        /// With this number they begin to count what they and others say to each other: what is still on the way has others.
+        /// The first midcomms sequence number for sessions with new members. It differs from those of stale
+        /// packets in flight.
         first: u32,
     },
-    /// Forget it.
+    /// Discards the lockspace and all its locks.
     Drop,
 }
 
-/// What a node is told about its lockspaces.
+/// A message from the coordinator to one node, with commands for its lockspaces.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Told {
-    /// Counted from 1 on each connection. The node's next word with this number takes it into account.
+    /// Counts the updates on this connection from 1. A report that carries this number reflects the update.
     pub number: u64,
-    /// Which life each lock manager of the view is in.
+    /// The incarnation of each lock manager in the view.
     pub lives: BTreeMap<NodeId, u64>,
-    /// What is to be done with those that it has.
+    /// The command for each lockspace, by name.
     pub changes: BTreeMap<String, Change>,
 }
 
 impl Told {
-    /// What follows for the lock manager of `me` in this `life`, which had heard of these `lives` last: nodes to forget, and what to do with
-    /// lockspaces. Those are nodes whose lock managers know nothing of what was said to them, and have said nothing that counts: whoever comes back
-    /// was gone, and may have talked meanwhile, not knowing that.
+    /// Evaluates the update for the lock manager of `me` in the given incarnation, and replaces its map of
+    /// known incarnations.
+    ///
+    /// Returns the nodes whose sessions must be dropped, and the commands to apply. A session is dropped when
+    /// the peer has joined, left or restarted: such a peer has lost its state, and may have sent packets
+    /// before noticing its eviction.
     pub fn heed(
         self,
         me: NodeId,
@@ -65,13 +69,17 @@ impl Told {
         let before = std::mem::replace(lives, self.lives);
         let nodes: BTreeSet<NodeId> = before.keys().chain(lives.keys()).copied().collect();
         let strangers = nodes.into_iter().filter(|node| *node != me && before.get(node) != lives.get(node));
-        // What its former life was told counts for nothing: the others are about to forget that one.
+        // Ignore commands meant for an earlier incarnation of this node: the others are about to drop that
+        // one.
         let changes = if lives.get(&me) == Some(&life) { self.changes } else { BTreeMap::new() };
         (strangers.collect(), changes)
     }
 }
 
-/// Whoever decides for a view who has which lockspace.
+/// Decides the members of every lockspace for one view. It runs on the view's coordinator.
+///
+/// The caller passes in the nodes' reports and sends out the updates from [`decide`](Self::decide). Nothing
+/// is decided until every node has answered its latest update.
 #[derive(Clone, Debug)]
 pub struct Sharing {
     members: BTreeMap<NodeId, Member>,
@@ -79,42 +87,44 @@ pub struct Sharing {
 
 #[derive(Clone, Debug, Default)]
 struct Member {
-    /// The others have gone on without it, and it is about to notice: what it has is worth nothing.
+    /// The node was evicted and has not noticed yet, so its reports are ignored.
     is_left_over: bool,
-    /// Its lock manager's life, and its lockspaces; none as long as it has not answered what it was told last.
+    /// The lock manager's incarnation and lockspace reports, or `None` until it has answered the latest
+    /// update.
     said: Option<(u64, BTreeMap<String, Part>)>,
-    /// Times it was told something.
+    /// How many updates were sent to the node on the current connection.
     told: u64,
-    /// The lives that it was told then.
+    /// The incarnations that the latest update carried.
     lives: BTreeMap<NodeId, u64>,
 }
 
 impl Sharing {
-    /// For these, of whom nothing has been heard yet.
+    /// Creates the coordinator for a view with these members, none of which has reported yet.
     pub fn new(members: impl IntoIterator<Item = NodeId>) -> Self {
         Self { members: members.into_iter().map(|node| (node, Member::default())).collect() }
     }
 
-    /// There is another connection to a member, or none: what was said before does not count.
+    /// Discards what is known about a member, because its connection was closed or replaced.
     pub fn meet(&mut self, node: NodeId) {
         self.members.insert(node, Member::default());
     }
 
-    /// Whether the others have gone on without a member, which has not let go of everything yet.
+    /// Records whether a member was evicted and still has to discard its locks.
     pub fn is_left_over(&mut self, node: NodeId, is_left_over: bool) {
         if let Some(member) = self.members.get_mut(&node) {
             member.is_left_over = is_left_over;
         }
     }
 
-    /// A member says which lockspaces it has, and the last number that this takes into account.
+    /// Stores a member's lockspace reports, unless they predate the latest update (`number` is older).
     pub fn hear(&mut self, node: NodeId, number: u64, life: u64, parts: BTreeMap<String, Part>) {
         if let Some(member) = self.members.get_mut(&node).filter(|member| member.told == number) {
             member.said = Some((life, parts));
         }
     }
 
-    /// What members are to be told now: nothing before all have said what they have. Each hears of all lives at least once.
+    /// Computes the updates to send now. There are none until all members have reported. Every member is sent
+    /// each change of incarnations.
     pub fn decide(&mut self) -> BTreeMap<NodeId, Told> {
         let (mut lives, mut spaces) = (BTreeMap::new(), BTreeMap::<&str, BTreeMap<NodeId, Part>>::new());
         for (node, member) in &self.members {
@@ -131,7 +141,8 @@ impl Sharing {
             }
         }
         let told = self.members.iter_mut().filter_map(|(node, member)| {
-            // Also who has no lockspace may wait for one that is gone.
+            // A node without lockspaces needs the incarnations too: it may be waiting for a departed peer's
+            // FIN.
             let changes = due.remove(node).or_else(|| (member.lives != lives).then(BTreeMap::new))?;
             (member.said, member.told) = (None, member.told + 1);
             member.lives.clone_from(&lives);
@@ -141,17 +152,19 @@ impl Sharing {
     }
 }
 
-/// What the nodes that have a lockspace are to do now. All that are not among them are off, or have nothing of it; what those who are have
-/// said takes into account all that they were told before.
+/// Computes the next command for each node that has a given lockspace. Nodes without a report must be fenced
+/// or not have the lockspace, and each report must reflect all earlier commands.
 ///
-/// Nobody is started before all have stopped, and then all are: so no two of them ever lock with different members.
+/// No node is started until all have stopped, and then all are started together. So no two nodes ever lock
+/// with different member lists.
 pub fn changes(parts: &BTreeMap<NodeId, Part>) -> BTreeMap<NodeId, Change> {
-    // One that has come back before the others noticed that it was gone waits until they go on without it.
+    // A node that restarted before the others removed it waits until they have recovered without it.
     let is_missed = |node: &NodeId, part: &Part| {
         part.members.is_empty()
             && parts.iter().any(|(other, theirs)| other != node && theirs.members.contains(node))
     };
-    // One that had left, and comes back without having heard that it was to forget everything: the others have gone on since.
+    // A node that left but missed its `Drop` has stale state, because the others have recovered without it
+    // since.
     let is_old = |node: &NodeId, part: &Part| {
         let has_gone_on =
             |theirs: &Part| theirs.generation > part.generation && !theirs.ran_with.contains(node);
@@ -170,7 +183,7 @@ pub fn changes(parts: &BTreeMap<NodeId, Part>) -> BTreeMap<NodeId, Change> {
     if parts.values().all(|part| part.is_started && part.members == wanted) {
         return BTreeMap::new();
     }
-    // Whoever has locked nothing yet, or was not among those with whom another one was started since.
+    // A node is new if it has never completed recovery, or if another node was started without it.
     let is_new = |node: &NodeId, part: &Part| {
         let is_without = |theirs: &Part| !theirs.members.is_empty() && !theirs.members.contains(node);
         part.ran_with.is_empty() || parts.values().any(|theirs| is_without(theirs))

@@ -1,45 +1,45 @@
-//! Each member of a lockspace has a slot for as long as it is one: GFS2 takes the journal of that number, less one.
+//! Lockspace slots. A member keeps its slot for as long as it is a member, and GFS2 uses journal `slot - 1`.
 //!
-//! As in the kernel (`dlm_slots_assign`), the member with the lowest number gives the lowest ones that are free to those who have none, and all hear
-//! of it from him.
+//! As in the kernel (`dlm_slots_assign`), the member with the lowest id gives the lowest free slots to
+//! members without one, and the others get the table from that member.
 
 use std::collections::BTreeMap;
 
 use cluster_format::NodeId;
 
-/// What this node knows of them.
+/// This node's knowledge of the lockspace's slots.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slots {
-    /// This node's; 0: none yet.
+    /// This node's slot, or 0 before the first assignment.
     pub(super) own: u16,
-    /// Counts changes.
+    /// Increases with each slot assignment.
     pub(super) generation: u32,
-    /// All of them, where this node gives them.
+    /// The slot of every member. Filled only on the node that assigns slots.
     pub(super) all: Vec<(NodeId, u16)>,
-    /// What the others have said of theirs since the members changed: slot and generation.
+    /// The slot and generation that each member has reported in the current recovery.
     said: BTreeMap<NodeId, (u16, u32)>,
 }
 
 impl Slots {
-    /// The members are others from now on.
+    /// Clears the table and the reports at the start of a recovery.
     pub(super) fn start(&mut self) {
         self.all.clear();
         self.said.clear();
     }
 
-    /// A member says what it has.
+    /// Records the slot and generation from a member's status reply.
     pub(super) fn hear(&mut self, from: NodeId, slot: u16, generation: u32) {
         self.said.insert(from, (slot, generation));
     }
 
-    /// The one that gives slots has done so.
+    /// Takes this node's slot from the assigning node's table, if the table has an entry for it.
     pub(super) fn learn(&mut self, me: NodeId, generation: u32, all: &[(NodeId, u16)]) {
         if let Some((_, slot)) = all.iter().find(|(node, _)| *node == me) {
             (self.own, self.generation) = (*slot, generation);
         }
     }
 
-    /// Gives slots to all who have none.
+    /// Gives the lowest free slots to the members without one, and starts a new generation.
     pub(super) fn assign(&mut self, me: NodeId, members: &[NodeId]) {
         self.said.insert(me, (self.own, self.generation));
         let has = |node: &NodeId| self.said.get(node).copied().unwrap_or_default();
@@ -49,7 +49,7 @@ impl Slots {
         for at in 0..all.len() {
             if all[at].1 == 0 {
                 let is_free = |slot: &u16| all.iter().all(|(_, other)| other != slot);
-                all[at].1 = (1..=u16::MAX).find(is_free).expect("there are fewer nodes");
+                all[at].1 = (1..=u16::MAX).find(is_free).expect("there are more slots than nodes");
             }
         }
         self.own = all.iter().find(|(node, _)| *node == me).map_or(0, |(_, slot)| *slot);

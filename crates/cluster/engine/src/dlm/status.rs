@@ -1,4 +1,4 @@
-//! What a lock manager says of itself to people.
+//! The administration protocol of the lock manager, used by `dlm_tool` and the `controld` resource agent.
 
 use cluster_format::NodeId;
 use serde::{Deserialize, Serialize};
@@ -7,119 +7,118 @@ use super::mode::Mode;
 use super::resource::Value;
 use super::sharing::Part;
 
-/// What is asked of a node's lock manager.
+/// An administrative request to a node's lock manager.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub enum Request {
-    /// It is to run.
+    /// Starts the lock manager.
     Start,
-    /// It is to run no more: refused as long as somebody uses a lockspace.
+    /// Stops the lock manager. Refused while a lockspace is in use.
     Stop,
-    /// A lockspace is to be there, also without a program.
+    /// Keeps this node in the named lockspace even without a client (`dlm_tool join`).
     Join(String),
-    /// That is not needed any more.
+    /// Reverts a `Join` (`dlm_tool leave`).
     Leave(String),
-    /// How things are.
+    /// Asks for the status of all lockspaces.
     Status,
-    /// All that is locked in a lockspace.
+    /// Asks for the locked resources of the named lockspace.
     Resources(String),
-    /// Which bytes of files are locked, as far as this node knows.
+    /// Asks for the POSIX locks that this node knows in the named lockspace.
     Ranges(String),
-    /// What has happened to lockspaces.
+    /// Asks for the log of recent lockspace events.
     Events,
 }
 
-/// The answer.
+/// The lock manager's reply to a [`Request`].
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub enum Reply {
-    /// It is done.
+    /// The request was carried out.
     Done,
-    /// All lockspaces of this node; none: the lock manager does not run.
+    /// All lockspaces of this node, or `None` if the lock manager is not running.
     Status(Option<Vec<LockspaceStatus>>),
-    /// What is locked.
+    /// The locked resources of the requested lockspace.
     Resources(Vec<ResourceStatus>),
-    /// Locks of bytes of files.
+    /// The POSIX locks of the requested lockspace.
     Ranges(Vec<RangeStatus>),
-    /// The latest, each with its second of `CLOCK_BOOTTIME`.
+    /// Recent lockspace events, each with its time in seconds of `CLOCK_BOOTTIME`.
     Events(Vec<String>),
-    /// Why not.
+    /// The request was rejected, with a reason for the user.
     Refused(String),
 }
 
-/// A lockspace.
+/// The state of one lockspace on one node, as `dlm_tool ls` shows it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct LockspaceStatus {
-    /// Its name.
     pub name: String,
-    /// Its number on the wire.
+    /// The lockspace's global id in DLM packets.
     pub id: u32,
-    /// This node's part in it.
+    /// What this node reports about the lockspace to the coordinator.
     pub part: Part,
-    /// It locks: the last change of members is over.
+    /// Recovery from the last membership change is complete, so locks can be granted.
     pub is_running: bool,
-    /// How often its members have changed while this node was one.
+    /// The number of membership changes since this node joined.
     pub changes: u64,
-    /// What that was last.
+    /// How many members joined, left and failed in the latest change.
     pub last_change: MembersChange,
-    /// How many programs use it here.
+    /// The number of local clients that have joined the lockspace.
     pub programs: usize,
 }
 
-/// How many members came and went.
+/// The counts of one lockspace membership change.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct MembersChange {
-    /// That were none before.
+    /// The number of new members.
     pub joined: usize,
-    /// That are none any more.
+    /// The number of members that left cleanly.
     pub left: usize,
-    /// Of those, that were lost.
+    /// The number of members that were lost.
     pub failed: usize,
 }
 
-/// A name that is locked.
+/// A resource and its locks, as one node knows them.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ResourceStatus {
-    /// 1 to 64 bytes.
+    /// The resource name, 1 to 64 bytes.
     pub name: Vec<u8>,
-    /// Who decides about it; none: that is being found out.
+    /// The master node, or `None` while the lookup is in progress.
     pub master: Option<NodeId>,
-    /// What was last written there, if its master is here and it holds.
+    /// The lock value block, if this node is the master and the block is valid.
     pub value: Option<Value>,
-    /// All of them if the master is here, otherwise those of this node.
+    /// All locks if this node is the master, otherwise only the local ones.
     pub locks: Vec<LockStatus>,
 }
 
-/// A lock.
+/// One lock on a resource, as `dlm_tool lockdebug` shows it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct LockStatus {
-    /// This node's number for it.
+    /// The lock id on the reporting node.
     pub id: u32,
-    /// Whose it is.
+    /// The node that owns the lock.
     pub node: NodeId,
-    /// The number that the other node has for it: its owner, or the master; 0: there is none.
+    /// The lock id on the other node (the owner or the master), or 0 if there is none.
     pub remote_id: u32,
-    /// What it has.
+    /// The granted mode, or `None` while a new request waits.
     pub granted: Option<Mode>,
-    /// What it waits for.
+    /// The mode that a pending request or conversion waits for.
     pub requested: Option<Mode>,
 }
 
-/// Bytes of a file that somebody has locked.
+/// A granted or waiting POSIX lock, as `dlm_tool plocks` shows it.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct RangeStatus {
-    /// The file.
+    /// The number that identifies the file within the lockspace.
     pub file: u64,
-    /// The first byte.
+    /// The offset of the first byte.
     pub start: u64,
-    /// The last one.
+    /// The offset of the last byte (inclusive).
     pub end: u64,
-    /// He has them alone.
+    /// `true` for a write lock, `false` for a read lock.
     pub is_exclusive: bool,
-    /// His node.
+    /// The node on which the owner runs.
     pub node: NodeId,
-    /// His process there.
+    /// The owner's process id on that node.
     pub pid: u32,
-    /// What the node tells those apart by who have locks there.
+    /// The lock owner token, unique on the owner's node.
     pub owner: u64,
-    /// He has not got them yet.
+    /// The request is waiting and has not been granted.
     pub is_waiting: bool,
 }

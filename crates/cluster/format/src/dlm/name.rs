@@ -1,16 +1,16 @@
-//! Numbers that all nodes derive from a name in the same way.
+//! Hashes of lockspace and resource names. Every node, including a kernel DLM, must compute identical values.
 
 use crate::NodeId;
 
-/// The longest name of a resource (`DLM_RESNAME_MAXLEN`).
+/// The maximum length of a resource name (`DLM_RESNAME_MAXLEN`).
 pub const NAME_BYTES_MAX: usize = 64;
 
-/// A lockspace's number on the wire, as `dlm_controld` gives it: the CRC-32 of its process group's name with the NUL.
+/// A lockspace's global id, as `dlm_controld` assigns it: the CRC-32 of its CPG name, including the NUL.
 pub fn lockspace_id(name: &str) -> u32 {
     crc32fast::hash(format!("dlm:ls:{name}\0").as_bytes())
 }
 
-/// A resource's hash (`m_hash`): Bob Jenkins' of 2006, as Linux' `jhash` has it.
+/// The hash of a resource name (`m_hash`): Bob Jenkins' 2006 hash, compatible with Linux's `jhash`.
 pub fn name_hash(name: &[u8]) -> u32 {
     let start = 0xdead_beef_u32.wrapping_add(name.len() as u32);
     let (mut a, mut b, mut c) = (start, start, start);
@@ -44,10 +44,11 @@ pub fn name_hash(name: &[u8]) -> u32 {
     c
 }
 
-/// Who of the lockspace's members, in the order of their numbers, knows the master of a name with this hash (`dlm_hash2nodeid`).
+/// The directory node for a name hash: the member that records the resource's master (`dlm_hash2nodeid`).
+/// `members` must be sorted by node id.
 ///
 /// # Panics
-/// If there are no members.
+/// If `members` is empty.
 pub fn directory_node(hash: u32, members: &[NodeId]) -> NodeId {
     members[(hash >> 16) as usize % members.len()]
 }

@@ -1,4 +1,4 @@
-//! Packets: heads, and what is said about locks.
+//! DLM packet framing and the lock messages (`DLM_MSG`).
 
 use zerocopy::little_endian::{I32, U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -6,178 +6,178 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::{NAME_BYTES_MAX, RangeMessage, Recovery};
 use crate::NodeId;
 
-/// The longest packet (`DLM_MAX_SOCKET_BUFSIZE`).
+/// The maximum length of a packet (`DLM_MAX_SOCKET_BUFSIZE`).
 pub const PACKET_BYTES_MAX: usize = 4096;
 
-/// `DLM_HEADER_MAJOR | DLM_HEADER_MINOR`; nodes whose upper halves differ do not understand each other.
+/// `DLM_HEADER_MAJOR | DLM_HEADER_MINOR`. Nodes with different major versions (the upper 16 bits) are
+/// incompatible.
 const VERSION: u32 = 0x0003_0002;
 
-/// `h_cmd`.
+/// Values of `h_cmd`.
 const MESSAGE: u8 = 1;
 const RECOVERY: u8 = 2;
 const COUNTED: u8 = 3;
 const ACK: u8 = 4;
 const FIN: u8 = 5;
-/// The kernel has no such command.
+/// Lockstep's extension for POSIX locks. The kernel DLM has no such command.
 const RANGE: u8 = 100;
 
-/// Why some bytes are no packet.
+/// Why received bytes could not be decoded as a DLM packet.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Malformed {
-    /// Of a protocol that is not spoken here, or of no such one.
-    #[error("a lock manager of version {0:#x}, and only versions {VERSION:#x} and before it are known here")]
+    /// The header has an unsupported major version, or the bytes are not DLM traffic.
+    #[error("unsupported DLM protocol version {0:#x} (this release supports {VERSION:#x})")]
     Version(u32),
-    /// Its length does not go with what it is.
-    #[error("{what} in {bytes} bytes")]
+    /// The length is impossible for this type of packet.
+    #[error("invalid length of {what}: {bytes} bytes")]
     Size {
-        /// What was being read.
+        /// The part of the packet that was being decoded.
         what: &'static str,
-        /// How long it is.
+        /// The length that was found.
         bytes: usize,
     },
-    /// A number that stands for nothing known.
-    #[error("{what} is {found}, which is not known here")]
+    /// A field has an unknown value.
+    #[error("invalid value of {what}: {found}")]
     Kind {
-        /// The field (upstream's name).
+        /// The name of the field, as in the kernel.
         what: &'static str,
-        /// Its value.
+        /// The value that was found.
         found: u32,
     },
 }
 
-/// What one node sends another (`union dlm_packet`).
+/// One DLM packet between two nodes (`union dlm_packet`).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Packet {
-    /// Who sends it.
+    /// The sending node.
     pub from: NodeId,
-    /// Its number among those that are repeated until they have arrived (`DLM_OPTS`, since version 3.2). None: nobody counts it.
+    /// The sequence number of a reliable packet, which is retransmitted until acknowledged (`DLM_OPTS`, since
+    /// version 3.2). `None` for a packet that is sent only once.
     pub sequence: Option<u32>,
-    /// What it says.
     pub body: Body,
 }
 
-/// What a packet says.
+/// The payload of a packet, selected by `h_cmd`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Body {
-    /// Something about a lock (`DLM_MSG`).
+    /// A lock request, reply or callback (`DLM_MSG`).
     Message {
-        /// Where ([`lockspace_id`](super::lockspace_id)).
+        /// The global id of the lockspace; see [`lockspace_id`](super::lockspace_id).
         lockspace: u32,
-        /// What.
         message: Message,
     },
-    /// Something about the members, and what they know (`DLM_RCOM`).
+    /// A recovery request or reply (`DLM_RCOM`).
     Recovery {
-        /// Where.
+        /// The global id of the lockspace that is recovering.
         lockspace: u32,
-        /// What.
         recovery: Recovery,
     },
-    /// Something about locks of bytes of files, which no kernel understands.
+    /// A POSIX lock message. This is a Lockstep extension that the kernel DLM does not understand.
     Range {
-        /// Where.
+        /// The global id of the file system's lockspace.
         lockspace: u32,
-        /// What.
         message: RangeMessage,
     },
-    /// All counted packets before this number have arrived (`DLM_ACK`).
+    /// Acknowledges all reliable packets with lower sequence numbers (`DLM_ACK`).
     Ack(u32),
-    /// Nothing more will come (`DLM_FIN`).
+    /// The sender will send no more reliable packets (`DLM_FIN`).
     Fin,
 }
 
-/// Something about a lock (`struct dlm_message`).
+/// A lock request, reply or callback (`struct dlm_message`).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Message {
-    /// What for.
     pub kind: MessageKind,
-    /// All that the sender knows of the lock.
+    /// The sender's state of the lock.
     pub lock: LockState,
-    /// The resource's name in [`Request`](MessageKind::Request), [`Lookup`](MessageKind::Lookup) and [`Remove`](MessageKind::Remove),
-    /// otherwise its value or nothing.
+    /// The resource name in [`Request`](MessageKind::Request), [`Lookup`](MessageKind::Lookup) and
+    /// [`Remove`](MessageKind::Remove) messages. Other messages carry the lock value block (LVB) here, or
+    /// nothing.
     pub extra: Vec<u8>,
 }
 
-/// What a message is for (`DLM_MSG_…`).
+/// The type of a lock message (`DLM_MSG_…`).
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 #[repr(u32)]
 pub enum MessageKind {
-    /// A new lock, for the resource's master.
+    /// Asks the resource's master for a new lock.
     Request = 1,
-    /// Another mode for it.
+    /// Asks the master to convert a granted lock to another mode.
     Convert,
-    /// It is given up.
+    /// Asks the master to release a lock.
     Unlock,
-    /// It is not waited for any more.
+    /// Asks the master to cancel a pending request or conversion.
     Cancel,
-    /// What became of it at once.
+    /// The master's immediate result for a `Request`: granted, queued or refused.
     RequestReply,
-    /// What became of it at once; a weaker mode is not answered.
+    /// The master's immediate result for a `Convert`. A down-conversion gets no reply.
     ConvertReply,
-    /// What became of it.
+    /// The master's confirmation of an `Unlock`.
     UnlockReply,
-    /// What became of it.
+    /// The master's result for a `Cancel`.
     CancelReply,
-    /// A lock that waited is granted.
+    /// The master has granted a queued request or conversion.
     Grant,
-    /// A lock is in somebody's way (blocking AST).
+    /// A blocking AST: the lock blocks another request.
     Blocking,
-    /// Who is the master? If the asked one is, that was the request.
+    /// Asks the directory node for a resource's master. If that node is the master, it treats this as a
+    /// `Request`.
     Lookup,
-    /// The master has forgotten the resource, says he to its directory.
+    /// Tells the directory node that the master has dropped an unused resource.
     Remove,
-    /// Who the master is: the one who asked, if nobody was.
+    /// Names the resource's master. If there was none, the requester becomes the master.
     LookupReply,
-    /// Locks without owner are to be forgotten.
+    /// Asks the receiver to release orphan locks.
     Purge,
 }
 
-/// A lock as the sender sees it (`struct dlm_message` from `m_nodeid` on). Modes are −1 (none) to 5 (EX).
+/// The sender's state of a lock (`struct dlm_message` from `m_nodeid` on). Modes range from −1 (none) to 5
+/// (EX).
 #[derive(
     Clone, Copy, Debug, Default, Eq, FromBytes, Immutable, IntoBytes, KnownLayout, PartialEq, Unaligned,
 )]
 #[repr(C)]
 pub struct LockState {
-    /// The lock's other node; −1 if there is none yet. In the answer to a lookup: the master.
+    /// The node at the other end of the lock, or −1 if it is not known yet. In a lookup reply, the master.
     pub node: I32,
-    /// The process that wanted it.
+    /// The process that requested the lock.
     pub pid: U32,
-    /// The sender's number for it.
+    /// The lock id on the sending node (`m_lkid`).
     pub id: U32,
-    /// The receiver's number for it, if it is known.
+    /// The lock id on the receiving node (`m_remid`), or 0 if the sender does not know it.
     pub remote_id: U32,
-    /// Of nothing that still exists.
+    /// Parent lock ids. Lock hierarchies no longer exist, so these are unused.
     pub parents: [U32; 2],
-    /// What was asked for with it (`DLM_LKF_…`).
+    /// The flags of the request (`DLM_LKF_…`).
     pub flags: U32,
-    /// What its owner is told with it (`DLM_SBF_…`).
+    /// The flags for the owner's lock status block (`DLM_SBF_…`).
     pub status_flags: U32,
-    /// The sender's notes (`DLM_IFL_…`), of which the lower half means something to the receiver.
+    /// The sender's internal flags (`DLM_IFL_…`). Only the lower 16 bits are meaningful to the receiver.
     pub internal_flags: U32,
-    /// Counts changes of the resource's value.
+    /// Counts writes to the resource's lock value block (`m_lvbseq`).
     pub value_sequence: U32,
-    /// [`name_hash`](super::name_hash).
+    /// The [`name_hash`](super::name_hash) of the resource name.
     pub hash: U32,
-    /// 0 unknown, 1 waiting, 2 granted, 3 converting (`DLM_LKSTS_…`).
+    /// The queue that the lock is on: 0 none, 1 waiting, 2 granted, 3 converting (`DLM_LKSTS_…`).
     pub queue: I32,
-    /// What it has.
+    /// The granted mode (`m_grmode`).
     pub granted: I32,
-    /// What it waits for.
+    /// The requested mode (`m_rqmode`).
     pub requested: I32,
-    /// What somebody wants in whose way it is.
+    /// In a blocking AST, the mode of the request that this lock blocks (`m_bastmode`).
     pub blocking: I32,
-    /// What the owner wants to hear of: 1 completion, 2 blocking.
+    /// The callbacks that the owner wants: 1 for completion ASTs, 2 for blocking ASTs (`m_asts`).
     pub notices: I32,
     /// 0 or a negated errno (−65538: unlocked, −65537: cancelled).
     pub result: I32,
 }
 
-/// `struct dlm_header`.
+/// The header of every packet (`struct dlm_header`).
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 struct Head {
     version: U32,
-    /// Or, of what is about no lockspace, a number of the sequence.
+    /// The lockspace id, or a sequence number in `DLM_OPTS` and `DLM_ACK` packets.
     lockspace: U32,
     from: U32,
     bytes: U16,
@@ -185,7 +185,7 @@ struct Head {
     pad: u8,
 }
 
-/// `struct dlm_opts` after its header; no options have been invented yet.
+/// `struct dlm_opts` after its header. The protocol defines no options yet.
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 struct Options {
@@ -215,10 +215,11 @@ impl MessageKind {
 }
 
 impl Packet {
-    /// Reads the first packet of what has come on a connection, and says how long it is. None: more has to come first.
+    /// Decodes the first packet in a receive buffer and returns it with its length, or `None` if it is
+    /// incomplete.
     ///
     /// # Errors
-    /// If no packet begins so. Nothing behind it can be understood then.
+    /// If the buffer does not start with a valid packet. The rest of the stream cannot be decoded then.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Self, usize)>, Malformed> {
         let Ok((head, _)) = Head::ref_from_prefix(bytes) else { return Ok(None) };
         let length = head.checked_bytes()?;
@@ -231,7 +232,7 @@ impl Packet {
                 let head = Head::ref_from_prefix(inner).ok();
                 head.is_some_and(|(head, _)| usize::from(head.bytes.get()) == inner.len())
             });
-            let inner = inner.ok_or(Malformed::Size { what: "a counted packet", bytes: length })?;
+            let inner = inner.ok_or(Malformed::Size { what: "a DLM_OPTS packet", bytes: length })?;
             (Some(head.lockspace.get()), inner)
         } else {
             (None, packet)
@@ -239,10 +240,10 @@ impl Packet {
         Ok(Some((Self { from, sequence, body: Body::decode(packet)? }, length)))
     }
 
-    /// Its bytes.
+    /// Serializes the packet, wrapped in `DLM_OPTS` if it has a sequence number.
     ///
     /// # Panics
-    /// If it is longer than [`PACKET_BYTES_MAX`], which no name and no value makes it.
+    /// If the result exceeds [`PACKET_BYTES_MAX`], which cannot happen with valid names and value blocks.
     pub fn encode(&self) -> Vec<u8> {
         let (command, place, body) = self.body.encode();
         let inner = Head::with(command, place, self.from, &body);
@@ -262,7 +263,7 @@ impl Head {
         if is_possible { Ok(bytes) } else { Err(Malformed::Size { what: "a packet", bytes }) }
     }
 
-    /// A whole packet.
+    /// Builds a complete packet by prepending a header to `body`.
     fn with(command: u8, lockspace: u32, from: NodeId, body: &[u8]) -> Vec<u8> {
         let bytes = size_of::<Self>() + body.len();
         assert!(bytes <= PACKET_BYTES_MAX, "a packet of {bytes} bytes");
@@ -279,9 +280,9 @@ impl Head {
 }
 
 impl Body {
-    /// `packet` is one whole packet that is not wrapped.
+    /// Decodes one complete packet from which any `DLM_OPTS` wrapper has been removed.
     fn decode(packet: &[u8]) -> Result<Self, Malformed> {
-        let (head, body) = Head::ref_from_prefix(packet).expect("long enough");
+        let (head, body) = Head::ref_from_prefix(packet).expect("the length was checked");
         let lockspace = head.lockspace.get();
         match head.command {
             MESSAGE => {
@@ -293,7 +294,7 @@ impl Body {
                 let has_name =
                     matches!(kind, MessageKind::Request | MessageKind::Lookup | MessageKind::Remove);
                 if has_name && !(1..=NAME_BYTES_MAX).contains(&extra.len()) {
-                    return Err(Malformed::Size { what: "a resource's name", bytes: extra.len() });
+                    return Err(Malformed::Size { what: "a resource name", bytes: extra.len() });
                 }
                 let message = Message { kind, lock: *lock, extra: extra.to_vec() };
                 Ok(Self::Message { lockspace, message })
@@ -306,7 +307,7 @@ impl Body {
         }
     }
 
-    /// Its command, what stands in the lockspace's place, and the rest.
+    /// Returns `h_cmd`, the value for the header's lockspace field, and the bytes after the header.
     fn encode(&self) -> (u8, u32, Vec<u8>) {
         match self {
             Self::Message { lockspace, message: Message { kind, lock, extra } } => {

@@ -1,69 +1,69 @@
-//! Locks of bytes of files, for fcntl(2). The kernel leaves it to `dlm_controld` who has which, and that asks all nodes over Corosync. Here a file has a
-//! master, as every resource has. No kernel knows these packets: they are for nodes with this lock manager alone.
+//! Messages for POSIX byte-range locks (plocks, fcntl(2)).
+//!
+//! The kernel delegates plocks to `dlm_controld`, which broadcasts them over Corosync. Lockstep instead gives
+//! each file a master, like any other resource. The kernel DLM does not understand these packets.
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Malformed;
 
-/// What is said about a lock of some bytes.
+/// A plock request to a file's master, or the master's reply.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RangeMessage {
-    /// What for.
     pub kind: RangeKind,
-    /// The question's number, also in its answer.
+    /// The request id, which the reply repeats.
     pub id: u64,
-    /// What it is about.
     pub lock: RangeLock,
 }
 
-/// What such a message is for.
+/// The type of a plock message.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 #[repr(u32)]
 pub enum RangeKind {
-    /// The sender has this lock, says he to a new master, who confirms that he knows.
+    /// During recovery, reports a lock that the sender holds to the file's new master, which replies with
+    /// `Done`.
     Have = 1,
-    /// These bytes are to be locked so, now or not at all.
+    /// Locks the range, or fails at once if it conflicts (`F_SETLK`).
     Try,
-    /// The same, as soon as they can be.
+    /// Locks the range, waiting for conflicting locks to be released (`F_SETLKW`).
     Wait,
-    /// They are not locked any more.
+    /// Unlocks the range.
     Unlock,
-    /// Who has them?
+    /// Asks for a lock that conflicts with the range (`F_GETLK`).
     Test,
-    /// What was asked is not waited for any more.
+    /// Cancels the `Wait` request that has the same id.
     Cancel,
-    /// It is done; nobody has them.
+    /// Reply: the request succeeded. For `Test`, no lock conflicts.
     Done,
-    /// This lock is in the way.
+    /// Reply: the request conflicts with the lock in this message.
     Busy,
-    /// It was not done.
+    /// Reply: the `Wait` request was cancelled before it was granted.
     Cancelled,
 }
 
-/// Some bytes of a file, and who has them how (`struct dlm_plock_info`).
+/// A POSIX lock on a byte range of a file, with its owner (`struct dlm_plock_info`).
 #[derive(
     Clone, Copy, Debug, Default, Eq, FromBytes, Immutable, IntoBytes, KnownLayout, PartialEq, Unaligned,
 )]
 #[repr(C)]
 pub struct RangeLock {
-    /// The file.
+    /// The number that identifies the file within the lockspace.
     pub number: U64,
-    /// The first byte.
+    /// The offset of the first locked byte.
     pub start: U64,
-    /// The last one.
+    /// The offset of the last locked byte (inclusive).
     pub end: U64,
-    /// What a node tells those apart by who have locks there.
+    /// The lock owner token, unique on the owner's node.
     pub owner: U64,
-    /// His node.
+    /// The node on which the owner runs.
     pub node: U32,
-    /// His process.
+    /// The owner's process id.
     pub pid: U32,
-    /// 1: he has them alone.
+    /// 1 for a write lock, 0 for a read lock.
     pub exclusive: U32,
 }
 
-/// As it is sent.
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 struct Bytes {
@@ -88,12 +88,12 @@ impl RangeKind {
 
 impl RangeMessage {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let too_short = Malformed::Size { what: "a lock of bytes", bytes: bytes.len() };
+        let too_short = Malformed::Size { what: "a plock message", bytes: bytes.len() };
         let Bytes { kind, id, lock } = Bytes::read_from_bytes(bytes).map_err(|_| too_short)?;
         let known = RangeKind::ALL.into_iter().find(|known| *known as u32 == kind.get());
-        let kind = known.ok_or(Malformed::Kind { what: "a lock of bytes", found: kind.get() })?;
+        let kind = known.ok_or(Malformed::Kind { what: "the plock message type", found: kind.get() })?;
         if lock.start > lock.end {
-            return Err(Malformed::Kind { what: "the first byte", found: lock.start.get() as u32 });
+            return Err(Malformed::Kind { what: "the plock's start offset", found: lock.start.get() as u32 });
         }
         Ok(Self { kind, id: id.get(), lock })
     }

@@ -1,4 +1,4 @@
-//! What members tell each other when there are others than before (`struct dlm_rcom`).
+//! Recovery messages, which lockspace members exchange after a membership change (`struct dlm_rcom`).
 
 use zerocopy::little_endian::{I32, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -6,7 +6,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::{LockState, Malformed, NAME_BYTES_MAX};
 use crate::NodeId;
 
-/// `rc_type`.
+/// Values of `rc_type`.
 const STATUS: u32 = 1;
 const NAMES: u32 = 2;
 const LOOKUP: u32 = 3;
@@ -16,64 +16,67 @@ const NAMES_REPLY: u32 = 6;
 const LOOKUP_REPLY: u32 = 7;
 const LOCK_REPLY: u32 = 8;
 
-/// Where names end, instead of another one's length: more will come if they are asked for, or that was all.
+/// Markers that take the place of a name's length: more names are available on request, or the list is
+/// complete.
 const END_OF_BLOCK: u16 = 0;
 const END_OF_NAMES: u16 = 0xffff;
 
-/// Room for names in an answer; it is always as long.
+/// The fixed size of the name list in a `NamesReply`.
 const NAMES_BYTES: usize = 4024;
 
-/// A question or an answer.
+/// A recovery request or reply (`struct dlm_rcom`).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Recovery {
-    /// In an answer to `Status`: how far the sender is (`DLM_RS_…`), to `Lookup`: the new master; or a negated errno.
+    /// In a status reply, the sender's recovery progress (`DLM_RS_…`). In a lookup reply, the new master. On
+    /// failure, a negated errno.
     pub result: u32,
-    /// The question's number, also in its answer.
+    /// The request id, which the reply repeats.
     pub id: u64,
-    /// Which recovery it belongs to, in the sender's count.
+    /// The sender's recovery sequence number (`rc_seq`).
     pub sequence: u64,
-    /// In an answer: in that of whoever asked.
+    /// In a reply, the `sequence` of the request (`rc_seq_reply`), so that replies from an earlier recovery
+    /// can be ignored.
     pub asked_sequence: u64,
-    /// What is asked or answered.
     pub body: RecoveryBody,
 }
 
-/// Questions and their answers.
+/// The payload of a recovery message, selected by `rc_type`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum RecoveryBody {
-    /// How far are you?
+    /// Asks for the receiver's recovery progress.
     Status {
-        /// 1: the answer should tell the slots (`DLM_RSF_NEED_SLOTS`).
+        /// 1 asks for the slot table in the reply (`DLM_RSF_NEED_SLOTS`).
         flags: u32,
     },
-    /// So far, and what the lockspace is like here.
+    /// Answers `Status` with the lockspace's configuration. The progress is in [`Rcom::result`].
     StatusReply(Status),
-    /// Which resources are you the master of whose directory I am?
+    /// Asks for the resources that the receiver masters and whose directory node is the sender.
     Names {
-        /// Those behind this one; empty: all.
+        /// Continue after this name. Empty starts from the beginning.
         after: Vec<u8>,
     },
-    /// These.
+    /// Answers `Names` with as many names as fit into one packet.
     NamesReply {
-        /// In the sender's order.
+        /// Resource names, in the master's order.
         names: Vec<Vec<u8>>,
-        /// There are no more.
+        /// This reply completes the list.
         is_last: bool,
     },
-    /// Who is the master of this resource, now that the last one is gone?
+    /// Asks the directory node for the new master of a resource whose master has left.
     Lookup {
-        /// Its name.
+        /// The resource name.
         name: Vec<u8>,
     },
-    /// That is the answer's `result`.
+    /// Answers `Lookup`. The new master's node id is in [`Rcom::result`].
     LookupReply,
-    /// You are the master now, and this is a lock of mine.
+    /// Sends one of the sender's locks, with its lock value block, to the resource's new master.
     Lock(Box<LockRecord>, Vec<u8>),
-    /// It has got a number.
+    /// Answers `Lock`. The record's `remote_id` is the lock id on the new master.
     LockReply(Box<LockRecord>, Vec<u8>),
 }
 
-/// A lock for its new master, its value goes with it (`struct rcom_lock`). The fields are those of [`LockState`](super::LockState).
+/// A lock that is sent to its new master (`struct rcom_lock`). The fields match those of
+/// [`LockState`](super::LockState).
 #[derive(Clone, Copy, Debug, Eq, FromBytes, Immutable, IntoBytes, KnownLayout, PartialEq, Unaligned)]
 #[repr(C)]
 pub struct LockRecord {
@@ -89,24 +92,24 @@ pub struct LockRecord {
     pub granted: i8,
     pub queue: i8,
     pub notices: i8,
-    /// The message that has not been answered ([`MessageKind`](super::MessageKind)); 0: none.
+    /// The [`MessageKind`](super::MessageKind) that still awaits a reply, or 0 (`rl_wait_type`).
     pub asked: U16,
     name_bytes: U16,
     name: [u8; NAME_BYTES_MAX],
 }
 
-/// A node's view of its lockspace (`struct rcom_config`).
+/// A node's lockspace configuration and slot, sent in a status reply (`struct rcom_config`).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Status {
-    /// How long values are; 2³² − 1: there is no such lockspace here.
+    /// The length of lock value blocks, or 2³² − 1 if the sender does not have this lockspace.
     pub value_bytes: u32,
-    /// What the lockspace was made with (`DLM_LSFL_…`).
+    /// The flags that the lockspace was created with (`DLM_LSFL_…`).
     pub flags: u32,
-    /// The sender's place: what GFS2 takes its journal by. 0: none yet.
+    /// The sender's slot, from which GFS2 derives its journal number. 0 if none is assigned yet.
     pub slot: u16,
-    /// Counts changes of slots.
+    /// Increases with each slot assignment.
     pub generation: u32,
-    /// Who has which, if that was asked for.
+    /// The slot of each member, if the request asked for the table.
     pub slots: Vec<(NodeId, u16)>,
 }
 
@@ -151,19 +154,19 @@ struct SlotBytes {
 impl Recovery {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let wrong = |what| Malformed::Size { what, bytes: bytes.len() };
-        let (head, rest) = Head::ref_from_prefix(bytes).map_err(|_| wrong("a step of recovery"))?;
+        let (head, rest) = Head::ref_from_prefix(bytes).map_err(|_| wrong("a recovery message"))?;
         let body = match head.kind.get() {
             STATUS => {
                 let status =
-                    StatusBytes::ref_from_bytes(rest).map_err(|_| wrong("a question for the status"))?;
+                    StatusBytes::ref_from_bytes(rest).map_err(|_| wrong("a status request"))?;
                 RecoveryBody::Status { flags: status.flags.get() }
             }
             STATUS_REPLY => {
-                let status = Status::decode(rest).ok_or(wrong("a status"))?;
+                let status = Status::decode(rest).ok_or(wrong("a status reply"))?;
                 RecoveryBody::StatusReply(status)
             }
             NAMES if rest.len() <= NAME_BYTES_MAX => RecoveryBody::Names { after: rest.to_vec() },
-            NAMES => return Err(wrong("a question for names")),
+            NAMES => return Err(wrong("a names request")),
             NAMES_REPLY => {
                 let (names, is_last) = decode_names(rest).ok_or(wrong("a list of names"))?;
                 RecoveryBody::NamesReply { names, is_last }
@@ -171,7 +174,7 @@ impl Recovery {
             LOOKUP if (1..=NAME_BYTES_MAX).contains(&rest.len()) => {
                 RecoveryBody::Lookup { name: rest.to_vec() }
             }
-            LOOKUP => return Err(wrong("a question for a master")),
+            LOOKUP => return Err(wrong("a master lookup")),
             LOOKUP_REPLY => RecoveryBody::LookupReply,
             kind @ (LOCK | LOCK_REPLY) => {
                 let (lock, value) = LockRecord::ref_from_prefix(rest).map_err(|_| wrong("a lock"))?;
@@ -223,7 +226,7 @@ impl Recovery {
 }
 
 impl RecoveryBody {
-    /// As many of these names as one answer holds.
+    /// Builds a `NamesReply` from as many of `names` as fit into one packet.
     pub fn names_reply<'a>(names: impl Iterator<Item = &'a Vec<u8>>) -> Self {
         let mut room = NAMES_BYTES - 2;
         let mut names = names.peekable();
@@ -237,7 +240,7 @@ impl RecoveryBody {
 }
 
 impl LockRecord {
-    /// What its owner knows of a lock.
+    /// Builds the record that a lock's owner sends to the new master.
     ///
     /// # Panics
     /// If the name is longer than [`NAME_BYTES_MAX`].
@@ -263,7 +266,7 @@ impl LockRecord {
         }
     }
 
-    /// What is locked.
+    /// The name of the locked resource, without padding.
     pub fn name(&self) -> &[u8] {
         &self.name[..self.name_bytes.get().into()]
     }
@@ -300,7 +303,8 @@ impl Status {
     }
 }
 
-/// Each with its length before it, big-endian; behind the end is what was there before.
+/// Decodes names that each have a big-endian length prefix. The kernel leaves stale buffer contents after the
+/// end marker.
 fn decode_names(mut bytes: &[u8]) -> Option<(Vec<Vec<u8>>, bool)> {
     let mut names = Vec::new();
     loop {
@@ -318,6 +322,8 @@ fn decode_names(mut bytes: &[u8]) -> Option<(Vec<Vec<u8>>, bool)> {
     }
 }
 
+/// Encodes length-prefixed names and the end marker, padded to `NAMES_BYTES`.
+///
 /// # Panics
 /// If the names do not fit.
 fn encode_names(names: &[Vec<u8>], is_last: bool) -> Vec<u8> {
@@ -327,7 +333,7 @@ fn encode_names(names: &[Vec<u8>], is_last: bool) -> Vec<u8> {
         bytes.extend_from_slice(name);
     }
     bytes.extend_from_slice(&if is_last { END_OF_NAMES } else { END_OF_BLOCK }.to_be_bytes());
-    assert!(bytes.len() <= NAMES_BYTES, "{} names in one answer", names.len());
+    assert!(bytes.len() <= NAMES_BYTES, "{} names in one reply", names.len());
     bytes.resize(NAMES_BYTES, 0);
     bytes
 }

@@ -1,11 +1,11 @@
-//! Reads the files beside it; their README has the form.
+//! Reads the captured kernel DLM traffic in this directory. The README there describes the file format.
 
 use std::io::Read;
 
 use cluster_format::NodeId;
 use cluster_format::dlm::Packet;
 
-/// All packets of a file in the order of time: who gets them, their bytes, and what they say.
+/// All packets of a capture in chronological order, as (receiver, raw bytes, decoded packet).
 pub fn captured(name: &str) -> Vec<(NodeId, Vec<u8>, Packet)> {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../format/tests/captures");
     let file = std::fs::File::open(format!("{folder}/{name}.packets.zst")).expect(name);

@@ -1,28 +1,29 @@
-//! Writing to a socket in order, without waiting for whoever reads from it.
+//! Ordered writes to a socket that never block the caller.
 
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use rustix::net::{SendFlags, Shutdown, send, shutdown};
 
-/// Whoever is to give more waits as long as there is so much.
+/// [`SendQueue::wait_for_space`] blocks while the backlog is larger than this.
 const ROOM_BYTES: usize = 1 << 20;
 
-/// A socket's sending side.
+/// The sending side of a socket. Data that does not fit into the socket buffer is written by a background
+/// thread.
 #[derive(Clone)]
 pub struct Outgoing(Arc<Shared>);
 
 struct Shared {
     socket: Arc<OwnedFd>,
     rest: Mutex<Rest>,
-    /// Some of the rest has been taken.
+    /// Signalled when the writer thread takes the backlog.
     taken: Condvar,
 }
 
 #[derive(Default)]
 struct Rest {
     bytes: Vec<u8>,
-    /// A thread writes what did not fit, and all that comes after it.
+    /// A writer thread is running, so new data must go behind the backlog.
     has_writer: bool,
 }
 
@@ -31,7 +32,8 @@ impl Outgoing {
         Self(Arc::new(Shared { socket, rest: Mutex::default(), taken: Condvar::new() }))
     }
 
-    /// That the other end is gone is for whoever reads from the socket to notice.
+    /// Writes or queues `bytes` without blocking. Errors are ignored, because the socket's reader notices a
+    /// closed connection.
     pub fn send(&self, bytes: &[u8]) {
         let mut rest = self.0.rest();
         let mut sent = 0;
@@ -53,13 +55,13 @@ impl Outgoing {
         }
     }
 
-    /// Waits until there is room for more.
+    /// Blocks until the backlog is below its limit, to slow down a client that does not read.
     pub fn wait_for_room(&self) {
         let is_full = |rest: &mut Rest| rest.bytes.len() > ROOM_BYTES;
         drop(self.0.taken.wait_while(self.0.rest(), is_full));
     }
 
-    /// Both ends hear that there is nothing more.
+    /// Shuts down both directions of the socket, which also ends its reader thread.
     pub fn end(&self) {
         let _ = shutdown(&*self.0.socket, Shutdown::Both);
     }

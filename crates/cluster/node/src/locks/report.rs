@@ -8,7 +8,7 @@ use observe::{Kind, Subject, condition, metric};
 use super::Locks;
 
 impl Locks {
-    /// A subject for each lockspace, with its locks counted.
+    /// A status subject for each lockspace, with its member and lock counts.
     pub fn report(&self) -> Vec<Subject> {
         let manager = &self.state().manager;
         let counted = |space: &LockspaceStatus| {
@@ -23,7 +23,7 @@ impl Locks {
     }
 }
 
-/// Emits events for what has changed.
+/// Publishes the state of all lockspaces, which emits an event for each change.
 pub fn publish(manager: &Manager) {
     observe::publish_all(Kind::Lockspace, manager.status().iter().map(describe).collect());
 }
@@ -33,7 +33,7 @@ fn describe(space: &LockspaceStatus) -> Subject {
     let mut subject = Subject::new(Kind::Lockspace, &space.name, count(members.len() as u64, "member"));
     subject.set("members", members.join(" "));
     if !space.is_running {
-        subject.raise(&condition::LOCKSPACE_RECOVERING, "no locks are granted until its members are agreed");
+        subject.raise(&condition::LOCKSPACE_RECOVERING, "no locks are granted until recovery from the membership change completes");
     }
     subject
 }

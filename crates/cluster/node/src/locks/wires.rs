@@ -1,6 +1,7 @@
-//! Connections to other nodes' lock managers.
+//! TCP connections between the lock managers of different nodes (the kernel's `lowcomms`).
 //!
-//! Either end may call; whoever has a connection writes to it as long as it lasts, and reads from all.
+//! Either side may connect. A node sends on one connection to a peer for as long as it lasts, and reads from
+//! all of them.
 
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
@@ -17,16 +18,16 @@ use crate::link;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Read at a time.
+/// The size of the receive buffer of each connection.
 const READ_BYTES: usize = 16 * PACKET_BYTES_MAX;
 
 impl Locks {
-    /// Takes calls, until the socket is shut down.
+    /// Accepts connections from other nodes until the socket is shut down.
     pub(super) fn listen(self: &Arc<Self>, listener: &TcpListener) {
         while let Ok((stream, caller)) = listener.accept() {
             let found = self.addresses.iter().find(|(_, addresses)| addresses.contains(&caller.ip()));
             let Some(node) = found.map(|(node, _)| *node).filter(|node| *node != self.me) else {
-                tracing::warn!(%caller, "a call from somebody who is not in the cluster");
+                tracing::warn!(%caller, "rejected a DLM connection from a host that is not a cluster node; check the firewall for port 21064");
                 continue;
             };
             let locks = Arc::clone(self);
@@ -34,7 +35,7 @@ impl Locks {
         }
     }
 
-    /// Calls a node, unless that is being done.
+    /// Starts connecting to `node` in the background, unless an attempt is in progress.
     pub(super) fn call(self: &Arc<Self>, state: &mut State, node: NodeId) {
         if state.run.is_none() || !state.called.insert(node) {
             return;
@@ -53,7 +54,8 @@ impl Locks {
         });
     }
 
-    /// Has a connection to its end.
+    /// Registers a connection, retransmits unacknowledged packets on it if it is the first, and reads until
+    /// it closes.
     fn hear(self: &Arc<Self>, node: NodeId, stream: TcpStream) {
         if stream.set_nodelay(true).and_then(|()| link::watch(&stream)).is_err() {
             return;
@@ -73,7 +75,7 @@ impl Locks {
         }
         drop(state);
         if let Err(why) = self.read(node, &socket) {
-            tracing::error!(node, %why, "its lock manager says what is not understood");
+            tracing::error!(node, %why, "malformed DLM packet from a peer; stopped reading the connection. Check what sends to port 21064 on that node");
         }
         let mut state = self.state();
         state.connections.remove(&number);
@@ -94,7 +96,7 @@ impl Locks {
             let (mut packets, mut read) = (Vec::new(), 0);
             while let Some((packet, length)) = Packet::decode(&bytes[read..filled])? {
                 read += length;
-                // Nobody speaks for another.
+                // Drop packets that claim to come from another node.
                 packets.extend(Some(packet).filter(|packet| packet.from == node));
             }
             bytes.copy_within(read..filled, 0);

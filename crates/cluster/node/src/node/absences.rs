@@ -1,45 +1,48 @@
-//! What a node knows of the configured nodes that are not in its view.
+//! What this node knows about the configured nodes that are outside its view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_format::{Member, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// The life of a node that was not seen to go. Real lives are never 0.
+/// Stands for the incarnation of a node whose departure was not observed. Real incarnations are never 0.
 pub const UNKNOWN_LIFE: u64 = 0;
 
-/// What has become of an absent node. Where members differ, the greater value is the better knowledge.
+/// What is known about an absent node. If members disagree, the greater value is the better knowledge.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Fate {
-    /// Nothing is known: it may run anything.
+    /// The node's departure was not observed, so it may be running any resource.
     Unseen,
-    /// The same, during maintenance: it may have left with its mirrors running and no longer bound by a permit.
+    /// Unseen while the cluster is in maintenance mode: the node may have left DRBD running without a write
+    /// lease.
     UnseenInMaintenance,
-    /// It stopped answering.
+    /// The node stopped answering and has not been fenced.
     Lost,
-    /// It left in order, or another node has fenced it.
+    /// The node left cleanly, or another node fenced it.
     Left,
-    /// It left in order while these unmanaged resources ran there. Its mirrors are no longer bound by a permit.
+    /// The node left cleanly while these unmanaged resources ran on it. Its DRBD is no longer bound by a
+    /// write lease.
     Detached(BTreeSet<String>),
-    /// It was fenced, or an administrator has confirmed that it is off.
+    /// The node was fenced, or an administrator confirmed that it is powered off.
     Off,
 }
 
 impl Fate {
-    /// Whether no member has seen the node go.
+    /// Whether no member observed the node's departure.
     pub fn is_unseen(&self) -> bool {
         *self < Self::Lost
     }
 }
 
-/// By absent node.
+/// The state of each absent node, by node id.
 pub type Fates = BTreeMap<NodeId, Fate>;
 
-/// The fate of each absent node.
+/// Tracks the state of each absent node across view changes.
 pub struct Absences {
-    /// With the life that ended.
+    /// Each absent node's state, with the incarnation that departed.
     absent: BTreeMap<NodeId, (Member, Fate)>,
-    /// What each node would leave running, as the coordinator said while it was a member.
+    /// The resources that each node would leave running, as the coordinator reported while the node was a
+    /// member.
     unmanaged: BTreeMap<NodeId, BTreeSet<String>>,
 }
 
@@ -48,23 +51,24 @@ fn unseen(node: NodeId) -> (Member, Fate) {
 }
 
 impl Absences {
-    /// For a node that has just started, and has seen none of the `others`.
+    /// Starts with all `others` unseen, as after a restart.
     pub fn new(others: impl Iterator<Item = NodeId>) -> Self {
         Self { absent: others.map(|node| (node, unseen(node))).collect(), unmanaged: BTreeMap::new() }
     }
 
-    /// The view has changed from the members `before` to those `now`.
+    /// Records a view change: departed members become lost, and current members are no longer absent.
     pub fn install(&mut self, before: &[Member], now: &[Member]) {
         self.absent.extend(before.iter().map(|member| (member.node, (*member, Fate::Lost))));
         self.absent.retain(|node, _| now.iter().all(|member| member.node != *node));
     }
 
-    /// The others went on without this node, so any absent node may have returned and been lost again meanwhile.
+    /// Marks all absent nodes as unseen after an eviction, during which any of them may have returned and
+    /// been lost again.
     pub fn forget(&mut self) {
         *self = Self::new(self.absent.keys().copied());
     }
 
-    /// Takes what the membership knows of lives that have left in order or are off.
+    /// Updates the nodes whose incarnations, according to the membership, left cleanly or were fenced.
     pub fn refresh(&mut self, is_gone: impl Fn(Member) -> bool) {
         for (member, fate) in self.absent.values_mut() {
             if *fate < Fate::Left && is_gone(*member) {
@@ -74,7 +78,7 @@ impl Absences {
         }
     }
 
-    /// Takes what the coordinator has gathered from all members.
+    /// Merges the knowledge that the coordinator has gathered from all members.
     pub fn adopt(&mut self, fates: Fates, unmanaged: BTreeMap<NodeId, BTreeSet<String>>) {
         for (node, told) in fates {
             if let Some((_, fate)) = self.absent.get_mut(&node).filter(|(_, fate)| *fate < told) {
@@ -84,25 +88,25 @@ impl Absences {
         self.unmanaged.extend(unmanaged);
     }
 
-    /// This life is over for sure. That says nothing of a later one.
+    /// Marks this incarnation as fenced. It has no effect if the node has departed in another incarnation.
     pub fn set_off(&mut self, off: Member) {
         if let Some((_, fate)) = self.absent.get_mut(&off.node).filter(|(member, _)| *member == off) {
             *fate = Fate::Off;
         }
     }
 
-    /// The life in which an absent node went.
+    /// The incarnation in which an absent node departed, or `None` if the node is a member.
     pub fn life(&self, node: NodeId) -> Option<Member> {
         self.absent.get(&node).map(|(member, _)| *member)
     }
 
-    /// Whether something may still run in this life of an absent node.
+    /// Whether this incarnation is absent and may still be running resources.
     pub fn may_be_active(&self, life: Member) -> bool {
         let absence = self.absent.get(&life.node);
         absence.is_some_and(|(member, fate)| *member == life && !matches!(fate, Fate::Left | Fate::Off))
     }
 
-    /// All of them.
+    /// A copy of the state of every absent node.
     pub fn fates(&self) -> Fates {
         self.absent.iter().map(|(node, (_, fate))| (*node, fate.clone())).collect()
     }

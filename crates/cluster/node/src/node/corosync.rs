@@ -1,4 +1,4 @@
-//! Corosync as the one who says who is in the cluster.
+//! The Corosync backend: takes membership and quorum from a local Corosync 3.
 
 mod library;
 
@@ -14,31 +14,33 @@ use super::{Fate, Node};
 use crate::party::Party;
 use library::{Group, Process, Told};
 
-/// All nodes' daemons are in it.
+/// The closed process group (CPG) that the daemons of all nodes join.
 const GROUP: &str = "lockstep";
 
-/// A Corosync that is gone is looked for so often.
+/// The pause between attempts to connect to Corosync.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 fn member((node, process): Process) -> Member {
     Member { node, life: process.into() }
 }
 
-/// Who is there, as told so far.
+/// The group membership, ring and quorum, as accumulated from Corosync's callbacks.
 #[derive(Default)]
 struct Roll {
     ring: u64,
     members: Vec<Member>,
     left: Vec<Member>,
     is_new: bool,
-    /// A node is lost, and the ring without it has no number yet: what was said of quorum was of the one before.
+    /// A node was lost and the new ring has not been announced yet, so the known quorum is that of the old
+    /// ring.
     waits_for_ring: bool,
-    /// Said last of quorum, and of which ring.
+    /// The latest quorum notification, and the ring that it applies to.
     quorum: (bool, u64),
 }
 
 impl Roll {
-    /// For the engine, if anything has changed: the group and its ring change one after the other.
+    /// Takes the pending change as an event for the engine. Corosync reports group and ring changes
+    /// separately.
     fn news(&mut self) -> Option<News> {
         let is_new = std::mem::take(&mut self.is_new) && !self.members.is_empty();
         is_new.then(|| News::Group {
@@ -54,15 +56,15 @@ impl Roll {
 }
 
 impl Node {
-    /// Does what Corosync's changes mean, until told to leave.
+    /// Follows Corosync's membership until shutdown, reconnecting whenever the connection fails.
     pub(super) fn follow_corosync(&self, leaves: &AtomicBool) {
         let mut said = String::new();
         while !leaves.load(Relaxed) {
             let Err(why) = Group::join(GROUP).and_then(|group| self.follow(group, leaves)) else { return };
-            // Whoever is alone has no quorum, and stops what runs here.
+            // Without Corosync this node has no quorum, and stops its resources.
             self.hear(News::Quorate(false));
             if why != said {
-                tracing::error!(why, "Corosync does not answer");
+                tracing::error!(why, "cannot use Corosync; this node has no quorum until it can. Check that Corosync is running");
                 said = why;
             }
             std::thread::sleep(RETRY_INTERVAL);
@@ -80,7 +82,7 @@ impl Node {
     fn follow(&self, group: Group, leaves: &AtomicBool) -> Result<(), String> {
         let known = group.own_node()?;
         if known != self.id {
-            return Err(format!("it knows this server as node {known}, and corosync.conf as {}", self.id));
+            return Err(format!("Corosync knows this server as node {known}, but corosync.conf says {}", self.id));
         }
         let (mut roll, mut waits_since) = (Roll::default(), Some(Instant::now()));
         while !leaves.load(Relaxed) {
@@ -98,7 +100,8 @@ impl Node {
                     }
                     Told::Said(bytes) => {
                         roll.news().into_iter().for_each(|news| self.hear(news));
-                        // One that is not understood is as good as none: nobody may write before all have said something.
+                        // Ignoring a malformed report is safe: no write lease is granted until every member
+                        // has reported.
                         if let Ok(beat) = Beat::decode(&bytes) {
                             self.hear(News::Beat(beat));
                         }
@@ -130,7 +133,8 @@ impl Node {
         Ok(())
     }
 
-    /// Has nodes turned off that nobody has ever seen.
+    /// After the start-up timeout, fences absent nodes that are lost or unseen. With `startup-fencing=false`,
+    /// unseen nodes count as fenced.
     fn miss_absent(&self) {
         let is_trusting: bool = self.state().trusts_unseen_nodes;
         for (node, fate) in self.standing().fates {

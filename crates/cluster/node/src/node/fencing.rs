@@ -1,4 +1,4 @@
-//! Turning off nodes that are lost.
+//! Fencing of lost nodes, and the administrator's confirmation that a node is powered off.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -19,20 +19,21 @@ use crate::clock::now;
 use crate::party::{Party, is_valid};
 use crate::resources::Devices;
 
-/// Between two attempts to turn a node off.
+/// The pause between attempts to fence a node.
 const FENCE_INTERVAL: Duration = Duration::from_millis(500);
-/// How often it is looked whether this node has a say.
+/// How often a node that may not fence yet checks again.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A node that has not been seen for so long is fenced, as in Pacemaker (`dc-deadtime`, `startup-fencing`).
+/// After start-up, a node that stays unseen for this long is fenced, as in Pacemaker (`dc-deadtime`,
+/// `startup-fencing`).
 pub const STARTUP_PATIENCE: Duration = Duration::from_secs(20);
 
-/// Of a node that cannot be fenced.
+/// The error text for a node without any fence device.
 pub const NO_WAY: &str =
-    "there is no way to turn it off: neither cluster.conf nor a resource of class stonith has one for it";
+    "no fence device is configured for this node: add a resource of class stonith, or a fence method in cluster.conf";
 
 impl Node {
-    /// Turns lost members off, side by side, until `run` has ended.
+    /// Fences each lost member in a thread of its own, until `run` has returned.
     pub fn fence_lost(&self, losses: Receiver<Member>, leaves: &AtomicBool) {
         std::thread::scope(|scope| {
             for member in losses {
@@ -44,16 +45,17 @@ impl Node {
         });
     }
 
-    /// Goes on until the node is off or back: a device may be added or repaired, and maintenance may end.
+    /// Retries until the node is fenced or has rejoined: a device may be added or repaired, and maintenance
+    /// may end.
     fn fence(&self, member: Member, leaves: &AtomicBool) {
         let name = self.name(member);
         if !self.can_turn_off(&name) && self.state().party.waits_for_fencing() {
             tracing::warn!(
                 node = name,
-                "lost; nobody writes before `lockstep cluster confirm-off`, or it is back"
+                "node lost and no fence device is configured; writes are blocked until it rejoins, or until you power it off and run `lockstep cluster confirm-off`"
             );
         }
-        // Two that shoot at once are both dead: the one with the smaller number is quicker.
+        // Two nodes that fence each other at once would both die, so the one with the higher id waits.
         let mut yields: bool =
             self.settings.config().is_pair() && self.id > member.node && !self.devices().has_delays();
         while !leaves.load(Relaxed) && self.keeps_fencing(member) {
@@ -64,7 +66,7 @@ impl Node {
             } else if !self.state().may_fence() {
                 std::thread::sleep(LOOK_INTERVAL);
             } else if let Err(why) = self.turn_off(&name) {
-                tracing::error!(node = name, why, "not fenced");
+                tracing::error!(node = name, why, "fencing failed and will be retried; repair the fence device, or power the node off and run `lockstep cluster confirm-off`");
                 self.state().unfenced.insert(member.node);
                 std::thread::sleep(FENCE_INTERVAL);
             } else {
@@ -74,7 +76,8 @@ impl Node {
         }
     }
 
-    /// Checks and gives up under one lock, so that another loss of the same life gets a thread of its own.
+    /// Whether `member` still needs fencing. It deregisters under the same lock, so that another loss of this
+    /// incarnation gets a new thread.
     fn keeps_fencing(&self, member: Member) -> bool {
         let mut state = self.state();
         let may_be_active: bool = state.absences.may_be_active(member);
@@ -84,19 +87,20 @@ impl Node {
         may_be_active
     }
 
-    /// Starts to fence an absent node, unless that is under way.
+    /// Starts fencing an absent node, unless that is already in progress.
     pub fn have_fenced(&self, node: NodeId) {
         self.state().have_fenced(node);
     }
 
-    /// This life of a node is over for sure.
+    /// Records that this incarnation of a node is fenced, and informs the membership backend.
     pub(super) fn know_off(&self, member: Member) {
         let mut state = self.state();
         state.seen.entry(member.node).or_default().fenced_s = now().0 / 1_000_000_000;
         state.absences.set_off(member);
         drop(state);
         self.change(|party, now, out| {
-            // Our own membership would pass an unknown life on, and it would replace a known one elsewhere.
+            // Built-in membership would broadcast the unknown incarnation, and it would replace a known one
+            // on other nodes.
             if member.life != UNKNOWN_LIFE || matches!(party, Party::Corosync(_)) {
                 party.fenced(now, member, out);
             }
@@ -104,24 +108,25 @@ impl Node {
         self.changed.notify_all();
     }
 
-    /// An administrator says that a node is off.
+    /// Accepts the administrator's confirmation that an absent node is powered off.
     pub(super) fn confirm_off(&self, node: NodeId) -> Result<(), String> {
         let state = self.state();
         if state.party.view().members.iter().any(|member| member.node == node) {
-            return Err(format!("node {node} is here, and not off"));
+            return Err(format!("node {node} is a cluster member, so it is not powered off"));
         }
         let heard: Option<Member> = state.party.last_life(node);
-        // One of a pair that has never met the other gets no permit either way.
+        // In a two-node cluster, a node that has never seen its peer gets no write lease even after a
+        // confirmation.
         let absent =
             state.absences.life(node).filter(|_| heard.is_some() || !state.party.waits_for_fencing());
-        let absent: Member = absent.ok_or_else(|| format!("node {node} was never here"))?;
+        let absent: Member = absent.ok_or_else(|| format!("node {node} is not configured, or has not been seen since this daemon started"))?;
         drop(state);
         self.know_off(absent);
         heard.into_iter().for_each(|member| self.know_off(member));
         Ok(())
     }
 
-    /// Takes the cluster properties that concern fencing.
+    /// Applies the cluster properties that affect fencing.
     pub fn learn_properties(&self, configuration: &Configuration) {
         let mut state = self.state();
         state.is_in_maintenance = configuration.is_in_maintenance;
@@ -129,7 +134,8 @@ impl Node {
         state.startup_patience = configuration.startup_patience.unwrap_or(STARTUP_PATIENCE);
     }
 
-    /// Takes what the coordinator says of absent nodes, and of what members would leave running.
+    /// Merges the coordinator's knowledge of absent nodes, and of the resources that members would leave
+    /// running.
     pub fn learn_absent(
         &self,
         fates: Fates,
@@ -142,17 +148,17 @@ impl Node {
         self.changed.notify_all();
     }
 
-    /// Whether cluster.conf has a way to turn a node off.
+    /// Whether cluster.conf has a fence method for the named node.
     pub fn has_methods(&self, name: &str) -> bool {
         !self.methods(name).is_empty()
     }
 
-    /// Whether there is a way to turn this one off.
+    /// Whether cluster.conf or the CIB has a fence device for the named node.
     pub fn can_turn_off(&self, name: &str) -> bool {
         self.has_methods(name) || self.devices().can_turn_off(name)
     }
 
-    /// Takes the fence devices of the CIB, instead of those told before.
+    /// Replaces the fence devices that come from the CIB.
     pub fn learn_devices(&self, devices: Devices) {
         *self.devices.lock().unwrap_or_else(PoisonError::into_inner) = devices;
     }
@@ -164,16 +170,16 @@ impl Node {
     fn methods(&self, name: &str) -> Methods {
         let node = self.settings.nodes.iter().find(|node| node.name == name);
         let mut methods = node.map(|node| node.fencing.clone()).unwrap_or_default();
-        // cman's way to say that Pacemaker's devices are meant.
+        // `fence_pcmk` is cman's way of delegating to the CIB's devices.
         methods.retain(|method| method.iter().all(|device| device.agent != "fence_pcmk"));
         methods.retain(|method| !method.is_empty());
         methods
     }
 
-    /// Tries the configured ways to turn a node off, until one has worked.
+    /// Fences the named node, trying cluster.conf's methods and then the CIB's devices until one succeeds.
     ///
     /// # Errors
-    /// Why none has.
+    /// The last failure, or that no device is configured.
     pub fn turn_off(&self, name: &str) -> Result<(), String> {
         let mut why = NO_WAY.to_owned();
         for method in self.methods(name) {
@@ -194,19 +200,21 @@ impl Node {
 }
 
 impl State {
-    /// Starts to fence an absent node, unless that is under way.
+    /// Hands an absent node to the fencing thread, unless it is already being fenced.
     pub(super) fn have_fenced(&mut self, node: NodeId) {
         if let Some(member) = self.absences.life(node).filter(|member| self.to_fence.insert(*member)) {
             let _ = self.lost.as_ref().map(|lost| lost.send(member));
         }
     }
 
-    /// The membership counts only the members' votes. A permit shows a majority that includes the witness.
+    /// Whether this node may fence. The backend counts only the members' votes, but a write lease also proves
+    /// quorum with the witness.
     pub(super) fn may_fence(&self) -> bool {
         self.party.may_fence() || is_valid(self.party.view(), now(), &self.permit)
     }
 
-    /// In maintenance a node is fenced only if this one's mirrors or locks are frozen until then.
+    /// Whether fencing must wait. In maintenance mode, a node is fenced only if DRBD or the DLM on this node
+    /// is blocked until then.
     fn postpones_fencing(&self) -> bool {
         let mirrors: PathBuf = control::run_directory().join(drbd_engine::admin::SOCKET);
         let uses_permit = || mirrors.exists() || cluster_conf::programs_socket().exists();

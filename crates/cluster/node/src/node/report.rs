@@ -10,7 +10,7 @@ use crate::clock::now;
 use crate::party::Party;
 
 impl Node {
-    /// Membership and quorum as this node sees them.
+    /// The status subject for membership and quorum, as this node sees them.
     pub fn report(&self) -> Subject {
         self.describe(&self.state())
     }
@@ -18,7 +18,7 @@ impl Node {
     pub(super) fn describe(&self, state: &State) -> Subject {
         let status = self.status(state);
         let (votes, needed) = (status.total_votes(), status.needed_votes());
-        // A new view has no permit for a moment, even if a node only joins; the last one covers that.
+        // A new view briefly has no write lease, even after a join. The previous view's lease covers the gap.
         let is_quorate = state.permit.until > now();
         let members: Vec<&str> =
             status.nodes.iter().filter(|node| node.is_member).map(|node| &*node.name).collect();
@@ -47,13 +47,13 @@ impl Node {
         subject
     }
 
-    /// Takes what the stored CIB has that is not served, instead of what was told before.
+    /// Replaces the list of unsupported or invalid settings in the stored CIB.
     pub fn learn_findings(&self, findings: Vec<Finding>) {
         self.state().findings = findings;
     }
 
     fn check_settings(&self, subject: &mut Subject, state: &State) {
-        // A real Corosync implements its own file.
+        // With the Corosync backend, Corosync itself implements all of corosync.conf.
         for finding in self.settings.unsupported.iter().filter(|_| matches!(state.party, Party::Own(_))) {
             let unsupported = &finding.unsupported;
             subject.raise_for(&condition::SETTING_UNSUPPORTED, &unsupported.setting, unsupported.to_string());

@@ -87,7 +87,7 @@ fn outcome(primitive: &Primitive, call: &Call<'_>) -> Outcome {
         "ocf" => ocf(primitive, call),
         "systemd" | "service" | "lsb" => service(primitive, call.operation, call.timeout),
         "stonith" => fence_device(primitive, call),
-        other => Outcome { status: Some(status::INSTALLED), said: format!("there is no class `{other}`") },
+        other => Outcome { status: Some(status::INSTALLED), said: format!("unknown resource class `{other}`") },
     }
 }
 
@@ -158,7 +158,7 @@ fn ocf(primitive: &Primitive, call: &Call<'_>) -> Outcome {
     let Some(mut command) = ocf_command(primitive, call.timeout, call.members) else {
         let parts = [Some("ocf"), primitive.provider.as_deref(), Some(&primitive.agent)];
         let name = parts.into_iter().flatten().collect::<Vec<_>>().join(":");
-        return Outcome { status: Some(status::INSTALLED), said: format!("there is no agent {name}") };
+        return Outcome { status: Some(status::INSTALLED), said: format!("the resource agent {name} is not installed") };
     };
     command.env("OCF_RESKEY_CRM_meta_name", call.operation.name());
     command.env("OCF_RESKEY_CRM_meta_interval", call.interval.as_millis().to_string());

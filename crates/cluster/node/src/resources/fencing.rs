@@ -39,7 +39,7 @@ impl Devices {
     /// # Errors
     /// Why the last one has not.
     pub fn turn_off(&self, node: &str) -> Result<(), String> {
-        let mut outcome: Result<(), String> = Err("no fence device is configured for it".to_owned());
+        let mut outcome: Result<(), String> = Err("no fence device is configured for this node".to_owned());
         for method in self.fencing.methods(node) {
             outcome = outcome.or_else(|_| self.apply(&method, node));
         }
@@ -56,7 +56,7 @@ impl Devices {
         for device in method.iter().filter(|_| is_split) {
             // The node has been off, so it is fenced whatever comes of this.
             if let Err(why) = run(device, "on", node) {
-                tracing::info!(node, device = device.id, why, "fenced, and stays off");
+                tracing::info!(node, device = device.id, why, "fenced, but could not be powered on again");
             }
         }
         Ok(())

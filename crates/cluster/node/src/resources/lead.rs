@@ -66,7 +66,7 @@ struct Follower {
     told_absent: Option<Absent>,
 }
 
-/// Whoever has changed the configuration waits until all have it.
+/// A CIB change whose requester gets a reply once all members have stored it.
 struct Waiting {
     member: String,
     question: u64,
@@ -193,7 +193,7 @@ fn version(cib: &Element) -> [u64; 3] {
 
 impl Follower {
     fn send(&mut self, order: &Order) {
-        // If it does not arrive, the connection is gone, and somebody else says so.
+        // A failed send means that the connection is gone, which its reader thread reports.
         let _ = self.to.as_mut().map(|to| to.send(order));
     }
 
@@ -262,7 +262,7 @@ impl Lead<'_> {
                     Word::Lockspaces { number, life, parts } => {
                         self.sharing.hear(self.leader.id_of(&name), number, life, parts);
                     }
-                    Word::Ask(..) => unreachable!("it has been taken above"),
+                    Word::Ask(..) => unreachable!("requests are handled above"),
                 }
             }
         }
@@ -299,10 +299,10 @@ impl Lead<'_> {
     fn answer(&mut self, member: &str, question: u64, request: Request) -> Option<Reply> {
         match request {
             Request::Status => Some(Reply::Status(self.status())),
-            Request::Score { .. } => Some(Reply::Refused("that is for each node to say".to_owned())),
+            Request::Score { .. } => Some(Reply::Refused("a promotion score must be set on its own node".to_owned())),
             Request::CleanUp { resource, node } => {
                 if let Some(node) = node.as_ref().filter(|node| !self.followers.contains_key(*node)) {
-                    return Some(Reply::Refused(format!("`{node}` is not in the cluster")));
+                    return Some(Reply::Refused(format!("`{node}` is not a cluster member")));
                 }
                 let told = self.cib.as_ref().map(meaning);
                 let knows = |name: &String| {
@@ -320,7 +320,7 @@ impl Lead<'_> {
             }
             Request::Fence { node } => {
                 if !self.followers.contains_key(&node) {
-                    return Some(Reply::Refused(format!("`{node}` is not in the cluster")));
+                    return Some(Reply::Refused(format!("`{node}` is not a cluster member")));
                 }
                 if !self.leader.node.can_turn_off(&node) {
                     return Some(Reply::Refused(format!("`{node}`: {NO_WAY}")));
@@ -344,7 +344,7 @@ impl Lead<'_> {
 
     /// The request that replaces the CIB by an adjusted copy.
     fn adjusted(&self, adjustment: &Adjustment) -> Result<Request, String> {
-        let mut cib = self.cib.clone().ok_or("the cluster is just forming: try again")?;
+        let mut cib = self.cib.clone().ok_or("the cluster is still forming: try again")?;
         cluster_cib::adjust(&mut cib, adjustment, &self.status().nodes)?;
         let [_, epoch, _] = version(&cib);
         Ok(Request::Configure { epoch, cib: cib.to_string() })
@@ -355,40 +355,40 @@ impl Lead<'_> {
         let (node, name) = (Arc::clone(&self.leader.node), name.to_owned());
         std::thread::spawn(move || {
             if let Err(why) = node.turn_off(&name) {
-                tracing::error!(node = name, why, "not fenced");
+                tracing::error!(node = name, why, "fencing failed; repair the fence device, or power the node off and run `lockstep cluster confirm-off`");
             }
         });
     }
 
     fn configure(&mut self, member: &str, epoch: u64, text: &str) -> Result<String, String> {
         let Some(current) = &self.cib else {
-            return Err("the cluster is just forming: try again".to_owned());
+            return Err("the cluster is still forming: try again".to_owned());
         };
-        // Where the permit waits for fencing, the fence devices must remain repairable.
+        // Where the write lease waits for fencing, the fence devices must remain repairable.
         let is_repair: bool =
             self.awaits_fencing() && self.standing.fates.values().any(|fate| *fate == Fate::Lost);
         if !self.standing.has_permit && !is_repair {
             return Err(
-                "nothing can be changed now: there is no majority, or somebody who is lost may still write"
+                "cannot change the configuration: no quorum, or a lost node is not fenced yet; see `crm status`"
                     .to_owned(),
             );
         }
         let [_, is, _] = version(current);
         if is != epoch {
-            return Err("somebody else has changed the configuration meanwhile: look at it again".to_owned());
+            return Err("the configuration was changed concurrently: review it and try again".to_owned());
         }
         let mut cib = Element::parse(text).map_err(|why| why.to_string())?;
         cluster_cib::repair(&mut cib);
         cluster_cib::judge(current, &cib)?;
         if self.risks_data(&cib) && !self.risks_data(current) {
-            return Err("with this several nodes write to the same data, and there is no way to turn a node off that is lost: \
-                        data can be lost, too.\nConfigure a fence device for every node, or say once \
+            return Err("this configuration lets several nodes write to shared data without fencing, \
+                        which risks data loss.\nConfigure a fence device for every node, or accept the risk once with \
                         `crm --i-accept-data-loss configure …`"
                 .to_owned());
         }
         cib.set("epoch", (is + 1).to_string());
         cib.set("num_updates", "0");
-        // Pacemaker's, for whoever looks.
+        // Pacemaker's bookkeeping attributes, which tools display.
         cib.set("cib-last-written", Zoned::now().strftime("%a %b %e %T %Y").to_string());
         for (name, value) in [("update-origin", member), ("update-client", "crm"), ("update-user", "root")] {
             cib.set(name, value);
@@ -510,7 +510,8 @@ impl Lead<'_> {
         cib
     }
 
-    /// Nobody has to find out by himself that a node is gone, and waits for it.
+    /// Tells running instances that the absent nodes are gone, so that their agents need not wait to find
+    /// out.
     fn tell_of_absent(&mut self) {
         if std::mem::replace(&mut self.has_told_of_absent, true) {
             return;
@@ -542,7 +543,7 @@ impl Lead<'_> {
         for node in decision.to_fence.difference(&std::mem::take(&mut self.stuck)) {
             tracing::error!(
                 node,
-                "something cannot be stopped: nothing takes its place before that node is off"
+                "a resource failed to stop and cannot run elsewhere until its node is fenced; without a fence device, stop it by hand and run `crm resource cleanup`"
             );
             self.fence(node);
         }

@@ -74,7 +74,7 @@ struct State {
     lockspaces_number: u64,
     /// To be said to who decides.
     outbox: VecDeque<Word>,
-    /// Whoever decides; none between two.
+    /// The connection to the current coordinator, if there is one.
     session: Option<Session>,
     sessions: u64,
     questions: BTreeMap<u64, Sender<Reply>>,
@@ -107,7 +107,7 @@ impl Member {
     /// # Errors
     /// The configuration that is on the disk cannot be read.
     pub fn new(node: Arc<Node>, envelope: Arc<Envelope>, locks: Arc<Locks>) -> Result<Arc<Self>, String> {
-        agent::offer_tools().map_err(|why| format!("what agents need: {why}"))?;
+        agent::offer_tools().map_err(|why| format!("cannot install the tools for resource agents: {why}"))?;
         let store = Store::new(Path::new(CIB));
         let cib = store.read()?;
         let configuration: Configuration = apply(&cib, &node);
@@ -164,7 +164,7 @@ impl Member {
             let member = Arc::clone(self);
             std::thread::spawn(move || {
                 if let Err(why) = member.serve(stream) {
-                    tracing::debug!(%why, "a call has ended");
+                    tracing::debug!(%why, "the coordinator's connection has closed");
                 }
             });
         }
@@ -219,7 +219,7 @@ impl Member {
         let mut state = self.state();
         if let Some(ended) = state.session.take_if(|current| current.number == session) {
             let _ = ended.stream.shutdown(Shutdown::Both);
-            // Whoever waits for an answer waits in vain.
+            // Dropping the senders fails the requests that wait for a reply.
             state.questions.clear();
         }
         self.changed.notify_all();
@@ -241,7 +241,7 @@ impl Member {
         }
     }
 
-    /// False if the order is of somebody who has nothing to say any more.
+    /// Handles a coordinator's message. Returns `false` if its session or view is no longer current.
     fn take(self: &Arc<Self>, session: u64, view: View, order: Order) -> bool {
         let mut state = self.state();
         if !state.is_in(session) || named(self.node.standing().view) != view {
@@ -251,8 +251,8 @@ impl Member {
             Order::Lead(_) => return false,
             Order::Keep(cib) => {
                 if let Err(why) = self.keep(&mut state, cib) {
-                    // It is not said that it is kept, so nobody relies on it.
-                    tracing::error!(why, "the configuration is not kept");
+                    // The new CIB is not acknowledged, so the coordinator does not rely on it.
+                    tracing::error!(why, "cannot save the CIB; resource management waits until it is saved. Check /var/lib/pacemaker/cib");
                 }
             }
             Order::Do { number, command } => {
@@ -360,7 +360,7 @@ impl Member {
                     resource = id,
                     status = outcome.status,
                     said = outcome.said,
-                    "{what}: failed"
+                    "{what}: failed; fix the cause in the agent's output, then run `crm resource cleanup`"
                 );
             }
             _ => {}
@@ -431,7 +431,7 @@ impl Member {
                     resource = id,
                     status = outcome.status,
                     said = outcome.said,
-                    "it is not as it was"
+                    "monitor found an unexpected resource state; see the agent's output and `crm status`"
                 );
                 *state.turns.entry(id.clone()).or_default() += 1;
                 state.say();
@@ -465,7 +465,7 @@ impl Member {
                     nodes: self.node.names().map(|(_, name)| name.to_owned()).collect(),
                     ..Status::default()
                 }),
-                _ => Reply::Refused("the cluster is just forming: try again".to_owned()),
+                _ => Reply::Refused("the cluster is still forming: try again".to_owned()),
             };
         }
         let (asker, answer) = channel();
@@ -477,7 +477,7 @@ impl Member {
         drop(state);
         let mut reply = answer.recv_timeout(ANSWER_TIMEOUT).unwrap_or_else(|_| {
             Reply::Refused(
-                "whoever decides is gone, or waits for a node: look what has become of it".to_owned(),
+                "no reply from the coordinator (DC): it has failed or is waiting for a node; check with `crm status` whether the request took effect".to_owned(),
             )
         });
         if let Reply::Status(status) = &mut reply {

@@ -41,7 +41,7 @@ pub enum Order {
         /// Which of both.
         is_up: bool,
     },
-    /// Somebody who was lost has let go of what he had: neighbours may still look for it there.
+    /// An evicted node has released its resources. Neighbours may still send a moved address's traffic to it.
     Announce,
     /// Failures are forgotten, and everything, or this one, is looked for anew.
     CleanUp(Option<String>),
@@ -88,7 +88,7 @@ pub enum Word {
         /// The others have gone on without this node since.
         is_stale: bool,
     },
-    /// Somebody here asks.
+    /// A local client's request, forwarded to the coordinator with an id for the reply.
     Ask(u64, Request),
     /// What lockspaces there are here.
     Lockspaces {

@@ -36,7 +36,7 @@ impl Store {
     /// # Errors
     /// From the file system; then the one before is still there.
     pub fn write(&self, cib: &str) -> std::io::Result<()> {
-        let folder = self.0.parent().expect("it is in a folder");
+        let folder = self.0.parent().expect("the path has a parent");
         fs::create_dir_all(folder)?;
         let new = self.0.with_extension("xml.new");
         // It has the fence devices' passwords. The directory's owner is Pacemaker's user, where that may take over again.

@@ -131,7 +131,8 @@ impl<'a> Steps<'a> {
             let running =
                 |node: &&&'a str| self.instance(primitive, node).is_some_and(|i| i.role > Role::Stopped);
             let nodes: Vec<&'a str> = self.nodes.keys().map(String::as_str).collect();
-            // Nobody knows what two have done to the same data: both are stopped before one goes on.
+            // A resource that ran twice may have damaged its data, so both instances are stopped before one
+            // is started again.
             let is_twice = self.copies(primitive) == Copies::Once && nodes.iter().filter(running).count() > 1;
             for node in nodes.into_iter().filter(|node| self.configuration.manages(primitive, node)) {
                 let Some(instance) = self.instance(primitive, node) else { continue };
@@ -216,7 +217,7 @@ impl<'a> Steps<'a> {
         !running.chain(given).any(|other| other == operation)
     }
 
-    /// Nobody still needs what it leaves.
+    /// Whether no dependent resource still needs the role that this instance leaves.
     fn may_go_down(&self, primitive: usize, node: &'a str, to: Role, down: &Down<'a>) -> bool {
         let left = self.relations.iter().filter(|relation| {
             relation.first == primitive && relation.first_role > to && relation.is_symmetrical
@@ -249,7 +250,7 @@ impl<'a> Steps<'a> {
         })
     }
 
-    /// Nobody else is what it is to be, where only so many may.
+    /// Whether the limit on started or promoted instances leaves room for this one.
     fn is_free(&self, primitive: usize, node: &str, next: Role) -> bool {
         let max = match (self.copies(primitive), next) {
             (Copies::Once, _) => 1,

@@ -61,14 +61,14 @@ pub enum Level {
 pub enum Configure {
     /// Print the configuration
     Show {
-        /// Only these objects; `xml` prints everything as XML
+        /// Print only these objects; `xml` prints everything as XML
         ids: Vec<String>,
     },
     /// Edit the configuration in $VISUAL or $EDITOR
     Edit,
     /// Read statements from a file
     Load {
-        /// How to apply them
+        /// Whether the statements are merged into the configuration or replace it
         method: Method,
         /// The file to read
         file: String,
@@ -132,7 +132,7 @@ pub enum Resource {
     /// Remove the constraints that `move` added
     #[command(visible_aliases = ["unmove", "unmigrate"])]
     Clear(Target),
-    /// Forget failures
+    /// Clear a resource's failures and probe it again
     Cleanup {
         /// The resource (default: all)
         resource: Option<String>,
@@ -158,7 +158,7 @@ pub enum Node {
     },
     /// Fence a node
     Fence {
-        /// The node
+        /// The name of the node to fence
         node: String,
     },
     /// List the nodes

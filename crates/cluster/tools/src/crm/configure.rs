@@ -1,4 +1,4 @@
-//! `crm configure`.
+//! `crm configure`: shows and changes the CIB in the crm shell's syntax.
 
 use std::io::Read;
 use std::io::Write;
@@ -12,9 +12,9 @@ use conf::Sources;
 use super::arguments::{Configure, Method};
 use crate::manager::{self, change};
 
-/// Everything behind the word `configure`.
+/// Runs a `crm configure` subcommand. Without one, it reads statements from standard input.
 pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result<(), String> {
-    // It is remembered, and every status shows it.
+    // The acceptance is stored as a property, so that `crm status` keeps showing it.
     let accepted =
         if accepts_data_loss { format!("\n\nproperty {ACCEPTS_DATA_LOSS}=true\n") } else { String::new() };
     let current = || manager::cib(&manager::status()?);
@@ -31,7 +31,7 @@ pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result
         Some(Configure::Show { ids }) => {
             let text = crm::show(&current()?, &borrowed(ids));
             match &ids[..] {
-                [missing, ..] if text.is_empty() => Err(format!("there is no `{missing}`")),
+                [missing, ..] if text.is_empty() => Err(format!("there is no object `{missing}` in the configuration")),
                 _ => {
                     print!("{text}");
                     Ok(())
@@ -40,7 +40,7 @@ pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result
         }
         Some(Configure::Save { file }) => {
             let text = crm::show(&current()?, &[]);
-            // It has the fence devices' passwords.
+            // The configuration contains the fence devices' passwords.
             let saved =
                 std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
             saved
@@ -84,7 +84,8 @@ fn update(name: &str, text: String) -> Result<(), String> {
     change(|cib| crm::update(cib, statements))
 }
 
-/// Everything that has words is as they say; what has none stays.
+/// Replaces the configuration with the statements in `text`. Parts of the CIB that the crm syntax cannot
+/// express are kept.
 fn replace(name: &str, text: String) -> Result<(), String> {
     let statements = read(name, text)?;
     change(|cib| crm::replace(cib, statements))
@@ -96,7 +97,7 @@ fn edit(before: &str, accepted: &str) -> Result<(), String> {
     std::fs::write(file.path(), before).map_err(|why| why.to_string())?;
     let editor =
         ["VISUAL", "EDITOR"].iter().find_map(|name| std::env::var(name).ok()).unwrap_or("vi".to_owned());
-    // It may have words of its own.
+    // Run the editor through the shell, because the variable may include arguments.
     let line = format!("{editor} \"$1\"");
     let edited = Command::new("sh").args(["-c", &line, "sh"]).arg(file.path()).status();
     let edited = edited.map_err(|why| format!("{editor}: {why}"))?;
@@ -107,8 +108,8 @@ fn edit(before: &str, accepted: &str) -> Result<(), String> {
     if after == before {
         return Ok(());
     }
-    replace("what you have written", after + accepted).map_err(|why| {
-        let kept = file.keep().map(|(_, path)| format!("\nit is kept in {}", path.display()));
+    replace("the edited text", after + accepted).map_err(|why| {
+        let kept = file.keep().map(|(_, path)| format!("\nthe edited text is saved in {}", path.display()));
         why + &kept.unwrap_or_default()
     })
 }

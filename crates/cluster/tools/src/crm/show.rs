@@ -1,4 +1,4 @@
-//! `crm status` and `crm_mon -1`, in the words of Pacemaker 2.1, and of 1.1 in the tutorial's year.
+//! The output of `crm status` and `crm_mon -1`, in the format of Pacemaker 2.1, or of 1.1 for the tutorial.
 
 mod pacemaker_1_1;
 
@@ -14,9 +14,9 @@ use jiff::{Timestamp, Zoned, tz::TimeZone};
 
 const TIME: &str = "%a %b %e %T %Y";
 
-/// All that there is to say. `is_full`: also of what does not run.
+/// Renders the cluster status. With `is_full`, it includes inactive resources.
 pub fn show(status: &Status, cib: &Element, is_full: bool) -> String {
-    // The tutorial's year.
+    // The tutorial dates from 2013 and shows Pacemaker 1.1's output.
     if std::env::var_os("LOCKSTEP_ERA").is_some_and(|era| era == "2013") {
         return pacemaker_1_1::show(status, cib);
     }
@@ -28,8 +28,8 @@ pub fn show(status: &Status, cib: &Element, is_full: bool) -> String {
         text += "  The cluster will not attempt to start, stop or recover services\n";
     }
     if told.accepts_data_loss && told.needs_fencing {
-        text += "\n              *** Several nodes write to the same data, and none can be turned off ***\n";
-        text += "  If they lose each other data will be lost; somebody has accepted that\n";
+        text += "\n              *** Several nodes write to the same data without fencing ***\n";
+        text += "  A network partition will cause data loss; this risk was accepted with --i-accept-data-loss\n";
     }
     screen.nodes(&mut text);
     text += if is_full { "\nFull List of Resources:\n" } else { "\nActive Resources:\n" };
@@ -63,7 +63,7 @@ fn summary(status: &Status, cib: &Element) -> String {
         writeln!(text, "  * Current DC: {coordinator} (version {}) - {partition}", env!("CARGO_PKG_VERSION"));
     let _ = writeln!(text, "  * Last updated: {}", Zoned::now().strftime(TIME));
     if let Some(when) = cib.get("cib-last-written") {
-        let said = |name: &str| cib.get(name).unwrap_or("somebody");
+        let said = |name: &str| cib.get(name).unwrap_or("unknown");
         let [user, client, origin] = ["update-user", "update-client", "update-origin"].map(said);
         let _ = writeln!(text, "  * Last change:  {when} by {user} via {client} on {origin}");
     }
@@ -96,7 +96,7 @@ struct Screen<'a> {
     is_full: bool,
 }
 
-/// What is said in brackets after a name.
+/// Formats the words whose conditions hold as a parenthesised list, or as nothing if none holds.
 fn flags(words: &[(bool, &str)]) -> String {
     let said: Vec<&str> = words.iter().filter(|(is_so, _)| *is_so).map(|(_, word)| *word).collect();
     if said.is_empty() { String::new() } else { format!(" ({})", said.join(", ")) }
@@ -117,7 +117,7 @@ impl Screen<'_> {
                 (true, true) if is_up(node) => "standby (with active resources)",
                 (true, true) => "standby",
                 (false, true) => "OFFLINE (standby)",
-                // Nobody knows what it does.
+                // Without quorum, the state of an absent node is unknown.
                 (false, false) if !status.has_quorum => "UNCLEAN (offline)",
                 (is_here, false) => {
                     let _ = write!(if is_here { &mut online } else { &mut offline }, " {node}");
@@ -154,7 +154,7 @@ impl Screen<'_> {
         }
     }
 
-    /// Where the copies are. True if there are none.
+    /// Renders the instances of a clone. Returns `true` if none is active.
     fn copies(&self, text: &mut String, set: &CloneSet<'_>, held: &[(bool, &str)]) -> bool {
         let (mut nodes, mut number) = ([const { String::new() }; 3], 0);
         for node in &self.status.nodes {
@@ -211,7 +211,7 @@ impl Screen<'_> {
         }
     }
 
-    /// One, on one node or wherever it is.
+    /// Renders one primitive: its instance on `node`, or all its instances if no node is given.
     fn primitive(&self, text: &mut String, element: &Element, indent: &str, node: Option<&String>) {
         let id = element.id();
         let parts = ["class", "provider", "type"].into_iter().filter_map(|part| element.get(part));
@@ -254,11 +254,11 @@ impl Screen<'_> {
     }
 }
 
-/// What a clone is of, and where that is.
+/// The primitive or group inside a clone, and whether the clone is promotable.
 struct CloneSet<'a> {
     inner: &'a Element,
     is_promotable: bool,
-    /// A group is where the last of it is.
+    /// The id of the last primitive. A group counts as running where that one runs.
     last: &'a str,
 }
 
@@ -296,7 +296,7 @@ fn word(instance: &Instance, is_promotable: bool) -> &'static str {
     }
 }
 
-/// `2s`, `1m30s`, `160ms`.
+/// Formats a duration as Pacemaker does, such as `2s`, `1m30s` or `160ms`.
 fn readable(time: Duration) -> String {
     let (seconds, ms) = (time.as_secs(), time.subsec_millis());
     let parts = [
@@ -310,7 +310,7 @@ fn readable(time: Duration) -> String {
     if said.is_empty() { "0s".to_owned() } else { said }
 }
 
-/// What an exit code means.
+/// Pacemaker's description of an OCF exit code.
 fn meaning_of(status: i32) -> &'static str {
     match status {
         code::SUCCESS => "ok",
@@ -362,7 +362,7 @@ fn failure(node: &str, id: &str, attempt: &Attempt) -> String {
     };
     let at = Timestamp::from_second(attempt.at_s as i64).unwrap_or_default().to_zoned(TimeZone::system());
     let took = match attempt.took_ms {
-        // A monitor is known by when it was begun.
+        // For a recurring monitor, only the start time is shown.
         0 => String::new(),
         _ if attempt.interval_ms > 0 => String::new(),
         ms => format!(" after {}", readable(Duration::from_millis(ms))),
@@ -376,7 +376,7 @@ mod tests {
 
     use super::*;
 
-    /// The resources of which Pacemaker 2.1.5 has said what is in tests/crm_mon.
+    /// The resources for which Pacemaker 2.1.5 printed the files in tests/crm_mon.
     const RESOURCES: &str = include_str!("../../tests/crm_mon/resources.xml");
 
     fn cib(change: impl Fn(&mut Element)) -> Element {
@@ -391,7 +391,7 @@ mod tests {
         config.set_pair("cluster_property_set", name, Some(value));
     }
 
-    /// `a: one disk=Promoted`.
+    /// Builds a status from each node's running resources, such as `("a", "one disk=Promoted")`.
     fn status(nodes: &[(&str, &str)]) -> Status {
         let report = |told: &str| {
             let instance = |word: &str| {
@@ -415,7 +415,7 @@ mod tests {
     const B: (&str, &str) = ("b", "ip web ping disk=Promoted p1 p2");
     const C: (&str, &str) = ("c", "ping p1 p2");
 
-    /// From the list of nodes on, and how many resources there are: the rest is about the cluster manager itself.
+    /// Compares from the node count onwards. The lines before it describe the cluster manager itself.
     fn same(said: &str, golden: &str) {
         let part = |text: &str| {
             let lines = text.lines().skip_while(|line| !line.ends_with("nodes configured"));

@@ -1,43 +1,40 @@
-//! OpenStack's identity (v3) and compute (v2.1) APIs, as far as a server's power is concerned.
+//! The parts of OpenStack's identity (v3) and compute (v2.1) APIs that are needed to control a server's
+//! power.
 
 use serde_json::{Value, json};
 
 use super::http::{Answer, Http};
 
-/// Who asks, and where.
+/// The credentials and endpoint for logging in to an OpenStack cloud.
 #[derive(Clone, Debug)]
 pub struct Account {
-    /// The identity service, with or without `/v3` at its end.
+    /// The URL of the identity service, with or without a trailing `/v3`.
     pub auth_url: String,
-    /// Whose.
     pub username: String,
-    /// Its.
     pub password: String,
-    /// The servers'.
+    /// The project that owns the servers.
     pub project: String,
-    /// The user's domain.
     pub user_domain: String,
-    /// The project's domain.
     pub project_domain: String,
-    /// Of the compute service; the first if none is given.
+    /// The region of the compute service. Without one, the first public endpoint is used.
     pub region: Option<String>,
 }
 
-/// The compute service, to somebody who is let in.
+/// An authenticated session with the compute service.
 pub struct Cloud {
     http: Http,
     token: String,
     compute: String,
 }
 
-/// A server as the service has it.
+/// A server as the compute service lists it.
 #[derive(Debug, Eq, PartialEq)]
 pub struct Server {
-    /// A UUID.
+    /// The server's UUID.
     pub id: String,
-    /// As it was booted.
+    /// The name given at creation, which need not be unique.
     pub name: String,
-    /// `ACTIVE`, `SHUTOFF` and others.
+    /// The Nova status, such as `ACTIVE` or `SHUTOFF`.
     pub status: String,
 }
 
@@ -48,7 +45,7 @@ impl Server {
     }
 }
 
-/// What the service gave as its reason, if it did.
+/// Formats an error response as its HTTP status and the service's message.
 fn refusal(answer: &Answer) -> String {
     let said = answer.body.as_object().and_then(|body| body.values().next());
     let message = said.and_then(|said| said["message"].as_str()).unwrap_or("no reason is given");
@@ -56,10 +53,10 @@ fn refusal(answer: &Answer) -> String {
 }
 
 impl Cloud {
-    /// Logs in.
+    /// Gets a token and finds the compute service in the catalog.
     ///
     /// # Errors
-    /// Nobody answers, the account is refused, or there is no compute service.
+    /// If the identity service is unreachable or rejects the account, or the catalog has no compute service.
     pub fn enter(http: Http, account: &Account) -> Result<Self, String> {
         let domain = |name: &str| json!({ "name": name });
         let user = json!({
@@ -85,7 +82,7 @@ impl Cloud {
                 && account.region.as_ref().is_none_or(|region| endpoint["region"] == region.as_str())
         };
         let compute = endpoints.filter(is_ours).find_map(|endpoint| endpoint["url"].as_str());
-        let compute = compute.ok_or_else(|| format!("{base}: its catalog has no compute service for us"))?;
+        let compute = compute.ok_or_else(|| format!("{base}: the catalog has no public compute endpoint in this region"))?;
         Ok(Self { http, token, compute: compute.trim_end_matches('/').to_owned() })
     }
 
@@ -99,19 +96,19 @@ impl Cloud {
         }
     }
 
-    /// All servers of the project.
+    /// Lists all servers of the project.
     ///
     /// # Errors
-    /// The service refuses.
+    /// If the request fails or is rejected.
     pub fn servers(&self) -> Result<Vec<Server>, String> {
         let answer = self.ask("GET", "/servers/detail", &Value::Null)?;
         Ok(answer.body["servers"].as_array().into_iter().flatten().filter_map(Server::read).collect())
     }
 
-    /// One by its UUID or its name.
+    /// Finds a server by its UUID or its name.
     ///
     /// # Errors
-    /// There is none, or more than one of that name.
+    /// If no server matches, or several have that name.
     pub fn server(&self, wanted: &str) -> Result<Server, String> {
         let mut servers = self.servers()?;
         if let Some(at) = servers.iter().position(|server| server.id == wanted) {
@@ -121,14 +118,14 @@ impl Cloud {
         match servers.len() {
             0 => Err(format!("the project has no server `{wanted}`")),
             1 => Ok(servers.remove(0)),
-            several => Err(format!("{several} servers are called `{wanted}`: say the UUID")),
+            several => Err(format!("{several} servers are called `{wanted}`: give the UUID")),
         }
     }
 
-    /// Has its power turned on or off; that takes a while.
+    /// Asks the cloud to power a server on or off, without waiting for the result.
     ///
     /// # Errors
-    /// The service refuses.
+    /// If the request fails or is rejected.
     pub fn set_power(&self, server: &Server, is_on: bool) -> Result<(), String> {
         let action = if is_on { "os-start" } else { "os-stop" };
         self.ask("POST", &format!("/servers/{}/action", server.id), &json!({ action: null })).map(drop)

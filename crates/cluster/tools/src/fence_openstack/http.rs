@@ -1,5 +1,5 @@
-//! Requests through curl(1): it knows the machine's certificates and proxies. Everything goes by its standard input, for command lines
-//! are for all to see.
+//! HTTP requests through curl(1), which knows the machine's certificates and proxies. All parameters go
+//! through its standard input, because other users can see command lines.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -7,29 +7,30 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// How servers are reached.
+/// The timeout and TLS settings for HTTP requests.
 #[derive(Clone, Debug)]
 pub struct Http {
-    /// For each request.
+    /// The time limit for each request.
     pub timeout: Duration,
-    /// Certificates to trust instead of the system's.
+    /// A file of CA certificates to trust instead of the system's.
     pub cacert: Option<String>,
-    /// Trust whoever answers.
+    /// Skips verification of the server's certificate.
     pub is_insecure: bool,
 }
 
-/// What a server said.
+/// An HTTP response with a JSON body.
 #[derive(Debug, PartialEq)]
 pub struct Answer {
-    /// Three digits.
+    /// The HTTP status code.
     pub status: u16,
     head: String,
-    /// Null if it was no JSON.
+    /// The parsed body, or `Null` if it is not JSON.
     pub body: Value,
 }
 
 impl Answer {
-    /// Reads what `curl --include` prints: of several heads the last counts.
+    /// Parses the output of `curl --include`. Of several header blocks, such as after `100 Continue`, the
+    /// last one counts.
     fn parse(text: &str) -> Option<Self> {
         let (mut head, mut body) = text.split_once("\r\n\r\n")?;
         while body.starts_with("HTTP/") {
@@ -39,24 +40,24 @@ impl Answer {
         Some(Self { status, head: head.to_owned(), body: serde_json::from_str(body).unwrap_or_default() })
     }
 
-    /// A header's value.
+    /// The value of the first header called `name`, ignoring case.
     pub fn header(&self, name: &str) -> Option<&str> {
         let lines = self.head.lines().filter_map(|line| line.split_once(':'));
         lines.filter(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim()).next()
     }
 }
 
-/// A line of curl's configuration.
+/// Formats one line of a curl configuration file, with the value quoted.
 fn line(key: &str, value: &str) -> String {
     let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     format!("{key} = \"{value}\"\n")
 }
 
 impl Http {
-    /// Asks, and waits for the answer.
+    /// Sends a request, with `body` as JSON unless it is null, and waits for the response.
     ///
     /// # Errors
-    /// There is no curl, or nobody answers.
+    /// If curl cannot be run, or no HTTP response arrives.
     pub fn ask(&self, method: &str, url: &str, token: Option<&str>, body: &Value) -> Result<Answer, String> {
         let mut told =
             line("request", method) + &line("url", url) + &line("header", "Accept: application/json");
@@ -73,13 +74,13 @@ impl Http {
         curl.args(["--config", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let failed = |why: std::io::Error| format!("curl: {why}");
         let mut child = curl.spawn().map_err(failed)?;
-        child.stdin.take().expect("it is piped").write_all(told.as_bytes()).map_err(failed)?;
+        child.stdin.take().expect("stdin is piped").write_all(told.as_bytes()).map_err(failed)?;
         let output = child.wait_with_output().map_err(failed)?;
         if !output.status.success() {
             return Err(format!("{url}: {}", String::from_utf8_lossy(&output.stderr).trim()));
         }
         let answer = Answer::parse(&String::from_utf8_lossy(&output.stdout));
-        answer.ok_or_else(|| format!("{url}: the answer is no HTTP"))
+        answer.ok_or_else(|| format!("{url}: the response is not HTTP"))
     }
 }
 

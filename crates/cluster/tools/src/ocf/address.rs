@@ -1,4 +1,4 @@
-//! An address that is on one server at a time.
+//! The `IPaddr2` agent: a floating IP address that is on one node at a time.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::thread::sleep;
@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use super::{Agent, parameter, tool};
 
-/// A neighbour may miss the first.
+/// The number of gratuitous ARP packets, because a neighbour may miss the first.
 const ANNOUNCEMENTS: u32 = 3;
 const ANNOUNCEMENT_PAUSE: Duration = Duration::from_millis(50);
 
 pub const AGENT: Agent = Agent {
     name: "IPaddr2",
-    description: "An address of this server",
+    description: "A floating IP address",
     parameters: &[
-        ("ip", true, "The address"),
-        ("cidr_netmask", false, "Length of its network's prefix; as the interface's own if it is not given"),
-        ("nic", false, "The interface; the one on that network if it is not given"),
+        ("ip", true, "The IPv4 or IPv6 address"),
+        ("cidr_netmask", false, "The prefix length (default: that of the interface's own address)"),
+        ("nic", false, "The network interface (default: the one on the address's network)"),
     ],
     start,
     stop,
@@ -41,8 +41,8 @@ fn listed() -> Result<Vec<Listed>, String> {
 }
 
 fn wanted() -> Result<IpAddr, String> {
-    let text = parameter("ip").expect("it has been looked for");
-    text.parse().map_err(|_| format!("`{text}` is no address"))
+    let text = parameter("ip").expect("required parameters were checked");
+    text.parse().map_err(|_| format!("`{text}` is not an IP address"))
 }
 
 fn there() -> Result<Option<Listed>, String> {
@@ -52,14 +52,14 @@ fn there() -> Result<Option<Listed>, String> {
 
 fn monitor() -> Result<bool, String> {
     let there = there()?;
-    // A server that has hung with the address may have told the neighbours that it is there.
+    // A node that hung while it had the address may have announced it again since.
     if let Some(Listed { interface, address: IpAddr::V4(address), .. }) = &there {
         let _ = announce(interface, *address);
     }
     Ok(there.is_some())
 }
 
-/// The first bits of an address.
+/// The family and network prefix of an address, for comparing subnets.
 fn network(address: IpAddr, prefix: u8) -> (bool, u128) {
     let (bits, width) = match address {
         IpAddr::V4(address) => (u32::from(address).into(), 32),
@@ -83,7 +83,7 @@ fn start() -> Result<(), String> {
     let same = all.iter().find(is_on);
     let interface = nic.clone().or_else(|| Some(same?.interface.clone()));
     let interface =
-        interface.ok_or_else(|| format!("no interface is on the network of {address}: say `nic`"))?;
+        interface.ok_or_else(|| format!("no interface is on the network of {address}: set the parameter `nic`"))?;
     let prefix = match parameter("cidr_netmask") {
         Some(prefix) => prefix,
         None => same.map_or(if address.is_ipv4() { 32 } else { 128 }, |same| same.prefix).to_string(),
@@ -92,7 +92,7 @@ fn start() -> Result<(), String> {
     tool("ip", &["addr", "add", &full, "dev", &interface])?;
     if let IpAddr::V4(address) = address {
         for _ in 0..ANNOUNCEMENTS {
-            // Neighbours find out by themselves, later.
+            // Not fatal: the neighbours' ARP entries expire eventually.
             if let Err(why) = announce(&interface, address) {
                 eprintln!("IPaddr2: {interface}: {why}");
                 break;
@@ -108,7 +108,7 @@ fn stop() -> Result<(), String> {
     tool("ip", &["addr", "del", &format!("{address}/{prefix}"), "dev", &interface]).map(drop)
 }
 
-/// Tells all neighbours whose the address is now (RFC 5227, section 2.3: an ARP announcement).
+/// Broadcasts a gratuitous ARP for the address (RFC 5227, section 2.3).
 fn announce(interface: &str, address: Ipv4Addr) -> std::io::Result<()> {
     const BROADCAST: [u8; 6] = [0xff; 6];
     let text = std::fs::read_to_string(format!("/sys/class/net/{interface}/address"))?;
@@ -119,7 +119,7 @@ fn announce(interface: &str, address: Ipv4Addr) -> std::io::Result<()> {
         .trim()
         .parse()
         .map_err(std::io::Error::other)?;
-    // Ethernet, IPv4, 6 and 4 bytes, a request.
+    // Hardware type Ethernet, protocol IPv4, address lengths 6 and 4, operation request.
     let mut packet = vec![0, 1, 8, 0, 6, 4, 0, 1];
     for (hardware, address) in [(hardware, address), ([0; 6], address)] {
         packet.extend(hardware);
@@ -136,13 +136,13 @@ fn announce(interface: &str, address: Ipv4Addr) -> std::io::Result<()> {
         sll_addr: [0; 8],
     };
     to.sll_addr[..6].copy_from_slice(&BROADCAST);
-    // SAFETY: it makes a socket, or fails.
+    // SAFETY: socket(2) takes no pointers.
     let socket =
         unsafe { libc::socket(libc::AF_PACKET, libc::SOCK_DGRAM | libc::SOCK_CLOEXEC, protocol.into()) };
     if socket < 0 {
         return Err(std::io::Error::last_os_error());
     }
-    // SAFETY: the packet and the address are as long as is said, and are only read; the socket is closed once.
+    // SAFETY: the lengths match the packet and the address, which are only read. The socket is closed once.
     unsafe {
         let len = size_of::<libc::sockaddr_ll>() as u32;
         let sent = libc::sendto(socket, packet.as_ptr().cast(), packet.len(), 0, (&raw const to).cast(), len);

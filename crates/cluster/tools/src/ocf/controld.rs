@@ -1,4 +1,5 @@
-//! The lock manager of this node. What Debian's cluster once had `gfs_controld` for it does, too.
+//! The `controld` agent: starts and stops this node's lock manager. It also stands in for the former
+//! `gfs_controld`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -21,7 +22,7 @@ pub const AGENT: Agent = Agent {
     monitor,
 };
 
-/// That `gfs_controld` was started; none: it is `dlm_controld` that is meant.
+/// The marker file that records `gfs_controld` as started, or `None` if the resource is for `dlm_controld`.
 fn mark() -> Option<PathBuf> {
     let daemon = parameter("daemon").filter(|daemon| daemon.contains("gfs"));
     daemon.map(|_| cluster_conf::locks_socket().with_file_name("gfs_controld"))
@@ -38,7 +39,7 @@ fn monitor() -> Result<bool, String> {
 fn start() -> Result<(), String> {
     let Some(mark) = mark() else { return ask(&Request::Start).map(drop) };
     if !runs()? {
-        return Err("it needs the lock manager: a resource with daemon=\"dlm_controld\" before it".to_owned());
+        return Err("gfs_controld needs the lock manager: order a resource with daemon=\"dlm_controld\" before it".to_owned());
     }
     fs::write(&mark, "").map_err(|why| format!("{}: {why}", mark.display()))
 }

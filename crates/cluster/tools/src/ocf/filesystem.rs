@@ -1,4 +1,4 @@
-//! A mount.
+//! The `Filesystem` agent: mounts and unmounts a file system.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Agent, LOOK_INTERVAL, parameter, tool};
 
-/// Whoever uses it is asked to end, and after so long made to.
+/// Processes that keep the mount busy get SIGTERM at first, and SIGKILL after this long.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub const AGENT: Agent = Agent {
@@ -28,7 +28,7 @@ pub const AGENT: Agent = Agent {
 };
 
 fn directory() -> String {
-    let path = parameter("directory").expect("it has been looked for");
+    let path = parameter("directory").expect("required parameters were checked");
     fs::canonicalize(&path).map_or(path, |path| path.display().to_string())
 }
 
@@ -39,7 +39,7 @@ fn monitor() -> Result<bool, String> {
 
 fn start() -> Result<(), String> {
     let [device, directory, kind] =
-        ["device", "directory", "fstype"].map(|name| parameter(name).expect("it has been looked for"));
+        ["device", "directory", "fstype"].map(|name| parameter(name).expect("required parameters were checked"));
     fs::create_dir_all(&directory).map_err(|why| format!("{directory}: {why}"))?;
     let options = parameter("options").unwrap_or_else(|| "defaults".to_owned());
     tool("mount", &["-t", &kind, "-o", &options, &device, &directory]).map(drop)
@@ -47,7 +47,7 @@ fn start() -> Result<(), String> {
 
 fn stop() -> Result<(), String> {
     let (directory, began) = (directory(), Instant::now());
-    // The agent's own time runs out if nothing helps.
+    // If the processes cannot be killed, the operation's timeout ends this loop.
     loop {
         let Err(why) = tool("umount", &[&directory]) else { return Ok(()) };
         if !monitor()? {
@@ -65,7 +65,8 @@ fn stop() -> Result<(), String> {
     }
 }
 
-/// Processes that have something below a directory: by names alone, for a file system that hangs answers nothing.
+/// The processes that use a path below `directory`. Only link targets in /proc are compared, because a hung
+/// file system would block stat.
 fn users(directory: &str) -> Vec<Pid> {
     let own = std::process::id() as i32;
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();

@@ -1,4 +1,4 @@
-//! A program that runs as long as it is wanted.
+//! The `anything` agent: runs a foreground program as a cluster resource.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process_group, setsid};
 
 use super::{Agent, LOOK_INTERVAL, instance, parameter};
 
-/// One that does not end when it is asked to is made to after so long.
+/// The default number of seconds between SIGTERM and SIGKILL.
 const STOP_TIMEOUT_S: u64 = 15;
 
 pub const AGENT: Agent = Agent {
@@ -36,16 +36,17 @@ fn pid_file() -> PathBuf {
         .map_or_else(|| format!("/run/resource-agents/anything_{}.pid", instance()).into(), PathBuf::from)
 }
 
-/// When a process was started, in ticks since the system was (proc_pid_stat(5), field 22). None if it has ended.
+/// A process's start time in ticks since boot (proc_pid_stat(5), field 22), or `None` if it has exited.
 fn started(pid: i32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The program's name may have blanks and brackets.
+    // The command name may contain spaces and parentheses.
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let is_dead = fields.next()? == "Z";
     fields.nth(18)?.parse().ok().filter(|_| !is_dead)
 }
 
-/// The process, if it is still the one that was started: its number may be another's by now.
+/// The process in the pid file, if it still runs. Its start time is compared, because the pid may have been
+/// reused.
 fn process() -> Option<Pid> {
     let kept = fs::read_to_string(pid_file()).ok()?;
     let (pid, since) = kept.trim().split_once('\n')?;
@@ -58,7 +59,7 @@ fn monitor() -> Result<bool, String> {
 }
 
 fn start() -> Result<(), String> {
-    let program = parameter("binfile").expect("it has been looked for");
+    let program = parameter("binfile").expect("required parameters were checked");
     let line = format!("exec {program} {}", parameter("cmdline_options").unwrap_or_default());
     let mut command = match parameter("user") {
         Some(user) => {
@@ -81,18 +82,19 @@ fn start() -> Result<(), String> {
     };
     command.stdin(Stdio::null()).stdout(output()?).stderr(output()?);
     command.current_dir(parameter("workdir").unwrap_or_else(|| "/".to_owned()));
-    // SAFETY: between fork and exec it only makes a session: whoever ends the agent does not end the program.
+    // SAFETY: the closure only calls setsid(2), which is async-signal-safe. The new session keeps the program
+    // alive if the agent is killed.
     unsafe { command.pre_exec(|| setsid().map(drop).map_err(Into::into)) };
     let child = command.spawn().map_err(|why| format!("{program}: {why}"))?;
-    let since = started(child.id() as i32).ok_or_else(|| format!("{program} has ended at once"))?;
+    let since = started(child.id() as i32).ok_or_else(|| format!("{program} exited immediately after starting"))?;
     let file = pid_file();
     let folder = file.parent().map_or(Ok(()), fs::create_dir_all);
     folder
         .and_then(|()| fs::write(&file, format!("{}\n{since}\n", child.id())))
         .map_err(|why| format!("{}: {why}", file.display()))?;
-    // One that cannot run ends at once.
+    // A program that cannot start exits at once.
     sleep(LOOK_INTERVAL);
-    if monitor()? { Ok(()) } else { Err(format!("{program} has ended at once")) }
+    if monitor()? { Ok(()) } else { Err(format!("{program} exited immediately after starting")) }
 }
 
 fn stop() -> Result<(), String> {

@@ -1,4 +1,4 @@
-//! Journals: this node's own, and those of nodes that are gone.
+//! The model mount's journals: commit and checkpoint of its own, and replay of those of failed nodes.
 
 use cluster_engine::dlm::{Mode, Order};
 use gfs2_fs::{LockKind, LockName};
@@ -6,7 +6,7 @@ use gfs2_fs::{LockKind, LockName};
 use super::{Begun, Fs, Out, TOTALS, lock_of};
 use crate::gfs2::disk::{Found, Io};
 
-/// Whoever mounts it, or looks after others' journals.
+/// The lock that serialises mounting and journal recovery across the cluster.
 const MOUNT: LockName = LockName { kind: LockKind::NonDisk, number: 0 };
 
 fn lock_of_journal(number: u64) -> LockName {
@@ -14,7 +14,7 @@ fn lock_of_journal(number: u64) -> LockName {
 }
 
 impl Fs {
-    /// Mounts the file system, and begins to use it.
+    /// Takes a free journal, recovers all unused ones, and starts the worker threads.
     pub async fn open(self) {
         self.wait(|state| state.has_joined.then_some(())).await;
         self.set(MOUNT, Some(Mode::Ex), true, true).await;
@@ -38,10 +38,10 @@ impl Fs {
         });
     }
 
-    /// Nodes are gone: puts in order what they have left.
+    /// The recovery thread: replays journals whenever a node has failed.
     pub async fn recover(self) {
         loop {
-            // Whoever still mounts it looks after that later.
+            // A failure during mounting is handled once the mount is complete.
             let gone = self
                 .wait(|state| {
                     let is_due = state.is_mounted && state.gone > state.recovered;
@@ -51,7 +51,7 @@ impl Fs {
             if self.with(|state| state.leaves) {
                 return;
             }
-            let own = self.with(|state| state.journal).expect("it is mounted");
+            let own = self.with(|state| state.journal).expect("the file system is mounted");
             self.set(MOUNT, Some(Mode::Ex), true, true).await;
             self.put_in_order(own).await;
             self.set(MOUNT, None, true, true).await;
@@ -59,11 +59,12 @@ impl Fs {
         }
     }
 
-    /// Puts back what is in journals that nobody uses, and writes down what their nodes have changed of the totals.
+    /// Replays all journals that no live node holds, and folds their nodes' changes into the statfs block.
     async fn put_in_order(&self, own: u64) {
         let (journals, mut dirty) = (self.with(|state| state.journals), Vec::new());
         let totals = lock_of(TOTALS);
-        // Whoever had them before and is gone has left a journal that is there now.
+        // Take this lock first: if its last holder has failed, that node's journal is now free to be
+        // replayed.
         self.seize(totals).await;
         for number in 0..journals {
             let is_own = number == own;
@@ -73,7 +74,8 @@ impl Fs {
                 continue;
             }
             if self.replay(number).await {
-                // Should this node die, too, its successor puts nothing over what comes next.
+                // Empty the journal, so that a second replay cannot overwrite later changes if this node dies
+                // too.
                 self.io(Io::Empty(number, true)).await;
                 dirty.push(number);
             } else if !is_own {
@@ -94,7 +96,7 @@ impl Fs {
         }
     }
 
-    /// This node has a journal, in which there is nothing yet, unless it has it already.
+    /// Marks this node's journal as empty and in use, unless that was done already.
     async fn begin_journal(&self, own: u64) {
         if self.with(|state| state.journal.is_none()) {
             self.io(Io::Empty(own, true)).await;
@@ -102,7 +104,7 @@ impl Fs {
         }
     }
 
-    /// False: its node has unmounted.
+    /// Replays a journal. Returns whether it was dirty, that is, its node did not unmount cleanly.
     async fn replay(&self, number: u64) -> bool {
         let Found::Journal(journal) = self.io(Io::ReadJournal(number)).await else { unreachable!() };
         for (block, change) in journal.transactions.iter().flatten() {
@@ -111,7 +113,7 @@ impl Fs {
         journal.is_dirty
     }
 
-    /// Writes to the journal what has changed, if anything.
+    /// Commits the pending changes, if any, to this node's journal.
     pub async fn commit(&self) {
         self.wait(|state| (!std::mem::replace(&mut state.is_committing, true)).then_some(())).await;
         self.write_transaction().await;
@@ -122,14 +124,14 @@ impl Fs {
         let (journal, changed) = self.with(|state| {
             let changed = std::mem::take(&mut state.changed);
             state.committed.extend(changed.iter().map(|(block, change)| (*block, change.after)));
-            (state.journal.expect("it is mounted"), changed)
+            (state.journal.expect("the file system is mounted"), changed)
         });
         if !changed.is_empty() {
             self.io(Io::Commit(journal, changed)).await;
         }
     }
 
-    /// Puts everything where it belongs: a replay would put nothing back.
+    /// Commits, writes all committed blocks to their home locations, and empties the journal.
     pub async fn empty_journal(&self) {
         self.wait(|state| (!std::mem::replace(&mut state.is_committing, true)).then_some(())).await;
         self.write_transaction().await;
@@ -138,7 +140,7 @@ impl Fs {
             self.io(Io::Write(*block, *content)).await;
         }
         if !committed.is_empty() {
-            let journal = self.with(|state| state.journal.expect("it is mounted"));
+            let journal = self.with(|state| state.journal.expect("the file system is mounted"));
             self.io(Io::Empty(journal, true)).await;
         }
         self.with(|state| {
@@ -147,7 +149,7 @@ impl Fs {
         });
     }
 
-    /// Unmounts it.
+    /// Unmounts cleanly: checkpoints, marks the journal clean and releases all locks.
     pub async fn leave(&self) {
         self.wait(|state| {
             let is_quiet = state.is_in_order() && state.held.values().all(|holding| !holding.is_changing);
@@ -158,7 +160,7 @@ impl Fs {
         })
         .await;
         self.empty_journal().await;
-        let journal = self.with(|state| state.journal.expect("it is mounted"));
+        let journal = self.with(|state| state.journal.expect("the file system is mounted"));
         self.io(Io::Empty(journal, false)).await;
         let names: Vec<LockName> = self.with(|state| state.locks.keys().copied().collect());
         for name in names {

@@ -1,4 +1,4 @@
-//! Locks, as the mount takes them (`gfs2-mount`'s `locks`, `gfs2-fs`' `cluster`).
+//! The model mount's glocks, mirroring the locking in `gfs2-mount` and `gfs2-fs`.
 
 use cluster_engine::dlm::{Answer, Flags, Mode, Order, VALUE_BYTES, Value};
 use gfs2_fs::{LockKind, LockName};
@@ -6,7 +6,7 @@ use gfs2_fs::{LockKind, LockName};
 use super::{Fs, Out, State, block_of};
 use crate::gfs2::disk::Content;
 
-/// What this node has of a lock.
+/// This node's cached state of one lock, and how many threads hold it.
 #[derive(Debug, Default)]
 pub struct Holding {
     mode: Option<Mode>,
@@ -15,11 +15,11 @@ pub struct Holding {
     is_wanted: bool,
 }
 
-/// A lock that is given away: name, what this node had, what it keeps.
+/// A demotion: the lock's name, its current mode and its target mode.
 type Given = (LockName, Option<Mode>, Option<Mode>);
 
 impl State {
-    /// Nobody who is gone has left anything to be put in order.
+    /// Whether the journals of all failed nodes have been recovered.
     pub fn is_in_order(&self) -> bool {
         self.gone == self.recovered
     }
@@ -33,7 +33,7 @@ impl State {
         match (known, wanted) {
             (None, None) => None,
             (Some((lock, has)), wanted) => {
-                // Nothing relies on what is given up.
+                // Stop relying on the old mode as soon as the demotion is requested.
                 *has = (*has).min(wanted);
                 let lock = *lock;
                 Some(match wanted {
@@ -53,7 +53,8 @@ impl State {
 }
 
 impl Fs {
-    /// Orders another mode for a lock, or none, and waits for what comes of it. False: it is as it was.
+    /// Requests, converts or (with `None`) releases a lock, and waits for the result. Returns `false` if the
+    /// mode is unchanged.
     async fn order(&self, name: LockName, wanted: Option<Mode>, flags: Flags) -> bool {
         let before = self.mode(name);
         let Some((lock, order)) = self.with(|state| state.order_for(name, wanted, flags)) else {
@@ -70,7 +71,7 @@ impl Fs {
             match answer {
                 Answer::Granted => {
                     state.locks.insert(name, (lock, wanted));
-                    let mode = wanted.expect("only then it is granted");
+                    let mode = wanted.expect("an unlock is never granted");
                     state.out.push(Out::Has(name, mode));
                     if wanted > before
                         && let Some(block) = block_of(name)
@@ -92,7 +93,7 @@ impl Fs {
                     }
                     false
                 }
-                answer => panic!("nobody has cancelled {name:?}: {answer:?}"),
+                answer => panic!("unexpected result for {name:?}: {answer:?}"),
             }
         })
     }
@@ -101,21 +102,22 @@ impl Fs {
         self.with(|state| state.locks.get(&name).and_then(|(_, mode)| *mode))
     }
 
-    /// Has this node hold a lock in this mode, or not at all. False: others have it, or a node was lost meanwhile; this node has what it had.
+    /// Changes a lock to `mode`, or releases it with `None`. Returns `false`, with the old mode kept, if the
+    /// lock is busy or a node failed meanwhile.
     pub async fn set(&self, name: LockName, mode: Option<Mode>, waits: bool, recovers: bool) -> bool {
         let before = self.mode(name);
         let flags = if waits { Flags::default() } else { Flags::NO_QUEUE };
         let is_done = self.order(name, mode, flags).await;
         let needs_order = mode > before && !matches!(name.kind, LockKind::NonDisk | LockKind::Journal);
         if is_done && needs_order && !recovers && !self.with(|state| state.is_in_order()) {
-            // It may have been a lost node's, and whoever puts in order what that has left may need it.
+            // The lock may have belonged to a failed node, and the node that replays its journal may need it.
             self.order(name, before, Flags::default()).await;
             return false;
         }
         is_done
     }
 
-    /// Has a lock, and relies on it until [`release`](Self::release).
+    /// Holds a lock in at least `mode` until [`release`](Self::release).
     pub async fn acquire(&self, name: LockName, mode: Mode) {
         loop {
             let mut is_there = self
@@ -137,7 +139,7 @@ impl Fs {
             if !is_there {
                 is_there = self.raise(name, mode, false).await;
                 self.with(|state| {
-                    let holding = state.held.get_mut(&name).expect("nobody else changes it");
+                    let holding = state.held.get_mut(&name).expect("the glock exists");
                     holding.is_changing = false;
                     holding.pins += u32::from(is_there);
                 });
@@ -148,7 +150,7 @@ impl Fs {
         }
     }
 
-    /// Relies on it no more.
+    /// Drops one hold on a lock. The lock stays cached until another node asks for it.
     pub fn release(&self, name: LockName) {
         self.with(|state| {
             state.held.get_mut(&name).expect("it was acquired").pins -= 1;
@@ -156,8 +158,9 @@ impl Fs {
         });
     }
 
-    /// Has a lock alone, also among the threads of this node, until [`unseize`](Self::unseize). Only for whoever puts things in order: the others
-    /// wait for him before they get a lock, and so they do for this one if it was there.
+    /// Takes a lock exclusively, also against local threads, until
+    /// [`release_after_recovery`](Self::release_after_recovery). Only journal recovery uses this: unlike
+    /// other callers, it does not wait for recovery to finish.
     pub async fn seize(&self, name: LockName) {
         self.wait(|state| {
             let holding = state.held.entry(name).or_default();
@@ -165,18 +168,19 @@ impl Fs {
             is_free.then(|| holding.is_changing = true)
         })
         .await;
-        assert!(self.raise(name, Mode::Ex, true).await, "it waits, whoever is lost");
+        assert!(self.raise(name, Mode::Ex, true).await, "recovery always gets its lock");
     }
 
-    /// The others may have it.
+    /// Makes the lock that recovery held available to other threads and nodes.
     pub fn unseize(&self, name: LockName) {
         self.with(|state| {
-            state.held.get_mut(&name).expect("nobody else changes it").is_changing = false;
+            state.held.get_mut(&name).expect("the glock exists").is_changing = false;
             state.is_busy = true;
         });
     }
 
-    /// Has this node hold a lock that nobody else here changes meanwhile. False: a node was lost, and this one does not have it.
+    /// Promotes a lock that the caller has marked as changing. Returns `false`, without the lock, if a node
+    /// failed meanwhile.
     async fn raise(&self, name: LockName, mode: Mode, recovers: bool) -> bool {
         let before = self.with(|state| state.held[&name].mode);
         if before >= Some(mode) {
@@ -184,7 +188,7 @@ impl Fs {
         }
         let mut has = false;
         if before.is_some() {
-            // Two that both keep what they share, and want it alone, would wait for ever.
+            // Two nodes that both keep PR while waiting for EX would deadlock.
             has = self.set(name, Some(mode), false, recovers).await;
             if !has {
                 self.forget(name);
@@ -193,7 +197,7 @@ impl Fs {
         }
         has = has || self.set(name, Some(mode), true, recovers).await;
         self.with(|state| {
-            state.held.get_mut(&name).expect("nobody else changes it").mode = has.then_some(mode)
+            state.held.get_mut(&name).expect("the glock exists").mode = has.then_some(mode)
         });
         has
     }
@@ -202,11 +206,11 @@ impl Fs {
         self.with(|state| block_of(name).and_then(|block| state.cache.remove(&block)));
     }
 
-    /// Gives other nodes what they want, as soon as nobody here relies on it any more.
+    /// The demotion thread: demotes locks that other nodes want, once no local thread holds them.
     pub async fn give_way(self) {
         while let Some(given) = self.wait(State::take_back).await {
             if given.iter().any(|(_, mode, _)| *mode == Some(Mode::Ex)) {
-                // Afterwards no replay puts anything back.
+                // Checkpoint first, so that a later replay cannot overwrite another node's changes.
                 self.empty_journal().await;
             }
             for (name, _, rest) in given {
@@ -215,7 +219,7 @@ impl Fs {
                 }
                 self.set(name, rest, true, false).await;
                 self.with(|state| {
-                    let holding = state.held.get_mut(&name).expect("nobody else changes it");
+                    let holding = state.held.get_mut(&name).expect("the glock exists");
                     (holding.mode, holding.is_changing) = (rest, false);
                 });
             }
@@ -224,13 +228,14 @@ impl Fs {
 }
 
 impl State {
-    /// Takes wanted locks that nobody relies on; nothing when it is unmounted.
+    /// Takes the wanted locks that no thread holds. Returns `None` to keep waiting, and `Some(None)` once
+    /// unmounting.
     fn take_back(&mut self) -> Option<Option<Vec<Given>>> {
         let mut given = Vec::new();
         let held = &mut self.held;
         self.wanted.retain(|name, mode| {
             let Some(holding) = held.get_mut(name) else { return false };
-            // With whoever only reads, this node can go on reading.
+            // If the other node only reads, this node can keep PR.
             let rest = Some(Mode::Pr).filter(|_| *mode <= Mode::Pr && *mode != Mode::Cw);
             let waits = holding.is_changing || holding.pins > 0;
             holding.is_wanted = waits;

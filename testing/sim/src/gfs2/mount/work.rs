@@ -1,4 +1,4 @@
-//! What programs do with the files.
+//! The model mount's worker threads, which read and change random blocks.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::gfs2::disk::{Change, Content, Found, Io};
 use crate::world::{MS, S};
 
 impl Fs {
-    /// Does one thing after the other until it is unmounted; the last one sees to that.
+    /// Runs random operations until an unmount is requested. The last worker performs the unmount.
     pub async fn work(self) {
         while !self.with(|state| state.ends) {
             let (needs, pause) = self.with(|state| {
@@ -20,7 +20,8 @@ impl Fs {
                 });
                 let mut needs: BTreeMap<_, _> = needs.collect();
                 if needs.contains_key(&TOTALS) {
-                    // Whoever recovers a journal needs them, and others that wait for him must not have them.
+                    // Recovery needs the statfs lock, so a thread must not hold it while it waits for other
+                    // locks.
                     needs.retain(|block, _| *block == TOTALS);
                 }
                 (needs, state.rng.pick(&[MS, 50 * MS, 300 * MS, S]))
@@ -34,7 +35,7 @@ impl Fs {
         }
         let is_last = self.with(|state| state.operations == 1);
         if is_last {
-            // Whatever has happened, every lock can be had.
+            // Whatever faults have occurred, every lock must still be obtainable.
             self.operate(vec![(TOTALS, Mode::Ex)]).await;
             let all = self.with(|state| (1..state.blocks).map(|block| (block, Mode::Ex)).collect());
             self.operate(all).await;
@@ -45,7 +46,7 @@ impl Fs {
         }
     }
 
-    /// Reads blocks, and changes those that it has alone. They are in their order.
+    /// Locks the blocks, which must be sorted, then changes those locked in EX and reads the others.
     async fn operate(&self, needs: Vec<(u64, Mode)>) {
         for (block, mode) in &needs {
             self.acquire(lock_of(*block), *mode).await;
@@ -63,11 +64,11 @@ impl Fs {
         }
     }
 
-    /// Sees what a block holds. This node has its lock.
+    /// Reads a block through the cache. The caller must hold its lock.
     async fn read(&self, block: u64) -> Content {
         if !self.with(|state| state.cache.contains_key(&block)) {
             let Found::Block(content) = self.io(Io::Read(block)).await else { unreachable!() };
-            // Another thread may have been quicker, and have changed it.
+            // Another thread may have read and changed the block meanwhile.
             self.with(|state| _ = state.cache.entry(block).or_insert(content));
         }
         self.with(|state| {
@@ -80,7 +81,7 @@ impl Fs {
         })
     }
 
-    /// Changes a block. This node has its lock alone.
+    /// Writes new, unique contents to a block. The caller must hold its lock in EX.
     pub async fn change(&self, block: u64) {
         let before = self.read(block).await;
         self.with(|state| {

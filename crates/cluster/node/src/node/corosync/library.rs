@@ -1,4 +1,5 @@
-//! Corosync's own libraries, libcpg(3) and libquorum(3), loaded when they are wanted: who does not run Corosync needs none.
+//! Bindings to libcpg(3) and libquorum(3). They are loaded at run time, so only nodes that use Corosync need
+//! them.
 
 use std::cell::RefCell;
 use std::ffi::{CStr, c_char, c_int, c_uint, c_void};
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-/// `cs_error_t`.
+/// Values of `cs_error_t`.
 const CS_OK: c_int = 1;
 const CS_ERR_TRY_AGAIN: c_int = 6;
 /// `CS_DISPATCH_ALL`.
@@ -17,7 +18,7 @@ const DISPATCH_ALL: c_int = 2;
 /// `CPG_MODEL_V1`, and its flag `CPG_MODEL_V1_DELIVER_INITIAL_TOTEM_CONF`.
 const MODEL_V1: c_int = 1;
 const INITIAL_RING: c_uint = 1;
-/// `CPG_TYPE_AGREED`: the same order everywhere.
+/// `CPG_TYPE_AGREED`: all members receive messages in the same order.
 const AGREED: c_int = 2;
 /// `CPG_REASON_LEAVE` and `CPG_REASON_NODEDOWN`.
 const REASON_LEAVE: u32 = 2;
@@ -27,19 +28,19 @@ const TRACK: c_uint = 1 | 2;
 /// `CPG_MAX_NAME_LENGTH`.
 const NAME_BYTES_MAX: usize = 128;
 
-/// A program in the group: its node and its process.
+/// A member of the process group: its node id and process id.
 pub type Process = (u32, u32);
 
-/// What has happened in the group, in the order that everybody gets.
+/// A CPG or quorum callback. CPG events arrive in the same order on all members.
 #[derive(Debug)]
 pub enum Told {
-    /// Who is in it now, and who has left it in order. With a node the ring is lost: the next one's number follows.
+    /// The current members, and those that left cleanly. If a node was lost, a `Ring` event follows.
     Group { members: Vec<Process>, left: Vec<Process>, is_node_lost: bool },
-    /// The ring has this number now (`cpg_ring_id`).
+    /// A new Totem ring has formed, with this sequence number (`cpg_ring_id`).
     Ring(u64),
-    /// Whether it has quorum in the ring of that number.
+    /// Whether the partition is quorate, and the ring that this applies to.
     Quorate(bool, u64),
-    /// A member has said something.
+    /// A member has multicast this message.
     Said(Vec<u8>),
 }
 
@@ -76,7 +77,7 @@ type Change = unsafe extern "C" fn(
     *const Address,
     usize,
 );
-/// `quorum_callbacks_t` has this one alone.
+/// The only member of `quorum_callbacks_t`.
 type QuorumChange = unsafe extern "C" fn(u64, u32, u64, u32, *const u32);
 type RingChange = unsafe extern "C" fn(u64, RingId, u32, *const u32);
 
@@ -91,23 +92,27 @@ struct Model {
 }
 
 thread_local! {
-    /// Callbacks are called by `cpg_dispatch` on the thread that calls it.
-    static TOLD: RefCell<Vec<Told>> = const { RefCell::new(Vec::new()) };
+    /// Events collected by the callbacks, which run on the thread that calls `cpg_dispatch`.
+    static EVENTS: RefCell<Vec<Told>> = const { RefCell::new(Vec::new()) };
 }
 
 fn tell(told: Told) {
-    TOLD.with_borrow_mut(|all| all.push(told));
+    EVENTS.with_borrow_mut(|all| all.push(told));
 }
 
+/// The CPG delivery callback.
+///
 /// # Safety
-/// As C has it: `len` bytes are at `bytes`.
+/// `bytes` must point to `len` readable bytes.
 unsafe extern "C" fn on_message(_: u64, _: *const Name, _: u32, _: u32, bytes: *const u8, len: usize) {
-    // SAFETY: by the contract of `cpg_deliver_fn_t`; a message of ours is never empty.
+    // SAFETY: guaranteed by the contract of `cpg_deliver_fn_t`. Our messages are never empty.
     tell(Told::Said(unsafe { std::slice::from_raw_parts(bytes, len) }.to_vec()));
 }
 
+/// The CPG configuration change callback.
+///
 /// # Safety
-/// As C has it: each list has as many entries as are told.
+/// Each non-empty list must point to as many entries as its length says.
 unsafe extern "C" fn on_change(
     _: u64,
     _: *const Name,
@@ -119,7 +124,8 @@ unsafe extern "C" fn on_change(
     _: usize,
 ) {
     let list = |first: *const Address, len| {
-        // SAFETY: by the contract of `cpg_confchg_fn_t`; an empty list may be nowhere.
+        // SAFETY: guaranteed by the contract of `cpg_confchg_fn_t`. An empty list may be null, and is not
+        // read.
         if len == 0 { &[] } else { unsafe { std::slice::from_raw_parts(first, len) } }
     };
     let process = |address: &Address| (address.node, address.process);
@@ -139,7 +145,7 @@ unsafe extern "C" fn on_quorum(_: u64, is_quorate: u32, ring: u64, _: u32, _: *c
     tell(Told::Quorate(is_quorate != 0, ring));
 }
 
-/// The functions that are used, by their names in C.
+/// Pointers to the library functions in use, under their C names.
 struct Functions {
     cpg_model_initialize: unsafe extern "C" fn(*mut u64, c_int, *mut Model, *mut c_void) -> c_int,
     cpg_finalize: unsafe extern "C" fn(u64) -> c_int,
@@ -160,7 +166,7 @@ struct Functions {
 impl Functions {
     fn load() -> Result<Self, String> {
         let (cpg, quorum) = (open(c"libcpg.so.4")?, open(c"libquorum.so.5")?);
-        // SAFETY: the types are those of corosync/cpg.h and corosync/quorum.h, whose versions the libraries' names stand for.
+        // SAFETY: the types match corosync/cpg.h and corosync/quorum.h for these sonames.
         unsafe {
             Ok(Self {
                 cpg_model_initialize: find(cpg, c"cpg_model_initialize")?,
@@ -182,42 +188,44 @@ impl Functions {
     }
 }
 
-/// A library that stays loaded.
+/// Loads a shared library, which is never unloaded.
 fn open(name: &CStr) -> Result<*mut c_void, String> {
-    // SAFETY: it runs the initialisers of a system library.
+    // SAFETY: `name` is a C string, and loading only runs the initialisers of a system library.
     let library = unsafe { libc::dlopen(name.as_ptr(), libc::RTLD_NOW) };
     if library.is_null() { Err(loader_error()) } else { Ok(library) }
 }
 
+/// Looks up a function in a loaded library.
+///
 /// # Safety
-/// `F` is the type of a pointer to the function of that name.
+/// `F` must be the pointer type of the function called `name`.
 unsafe fn find<F: Copy>(library: *mut c_void, name: &CStr) -> Result<F, String> {
     // SAFETY: the library is loaded.
     let function = unsafe { libc::dlsym(library, name.as_ptr()) };
     if function.is_null() {
         return Err(loader_error());
     }
-    // SAFETY: by the caller's promise.
+    // SAFETY: the caller guarantees that `F` is this function's type.
     Ok(unsafe { mem::transmute_copy::<*mut c_void, F>(&function) })
 }
 
 fn loader_error() -> String {
-    // SAFETY: text of the loader's own, until its next call on this thread.
+    // SAFETY: `dlerror` returns null or a string that stays valid until the next loader call on this thread.
     let said: *const c_char = unsafe { libc::dlerror() };
     if said.is_null() {
         return "a library cannot be loaded".to_owned();
     }
-    // SAFETY: it is not null, and ends with a zero.
+    // SAFETY: the pointer is not null, and the string is NUL-terminated.
     unsafe { CStr::from_ptr(said) }.to_string_lossy().into_owned()
 }
 
-/// A group of programs, one on each node, of which this one is a member. For one thread.
+/// This process's membership in a CPG, with its quorum subscription. It must stay on the thread that joined.
 pub struct Group {
     functions: Functions,
     name: Name,
     cpg: u64,
     quorum: u64,
-    /// Callbacks are for the thread that has joined.
+    /// Makes the type `!Send`, because the callbacks use thread-local storage.
     _one_thread: std::marker::PhantomData<*const ()>,
 }
 
@@ -226,10 +234,10 @@ fn checked(what: &str, code: c_int) -> Result<(), String> {
 }
 
 impl Group {
-    /// Joins it.
+    /// Connects to Corosync, subscribes to quorum changes and joins the named group.
     ///
     /// # Errors
-    /// Corosync is not installed, or does not run.
+    /// If Corosync is not installed or not running.
     pub fn join(name: &str) -> Result<Self, String> {
         let functions = Functions::load()?;
         let mut bytes = [0; NAME_BYTES_MAX];
@@ -250,7 +258,7 @@ impl Group {
         };
         let (f, mut kind) = (&group.functions, 0);
         let quorum: QuorumChange = on_quorum;
-        // SAFETY: all pointers are to what is asked for, and live until the call returns; the model is copied.
+        // SAFETY: all pointers have the expected types and outlive the calls. The library copies the model.
         unsafe {
             let context = ptr::null_mut();
             checked("joining", (f.cpg_model_initialize)(&mut group.cpg, MODEL_V1, &mut model, context))?;
@@ -261,35 +269,35 @@ impl Group {
         Ok(group)
     }
 
-    /// The number that Corosync knows this node by.
+    /// The node id that Corosync uses for this node.
     ///
     /// # Errors
-    /// Corosync is gone.
+    /// If the connection to Corosync is lost.
     pub fn own_node(&self) -> Result<u32, String> {
         let mut node = 0;
-        // SAFETY: a number is written to where one is.
+        // SAFETY: the out-pointer refers to a live integer.
         checked("own node", unsafe { (self.functions.cpg_local_get)(self.cpg, &mut node) })?;
         Ok(node)
     }
 
-    /// What has happened, or nothing within that time.
+    /// Waits up to `timeout` for callbacks, and returns the events that they delivered.
     ///
     /// # Errors
-    /// Corosync is gone.
+    /// If the connection to Corosync is lost.
     pub fn wait(&self, patience: Duration) -> Result<Vec<Told>, String> {
         let (mut group, mut quorum) = (-1, -1);
-        // SAFETY: numbers are written to where such are.
+        // SAFETY: both out-pointers refer to live integers.
         unsafe {
             checked("socket", (self.functions.cpg_fd_get)(self.cpg, &mut group))?;
             checked("socket", (self.functions.quorum_fd_get)(self.quorum, &mut quorum))?;
         }
-        // SAFETY: the library keeps them open for as long as the group is joined.
+        // SAFETY: the libraries keep these descriptors open until the handles are finalised.
         let sockets = [group, quorum].map(|socket| unsafe { BorrowedFd::borrow_raw(socket) });
         let patience =
             Timespec { tv_sec: patience.as_secs() as i64, tv_nsec: patience.subsec_nanos().into() };
         let _ =
             poll(&mut sockets.each_ref().map(|socket| PollFd::new(socket, PollFlags::IN)), Some(&patience));
-        // SAFETY: the callbacks are those above, and this is their thread.
+        // SAFETY: the handles are valid, and the callbacks above run on this thread.
         let codes = unsafe {
             let f = &self.functions;
             [(f.cpg_dispatch)(self.cpg, DISPATCH_ALL), (f.quorum_dispatch)(self.quorum, DISPATCH_ALL)]
@@ -298,26 +306,28 @@ impl Group {
             .into_iter()
             .filter(|code| *code != CS_ERR_TRY_AGAIN)
             .try_for_each(|code| checked("events", code))?;
-        Ok(TOLD.take())
+        Ok(EVENTS.take())
     }
 
-    /// Has Corosync's main loop answer something: then it is alive, and has said what there is to say.
+    /// Makes a round trip to Corosync's main loop, which shows that it is alive and has sent all earlier
+    /// events.
     ///
     /// # Errors
-    /// It is gone.
+    /// If the connection to Corosync is lost.
     pub fn is_alive(&self) -> Result<(), String> {
         let mut is_quorate = 0;
-        // SAFETY: a number is written to where one is.
+        // SAFETY: the out-pointer refers to a live integer.
         checked("quorum", unsafe { (self.functions.quorum_getquorate)(self.quorum, &mut is_quorate) })
     }
 
-    /// Says something to all members, this one included. False if it has to be said later.
+    /// Sends a message to all members, including this one. Returns `false` if Corosync is busy and the caller
+    /// must retry.
     ///
     /// # Errors
-    /// Corosync is gone.
+    /// If the connection to Corosync is lost.
     pub fn say(&self, message: &[u8]) -> Result<bool, String> {
         let bytes = libc::iovec { iov_base: message.as_ptr().cast_mut().cast(), iov_len: message.len() };
-        // SAFETY: the message is only read, and before the call returns.
+        // SAFETY: the library only reads the message, and only during the call.
         let code = unsafe { (self.functions.cpg_mcast_joined)(self.cpg, AGREED, &bytes, 1) };
         if code == CS_ERR_TRY_AGAIN {
             return Ok(false);
@@ -325,16 +335,16 @@ impl Group {
         checked("a message", code).map(|()| true)
     }
 
-    /// Leaves in order: what ran here does not any more.
+    /// Leaves the group cleanly, which tells the other nodes that this one no longer writes.
     pub fn leave(self) {
-        // SAFETY: it is joined.
+        // SAFETY: the handle is valid and the group is joined.
         let _ = unsafe { (self.functions.cpg_leave)(self.cpg, &self.name) };
     }
 }
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // SAFETY: nothing uses them any more. One that was never made is refused.
+        // SAFETY: the handles are not used again. The libraries reject a handle that was never initialised.
         unsafe {
             (self.functions.cpg_finalize)(self.cpg);
             (self.functions.quorum_finalize)(self.quorum);

@@ -53,7 +53,7 @@ impl Lead<'_> {
         let mut absent = Absent::default();
         absent.awaited.extend(holds.unclean().iter().filter(|_| is_awaited));
         for node in absent.awaited.difference(&self.verdict.logged).filter(|node| !fates[node].is_unseen()) {
-            tracing::warn!(node = names[node], "unclean: its resources start nowhere until it is fenced");
+            tracing::warn!(node = names[node], "node is unclean: its resources cannot start elsewhere until it is fenced, or until you power it off and run `lockstep cluster confirm-off`");
         }
         self.verdict.logged.clone_from(&absent.awaited);
         // Before that, a member may not yet know that the others went on without it, and that its knowledge is stale.

@@ -44,7 +44,7 @@ impl Member {
                 drop(state);
                 self.locks.abandon();
                 let kept: BTreeSet<String> = self.not_taken_over();
-                self.halt("the others have gone on without this node", &|_| true, &|p| kept.contains(&p.id));
+                self.halt("this node was evicted", &|_| true, &|p| kept.contains(&p.id));
                 let mut state = self.state();
                 (state.is_left_over, state.times_lost) = (false, now.times_lost);
                 state.say();
@@ -52,7 +52,7 @@ impl Member {
             }
             if now == standing && now.is_cut_off {
                 let is_right = |standing: &Standing| standing.is_cut_off;
-                self.halt("there is no majority", &is_right, &Primitive::waits_for_majority);
+                self.halt("quorum was lost", &is_right, &Primitive::waits_for_majority);
             }
             if !now.is_cut_off {
                 self.state().is_halting = false;
@@ -134,7 +134,7 @@ impl Member {
             if let Some(primitive) =
                 promoted.into_iter().find(|primitive| !told.contains(&primitive.id)).cloned()
             {
-                // Whoever decides meanwhile is to start nothing here.
+                // The coordinator must not start anything here in the meantime.
                 state.leaves = true;
                 state.say();
                 drop(state);

@@ -46,7 +46,7 @@ impl Member {
                 self.evacuate();
             }
             if !self.release(Users::All) {
-                tracing::error!("locks are still in use: the others are not told that this node has left");
+                tracing::error!("stopping with DLM lockspaces in use; the other nodes will treat this node as failed. Reboot it");
                 return self.node.be_silent();
             }
             // Maintenance may have ended while a mount was busy, and another mount may have been made since.
@@ -71,10 +71,10 @@ impl Member {
         }
         drop(state);
         self.release(Users::UnmanagedMounts);
-        self.halt("the node leaves", &|_| true, &|_| false);
+        self.halt("the node is leaving", &|_| true, &|_| false);
         if self.is_halting() {
             tracing::error!(
-                "something that runs here cannot be stopped: the others are not told that this node has left"
+                "stopping with a resource that failed to stop; the other nodes will treat this node as failed. Stop the resource by hand, or reboot"
             );
             self.node.be_silent();
         }
@@ -126,7 +126,7 @@ impl Member {
         readiness::tell(&format!("STATUS=Not stopping while in use: {busy}\nEXTEND_TIMEOUT_USEC=60000000"));
         let mut state = self.state();
         if state.reported_busy != busy {
-            tracing::warn!(busy, "the node stays in the cluster until GFS2 can be unmounted");
+            tracing::warn!(busy, "the node stays in the cluster until GFS2 can be unmounted; end the processes that use it (`fuser -vm DIRECTORY`)");
             state.reported_busy = busy;
         }
     }

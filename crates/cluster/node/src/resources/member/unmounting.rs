@@ -99,7 +99,7 @@ impl Unmounter {
         }
         match command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
             Ok(attempt) => self.attempt = Some(attempt),
-            Err(why) => tracing::error!(%why, "cannot run umount"),
+            Err(why) => tracing::error!(%why, "cannot run umount; unmount GFS2 by hand so that the daemon can stop"),
         }
     }
 }

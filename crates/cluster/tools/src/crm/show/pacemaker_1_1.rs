@@ -1,4 +1,4 @@
-//! The words of Pacemaker 1.1, which the tutorial shows.
+//! The status output in the format of Pacemaker 1.1, which the tutorial shows.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use jiff::Zoned;
 
 use super::{CloneSet, failures, instances, resources};
 
-/// All that there is to say.
+/// Renders the cluster status as Pacemaker 1.1's `crm_mon -1` does.
 pub fn show(status: &Status, cib: &Element) -> String {
     let rule = "============\n";
     let partition = if status.has_quorum { "partition with quorum" } else { "partition WITHOUT quorum" };
@@ -81,7 +81,7 @@ fn resource(text: &mut String, status: &Status, element: &Element, indent: &str)
     }
 }
 
-/// Where a clone's copies are promoted, started, stopped.
+/// The lists of nodes on which a clone is promoted, started and stopped, in that order.
 fn nodes(set: &CloneSet<'_>, status: &Status) -> [String; 3] {
     [Role::Promoted, Role::Started, Role::Stopped].map(|role| {
         let there = instances(status, set.last);
