@@ -1,11 +1,11 @@
-//! Checked-in inputs, and where those that fail are kept.
+//! Loads the checked-in corpus, and saves failing and coverage-increasing inputs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-/// The inputs of a target in the order of their names.
+/// Loads a target's checked-in inputs, sorted by file name.
 pub fn load(target: &str) -> anyhow::Result<Vec<(PathBuf, Vec<u8>)>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target);
     let mut inputs = Vec::new();
@@ -19,17 +19,19 @@ pub fn load(target: &str) -> anyhow::Result<Vec<(PathBuf, Vec<u8>)>> {
     Ok(inputs)
 }
 
-/// Keeps an input that fails outside the corpus; it moves in when what it found is mended.
+/// Saves a failing input outside the corpus, and returns its path. Add it to the corpus once the bug is
+/// fixed.
 pub fn keep(target: &str, input: &[u8]) -> anyhow::Result<PathBuf> {
     write(&kept(target), input)
 }
 
-/// Keeps an input that leads somewhere new, for the next search.
+/// Saves an input that reached new coverage, for the next fuzzing run.
 pub fn remember(target: &str, input: &[u8]) -> anyhow::Result<PathBuf> {
     write(&kept(target).join("new"), input)
 }
 
-/// What was remembered, the shortest first. It is forgotten by that: who takes it remembers what is still worth it.
+/// Removes and returns the inputs saved by `save_interesting`, shortest first. The caller saves again those
+/// that still add coverage.
 pub fn take_remembered(target: &str) -> anyhow::Result<Vec<Vec<u8>>> {
     let folder = kept(target).join("new");
     let Ok(entries) = fs::read_dir(&folder) else { return Ok(Vec::new()) };
@@ -49,7 +51,7 @@ fn kept(target: &str) -> PathBuf {
 
 fn write(folder: &Path, input: &[u8]) -> anyhow::Result<PathBuf> {
     fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
-    // FNV-1a: the same input gets the same name.
+    // Name the file by its FNV-1a hash, so that equal inputs share a file.
     let hash = input.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     });

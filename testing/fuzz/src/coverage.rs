@@ -1,10 +1,10 @@
-//! What the compiler's instrumentation tells of a run, if the program was built with it (`cargo xtask fuzz --guided`, `instrumented-rustc`):
-//! which edges were passed, and which numbers were compared. In an ordinary build nobody calls these functions, and there
-//! is nothing to tell. Names and arguments are those of LLVM's SanitizerCoverage.
+//! Collects edge coverage and comparison operands from LLVM's SanitizerCoverage, whose callback names and
+//! arguments it implements. They are called only in an instrumented build (`cargo xtask fuzz --guided`,
+//! `instrumented-rustc`).
 
 use std::sync::atomic::{AtomicPtr, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-/// Comparisons that are remembered.
+/// The size of the ring buffer of recent comparisons.
 const COMPARISONS: usize = 256;
 
 static FIRST: AtomicPtr<u8> = AtomicPtr::new(std::ptr::null_mut());
@@ -12,7 +12,7 @@ static COUNT: AtomicUsize = AtomicUsize::new(0);
 static COMPARED: [[AtomicU64; 2]; COMPARISONS] = [const { [const { AtomicU64::new(0) }; 2] }; COMPARISONS];
 static COMPARED_NEXT: AtomicUsize = AtomicUsize::new(0);
 
-/// Called at the program's start: a byte for each edge between blocks of code, counted up when it is passed.
+/// Called at startup with the array of 8-bit counters, one per control-flow edge.
 #[unsafe(no_mangle)]
 extern "C" fn __sanitizer_cov_8bit_counters_init(first: *mut u8, end: *mut u8) {
     FIRST.store(first, Relaxed);
@@ -20,7 +20,8 @@ extern "C" fn __sanitizer_cov_8bit_counters_init(first: *mut u8, end: *mut u8) {
 }
 
 fn note(a: u64, b: u64) {
-    // Two steps: one would take as long as the rest of the target, and what two threads note at once may be lost.
+    // A separate load and store: an atomic increment would dominate the run time, and a lost entry is
+    // harmless.
     let next = COMPARED_NEXT.load(Relaxed);
     COMPARED_NEXT.store(next.wrapping_add(1), Relaxed);
     let slot = &COMPARED[next % COMPARISONS];
@@ -31,13 +32,13 @@ fn note(a: u64, b: u64) {
 macro_rules! comparisons {
     ($($name:ident($type:ty) $constant:ident)*) => {
         $(
-            /// Called before two numbers are compared.
+            /// Records the operands of a comparison of two variables.
             #[unsafe(no_mangle)]
             extern "C" fn $name(a: $type, b: $type) {
                 note(a.into(), b.into());
             }
 
-            /// The same, and the first one is a constant.
+            /// Records the operands of a comparison with the constant `a`.
             #[unsafe(no_mangle)]
             extern "C" fn $constant(a: $type, b: $type) {
                 note(a.into(), b.into());
@@ -52,43 +53,45 @@ comparisons! {
     __sanitizer_cov_trace_cmp8(u64) __sanitizer_cov_trace_const_cmp8
 }
 
-/// Of a byte there are so few values that they need no help.
+/// Ignores one-byte comparisons, which random mutation satisfies without help.
 #[unsafe(no_mangle)]
 extern "C" fn __sanitizer_cov_trace_cmp1(_: u8, _: u8) {}
 
-/// The same, and the first one is a constant.
+/// Ignores one-byte comparisons with a constant.
 #[unsafe(no_mangle)]
 extern "C" fn __sanitizer_cov_trace_const_cmp1(_: u8, _: u8) {}
 
-/// Called before a number is looked up among the cases of a `match`: their number, their width, and each of them.
+/// Records `value` with one case of a `match`. `cases` holds the number of cases, their bit width, and then
+/// their values.
 #[unsafe(no_mangle)]
 extern "C" fn __sanitizer_cov_trace_switch(value: u64, cases: *const u64) {
-    // SAFETY: the compiler made the table.
+    // SAFETY: the compiler generates the table, which starts with the count.
     let count = unsafe { *cases } as usize;
     let turn = COMPARED_NEXT.load(Relaxed).checked_rem(count).unwrap_or(0);
-    // SAFETY: `turn` is below the number of cases; a table without any has still its first two words.
+    // SAFETY: `turn` is below the number of cases, and an empty table still has its first two words.
     note(value, unsafe { *cases.wrapping_add(turn + usize::from(count > 0) * 2) });
 }
 
-/// What was passed so far.
+/// The edge coverage accumulated over all inputs so far.
 pub struct Coverage {
-    /// How often each edge was passed at most in one run, as a bit for each magnitude.
+    /// For each edge, one bit for each power-of-two bucket of hit counts seen in a run.
     seen: Vec<u8>,
 }
 
 impl Coverage {
-    /// None if the program was built without instrumentation.
+    /// Returns empty coverage, or `None` if the program was built without instrumentation.
     pub fn of_this_program() -> Option<Self> {
         let count = COUNT.load(Relaxed);
         (count > 0).then(|| Self { seen: vec![0; count] })
     }
 
-    /// Forgets what was passed since the last time.
+    /// Resets the edge counters before running an input.
     pub fn begin(&mut self) {
         counters().fill(0);
     }
 
-    /// Whether an edge was passed, since `begin`, that never was before, or so often.
+    /// Merges the counters into the coverage. Returns whether the run hit a new edge or a new hit count
+    /// bucket.
     pub fn has_news(&mut self) -> bool {
         let mut news = false;
         let (words, rest) = counters().as_chunks::<64>();
@@ -98,7 +101,7 @@ impl Coverage {
         news | merge(&mut self.seen[words.len() * 64..], rest)
     }
 
-    /// Edges that were passed.
+    /// The number of distinct edges covered so far.
     pub fn edges(&self) -> usize {
         self.seen.iter().filter(|seen| **seen != 0).count()
     }
@@ -109,8 +112,8 @@ fn counters() -> &'static mut [u8] {
     if first.is_null() {
         return &mut [];
     }
-    // SAFETY: the linker's section of counters lives as long as the program. Code that runs meanwhile counts in it: a count
-    // may be lost by that, nothing else depends on them.
+    // SAFETY: the counter section lives as long as the program. Concurrent increments may be lost, which
+    // affects nothing else.
     unsafe { std::slice::from_raw_parts_mut(first, count) }
 }
 
@@ -124,7 +127,7 @@ fn merge(seen: &mut [u8], counted: &[u8]) -> bool {
     news
 }
 
-/// Two numbers that were compared lately and differ; `choice` says which.
+/// Returns the operands of the recent comparison selected by `choice`, unless they are equal.
 pub fn compared(choice: usize) -> Option<[u64; 2]> {
     let [a, b] = &COMPARED[choice % COMPARISONS];
     let pair = [a.load(Relaxed), b.load(Relaxed)];

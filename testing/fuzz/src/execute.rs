@@ -1,4 +1,4 @@
-//! One input into one target, with an eye on panics and on the clock.
+//! Runs one input through a target, detecting panics, hangs and excessive memory use.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,47 +9,47 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::targets::Target;
 use crate::{corpus, memory};
 
-/// A decoder that takes longer over so few bytes does not end, or is a way to hold us up.
+/// The CPU time after which an input counts as a hang or a denial of service.
 const INPUT_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How long this process has worked: what others do on the machine does not count.
+/// The CPU time used by this process, which is independent of the machine's load.
 pub fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
 }
 
-/// What became of an input.
+/// The result of running one input.
 pub enum Verdict {
-    /// Read or refused.
+    /// The target accepted or rejected the input cleanly.
     Fine,
-    /// The target is wrong: its panic's message, or how much it held.
+    /// The target panicked or used too much memory, with a description.
     Failed(String),
 }
 
-/// The input that is being read, and a number for it.
+/// The input being run and its sequence number, for the watchdog thread.
 struct Current {
     input: Vec<u8>,
     number: u64,
 }
 
-/// Runs a target.
+/// Runs inputs through one target, under a watchdog.
 pub struct Executor {
     target: &'static Target,
     current: Arc<Mutex<Current>>,
 }
 
 impl Executor {
-    /// Silences panics, whose messages are the verdict's, and watches over the time.
+    /// Starts the watchdog thread, and silences panic output, which the verdict carries instead.
     pub fn new(target: &'static Target) -> Self {
         std::panic::set_hook(Box::new(|_| {}));
         let current = Arc::new(Mutex::new(Current { input: Vec::new(), number: 0 }));
         let watched = Arc::clone(&current);
-        // Ends with the process.
+        // The watchdog runs until the process exits.
         std::thread::spawn(move || watch(target.name, &watched));
         Self { target, current }
     }
 
-    /// Runs one input.
+    /// Runs one input, catching panics and measuring peak memory use.
     pub fn run(&self, input: &[u8]) -> Verdict {
         self.set(input);
         let run = || catch_unwind(AssertUnwindSafe(|| (self.target.run)(input)));
@@ -75,7 +75,7 @@ impl Executor {
     }
 }
 
-/// Ends the process when an input takes too long: a thread that loops cannot be stopped otherwise.
+/// Saves the input and exits the process if it runs too long, since a looping thread cannot be stopped.
 fn watch(target: &str, watched: &Mutex<Current>) {
     let (mut number, mut since) = (0, processor_time());
     loop {
@@ -85,8 +85,8 @@ fn watch(target: &str, watched: &Mutex<Current>) {
             (number, since) = (current.number, processor_time());
         } else if processor_time() - since > INPUT_TIME_MAX {
             match corpus::keep(target, &current.input) {
-                Ok(path) => println!("fuzz {target}: does not end on {}", path.display()),
-                Err(error) => println!("fuzz {target}: does not end, and the input was not kept: {error:#}"),
+                Ok(path) => println!("fuzz {target}: hangs on {}", path.display()),
+                Err(error) => println!("fuzz {target}: hangs, and the input could not be saved: {error:#}"),
             }
             std::process::exit(1);
         }

@@ -1,9 +1,9 @@
-//! Seeded mutation fuzzing on stable Rust: the same seed makes the same inputs, on every machine.
+//! A seeded mutation fuzzer for stable Rust. The same seed produces the same inputs on every machine.
 //!
-//! A corpus lies in `corpus/TARGET/`. Its files are run as they are first: an input that once failed stays there and
-//! is a regression test. Then mutations of them run until the time is over. An input that makes its target panic, take
-//! longer or hold more memory than a decoder may, is reduced and kept, and the exit status is 1. In a program that was
-//! built with the compiler's instrumentation, an input that leads somewhere new is mutated further.
+//! It first runs the files in `corpus/TARGET/` unchanged, so past failures serve as regression tests, and
+//! then mutations of them until the time is up. An input that makes the target panic, hang or use too much
+//! memory is saved (minimized, unless it hangs), and the exit status is 1. In an instrumented build, inputs
+//! that reach new coverage are mutated further.
 
 mod corpus;
 mod coverage;
@@ -26,19 +26,19 @@ use targets::{TARGETS, Target};
 #[derive(Parser)]
 #[command(about, version)]
 struct Cli {
-    /// Which decoder; see --list
+    /// The target to fuzz; see --list
     #[arg(required_unless_present = "list")]
     target: Option<String>,
-    /// How long, in seconds of processor time
+    /// How long to run, in seconds of CPU time
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Start of the random sequence
+    /// The seed for the mutations
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Run this input and nothing else
+    /// Run only this input, without mutations
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
-    /// The targets, one a line
+    /// List the targets, one per line
     #[arg(long)]
     list: bool,
 }
@@ -70,7 +70,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// One input, with the panic's own message.
+/// Runs one input without catching panics, so that the panic's message is printed.
 fn replay(target: &Target, input: &[u8]) -> bool {
     (target.run)(input);
     println!("fuzz {}: {} bytes read without a panic", target.name, input.len());

@@ -1,9 +1,9 @@
-//! What an input makes its target hold: bytes allocated and not given back, at their highest.
+//! Measures the peak heap usage of a run.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
 
-/// The system's allocator, with a count.
+/// The system allocator, wrapped to count the allocated bytes.
 struct Counted;
 
 #[global_allocator]
@@ -17,34 +17,35 @@ fn grown(bytes: isize) {
     HIGHEST.fetch_max(held, Relaxed);
 }
 
-// SAFETY: every call goes to the system's allocator as it came; the counts touch no memory of theirs.
+// SAFETY: every call is forwarded unchanged to the system allocator; the counters do not touch allocated
+// memory.
 unsafe impl GlobalAlloc for Counted {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         grown(layout.size() as isize);
-        // SAFETY: the caller's promises are the system's.
+        // SAFETY: the caller upholds the same contract that `System` requires.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         grown(layout.size() as isize);
-        // SAFETY: the caller's promises are the system's.
+        // SAFETY: the caller upholds the same contract that `System` requires.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
         HELD.fetch_sub(layout.size() as isize, Relaxed);
-        // SAFETY: the caller's promises are the system's.
+        // SAFETY: the caller upholds the same contract that `System` requires.
         unsafe { System.dealloc(place, layout) }
     }
 
     unsafe fn realloc(&self, place: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         grown(bytes as isize - layout.size() as isize);
-        // SAFETY: the caller's promises are the system's.
+        // SAFETY: the caller upholds the same contract that `System` requires.
         unsafe { System.realloc(place, layout, bytes) }
     }
 }
 
-/// Runs something; how many bytes more than before it held at once.
+/// Calls `run`, and returns its result and its peak heap usage in bytes above the starting level.
 pub fn highest_of<R>(run: impl FnOnce() -> R) -> (R, usize) {
     let before = HELD.load(Relaxed);
     HIGHEST.store(before, Relaxed);
@@ -59,7 +60,7 @@ mod tests {
     #[test]
     fn what_was_given_back_counts_too() {
         let (_, bytes) = highest_of(|| drop(std::hint::black_box(vec![1_u8; 100 << 20])));
-        // Other tests allocate, too.
+        // Allow a margin, because other tests allocate concurrently.
         assert!((100 << 20..150 << 20).contains(&bytes), "{bytes}");
     }
 }

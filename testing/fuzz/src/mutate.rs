@@ -1,9 +1,9 @@
-//! Changes that decoders trip over.
+//! The mutations that the fuzzer applies to inputs.
 
 use crate::coverage;
 use crate::random::Random;
 
-/// Values at the edges of lengths, counts and signs.
+/// Boundary values for lengths, counts and signs.
 const INTERESTING: &[u64] = &[
     0,
     1,
@@ -41,19 +41,19 @@ const INTERESTING: &[u64] = &[
     0xffff_ffff_ffff_ffff,
 ];
 
-/// Makes inputs from a corpus.
+/// Generates inputs by applying random mutations to corpus entries.
 pub struct Mutator {
     random: Random,
     bytes_max: usize,
 }
 
 impl Mutator {
-    /// The mutations of that seed; no input gets longer than `bytes_max`.
+    /// Creates a deterministic mutator whose inputs are at most `bytes_max` long.
     pub fn new(seed: u64, bytes_max: usize) -> Self {
         Self { random: Random::new(seed), bytes_max }
     }
 
-    /// Replaces `input` by a mutation of one of the `seeds`, or by noise if there is none.
+    /// Replaces `input` with a mutation of one of `seeds`, or of zeroes if there are none.
     pub fn next(&mut self, seeds: &[Vec<u8>], input: &mut Vec<u8>) {
         input.clear();
         match self.random.pick(seeds) {
@@ -93,7 +93,7 @@ impl Mutator {
         }
     }
 
-    /// An interesting value of 1, 2, 4 or 8 bytes in either byte order.
+    /// Overwrites 1, 2, 4 or 8 bytes with a boundary value, in either byte order.
     fn write_integer(&mut self, input: &mut [u8]) {
         let value = self.random.pick(INTERESTING).copied().unwrap_or_default();
         let width = 1 << self.random.below(4);
@@ -123,7 +123,7 @@ impl Mutator {
         }
     }
 
-    /// The end of another seed behind the beginning of this input.
+    /// Joins a prefix of the input with a suffix of another corpus entry.
     fn splice(&mut self, seeds: &[Vec<u8>], input: &mut Vec<u8>) {
         let Some(other) = self.random.pick(seeds) else { return };
         input.truncate(self.random.below(input.len() + 1));
@@ -131,7 +131,7 @@ impl Mutator {
         input.extend_from_slice(&other[from..][..(other.len() - from).min(self.bytes_max)]);
     }
 
-    /// What the target compared lately becomes equal: where one number stands, the other is written.
+    /// Tries to satisfy a recent comparison, by replacing an occurrence of one operand with the other.
     fn satisfy(&mut self, input: &mut [u8]) {
         let Some(mut pair) = coverage::compared(self.random.below(usize::MAX)) else { return };
         if self.random.below(2) == 0 {
@@ -158,7 +158,7 @@ impl Mutator {
         }
     }
 
-    /// A byte a little larger or smaller.
+    /// Adds a small positive or negative number to one byte.
     fn nudge(&mut self, input: &mut [u8]) {
         let at = self.random.below(input.len());
         let by = self.random.below(33) as u8;

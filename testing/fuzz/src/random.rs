@@ -1,15 +1,14 @@
-//! A small sequence of numbers that is the same everywhere (SplitMix64).
+//! A pseudo-random number generator (SplitMix64) that gives the same sequence on every platform.
 
-/// State of the sequence.
+/// The state of a SplitMix64 generator.
 pub struct Random(u64);
 
 impl Random {
-    /// The sequence of that seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next number.
+    /// Returns the next 64 random bits.
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -18,12 +17,12 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number below `limit`; 0 if `limit` is 0.
+    /// Returns a random number below `limit`, or 0 if `limit` is 0.
     pub fn below(&mut self, limit: usize) -> usize {
         if limit == 0 { 0 } else { (self.next() % limit as u64) as usize }
     }
 
-    /// One of them.
+    /// Returns a random element of `from`, or `None` if it is empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         from.get(self.below(from.len()))
     }

@@ -1,13 +1,13 @@
-//! A failing input, made small: what is left is what the failure needs.
+//! Minimizes a failing input by removing and zeroing bytes.
 
 use std::time::{Duration, Instant};
 
 use crate::execute::{Executor, Verdict};
 
-/// Reduction is a convenience; it ends when it takes long.
+/// The time limit for minimizing one input.
 const TIME_MAX: Duration = Duration::from_secs(20);
 
-/// The smallest input found that still fails.
+/// Returns the smallest variant of `input` found that still fails.
 pub fn smallest(executor: &Executor, input: &[u8]) -> Vec<u8> {
     let begun = Instant::now();
     let fails =

@@ -1,4 +1,4 @@
-//! The search: the corpus as it is, then mutations of it until the time is over.
+//! The fuzzing loop: runs the corpus, then mutations of it until the time is up.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::mutate::Mutator;
 use crate::targets::Target;
 use crate::{corpus, reduce};
 
-/// Runs inputs and knows which led somewhere new.
+/// Runs inputs, counts them, and tracks their coverage.
 struct Explorer {
     executor: Executor,
     coverage: Option<Coverage>,
@@ -16,7 +16,7 @@ struct Explorer {
 }
 
 impl Explorer {
-    /// The verdict, and whether the input led somewhere new.
+    /// Runs one input, and returns the verdict and whether it reached new coverage.
     fn run(&mut self, input: &[u8]) -> (Verdict, bool) {
         self.executions += 1;
         let Some(coverage) = &mut self.coverage else { return (self.executor.run(input), false) };
@@ -26,7 +26,7 @@ impl Explorer {
     }
 }
 
-/// True if nothing was found.
+/// Fuzzes `target` for `time` of CPU time. Returns true if no input failed.
 pub fn run(target: &'static Target, time: Duration, seed: u64) -> anyhow::Result<bool> {
     let mut explorer =
         Explorer { executor: Executor::new(target), coverage: Coverage::of_this_program(), executions: 0 };
@@ -51,7 +51,7 @@ pub fn run(target: &'static Target, time: Duration, seed: u64) -> anyhow::Result
     let mut mutator = Mutator::new(seed, target.bytes_max);
     let mut input = Vec::new();
     while processor_time() - begun < time {
-        // The clock is read once a batch: it costs as much as a small packet's decoding.
+        // Read the clock once per batch, because that costs as much as decoding a small packet.
         for _ in 0..64 {
             mutator.next(&inputs, &mut input);
             let (verdict, leads_on) = explorer.run(&input);

@@ -1,4 +1,4 @@
-//! What is fuzzed: the one table.
+//! The table of all fuzz targets.
 
 mod cluster_beat;
 mod cluster_locks;
@@ -20,21 +20,21 @@ mod gluster_call;
 mod gluster_text;
 mod nbd_option;
 
-/// Something that reads bytes it has no reason to trust.
+/// A parser or engine that handles untrusted input.
 pub struct Target {
-    /// As typed, and the corpus's folder.
+    /// The name on the command line, and of the corpus directory.
     pub name: &'static str,
-    /// Whose bytes.
+    /// A description of the input, for `--list`.
     pub reads: &'static str,
-    /// Longer inputs say nothing new, and take time.
+    /// Maximum input length. Longer inputs only cost time.
     pub bytes_max: usize,
-    /// What an input may make it hold at once: a small multiple of its length where nothing else is said.
+    /// Maximum heap usage that one input may cause.
     pub held_bytes_max: usize,
-    /// Reads an input; panics only where the target is wrong.
+    /// Processes one input. A panic means a bug.
     pub run: fn(&[u8]),
 }
 
-/// Every target.
+/// All fuzz targets, in the order of `--list`.
 pub const TARGETS: &[Target] = &[
     Target {
         name: "cluster-beat",

@@ -1,4 +1,4 @@
-//! What each kind of file must look like to all who use it at once.
+//! The sequential specification of each kind of shared object, and the check of a history against them.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -7,22 +7,22 @@ use anyhow::{Context, bail, ensure};
 use crate::event::{Act, Event, Outcome, What};
 use crate::linear::{Object, Span, explain};
 
-/// Operation and outcome; none: nobody knows.
+/// An operation and its outcome, which is `None` if the worker failed before it returned.
 type Done = (Act, Option<Outcome>);
 
-/// When something began, and when it was over.
+/// The times of an operation's call and, if it returned, its return.
 type Times = (u64, Option<u64>);
 
-/// What was looked at.
+/// The number of operations in a checked history.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Summary {
-    /// Things that were done.
+    /// Number of operations that returned.
     pub done: usize,
-    /// Things of which nobody knows whether they were.
+    /// Number of operations that never returned, and may or may not have taken effect.
     pub unknown: usize,
 }
 
-/// One value.
+/// The model of an object that holds a single value.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 struct Register(u64);
 
@@ -32,7 +32,7 @@ impl Object for Register {
     fn after(&self, (act, outcome): &Done) -> Option<Self> {
         match (act, outcome) {
             (Act::Write(_, value) | Act::Store(_, value) | Act::Chown(_, value), _) => Some(Self(*value)),
-            // A number that was read and counted up.
+            // An increment returns the previous value.
             (Act::Count(_), Some(Outcome::Value(before))) => (*before == self.0).then(|| Self(before + 1)),
             (Act::Count(_), _) => Some(Self(self.0 + 1)),
             (_, Some(Outcome::Value(value))) => (*value == self.0).then(|| self.clone()),
@@ -41,7 +41,7 @@ impl Object for Register {
     }
 }
 
-/// Names with values.
+/// The model of a directory: a map from names to values.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 struct Names(BTreeMap<u32, u64>);
 
@@ -78,10 +78,11 @@ impl Object for Names {
     }
 }
 
-/// Looks whether all that was said can be true. `broken` are workers that may end in any way.
+/// Checks that the history is linearizable. The workers listed in `broken` may fail or leave operations
+/// unfinished.
 ///
 /// # Errors
-/// What cannot be.
+/// A description of the first violation found.
 pub fn check(events: &[Event], broken: &[u32]) -> anyhow::Result<Summary> {
     let spans = spans(events, broken)?;
     let mut objects: BTreeMap<(u8, u32), Vec<Span<Done>>> = BTreeMap::new();
@@ -116,7 +117,7 @@ pub fn check(events: &[Event], broken: &[u32]) -> anyhow::Result<Summary> {
     Ok(Summary { done: spans.len() - unknown, unknown })
 }
 
-/// What was done shortly before, and at the same time.
+/// Describes a violation at operation `at`, listing the operations just before it and concurrent with it.
 fn contradiction(spans: &[Span<Done>], at: usize, number: u32) -> anyhow::Error {
     const SHOWN: usize = 12;
     let end = spans[at].returned_ns.unwrap_or(u64::MAX);
@@ -124,7 +125,7 @@ fn contradiction(spans: &[Span<Done>], at: usize, number: u32) -> anyhow::Error 
     before.sort_by_key(|span| span.returned_ns.unwrap_or(u64::MAX));
     let last = &before[before.len().saturating_sub(SHOWN)..];
     let origin = last.iter().map(|span| span.called_ns).min().unwrap_or(0);
-    let mut text = format!("object {number}: {:?} cannot be; before it, in µs:", spans[at].operation);
+    let mut text = format!("object {number}: {:?} is not linearizable; preceding operations, in µs:", spans[at].operation);
     for span in last {
         let after = |ns: u64| (ns - origin) / 1000;
         let until = span.returned_ns.map_or("…".to_owned(), |ns| after(ns).to_string());
@@ -140,10 +141,10 @@ fn spans(events: &[Event], broken: &[u32]) -> anyhow::Result<Vec<Span<Done>>> {
         match &event.what {
             What::Call(act) => {
                 let before = open.insert(event.who, (event.at_ns, *act));
-                ensure!(before.is_none(), "{:?} does two things at once", event.who);
+                ensure!(before.is_none(), "{:?} has two operations in progress", event.who);
             }
             What::Return(outcome) => {
-                let (called_ns, act) = open.remove(&event.who).context("an end without a beginning")?;
+                let (called_ns, act) = open.remove(&event.who).context("a return without a call")?;
                 let operation = (act, Some(outcome.clone()));
                 spans.push(Span { called_ns, returned_ns: Some(event.at_ns), operation });
             }
@@ -152,13 +153,14 @@ fn spans(events: &[Event], broken: &[u32]) -> anyhow::Result<Vec<Span<Done>>> {
         }
     }
     for (who, (called_ns, act)) in open {
-        ensure!(broken.contains(&who.0), "{who:?} has begun {act:?}, and never came to an end");
+        ensure!(broken.contains(&who.0), "{who:?} has begun {act:?}, and never returned");
         spans.push(Span { called_ns, returned_ns: None, operation: (act, None) });
     }
     Ok(spans)
 }
 
-/// Each value is there once, in an order that fits the time; whoever reads sees a beginning of it, and all that was there before he began.
+/// Checks the append log: each value appears once, in an order consistent with real time, and each read sees
+/// a prefix with all appends that preceded it.
 fn log(spans: &[Span<Done>]) -> anyhow::Result<()> {
     let reads = spans.iter().filter_map(|span| match &span.operation {
         (Act::ReadLog, Some(Outcome::Values(values))) => Some((span, values)),
@@ -170,7 +172,7 @@ fn log(spans: &[Span<Done>]) -> anyhow::Result<()> {
     for (_, values) in &reads {
         ensure!(
             all.starts_with(values),
-            "two have read different logs: {} and {} values",
+            "two reads returned conflicting logs: {} and {} values",
             values.len(),
             all.len()
         );
@@ -183,7 +185,7 @@ fn log(spans: &[Span<Done>]) -> anyhow::Result<()> {
         match places.get(&value) {
             Some(place) => appends.push((span, *place)),
             None => {
-                // It may have come after the last look.
+                // The append may have come after the last read.
                 let is_lost = reads
                     .iter()
                     .any(|(read, _)| Some(read.called_ns) > span.returned_ns && span.returned_ns.is_some());
@@ -198,7 +200,7 @@ fn log(spans: &[Span<Done>]) -> anyhow::Result<()> {
             let was_after = read.returned_ns.is_some_and(|end| end < append.called_ns);
             ensure!(
                 is_seen || !was_before,
-                "whoever read {} values did not see what was appended before",
+                "a read of {} values missed an earlier append",
                 values.len()
             );
             ensure!(!is_seen || !was_after, "a value was read before it was appended");
@@ -214,7 +216,8 @@ fn log(spans: &[Span<Done>]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Who is there all the time is listed once, who is not there is not.
+/// Checks directory listings: an entry that exists throughout a listing appears exactly once, and one absent
+/// throughout does not appear.
 fn listings(spans: &[Span<Done>]) -> anyhow::Result<()> {
     let mut lives: HashMap<u64, [Option<Times>; 2]> = HashMap::new();
     for span in spans {

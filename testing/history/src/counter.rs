@@ -1,20 +1,20 @@
-//! The processor's time stamp counter: nodes in User Mode Linux have clocks of their own, and this in common.
+//! The CPU's time stamp counter, as a common clock for User Mode Linux nodes, whose system clocks differ.
 
 use std::time::{Duration, Instant};
 
 #[cfg(target_arch = "x86_64")]
 fn ticks() -> u64 {
-    // SAFETY: every processor of this architecture has it.
+    // SAFETY: every x86-64 processor supports `rdtsc`.
     unsafe { core::arch::x86_64::_rdtsc() }
 }
 
-/// There is no User Mode Linux elsewhere.
+/// A stub, because User Mode Linux runs only on x86.
 #[cfg(not(target_arch = "x86_64"))]
 fn ticks() -> u64 {
     0
 }
 
-/// So many thousand times a second it is counted up, as watched for so long.
+/// Measures the counter's frequency in kHz by sampling it for the duration `watched`.
 pub fn khz(watched: Duration) -> u64 {
     let (begun, before) = (Instant::now(), ticks());
     std::thread::sleep(watched);
@@ -22,7 +22,7 @@ pub fn khz(watched: Duration) -> u64 {
     (u128::from(after - before) * 1_000_000 / elapsed.as_nanos()) as u64
 }
 
-/// Nanoseconds since it was 0, if it runs so fast.
+/// The counter's current value in nanoseconds, given its frequency.
 pub(crate) fn ns(khz: u64) -> u64 {
     (u128::from(ticks()) * 1_000_000 / u128::from(khz.max(1))) as u64
 }

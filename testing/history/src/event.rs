@@ -1,89 +1,89 @@
-//! What is said of each thing that is done.
+//! The events that workers log, which make up a history.
 
 use serde::{Deserialize, Serialize};
 
-/// A line of a worker.
+/// One line of a worker's log.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Event {
-    /// Who: one thread of one worker.
+    /// The numbers of the worker and of its thread.
     pub who: (u32, u32),
-    /// When, in nanoseconds of `CLOCK_MONOTONIC`.
+    /// The time in nanoseconds, on `CLOCK_MONOTONIC` or the time stamp counter.
     pub at_ns: u64,
-    /// What.
     pub what: What,
 }
 
-/// Each thread calls, then returns, then calls again.
+/// The kind of an event. Each thread alternates between `Call` and `Return`.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub enum What {
-    /// It is about to do this.
+    /// The thread is about to start this operation.
     Call(Act),
-    /// It is done.
+    /// The thread's current operation returned this outcome.
     Return(Outcome),
-    /// Something that must not be. The thread has ended.
+    /// The operation failed unexpectedly, with this message, and the thread has stopped.
     Broken(String),
 }
 
-/// Something that is done. Values are never used twice.
+/// An operation on a shared object. A `u32` selects a file or name; each `u64` value is unique in the
+/// history.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 pub enum Act {
-    /// All of a small file is written at once.
+    /// Overwrites a one-page file with a value, in one write.
     Write(u32, u64),
-    /// It is read.
+    /// Reads the value of a one-page file.
     Read(u32),
-    /// The same with a file that is mapped into memory.
+    /// Stores a value through a shared mapping of a file.
     Store(u32, u64),
-    /// It is looked at there.
+    /// Loads the value through a shared mapping of a file.
     Load(u32),
-    /// A file gets the value as its user and group.
+    /// Sets a file's owner and group to the two halves of a value.
     Chown(u32, u64),
-    /// They are read.
+    /// Reads a file's owner and group as one value.
     Stat(u32),
-    /// A value is appended to the log.
+    /// Appends a value to the log file.
     Append(u64),
-    /// All of the log is read.
+    /// Reads all values in the log file.
     ReadLog,
-    /// A name gets a value.
+    /// Creates a symbolic link whose target is the value, unless the name exists.
     Make(u32, u64),
-    /// A name gets a value by a rename that replaces what it had.
+    /// Sets a name's value by renaming a new symbolic link over it.
     Replace(u32, u64),
-    /// It is removed.
+    /// Removes a name, if it exists.
     Remove(u32),
-    /// It becomes another one that is not there.
+    /// Renames the first name to the second, unless that exists.
     Rename(u32, u32),
-    /// Its value is read.
+    /// Reads the value of a name with readlink(2).
     Look(u32),
-    /// A file of this name appears in a directory.
+    /// Creates a file named after the value in the listed directory.
     Enter(u64),
-    /// It goes.
+    /// Removes the file named after the value from the listed directory.
     Leave(u64),
-    /// The directory is listed.
+    /// Lists the directory in which `Enter` creates files.
     List,
-    /// A file is locked, and in that shelter a number is read and the next one written.
+    /// Increments a counter in a file while holding a lock on it.
     Count(Shelter),
 }
 
-/// How it is locked.
+/// The kind of lock that protects a counter.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Shelter {
-    /// flock(2).
+    /// A whole-file lock with flock(2).
     Whole,
-    /// Some of its bytes, by fcntl(2).
+    /// A byte-range lock with fcntl(2).
     Bytes,
 }
 
-/// What came of it.
+/// The result of an operation.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub enum Outcome {
-    /// Done.
+    /// The operation succeeded and returns no value.
     Done,
-    /// It cannot be: the name is there already, or is not.
+    /// The operation failed with EEXIST or ENOENT.
     Refused,
-    /// A value.
+    /// The value that was read.
     Value(u64),
-    /// Some.
+    /// The values of a log read or a directory listing.
     Values(Vec<u64>),
 }
 
-/// A value of the log.
+/// The size of one value in the log file.
 pub const LOG_RECORD_BYTES: usize = 8;

@@ -1,7 +1,8 @@
-//! What several nodes do at once to files that they share, and whether that can have happened one after the other (linearizability).
+//! Checks that concurrent operations of several nodes on shared files are linearizable.
 //!
-//! [`Work`] runs on each node and says what it is about to do and what came of it, with the time on a clock that all of them have. [`check`] reads all
-//! of that. Whoever dies leaves things of which nobody knows whether they were done.
+//! [`Work`] runs on each node and logs the call and the result of every operation, timed by a clock common to
+//! all nodes. [`check`] searches for a sequential order that explains all logs. Operations that a failed node
+//! left unfinished may or may not have taken effect.
 
 mod check;
 pub mod counter;

@@ -1,54 +1,54 @@
-//! Whether what overlapped in time can have happened one after the other.
+//! A linearizability checker for any object with a sequential specification.
 
 use std::collections::HashSet;
 use std::hash::Hash;
 
-/// Something whose state follows from what is done to it.
+/// The sequential specification of a shared object: its state and transitions.
 pub trait Object: Clone + Eq + Hash {
-    /// What is done, with what came of it if that is known.
+    /// An operation together with its outcome, if that is known.
     type Operation;
 
-    /// The state afterwards; none: it cannot have been so in this one.
+    /// Returns the state after `operation`, or `None` if its outcome is impossible in this state.
     fn after(&self, operation: &Self::Operation) -> Option<Self>;
 }
 
-/// Something that was done.
+/// An operation and the time interval in which it ran.
 #[derive(Clone, Debug)]
 pub struct Span<T> {
-    /// When it began.
+    /// The time of the call.
     pub called_ns: u64,
-    /// When it was over; none: nobody knows whether it was ever done.
+    /// The time of the return, or `None` if it never returned and may or may not have taken effect.
     pub returned_ns: Option<u64>,
-    /// What.
     pub operation: T,
 }
 
-/// At most so many things may overlap.
+/// Maximum number of concurrent operations, limited by the width of a bit mask.
 const OVERLAPS_MAX: usize = 64;
 
-/// Looks for an order: each thing is done at some moment between its call and its return. All states that are possible are followed from call to
-/// return, with what of the unfinished has been done in them (just-in-time linearization, Lowe 2016).
+/// Searches for an order in which each operation takes effect between its call and its return. Tracks all
+/// possible states, each with the set of pending operations already applied (just-in-time linearization, Lowe
+/// 2016).
 ///
 /// # Errors
-/// The first that cannot have returned what it did, by its place in `spans`.
+/// The index in `spans` of the first operation whose outcome is impossible.
 ///
 /// # Panics
-/// If too many overlap.
+/// If more than 64 operations overlap.
 pub fn explain<O: Object>(start: O, spans: &[Span<O::Operation>]) -> Result<(), usize> {
     let calls = spans.iter().enumerate().map(|(at, span)| (span.called_ns, false, at));
     let returns = spans.iter().enumerate().filter_map(|(at, span)| Some((span.returned_ns?, true, at)));
     let mut events: Vec<_> = calls.chain(returns).collect();
-    // At the same moment both may have been first: a call before a return allows more.
+    // At equal times, calls sort before returns, which allows either order.
     events.sort_unstable();
     let mut open: [Option<usize>; OVERLAPS_MAX] = [None; OVERLAPS_MAX];
     let mut possible = HashSet::from([(start, 0_u64)]);
     for (_, is_return, at) in events {
         if !is_return {
-            let free = open.iter().position(Option::is_none).expect("not so many overlap");
+            let free = open.iter().position(Option::is_none).expect("at most 64 operations overlap");
             open[free] = Some(at);
             continue;
         }
-        let place = open.iter().position(|one| *one == Some(at)).expect("it was called");
+        let place = open.iter().position(|one| *one == Some(at)).expect("a return follows its call");
         let (mut next, mut seen) = (HashSet::new(), possible.clone());
         let mut due: Vec<_> = possible.into_iter().collect();
         while let Some((state, done)) = due.pop() {

@@ -1,4 +1,4 @@
-//! A worker: some threads that do things to the same files as those of other workers.
+//! A worker: threads that run random operations on files shared with other workers, and log each one.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -18,48 +18,48 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::counter;
 use crate::event::{Act, Event, LOG_RECORD_BYTES, Outcome, Shelter, What};
 
-/// What can be done.
+/// A workload: one family of operations on one kind of shared object.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum Kind {
-    /// Small files are written and read whole.
+    /// Write and read whole one-page files
     Data,
-    /// Numbers in files that are mapped into memory.
+    /// Store and load values through shared mappings
     Mapped,
-    /// A log that all append to.
+    /// Append to a common log file and read it
     Log,
-    /// Names that come, go and become others.
+    /// Create, remove, rename and look up names
     Names,
-    /// Names that come, go and are replaced; needs no `RENAME_NOREPLACE`.
+    /// Create, remove, replace and look up names, without `RENAME_NOREPLACE`
     Replace,
-    /// Owners of files that root has made are changed and read.
+    /// Change and read the owners of files, which needs root
     Owner,
-    /// A directory that is listed while names come and go.
+    /// List a directory while entries are added and removed
     Listing,
-    /// A number that is counted up in the shelter of a lock.
+    /// Increment a counter under flock(2) and fcntl(2) locks
     Locks,
 }
 
-/// One worker's work.
+/// The parameters of one worker.
 #[derive(Args, Clone, Debug)]
 pub struct Work {
-    /// The directory that all use; whoever comes first fills it
+    /// The shared directory, which must have been prepared
     pub top: PathBuf,
-    /// Its number among all
+    /// This worker's number, unique among all workers
     #[arg(long)]
     pub worker: u32,
-    /// For how long
+    /// How long to run
     #[arg(long, value_name = "MS")]
     pub ms: u64,
-    /// Threads that work side by side
+    /// Number of concurrent threads
     #[arg(long, default_value_t = 2)]
     pub threads: u32,
-    /// What it does
+    /// The workloads to run
     #[arg(long, value_delimiter = ',', required = true)]
     pub kinds: Vec<Kind>,
-    /// Nothing is said to be done before it would survive a power cut
+    /// Sync each change before logging its return, so that it survives a power cut
     #[arg(long)]
     pub stable: bool,
-    /// Tell the time by the processor's counter, which runs at so many kHz
+    /// Use the CPU's time stamp counter, at this frequency, as the clock
     #[arg(long, value_name = "KHZ")]
     pub counter_khz: Option<u64>,
 }
@@ -67,10 +67,10 @@ pub struct Work {
 const FILES: u32 = 2;
 const NAMES: u32 = 3;
 
-/// Bytes of a file that is written whole: a page, which no reader sees in parts.
+/// The size of a data file: one page, so that reads and writes are atomic.
 const FILE_BYTES: usize = 4096;
 
-/// Longest pause between two things.
+/// The maximum pause between two operations of a thread.
 const PAUSE_US: u64 = 2000;
 
 struct Thread<'a> {
@@ -78,31 +78,31 @@ struct Thread<'a> {
     tell: &'a (dyn Fn(&Event) + Sync),
     number: u32,
     values: u64,
-    /// Names of its own in the list.
+    /// The entries that this thread has created in the listed directory.
     entered: Vec<u64>,
     readers: Vec<File>,
     mapped: Vec<Mapped>,
 }
 
-/// A number in a file, where all who have it mapped see it.
+/// A value at the start of a file, accessed through a shared mapping.
 struct Mapped(NonNull<AtomicU64>);
 
 impl Mapped {
     fn open(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let (access, shared) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED);
-        // SAFETY: the kernel chooses the place, which is this thread's until the program ends.
+        // SAFETY: the kernel chooses the address, and the mapping is never unmapped.
         let place = unsafe { mmap(std::ptr::null_mut(), FILE_BYTES, access, shared, &file, 0)? };
-        Ok(Self(NonNull::new(place.cast()).expect("a mapping is somewhere")))
+        Ok(Self(NonNull::new(place.cast()).expect("mmap returns a non-null address")))
     }
 
     fn number(&self) -> &AtomicU64 {
-        // SAFETY: it is mapped and aligned, and only ever used as this.
+        // SAFETY: the address is mapped and aligned, and is accessed only as an `AtomicU64`.
         unsafe { self.0.as_ref() }
     }
 
     fn sync(&self) -> io::Result<()> {
-        // SAFETY: it is mapped.
+        // SAFETY: the whole range is mapped.
         unsafe { msync(self.0.as_ptr().cast(), FILE_BYTES, MsyncFlags::SYNC) }.map_err(Into::into)
     }
 }
@@ -112,10 +112,10 @@ impl Work {
         self.top.join(format!("{name}-{number}"))
     }
 
-    /// Makes what all use; to be called once before anybody works.
+    /// Creates the shared files. Call it once, before any worker starts.
     ///
     /// # Errors
-    /// From the file system.
+    /// If a file cannot be created or synced.
     pub fn prepare(top: &Path) -> io::Result<()> {
         for directory in ["", "names", "list"] {
             std::fs::create_dir_all(top.join(directory))?;
@@ -129,14 +129,14 @@ impl Work {
         for number in 0..2 {
             std::fs::write(top.join(format!("count-{number}")), 0_u64.to_le_bytes())?;
         }
-        // Of all file systems, one that somebody else has frozen may never end.
+        // Not sync(2), which would block on any file system that another test has frozen.
         Ok(rustix::fs::syncfs(File::open(top)?)?)
     }
 
-    /// Works, and tells about it.
+    /// Runs the worker's threads for the configured time, passing each event to `log`.
     ///
     /// # Errors
-    /// The files are not as `prepare` makes them.
+    /// If the files made by `prepare` cannot be opened.
     pub fn run(&self, tell: impl Fn(&Event) + Sync) -> io::Result<()> {
         let tell: &(dyn Fn(&Event) + Sync) = &tell;
         let end = Instant::now() + Duration::from_millis(self.ms);
@@ -144,7 +144,7 @@ impl Work {
             let threads: Vec<_> = (0..self.threads)
                 .map(|number| scope.spawn(move || Thread::new(self, number, tell)?.work_until(end)))
                 .collect();
-            threads.into_iter().try_for_each(|thread| thread.join().expect("it says what is wrong"))
+            threads.into_iter().try_for_each(|thread| thread.join().expect("worker threads do not panic"))
         })
     }
 }
@@ -244,7 +244,7 @@ impl<'a> Thread<'a> {
     fn act(&self, act: Act) -> io::Result<Outcome> {
         let top = &self.work.top;
         let name = |number: u32| top.join(format!("names/{number}"));
-        // Whether a name is there is an answer.
+        // EEXIST and ENOENT are valid outcomes.
         let named = |done: io::Result<()>| match done {
             Ok(()) => self.sync_directory("names").map(|()| Outcome::Done),
             Err(why) if matches!(why.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists) => {
@@ -263,7 +263,7 @@ impl<'a> Thread<'a> {
                 self.readers[file as usize].read_exact_at(&mut bytes, 0)?;
                 let values = numbers(&bytes);
                 if values.iter().any(|value| *value != values[0]) {
-                    return Err(io::Error::other("parts of two writes"));
+                    return Err(io::Error::other("a read returned parts of two writes"));
                 }
                 return Ok(Outcome::Value(values[0]));
             }
@@ -299,7 +299,8 @@ impl<'a> Thread<'a> {
             }
             Act::Remove(number) => return named(std::fs::remove_file(name(number))),
             Act::Rename(from, to) => {
-                // One that replaces is more than one step to the kernel: where both names have turned out to be the same file, it has nothing to do.
+                // A replacing rename is not atomic in the kernel: it does nothing if its two lookups find the
+                // same file.
                 let done = renameat_with(CWD, name(from), CWD, name(to), RenameFlags::NOREPLACE);
                 return named(done.map_err(Into::into));
             }
@@ -307,7 +308,8 @@ impl<'a> Thread<'a> {
                 return match std::fs::read_link(name(number)) {
                     Ok(target) => parse(&target).map(Outcome::Value),
                     Err(why) if why.kind() == ErrorKind::NotFound => Ok(Outcome::Refused),
-                    // The link went between the kernel's lookup and its readlink, twice. That says nothing about the name.
+                    // The link was replaced between the kernel's lookup and readlink, twice. Retry, since
+                    // that reveals nothing about the name.
                     Err(why) if why.kind() == ErrorKind::StaleNetworkFileHandle => self.act(act),
                     Err(why) => Err(why),
                 };
@@ -334,7 +336,7 @@ impl<'a> Thread<'a> {
                 let before = u64::from_le_bytes(bytes);
                 file.write_all_at(&(before + 1).to_le_bytes(), 0)?;
                 self.sync(&file)?;
-                // Sometimes it goes with the file.
+                // Otherwise, closing the file releases the lock.
                 if fastrand::bool() {
                     lock(&file, shelter, false)?;
                 }
@@ -345,7 +347,8 @@ impl<'a> Thread<'a> {
     }
 }
 
-/// Waits for it. It is the open file's own, as threads are not told apart by fcntl(2) otherwise.
+/// Takes or releases the lock, waiting if necessary. Uses open file description locks, because plain fcntl(2)
+/// locks do not distinguish threads.
 fn lock(file: &File, shelter: Shelter, is_wanted: bool) -> io::Result<()> {
     match shelter {
         Shelter::Whole if is_wanted => Ok(flock(file, FlockOperation::LockExclusive)?),
@@ -354,7 +357,7 @@ fn lock(file: &File, shelter: Shelter, is_wanted: bool) -> io::Result<()> {
             let l_type = if is_wanted { libc::F_WRLCK } else { libc::F_UNLCK } as i16;
             let l_whence = libc::SEEK_SET as i16;
             let wanted = libc::flock { l_type, l_whence, l_start: 2, l_len: 4, l_pid: 0 };
-            // SAFETY: the kernel reads that structure.
+            // SAFETY: `wanted` is a valid `flock` structure, which the kernel only reads.
             let done = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLKW, &wanted) };
             if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
         }

@@ -1,10 +1,11 @@
-//! What can have happened, and what cannot.
+//! Tests the checker with linearizable and non-linearizable histories.
 
 use std::sync::Mutex;
 
 use history::{Act, Event, Kind, Outcome, What, Work, check};
 
-/// Each thing has its thread: begins, ends (0: never), what, and what came of it.
+/// Builds a history with one thread per operation, from call time, return time (0 for never), operation and
+/// outcome.
 fn history(things: &[(u64, u64, Act, Outcome)]) -> Vec<Event> {
     let mut events = Vec::new();
     for (number, (begin, end, act, outcome)) in things.iter().enumerate() {
@@ -26,7 +27,7 @@ fn what_overlaps_may_come_in_any_order() {
         (true, &[(1, 4, Write(0, 7), Done), (2, 3, Read(0), Value(0))]),
         (true, &[(1, 4, Write(0, 7), Done), (2, 3, Read(0), Value(7))]),
         (false, &[(1, 2, Write(0, 7), Done), (3, 4, Read(0), Value(0))]),
-        // Once seen, it stays.
+        // Once a read has seen the new value, a later read must see it too.
         (false, &[(1, 9, Write(0, 7), Done), (2, 3, Read(0), Value(7)), (4, 5, Read(0), Value(0))]),
         (true, &[(1, 0, Write(0, 7), Done), (2, 3, Read(0), Value(0)), (4, 5, Read(0), Value(7))]),
         (true, &[(1, 2, Make(0, 7), Done), (3, 6, Rename(0, 1), Done), (4, 5, Look(1), Value(7))]),
@@ -58,7 +59,8 @@ fn logs_and_lists() {
     }
 }
 
-/// Threads of one process, on whatever this machine's files are on. A page is not always read as it was written there.
+/// Threads on the local file system must produce a linearizable history. `Kind::Data` is omitted, because
+/// page reads there are not atomic.
 #[test]
 fn a_local_file_system_has_one_order() {
     let folder = tempfile::tempdir().unwrap();

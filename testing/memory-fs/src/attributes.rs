@@ -1,4 +1,4 @@
-//! What is known of an inode beside its content.
+//! Inode attributes, extended attributes and flags.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -14,7 +14,8 @@ use fuse::{Answer, Errno};
 use crate::node::{Body, State, now};
 use crate::{MemoryFs, Outcome, REQUESTS_ATTRIBUTE, VALID};
 
-/// The bits of `set` that say which time: this one, or now.
+/// The new value of one timestamp in a SETATTR: now if the bit `present` is set, `at` if the bit `given` is
+/// set, otherwise `None`.
 fn time(set: &SetattrIn, given: u32, present: u32, at: (u64, u32)) -> Option<Duration> {
     match set.valid & (given | present) {
         0 => None,
@@ -49,7 +50,7 @@ fn apply(state: &mut State, set: &SetattrIn) -> Result<(), Errno> {
     Ok(())
 }
 
-/// What GETXATTR and LISTXATTR answer: the size, or the bytes if there is room for them.
+/// Builds an xattr reply: the length if `size` is 0, otherwise the bytes, or ERANGE if they exceed `size`.
 fn sized(value: &[u8], room: u32) -> Outcome {
     match room as usize {
         0 => Ok(Answer::XattrSize(value.len() as u32)),
@@ -109,7 +110,7 @@ impl MemoryFs {
         Ok(Answer::Done)
     }
 
-    /// chattr(1) and project identifiers are remembered, and have no effect.
+    /// Handles the chattr(1) and project ID ioctls. The values are stored but have no effect.
     pub(crate) fn ioctl(&self, node: u64, ioctl: &IoctlIn, argument: &[u8]) -> Outcome {
         let node = self.nodes.get(node)?;
         let mut state = node.lock();

@@ -1,12 +1,13 @@
-//! The bytes of a regular file.
+//! The data of a regular file, stored in chunks.
 
 use std::io::IoSlice;
 
-/// Below glibc's threshold for mmap(2), so that the pages of removed files are used again.
+/// The chunk size is below glibc's mmap threshold, so that the memory of deleted files is reused.
 const CHUNK_BYTES: usize = 64 << 10;
 static ZEROES: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 
-/// Chunks that end where they were last written to; the rest of each is zero. An empty one is a hole.
+/// A file's data as fixed-size chunks. Each stores bytes only up to its last write, and reads as zeroes
+/// beyond; an empty chunk is a hole.
 #[derive(Debug, Default)]
 pub struct Content {
     chunks: Vec<Vec<u8>>,
@@ -14,7 +15,7 @@ pub struct Content {
     allocated: usize,
 }
 
-/// The pieces of `start..end` that lie in one chunk each: its number, and where in it.
+/// Splits `start..end` at chunk boundaries, yielding each chunk's index and the range within it.
 fn pieces(start: u64, end: u64) -> impl Iterator<Item = (usize, std::ops::Range<usize>)> {
     let chunk = CHUNK_BYTES as u64;
     (start / chunk..end.div_ceil(chunk)).filter(move |_| start < end).map(move |number| {
@@ -25,17 +26,17 @@ fn pieces(start: u64, end: u64) -> impl Iterator<Item = (usize, std::ops::Range<
 }
 
 impl Content {
-    /// Bytes up to the end of the file.
+    /// The file's size in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// Bytes that take memory.
+    /// The number of bytes stored in memory, excluding holes.
     pub fn allocated(&self) -> u64 {
         self.allocated as u64
     }
 
-    /// What is there of `length` bytes from `offset` on, in place.
+    /// Returns up to `length` bytes at `offset` as slices, without copying.
     pub fn read(&self, offset: u64, length: u32) -> Vec<IoSlice<'_>> {
         let end = self.size.min(offset.saturating_add(u64::from(length)));
         let mut parts = Vec::new();
@@ -48,7 +49,7 @@ impl Content {
         parts
     }
 
-    /// Writes `bytes` at `offset`.
+    /// Writes `bytes` at `offset`, extending the file if necessary.
     pub fn write(&mut self, offset: u64, mut bytes: &[u8]) {
         let end = offset + bytes.len() as u64;
         self.reach(end);
@@ -75,7 +76,7 @@ impl Content {
         }
     }
 
-    /// Cuts or extends the file.
+    /// Truncates the file, or extends it with a hole.
     pub fn resize(&mut self, size: u64) {
         if size < self.size {
             self.zero(size, self.size);
@@ -85,7 +86,7 @@ impl Content {
         self.reach(size);
     }
 
-    /// Makes `start..end` zero, as far as there is a file.
+    /// Zeroes the part of `start..end` that lies within the file.
     pub fn zero(&mut self, start: u64, end: u64) {
         for (number, within) in pieces(start, end.min(self.size)) {
             let chunk = &mut self.chunks[number];
@@ -99,7 +100,8 @@ impl Content {
         }
     }
 
-    /// The next byte from `offset` on that is data, or that is in a hole.
+    /// Returns the offset of the next data (if `data` is set) or hole at or after `offset`, at chunk
+    /// granularity.
     pub fn seek(&self, offset: u64, data: bool) -> Option<u64> {
         if offset >= self.size {
             return None;

@@ -1,4 +1,4 @@
-//! What files contain.
+//! The requests that access file data: read, write, fallocate, lseek and copy.
 
 use fuse::abi::{CopyFileRangeIn, FallocateIn, LseekIn, ReadIn, WRITE_KILL_SUIDGID, WriteIn};
 use fuse::{Answer, Call, Errno};
@@ -56,7 +56,7 @@ impl MemoryFs {
         let content = content(&mut state)?;
         let end = allocate.offset + allocate.length;
         match allocate.mode {
-            // Nothing is set aside: memory is there or it is not.
+            // Nothing is preallocated, because memory cannot be reserved.
             0 => content.resize(content.size().max(end)),
             KEEP_SIZE => {}
             PUNCH_HOLE | ZERO_RANGE_KEEP => content.zero(allocate.offset, end),
@@ -77,7 +77,8 @@ impl MemoryFs {
         found.map(Answer::Offset).ok_or(Errno::NXIO)
     }
 
-    /// One chunk at a time, so that a file can be copied into itself and no two are locked.
+    /// Copies a range piece by piece, locking one file at a time, so that source and destination may be the
+    /// same file.
     pub(crate) fn copy(&self, from: u64, copy: &CopyFileRangeIn) -> Result<u64, Errno> {
         const PIECE_BYTES: u32 = 1 << 20;
         let (from, to) = (self.nodes.get(from)?, self.nodes.get(copy.nodeid_out)?);

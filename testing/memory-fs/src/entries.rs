@@ -1,10 +1,10 @@
-//! The names of a directory.
+//! The entries of a directory.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::{OsStr, OsString};
 
-/// Names in the order of their making. A name keeps its place while others come and go, so that a listing in several
-/// parts has everything that was there throughout once.
+/// A directory's entries in creation order. Each keeps its readdir offset while others change, so a listing
+/// in several requests returns every unchanged entry once.
 #[derive(Debug, Default)]
 pub struct Entries {
     by_name: HashMap<OsString, (u64, u64)>,
@@ -12,16 +12,16 @@ pub struct Entries {
     last_place: u64,
 }
 
-/// Places up to this are `.` and `..`.
+/// The readdir offsets up to this value belong to `.` and `..`.
 const PLACES_RESERVED: u64 = 2;
 
 impl Entries {
-    /// The node behind a name.
+    /// Returns the inode number of the entry `name`.
     pub fn get(&self, name: &OsStr) -> Option<u64> {
         self.by_name.get(name).map(|&(_, node)| node)
     }
 
-    /// Names a node; whatever had the name has lost it.
+    /// Adds an entry, replacing any existing one of the same name.
     pub fn insert(&mut self, name: &OsStr, node: u64) {
         self.remove(name);
         self.last_place = self.last_place.max(PLACES_RESERVED) + 1;
@@ -29,19 +29,19 @@ impl Entries {
         self.by_place.insert(self.last_place, (name.to_owned(), node));
     }
 
-    /// Takes a name away.
+    /// Removes an entry and returns its inode number.
     pub fn remove(&mut self, name: &OsStr) -> Option<u64> {
         let (place, node) = self.by_name.remove(name)?;
         self.by_place.remove(&place);
         Some(node)
     }
 
-    /// Whether there is no name.
+    /// Returns whether the directory has no entries besides `.` and `..`.
     pub fn is_empty(&self) -> bool {
         self.by_name.is_empty()
     }
 
-    /// Place, name and node of everything behind `place`.
+    /// Iterates over the offset, name and inode of each entry after the readdir offset `offset`.
     pub fn after(&self, place: u64) -> impl Iterator<Item = (u64, &OsStr, u64)> {
         self.by_place.range(place + 1..).map(|(&place, (name, node))| (place, name.as_os_str(), *node))
     }

@@ -1,8 +1,7 @@
-//! A file system in memory on the FUSE session of this project: small, but whole. What it needs for an operation is what
-//! FUSE needs, so it is the floor that others are measured against; and its tests are the session's tests against the
-//! real kernel.
+//! A minimal but complete in-memory file system on Lockstep's FUSE server. It does almost no work, so it is
+//! the baseline for FUSE overhead in benchmarks. Its tests exercise the `fuse` crate against the real kernel.
 //!
-//! Locks are the kernel's own, access control lists are refused.
+//! File locks are left to the kernel, and ACLs are not supported.
 
 mod attributes;
 mod content;
@@ -21,25 +20,25 @@ use fuse::{Answer, Call, Errno, Mount, MountFlags, Operation, Request, Wishes};
 
 use crate::table::Table;
 
-/// Nobody else changes anything: what the kernel knows stays right.
+/// The timeout of cached attributes and entries. It can be long, because all changes go through the kernel.
 const VALID: Duration = Duration::from_secs(3600);
 
-/// What a handler gives back.
+/// The reply to a request, or its error number.
 type Outcome = Result<Answer, Errno>;
 
-/// The root's attribute whose value is a line for each kind of request since the mount: its name and how many came.
+/// A virtual xattr of the root directory that lists each FUSE opcode received since mounting, with its count.
 pub const REQUESTS_ATTRIBUTE: &str = "user.memory-fs.requests";
 
-/// How the kernel is told to use the file system.
+/// The optional FUSE features that the file system negotiates.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Manner {
-    /// Files are opened and closed without a request.
+    /// The kernel opens and closes files without OPEN and RELEASE requests.
     pub stateless: bool,
-    /// The kernel collects writes.
+    /// The kernel's writeback cache is enabled.
     pub writeback: bool,
 }
 
-/// The file system.
+/// An in-memory file system. The FUSE server's threads call `serve` concurrently.
 #[derive(Debug)]
 pub struct MemoryFs {
     nodes: Table,
@@ -48,12 +47,12 @@ pub struct MemoryFs {
 }
 
 impl MemoryFs {
-    /// With nothing but its root.
+    /// Creates a file system with an empty root directory.
     pub fn new(manner: Manner) -> Self {
         Self { nodes: Table::new(), manner, requests: [const { AtomicU64::new(0) }; 64] }
     }
 
-    /// What it asks of INIT.
+    /// The features and limits to request in the INIT reply.
     pub fn wishes(&self) -> Wishes {
         let mut flags = InitFlags::ASYNC_READ
             .or(InitFlags::ASYNC_DIO)
@@ -70,7 +69,7 @@ impl MemoryFs {
         if self.manner.writeback {
             flags = flags.or(InitFlags::WRITEBACK_CACHE);
         }
-        // Who is not asked about an open cannot truncate at it.
+        // Atomic `O_TRUNC` needs OPEN requests.
         flags = flags.or(if self.manner.stateless {
             InitFlags::NO_OPEN_SUPPORT
         } else {
@@ -85,10 +84,10 @@ impl MemoryFs {
         }
     }
 
-    /// Mounts on `directory`.
+    /// Mounts a FUSE file system on `directory`, and returns its device for the server.
     ///
     /// # Errors
-    /// As `Mount::attach`.
+    /// If /dev/fuse cannot be opened or mount(2) fails.
     pub fn attach(directory: &Path) -> std::io::Result<fuse::Device> {
         let mount = Mount {
             source: "memory",
@@ -105,7 +104,7 @@ impl MemoryFs {
         mount.attach(directory)
     }
 
-    /// Answers one request.
+    /// Executes one request and sends its reply.
     pub fn serve(&self, call: Call) {
         let request = call.request();
         self.requests[request.opcode as usize % self.requests.len()].fetch_add(1, Ordering::Relaxed);
@@ -167,7 +166,8 @@ impl MemoryFs {
             Operation::Tmpfile(create) => self.make_nameless(request, create),
             Operation::Unlink(name) => self.unlink(node, name),
             Operation::Write(write, bytes) => self.write(node, write, bytes),
-            // Nothing to do for FLUSH, FSYNC, ACCESS and opened directories: the kernel learns that and does not ask again.
+            // After ENOSYS, the kernel stops sending FLUSH, FSYNC, ACCESS and OPENDIR, none of which is
+            // needed.
             _ => Err(Errno::NOSYS),
         }
     }
@@ -180,7 +180,7 @@ impl MemoryFs {
         Ok(Answer::Opened(OpenOut { open_flags, ..OpenOut::default() }))
     }
 
-    /// As large as anybody likes: memory says when it is enough.
+    /// Reports a huge size, since the only real limit is memory.
     fn usage(&self) -> StatfsOut {
         let blocks = 1 << 28;
         StatfsOut {

@@ -1,5 +1,5 @@
-//! Directories: finding, making, removing, renaming. The kernel locks a directory while one of its names changes, so
-//! no two changes of one meet here.
+//! Namespace requests: lookup, create, remove, rename and readdir. The kernel locks a directory during each
+//! change, so changes to one directory never race.
 
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ fn is_directory(state: &State) -> bool {
     matches!(state.body, Body::Directory(..))
 }
 
-/// The answer that counts as a lookup.
+/// Builds an entry reply and counts it as one kernel lookup.
 fn found(node: &Node) -> EntryOut {
     let mut state = node.lock();
     state.lookups += 1;
@@ -130,7 +130,7 @@ impl MemoryFs {
         Ok(Answer::Entry(found(&node)))
     }
 
-    /// A name less for `child`, which is none of a directory's.
+    /// Drops one link of `child` after its entry was removed, or all links of a directory.
     fn release(&self, child: &Node) {
         let mut state = child.lock();
         state.nlink = if is_directory(&state) { 0 } else { state.nlink - 1 };
@@ -163,7 +163,8 @@ impl MemoryFs {
         Ok(Answer::Done)
     }
 
-    /// The kernel has seen to it that a directory replaces only directories, and none is moved into itself.
+    /// Handles RENAME. The kernel has already checked the file types, and that no directory moves into
+    /// itself.
     pub(crate) fn rename(&self, from: (u64, &OsStr), to: (u64, &OsStr), flags: u32) -> Outcome {
         let (old, new) = (self.nodes.get(from.0)?, self.nodes.get(to.0)?);
         let moved = entries(&mut old.lock())?.get(from.1).ok_or(Errno::NOENT)?;
@@ -201,7 +202,8 @@ impl MemoryFs {
         Ok(Answer::Done)
     }
 
-    /// Gives `child`, which was in `from`, its place in `to`.
+    /// Adds the entry for `child` to the directory `to`. For a directory, also moves its `..` link there from
+    /// `from`.
     fn place(&self, child: u64, from: &Node, to: (&Node, &OsStr)) -> Result<(), Errno> {
         entries(&mut to.0.lock())?.insert(to.1, child);
         let child = self.nodes.get(child)?;
@@ -216,7 +218,7 @@ impl MemoryFs {
         Ok(())
     }
 
-    /// READDIR and READDIRPLUS.
+    /// Handles READDIR, or READDIRPLUS if `plus` is set.
     pub(crate) fn list(&self, node: u64, read: &ReadIn, plus: bool) -> Outcome {
         let node = self.nodes.get(node)?;
         let state = node.lock();
@@ -226,7 +228,7 @@ impl MemoryFs {
         let dots = dots.into_iter().filter(|&(place, ..)| place > read.offset);
         for (next_offset, name, ino) in dots.chain(entries.after(read.offset)) {
             let is_dot = next_offset <= 2;
-            // The directory itself is locked, and a name in it is none of its own.
+            // `.` is the directory that is already locked, so do not lock the dot entries.
             let child = if is_dot { None } else { Some(self.nodes.get(ino)?) };
             let kind = child.as_ref().map_or(libc::S_IFDIR, |child| child.lock().mode & libc::S_IFMT) >> 12;
             let entry = Entry { ino, next_offset, kind, name };

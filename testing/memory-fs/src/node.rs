@@ -1,4 +1,4 @@
-//! An inode.
+//! In-memory inodes.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -10,18 +10,18 @@ use fuse::abi::{Attr, FsXattr};
 use crate::content::Content;
 use crate::entries::Entries;
 
-/// What makes it a directory, a file, or something else.
+/// The type of an inode, with its content.
 #[derive(Debug)]
 pub enum Body {
-    /// With the directory above.
+    /// A directory's entries and the inode number of its parent.
     Directory(Entries, u64),
     File(Content),
     Symlink(OsString),
-    /// FIFO, socket or device.
+    /// A FIFO, socket or device node.
     Special,
 }
 
-/// What may change.
+/// The mutable attributes and content of an inode.
 #[derive(Debug)]
 pub struct State {
     pub body: Body,
@@ -34,22 +34,22 @@ pub struct State {
     pub mtime: Duration,
     pub ctime: Duration,
     pub xattrs: BTreeMap<OsString, Vec<u8>>,
-    /// `FS_*_FL` of chattr(1).
+    /// The chattr(1) flags, as `FS_*_FL` bits.
     pub inode_flags: u32,
-    /// Of `FS_IOC_FSSETXATTR`.
+    /// The values last set with `FS_IOC_FSSETXATTR`.
     pub project: FsXattr,
-    /// References of the kernel: FORGET takes them back.
+    /// The kernel's lookup count, which FORGET decrements.
     pub lookups: u64,
 }
 
-/// An inode.
+/// An inode: its number, and its state behind a mutex.
 #[derive(Debug)]
 pub struct Node {
     pub ino: u64,
     state: Mutex<State>,
 }
 
-/// Since 1970.
+/// The current time since the Unix epoch.
 pub fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
@@ -85,7 +85,7 @@ impl State {
         }
     }
 
-    /// As the kernel wants it.
+    /// Converts the inode's attributes to their FUSE form.
     pub fn attributes(&self, ino: u64) -> Attr {
         let (size, blocks) = match &self.body {
             Body::File(content) => (content.size(), content.allocated().div_ceil(512)),
@@ -113,14 +113,14 @@ impl State {
         }
     }
 
-    /// Content has changed.
+    /// Sets mtime and ctime to now, after a change of content.
     pub fn modified(&mut self) {
         self.mtime = now();
         self.ctime = self.mtime;
     }
 
-    /// What a write or a change of owner does to a program that runs as somebody else. Without the group's permission to
-    /// execute, sgid means something else and stays.
+    /// Clears setuid and setgid after a write or a change of owner. Setgid stays on a file that is not
+    /// group-executable, where it means mandatory locking.
     pub fn drop_privileges(&mut self) {
         self.mode &= !libc::S_ISUID;
         if self.mode & libc::S_IXGRP != 0 {

@@ -1,4 +1,4 @@
-//! All inodes by their numbers.
+//! The inode table.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use fuse::abi::ROOT_ID;
 use crate::entries::Entries;
 use crate::node::{Body, Node, State};
 
-/// So that threads rarely meet.
+/// Number of independently locked parts of the table, to reduce contention.
 const SHARDS: usize = 64;
 
 type Shard = HashMap<u64, Arc<Node>>;
@@ -37,8 +37,10 @@ impl Table {
         self.shards[ino as usize % SHARDS].write().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the inode with number `ino`.
+    ///
     /// # Errors
-    /// ESTALE: it has been forgotten.
+    /// ESTALE if it has been dropped.
     pub fn get(&self, ino: u64) -> Result<Arc<Node>, Errno> {
         self.read(ino).get(&ino).cloned().ok_or(Errno::STALE)
     }
@@ -50,7 +52,7 @@ impl Table {
         node
     }
 
-    /// The kernel has given `count` references back.
+    /// Handles a FORGET of `count` lookups, dropping the inode if it is then unused.
     pub fn forget(&self, ino: u64, count: u64) {
         let Ok(node) = self.get(ino) else { return };
         let mut state = node.lock();
@@ -58,14 +60,14 @@ impl Table {
         self.drop_unused(ino, &state);
     }
 
-    /// An inode without name and reference is gone.
+    /// Drops the inode if it has neither links nor kernel lookups.
     pub fn drop_unused(&self, ino: u64, state: &State) {
         if state.lookups == 0 && state.nlink == 0 {
             self.write(ino).remove(&ino);
         }
     }
 
-    /// Inodes that there are.
+    /// The number of inodes in the table.
     pub fn len(&self) -> u64 {
         (0..SHARDS as u64).map(|shard| self.read(shard).len() as u64).sum()
     }

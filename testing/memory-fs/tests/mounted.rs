@@ -1,4 +1,4 @@
-//! Every operation, asked by the real kernel.
+//! Tests every operation through a real kernel mount.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -10,14 +10,14 @@ use fuse::{Errno, MountFlags, Server};
 use memory_fs::{Manner, MemoryFs, REQUESTS_ATTRIBUTE};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, RenameFlags, SeekFrom, StatxFlags, XattrFlags};
 
-/// A mounted file system, unmounted at the end.
+/// A mounted file system that is unmounted on drop.
 struct Mounted {
     directory: tempfile::TempDir,
     server: Option<JoinHandle<std::io::Result<()>>>,
 }
 
 impl Mounted {
-    /// None, said loudly, where it cannot be.
+    /// Mounts a new file system. Without root or /dev/fuse, prints a skip message and returns `None`.
     fn new(test: &str, manner: Manner) -> Option<Self> {
         if !rustix::process::geteuid().is_root() || !Path::new("/dev/fuse").exists() {
             eprintln!("skip {test}: needs root and /dev/fuse");
@@ -90,7 +90,7 @@ fn names() {
     assert_eq!(node.metadata().unwrap().rdev(), device);
 }
 
-/// A listing that goes on for many requests has every name once, also while names come and go.
+/// A listing that spans many requests returns every unchanged entry, even while others are removed.
 #[test]
 fn a_large_directory() {
     let Some(fs) = Mounted::new("a_large_directory", Manner::default()) else { return };
@@ -128,7 +128,7 @@ fn content() {
     assert!(read[..1 << 20].iter().chain(&read[2 << 20..3 << 20]).all(|&byte| byte == 0));
     assert!(read[1 << 20..2 << 20] == bytes[..1 << 20] && read[3 << 20..] == bytes[2 << 20..]);
 
-    // std copies with copy_file_range(2).
+    // `fs::copy` uses copy_file_range(2).
     fs::copy(&path, fs.path("copy")).unwrap();
     assert!(fs::read(fs.path("copy")).unwrap() == read);
 
@@ -187,7 +187,7 @@ fn attributes() {
     assert_eq!(rustix::fs::ioctl_getflags(&file).unwrap(), flags);
 }
 
-/// What is said in docs of `fuse::Mount`.
+/// The mount appears in /proc/mounts as the documentation of `fuse::Mount` describes.
 #[test]
 fn the_mount_table() {
     let Some(fs) = Mounted::new("the_mount_table", Manner::default()) else { return };
@@ -205,7 +205,7 @@ fn the_mount_table() {
     File::create(fs.path("file")).unwrap();
 }
 
-/// Each manner does the same with its own requests.
+/// Files behave the same with each set of features, and the stateless mode sends no further OPEN requests.
 #[test]
 fn manners() {
     let stateless = Manner { stateless: true, writeback: false };
@@ -217,7 +217,7 @@ fn manners() {
             assert_eq!(fs::read(fs.path("file")).unwrap(), format!("round {round}").as_bytes());
         }
         let opens = fs.requests().lines().find_map(|line| line.strip_prefix("OPEN ").map(str::to_owned));
-        // The first is refused, and then there are no more.
+        // The first OPEN gets ENOSYS, and the kernel sends no more.
         assert_eq!(opens.as_deref() == Some("1"), manner.stateless, "{manner:?}: {}", fs.requests());
         assert!(fs::symlink_metadata(fs.path(OsStr::new("none").to_str().unwrap())).is_err());
     }

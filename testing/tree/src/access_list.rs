@@ -1,37 +1,37 @@
-//! POSIX access lists as the kernel passes them: `posix_acl_xattr_header` and its entries, little-endian.
+//! Encodes and decodes POSIX ACLs in the kernel's little-endian xattr format (`posix_acl_xattr_header`).
 
-/// The list that rules access.
+/// The xattr name of a file's access ACL.
 pub const ACCESS: &str = "system.posix_acl_access";
 
-/// The one that new files in a directory get.
+/// The xattr name of a directory's default ACL, which new files inherit.
 pub const DEFAULT: &str = "system.posix_acl_default";
 
 const VERSION: u32 = 2;
 
-/// Who an entry is about: its tag in the list and its letter.
+/// The on-disk tag and the setfacl(1) letter of each `Tag`.
 const TAGS: [(u16, &str); 6] = [(0x01, "u"), (0x02, "u"), (0x04, "g"), (0x08, "g"), (0x10, "m"), (0x20, "o")];
 
-/// The id of entries that name nobody.
+/// The ID stored in entries that name no user or group (`ACL_UNDEFINED_ID`).
 const NOBODY: u32 = u32::MAX;
 
-/// Who gets what. Entries stand in this order in a list.
+/// The kind of an ACL entry. An ACL's entries must be in this order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Who {
-    /// The owner.
+    /// The file's owner (`ACL_USER_OBJ`).
     Owner = 0,
-    /// A user.
+    /// A user named by ID (`ACL_USER`).
     User = 1,
-    /// The owning group.
+    /// The file's group (`ACL_GROUP_OBJ`).
     OwningGroup = 2,
-    /// A group.
+    /// A group named by ID (`ACL_GROUP`).
     Group = 3,
-    /// The most that a user, a group or the owning group gets.
+    /// The upper bound on the permissions of named users and all groups (`ACL_MASK`).
     Mask = 4,
-    /// Everybody else.
+    /// All processes that match no other entry (`ACL_OTHER`).
     Others = 5,
 }
 
-/// A list of who may do what: bits as in a mode, and an id for a user or a group.
+/// Encodes an ACL from entries of tag, ID and `rwx` bits. The ID is used only for named users and groups.
 pub fn encode(entries: &[(Who, u32, u16)]) -> Vec<u8> {
     let mut list = VERSION.to_le_bytes().to_vec();
     for (who, id, bits) in entries {
@@ -43,7 +43,7 @@ pub fn encode(entries: &[(Who, u32, u16)]) -> Vec<u8> {
     list
 }
 
-/// A list as setfacl(1) writes it; none if it is not one.
+/// Formats an encoded ACL in the syntax of setfacl(1). Returns `None` if it is malformed.
 pub fn text(list: &[u8]) -> Option<String> {
     let entries = list.strip_prefix(&VERSION.to_le_bytes())?;
     let entries = entries.chunks(8).map(|entry| {

@@ -1,8 +1,8 @@
-//! Changes a tree at random and knows what must come of it.
+//! Applies random operations to a tree and checks each against a model.
 //!
-//! All follows from a seed: whoever knows it and the number of a step knows the tree after it, without having seen the steps
-//! before. So one mount may go on where another has stopped, and what a power cut has left can be compared with every moment
-//! before it.
+//! The sequence depends only on a seed, so the expected tree after any step can be computed without a file
+//! system. One mount can therefore continue where another stopped, and the state after a power cut can be
+//! compared with every earlier step.
 
 mod draw;
 mod extents;
@@ -25,10 +25,10 @@ use perform::Performer;
 
 pub use survival::check_survival;
 
-/// Steps of a turn. At its end every file is closed, so that another mount may go on.
+/// Number of steps in a turn. All files are closed at its end, so that another mount can continue.
 pub const TURN_STEPS: u64 = 500;
 
-/// A history that follows from its seed, at one moment.
+/// A seeded sequence of operations, and the model of the tree after the current step.
 pub struct History {
     seed: u64,
     random: Rng,
@@ -36,31 +36,31 @@ pub struct History {
     step: u64,
 }
 
-/// A step, and how it must end.
+/// A generated operation and its expected result.
 struct Drawn {
     operation: Operation,
     expected: Result<(), Errno>,
 }
 
 impl History {
-    /// At its beginning: an empty tree.
+    /// Starts the sequence for `seed` at step 0, with an empty tree.
     pub fn new(seed: u64) -> Self {
         Self { seed, random: Rng::with_seed(seed), model: model::Model::default(), step: 0 }
     }
 
-    /// How many steps have been.
+    /// The number of steps taken so far.
     pub fn step(&self) -> u64 {
         self.step
     }
 
-    /// Goes on to a later moment.
+    /// Advances the model to step number `step`, without touching a file system.
     pub fn advance_to(&mut self, step: u64) {
         while self.step < step {
             self.next();
         }
     }
 
-    /// The tree at this moment.
+    /// The expected manifest after the current step.
     pub fn manifest(&self) -> Manifest {
         self.model.manifest()
     }
@@ -75,7 +75,7 @@ impl History {
         Drawn { operation, expected }
     }
 
-    /// That the tree at `top` is as it must be at this moment.
+    /// Checks that the tree at `top` matches the model after the current step.
     pub fn check(&self, top: &Path) -> anyhow::Result<()> {
         let mut text = Vec::new();
         scan(top, &mut text)?;
@@ -86,16 +86,16 @@ impl History {
             .with_context(|| format!("seed {}, after step {}", self.seed, self.step))
     }
 
-    /// Does one more step on the tree at `top`, too.
+    /// Takes the next step in the model and on the real tree, and compares the results.
     fn perform(&mut self, performer: &mut Performer) -> anyhow::Result<Operation> {
-        // What is read is what was there before.
+        // A read does not change the model, so it can be compared afterwards.
         let Drawn { operation, expected } = self.next();
         let found = performer.perform(&operation);
-        // What `chattr` forbids a FUSE daemon is asked last; then there may be another reason, too.
+        // With FUSE, chattr flags are checked last, so another error may take precedence over EPERM.
         let is_refused = expected == Err(Errno::PERM) && found.is_err();
         ensure!(found == expected || is_refused, "{operation:?}: expected {expected:?}, found {found:?}");
         if let Operation::Read { file, offset, bytes } = &operation {
-            // After a turn's last step its files are closed.
+            // On a turn's last step, the model has already closed its files.
             if !self.step.is_multiple_of(TURN_STEPS) {
                 let found = performer.read(file, *offset, *bytes)?;
                 let expected = self.model.read(file, *offset, *bytes)?;
@@ -115,8 +115,8 @@ impl History {
     }
 }
 
-/// Takes turns on the tree at `top`, which others have brought to where the first begins: checks it, changes it, and checks
-/// it again. The file `stable` always has the number of the last step that a sync has followed.
+/// Runs the given turns on the tree at `top`, checking the whole tree before and after. Earlier turns must
+/// have been applied already. After each sync, writes the step's number to the file `stable`.
 pub fn churn(top: &Path, seed: u64, turns: Range<u64>, stable: Option<&Path>) -> anyhow::Result<()> {
     let mut history = History::new(seed);
     history.advance_to(turns.start * TURN_STEPS);
@@ -126,7 +126,7 @@ pub fn churn(top: &Path, seed: u64, turns: Range<u64>, stable: Option<&Path>) ->
         let done = history.perform(&mut performer);
         let operation = done.with_context(|| format!("seed {seed}, step {}", history.step()))?;
         if let Some(stable) = stable.filter(|_| operation == Operation::Sync) {
-            // Whoever looks sees the old number or the new one, however this ends.
+            // Replace the file atomically, so that a reader never sees a partial number.
             let new = stable.with_extension("new");
             fs::write(&new, history.step().to_string())?;
             fs::rename(&new, stable)?;

@@ -1,4 +1,4 @@
-//! The same as programs: they run wherever the tree is mounted.
+//! The workloads as subcommands, so that they can run wherever the file system is mounted.
 
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
@@ -9,54 +9,54 @@ use crate::churn::{self, TURN_STEPS};
 use crate::populate::{self, Plan};
 use crate::{held, manifest};
 
-/// What to do with a tree.
+/// A workload to run on a mounted tree.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// Describe a tree, one line for each name
+    /// Print the manifest of a tree, with one line per path
     Manifest {
-        /// Its top
+        /// The root of the tree
         top: PathBuf,
     },
-    /// Fill an empty file system with one of everything
+    /// Fill an empty file system with every kind of file
     Populate {
-        /// Where it is mounted
+        /// The mount point
         top: PathBuf,
-        /// What the contents follow from
+        /// The seed for file contents
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// Names in the largest directory
+        /// Number of entries in the largest directory
         #[arg(long, default_value_t = 6_000)]
         entries: u32,
     },
-    /// Change a tree at random and check it before and after
+    /// Apply random operations to a tree, and check it before and after
     Churn {
-        /// Its top, empty before the first turn
+        /// The root of the tree, which must be empty before turn 0
         top: PathBuf,
-        /// What everything follows from
+        /// The seed for the sequence of operations
         #[arg(long)]
         seed: u64,
-        /// The first turn; those before it have been taken
+        /// The first turn to run; earlier turns must have been applied already
         #[arg(long, default_value_t = 0)]
         from: u64,
-        /// How many turns
+        /// Number of turns to run
         #[arg(long, default_value_t = 1, help = format!("How many turns of {TURN_STEPS} steps"))]
         turns: u64,
-        /// A file for the number of the last step that is stable
+        /// Write the number of the last durable step to this file
         #[arg(long, value_name = "FILE")]
         stable: Option<PathBuf>,
     },
-    /// Keep files open that have no name any more
+    /// Create unlinked files and keep them open until killed
     Hold {
-        /// Where they are made
+        /// The directory in which to create the files
         top: PathBuf,
     },
 }
 
 impl Command {
-    /// Does it; what it tells goes to standard output.
+    /// Runs the workload, printing any result to standard output.
     ///
     /// # Errors
-    /// What was not as it must be.
+    /// If a system call fails, or the tree differs from the model.
     pub fn run(self) -> anyhow::Result<()> {
         let mut output = BufWriter::new(io::stdout().lock());
         match self {

@@ -1,4 +1,4 @@
-//! What a file holds: one number for its bytes, however it is stored, and where it has data.
+//! Computes a file's content digest, which is independent of its holes, and lists its data extents.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -6,16 +6,17 @@ use std::os::fd::AsFd;
 use rustix::fs::SeekFrom;
 use xxhash_rust::xxh64::Xxh64;
 
-/// What the digest looks at in one go. Larger than any block of a file system here.
+/// The unit in which the digest skips zeroes. No file system under test has larger blocks.
 pub const PIECE_BYTES: usize = 4096;
 
-/// A file up to this size is read as a whole, whatever the file system says about its holes.
+/// Files up to this size are read completely, without trusting their reported holes.
 const READ_WHOLE_BYTES_MAX: u64 = 64 << 20;
 
-/// How much is read at once, in bytes.
+/// The size of one read request.
 const READ_BYTES: usize = 64 * PIECE_BYTES;
 
-/// A number for the bytes of a file. A piece of zeros counts like none, so that a sparse file need not be made up.
+/// A hash of a file's content that ignores all-zero pieces, so that the holes of a sparse file need not be
+/// read.
 pub struct Digest(Xxh64);
 
 impl Default for Digest {
@@ -25,7 +26,8 @@ impl Default for Digest {
 }
 
 impl Digest {
-    /// Adds what is at `offset`, a multiple of [`PIECE_BYTES`], in rising order; only the file's last piece may be short.
+    /// Hashes the data at `offset`, a multiple of [`PIECE_BYTES`]. Offsets must ascend, and only the file's
+    /// last piece may be short.
     pub fn add(&mut self, offset: u64, bytes: &[u8]) {
         for (index, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
             if piece.iter().any(|byte| *byte != 0) {
@@ -35,13 +37,13 @@ impl Digest {
         }
     }
 
-    /// The number.
+    /// The digest as 16 hexadecimal digits.
     pub fn text(&self) -> String {
         format!("{:016x}", self.0.digest())
     }
 }
 
-/// Where a file has data, as SEEK_DATA and SEEK_HOLE say.
+/// Returns the start and end of each data extent, according to `SEEK_DATA` and `SEEK_HOLE`.
 pub fn extents(file: impl AsFd, size_bytes: u64) -> io::Result<Vec<(u64, u64)>> {
     let mut extents = Vec::new();
     let mut at = 0;
@@ -61,7 +63,7 @@ pub fn extents(file: impl AsFd, size_bytes: u64) -> io::Result<Vec<(u64, u64)>> 
     Ok(extents)
 }
 
-/// The digest of an open file.
+/// Computes the digest of an open file. For a large file, reads only `extents`.
 pub fn digest(file: impl AsFd, size_bytes: u64, extents: &[(u64, u64)]) -> io::Result<Digest> {
     let mut digest = Digest::default();
     if size_bytes <= READ_WHOLE_BYTES_MAX {
@@ -69,7 +71,7 @@ pub fn digest(file: impl AsFd, size_bytes: u64, extents: &[(u64, u64)]) -> io::R
         return Ok(digest);
     }
     let piece = PIECE_BYTES as u64;
-    // Extents may meet within a piece, which is read once.
+    // Two extents may share a piece, which must be hashed only once.
     let mut done = 0;
     for (start, end) in extents {
         let start = (start / piece * piece).max(done);
@@ -86,7 +88,7 @@ fn add_range(digest: &mut Digest, file: impl AsFd, mut at: u64, end: u64) -> io:
         let mut filled = 0;
         while filled < wanted {
             match rustix::io::pread(&file, &mut buffer[filled..wanted], at + filled as u64)? {
-                0 => return Err(io::Error::other(format!("it ends at {}", at + filled as u64))),
+                0 => return Err(io::Error::other(format!("unexpected end of file at {}", at + filled as u64))),
                 count => filled += count,
             }
         }

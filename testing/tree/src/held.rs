@@ -1,4 +1,4 @@
-//! Files without a name that somebody has open: a power cut leaves them to whoever mounts the disk next.
+//! Keeps unlinked files open, so that a power cut leaves them for the next mount to free.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -7,10 +7,11 @@ use std::path::Path;
 
 use crate::pattern;
 
-/// Sizes: in a dinode, in blocks, and with a tree of pointers.
+/// File sizes that are empty, stuffed, directly mapped, and mapped through indirect blocks.
 const SIZES: [usize; 4] = [0, 100, 30_000, 3_000_000];
 
-/// Makes them at `top`, syncs the file system, says `held`, and keeps them open until this process is ended.
+/// Creates and unlinks files in `top`, syncs the file system, prints `held`, and keeps them open until the
+/// process is killed.
 pub fn hold(top: &Path, into: &mut dyn Write) -> anyhow::Result<()> {
     let mut held = Vec::new();
     for size in SIZES {

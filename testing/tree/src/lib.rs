@@ -1,6 +1,7 @@
-//! A tree of files on whatever is mounted there: filled with one of everything, changed at random by a seed, and described.
+//! File system test workloads: fills a mounted tree with every kind of file (`populate`), changes it at
+//! random against a model (`churn`), and describes it as text (`manifest`).
 //!
-//! Two file systems that should be the same are treated alike and their descriptions compared.
+//! To compare two file system implementations, run the same workload on both and compare the manifests.
 
 pub mod access_list;
 pub mod churn;

@@ -1,4 +1,5 @@
-//! What a tree is: everything that can be asked about it, one line for each name. Two of them say where trees differ.
+//! Manifests: textual descriptions of everything observable about a tree, with one line per path, for
+//! comparing trees.
 
 mod difference;
 mod scan;
@@ -10,39 +11,39 @@ use anyhow::Context;
 pub use difference::Compared;
 pub use scan::{digest_of, flag_letters, scan};
 
-/// A value that may be anything.
+/// A field value that matches any other value.
 pub const ANYTHING: &str = "*";
 
-/// What is known of one name, by field.
+/// The properties of one path, such as `size` or `mode`, by name.
 pub type Fields = BTreeMap<String, String>;
 
-/// A tree, by path; `.` is its root.
+/// A description of a tree, keyed by path; `.` is the root.
 ///
-/// As text, a line is the path and its fields, `NAME=VALUE`, with tabs between. Bytes of names and values that are no plain
-/// ASCII are escaped as in Rust's byte strings.
+/// In text form, each line has a path and its `NAME=VALUE` fields, separated by tabs. Bytes that are not
+/// printable ASCII are escaped as in Rust byte strings.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Manifest {
-    /// Fields stay text until somebody asks: a manifest may have 100,000 lines.
+    /// The fields stay unparsed until needed, because a manifest may have 100,000 lines.
     lines: BTreeMap<String, String>,
 }
 
 impl Manifest {
-    /// From its text.
+    /// Parses the text form of a manifest.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         let line = |line: &str| {
             let (path, fields) =
-                line.split_once('\t').with_context(|| format!("no manifest's line: {line}"))?;
+                line.split_once('\t').with_context(|| format!("malformed manifest line: {line}"))?;
             Ok((path.to_owned(), fields.to_owned()))
         };
         Ok(Self { lines: text.lines().map(line).collect::<anyhow::Result<_>>()? })
     }
 
-    /// Adds a path, or replaces what was said of it.
+    /// Adds a path, or replaces its fields.
     pub fn insert(&mut self, path: &[u8], fields: &Fields) {
         self.lines.insert(escape(path), text(fields));
     }
 
-    /// What all the others say, too, word by word.
+    /// Returns the lines that are identical in this manifest and in all `others`.
     pub fn lasting(&self, others: &[Self]) -> Self {
         let lasts = |(path, line): &(&String, &String)| {
             others.iter().all(|other| other.lines.get(*path) == Some(*line))
@@ -52,7 +53,7 @@ impl Manifest {
         }
     }
 
-    /// The tree in one of its directories.
+    /// Returns the manifest of the subtree at `path`, with paths relative to it.
     pub fn below(&self, path: &str) -> Self {
         let rest = |name: &str| match name.strip_prefix(path)? {
             "" => Some(".".to_owned()),
@@ -68,7 +69,7 @@ impl Manifest {
         Self { lines: self.lines.iter().filter_map(inner).collect() }
     }
 
-    /// What it says of the names that another has.
+    /// Returns this manifest's lines for the paths that also occur in `other`.
     pub fn only(&self, other: &Self) -> Self {
         let is_there = |(path, _): &(&String, &String)| other.lines.contains_key(*path);
         Self {
@@ -81,28 +82,28 @@ impl Manifest {
         }
     }
 
-    /// How many names it has, the root included.
+    /// The number of paths, including the root.
     pub fn len(&self) -> usize {
         self.lines.len()
     }
 
-    /// Whether it says nothing at all.
+    /// Returns whether the manifest has no paths, not even the root.
     pub fn is_empty(&self) -> bool {
         self.lines.is_empty()
     }
 
-    /// What is said of a path, as `escape` writes it.
+    /// Returns the fields of `path`, which must be in escaped form.
     pub fn get(&self, path: &str) -> Option<Fields> {
         self.lines.get(path).map(|line| fields(line))
     }
 
-    /// Its paths and their fields, in order.
+    /// Iterates over the paths and their fields in sorted order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Fields)> {
         self.lines.iter().map(|(path, line)| (path.as_str(), fields(line)))
     }
 }
 
-/// One line without its path.
+/// Formats fields as the tab-separated part of a line that follows the path.
 fn text(fields: &Fields) -> String {
     fields.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("\t")
 }
@@ -112,12 +113,12 @@ fn fields(line: &str) -> Fields {
     line.split('\t').filter_map(field).collect()
 }
 
-/// Bytes as text without tabs and line ends.
+/// Escapes bytes as ASCII text without tabs or newlines.
 pub fn escape(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string()
 }
 
-/// The field for an extended attribute.
+/// The manifest field name for the extended attribute `name`.
 pub fn attribute_field(name: &[u8]) -> String {
     format!("xattr.{}", escape(name).replace('=', "\\x3d"))
 }

@@ -1,6 +1,7 @@
-//! Bytes that tell where they belong: each follows from a stamp and its offset in the file.
+//! Deterministic test data. Each byte depends on a stamp and on its file offset, so misplaced data is
+//! detected.
 
-/// The bytes of `stamp` from `offset` on.
+/// Fills `into` with the pattern `stamp`, starting at file offset `offset`.
 pub fn fill(stamp: u64, offset: u64, into: &mut [u8]) {
     let mut word = [0; 8];
     for (index, byte) in into.iter_mut().enumerate() {
@@ -12,14 +13,14 @@ pub fn fill(stamp: u64, offset: u64, into: &mut [u8]) {
     }
 }
 
-/// The first `length` bytes of `stamp`.
+/// Returns the first `length` bytes of the pattern `stamp`.
 pub fn bytes(stamp: u64, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     fill(stamp, 0, &mut bytes);
     bytes
 }
 
-/// `splitmix64`'s last steps.
+/// The finalizer of the SplitMix64 generator.
 fn mix(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

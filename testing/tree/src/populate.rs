@@ -1,4 +1,5 @@
-//! Fills an empty file system with one of everything. What is there afterwards follows from the seed and the size of a block.
+//! Fills an empty file system with every kind of file. The result depends only on the plan and the block
+//! size.
 
 mod attributes;
 mod directories;
@@ -13,12 +14,12 @@ use anyhow::Context;
 
 use crate::pattern;
 
-/// How much of everything.
+/// The parameters of `populate`.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// What the contents follow from.
+    /// The seed for file contents.
     pub seed: u64,
-    /// Names in the largest directory.
+    /// Number of entries in the largest directory.
     pub entries: u32,
 }
 
@@ -35,10 +36,10 @@ pub fn populate(top: &Path, plan: Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What the parts share.
+/// Creates files and directories below the root, giving each write its own pattern.
 struct Filler {
     top: PathBuf,
-    /// The next file's content.
+    /// The stamp of the most recent write, incremented for each new one.
     next_stamp: u64,
     block_bytes: usize,
 }
@@ -48,7 +49,7 @@ impl Filler {
         self.top.join(path)
     }
 
-    /// Bytes that fit into a dinode beside its header.
+    /// The maximum size of a stuffed GFS2 file at this block size.
     fn stuffed_bytes_max(&self) -> usize {
         const DINODE_BYTES: usize = 232;
         self.block_bytes - DINODE_BYTES
@@ -60,7 +61,7 @@ impl Filler {
         Ok(full)
     }
 
-    /// A file with so many bytes that no other file has.
+    /// Creates a file with `bytes` bytes of a new pattern.
     fn file(&mut self, path: &str, bytes: usize) -> anyhow::Result<File> {
         let file = OpenOptions::new()
             .read(true)
@@ -72,7 +73,7 @@ impl Filler {
         Ok(file)
     }
 
-    /// Overwrites a part of a file with something new.
+    /// Overwrites a range of a file with a new pattern.
     fn write(&mut self, file: &File, mut offset: u64, mut bytes: usize) -> anyhow::Result<()> {
         const PART_BYTES: usize = 1 << 20;
         self.next_stamp += 1;

@@ -329,7 +329,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn attributes_come_and_go(steps in proptest::collection::vec(("[a-f]{1,2}|[a-z]{30,255}", 0_usize..900, 0_usize..4), 0..60)) {
+        fn inserts_and_removals_match_a_model(steps in proptest::collection::vec(("[a-f]{1,2}|[a-z]{30,255}", 0_usize..900, 0_usize..4), 0..60)) {
             let mut bytes = vec![0; 4072];
             clear(&mut bytes);
             let mut expected = BTreeMap::new();
@@ -366,7 +366,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_attributes_or_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
+        fn parsing_arbitrary_bytes_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
             let _ = attributes(&bytes).count();
             let _ = find_room(&bytes, 24);
         }

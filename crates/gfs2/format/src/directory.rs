@@ -324,7 +324,7 @@ mod tests {
     proptest! {
         /// After any sequence of inserts and removals, the area lists exactly the expected names.
         #[test]
-        fn names_come_and_go(steps in proptest::collection::vec(("[a-f]{1,3}|[a-z]{30,255}", 1_u64..9), 0..80)) {
+        fn inserts_and_removals_match_a_model(steps in proptest::collection::vec(("[a-f]{1,3}|[a-z]{30,255}", 1_u64..9), 0..80)) {
             let mut names = vec![0; 3864];
             clear(&mut names);
             let mut expected = BTreeMap::new();
@@ -353,7 +353,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_names_or_an_error(names in proptest::collection::vec(any::<u8>(), 0..400)) {
+        fn parsing_arbitrary_bytes_does_not_panic(names in proptest::collection::vec(any::<u8>(), 0..400)) {
             let _ = entries(&names).count();
             let _ = find_room(&names, 3);
         }

@@ -280,7 +280,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn found_is_the_first(bitmap in proptest::collection::vec(prop_oneof![Just(0x55_u8), any::<u8>()], 1..40),
+        fn find_and_count_match_a_linear_scan(bitmap in proptest::collection::vec(prop_oneof![Just(0x55_u8), any::<u8>()], 1..40),
                               from in 0_u32..170, wanted in 0_usize..4, freed in proptest::collection::vec(0_u32..160, 0..4)) {
             let wanted = STATES[wanted];
             let mut stable = bitmap.clone();

@@ -56,7 +56,7 @@ static USED_PLACES: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     static REQUEST: Cell<u64> = const { Cell::new(0) };
-    static PLACE: Place = Place::new();
+    static THREAD_SLOT: Place = Place::new();
 }
 
 impl Place {
@@ -272,7 +272,7 @@ impl Redo {
             self.area = Area { sequence, bytes: 0 };
         }
         let steps_bytes = (self.record.len() - size_of::<Head>()) as u64;
-        let (request, place) = (REQUEST.get(), PLACE.with(|place| place.0 as u64));
+        let (request, place) = (REQUEST.get(), THREAD_SLOT.with(|place| place.0 as u64));
         let head = Head { is_written: 0, sum: 0, sequence, request, place, statfs, steps_bytes };
         self.record[..size_of::<Head>()].copy_from_slice(head.as_bytes());
         let sum = crc32fast::hash(&self.record[UNSUMMED_BYTES..]);

@@ -176,14 +176,14 @@ impl State {
 
 thread_local! {
     /// This thread takes part in recovery, so it does not wait for recovery to finish.
-    static RECOVERS: Cell<bool> = const { Cell::new(false) };
+    static IS_RECOVERY_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs `act` as a recovery thread, which may acquire glocks while a node failure is being recovered.
 pub fn recovering<T>(act: impl FnOnce() -> T) -> T {
-    RECOVERS.set(true);
+    IS_RECOVERY_THREAD.set(true);
     let done = act();
-    RECOVERS.set(false);
+    IS_RECOVERY_THREAD.set(false);
     done
 }
 
@@ -381,11 +381,11 @@ impl Locks for Cluster {
     }
 
     fn is_in_order(&self) -> bool {
-        RECOVERS.get() || self.state().is_in_order()
+        IS_RECOVERY_THREAD.get() || self.state().is_in_order()
     }
 
     fn await_order(&self) {
-        if !RECOVERS.get() {
+        if !IS_RECOVERY_THREAD.get() {
             drop(self.changed.wait_while(self.state(), |state| !state.is_in_order()));
         }
     }

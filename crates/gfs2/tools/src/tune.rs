@@ -1,8 +1,7 @@
-//! The personality `tunegfs2`: looks at a superblock and changes it, with the options, texts and exit codes of gfs2-utils
-//! 3.5.
+//! `tunegfs2`: shows and changes a superblock, with the options, output and exit statuses of gfs2-utils 3.5.
 //!
-//! Where upstream is silent about what it leaves undone, this one does it or says why not: several mount options in one
-//! `-o`, `-l` beside a change, and words that are no UUID.
+//! Where upstream silently ignores input, this tool applies it or reports an error: several mount options in
+//! one `-o`, `-l` together with a change, and a malformed UUID.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -22,24 +21,24 @@ const USAGE: &str =
 
 const LOCK_PROTOCOLS: [&str; 2] = ["lock_dlm", "lock_nolock"];
 
-/// `EX_USAGE`.
+/// The exit status for a usage error (`EX_USAGE`).
 const WRONG_USAGE: u8 = 64;
-/// `EX_DATAERR`.
+/// The exit status for an invalid value (`EX_DATAERR`).
 const WRONG_VALUE: u8 = 65;
-/// `EX_IOERR`.
+/// The exit status for an unusable device (`EX_IOERR`).
 const DEVICE: u8 = 74;
-/// Upstream's -1.
+/// The exit status for a malformed UUID; upstream returns -1.
 const WRONG_UUID: u8 = 255;
 
-/// What to print on stderr, and the exit status.
+/// A failure: the text for standard error, and the exit status.
 type Refusal = (String, u8);
 
-/// What parses the command line.
+/// The command-line definition of `tunegfs2`.
 pub fn command_line() -> Command {
     getopt::program("tunegfs2")
         .about("Show or change the superblock of an unmounted file system")
         .arg(flag("h", "Print a usage line"))
-        .arg(flag("l", "List what is in the superblock"))
+        .arg(flag("l", "List the superblock's fields"))
         .arg(option("L", "label", "Change the label, which is the name of the lock table"))
         .arg(
             option(
@@ -50,18 +49,18 @@ pub fn command_line() -> Command {
             .action(ArgAction::Append),
         )
         .arg(option("U", "UUID", "Change the UUID"))
-        .arg(option("r", "version", "Raise the version of the format"))
+        .arg(option("r", "version", "Upgrade the on-disk format version"))
         .arg(flag("V", "Print the version"))
         .arg(
             Arg::new("device")
                 .value_parser(value_parser!(PathBuf))
                 .value_hint(ValueHint::AnyPath)
                 .num_args(0..)
-                .help("The block device, or a file"),
+                .help("The block device or image file"),
         )
 }
 
-/// The personality.
+/// Runs `tunegfs2` with the arguments after the program name.
 pub fn tunegfs2(args: Vec<OsString>) -> ExitCode {
     let result = getopt::read(command_line(), args).map_err(|wrong| {
         let wrong = wrong.unwrap_or_default();
@@ -82,7 +81,7 @@ pub fn tunegfs2(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// What is to be printed.
+/// Executes the command and returns the text for standard output.
 fn run(matches: &ArgMatches) -> Result<String, Refusal> {
     if matches.get_flag("h") {
         return Ok(USAGE.to_owned());
@@ -98,7 +97,7 @@ fn run(matches: &ArgMatches) -> Result<String, Refusal> {
     let failed = |error: std::io::Error| (format!("{}: {}", path.display(), reason(&error)), DEVICE);
     let device = open(path, changes != Changes::default())?;
     let mut superblock = Superblock::new_zeroed();
-    // A disk that ends before its superblock has none.
+    // Treat a device that is too short like one without a superblock.
     let is_read = device.read_at(superblock.as_mut_bytes(), SUPERBLOCK_OFFSET).is_ok();
     if !is_read || BlockKind::Superblock.check(superblock.as_bytes()).is_err() {
         return Err(("Device does not contain a GFS or GFS2 file system".to_owned(), DEVICE));
@@ -133,13 +132,13 @@ fn list(superblock: &Superblock) -> String {
         ("Lock table", table),
     ]
     .iter()
-    // Upstream keeps this from whoever has an older format.
+    // Upstream omits this line for the older format.
     .filter(|(what, _)| *what != "Master inode" || is_newest)
     .map(|(what, value)| format!("{what}: {value}\n"))
     .collect()
 }
 
-/// What is to be different.
+/// The superblock fields to change, as given on the command line.
 #[derive(Debug, Default, Eq, PartialEq)]
 struct Changes {
     uuid: Option<String>,

@@ -1,4 +1,4 @@
-//! A heartbeat, and a node and a witness that believe it.
+//! Fuzzes the heartbeat decoder, and the node and witness that process a heartbeat.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use cluster_engine::{Config, Event, Membership, Witness};
 use cluster_format::Beat;
 use units::Instant;
 
-/// Reads it. What was understood is written as the same, and whoever hears it goes on.
+/// Checks that a decoded heartbeat survives a round trip, and that a node and a witness handle it without
+/// panicking.
 pub fn run(input: &[u8]) {
     let Ok(beat) = Beat::decode(input) else { return };
     assert_eq!(Beat::decode(&beat.encode()), Ok(beat.clone()));

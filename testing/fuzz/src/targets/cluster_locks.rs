@@ -1,11 +1,12 @@
-//! Another node's lock manager, and one that believes it.
+//! Fuzzes the DLM packet decoder, and the lock manager that processes the packets.
 
 use cluster_engine::dlm::{Change, Flags, Manager, Mode, Order};
 use cluster_format::dlm::{Body, Packet, lockspace_id};
 
 const SPACE: &str = "test";
 
-/// Reads packets as they come from a connection. What was understood is written as the same.
+/// Decodes a stream of packets, checks that each survives a round trip, and feeds it to a lock manager in
+/// recovery.
 pub fn run(input: &[u8]) {
     let (mut ours, mut out) = (Manager::new(1), Vec::new());
     ours.order(1, Order::Join(SPACE.to_owned()), &mut out);
@@ -25,7 +26,7 @@ pub fn run(input: &[u8]) {
         if let Body::Message { lockspace, .. } | Body::Recovery { lockspace, .. } = &mut packet.body {
             *lockspace = lockspace_id(SPACE);
         }
-        // What is not next is not listened to.
+        // Clear the sequence number, or the packet would be dropped as out of order.
         packet.sequence = None;
         ours.receive(2 + packet.from % 2, packet, &mut out);
         ours.ask_again(&mut out);

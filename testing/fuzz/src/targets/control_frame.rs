@@ -1,9 +1,9 @@
-//! A frame over the control socket, and the command in it.
+//! Fuzzes control socket frames, and the DRBD commands and responses in them.
 
 use control::frame;
 use drbd_engine::admin::{Command, Response};
 
-/// Receives one frame and decodes it as either side would.
+/// Receives one frame, and decodes it both as a command and as a response.
 pub fn run(mut input: &[u8]) {
     if let Ok(bytes) = frame::receive(&mut input, "a command", None) {
         if let Ok(command) = frame::decode::<Command>("a command", &bytes) {

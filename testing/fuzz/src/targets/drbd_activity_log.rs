@@ -1,15 +1,15 @@
-//! The ring of transactions as a crash leaves it.
+//! Fuzzes the replay of DRBD's on-disk activity log.
 
 use drbd_format::activity_log::{BLOCK_BYTES, Transaction, replay};
 
-/// Blocks of the largest ring, as drbdmeta makes it: one stripe of 32 KiB.
+/// The number of blocks in the ring that drbdmeta creates: one stripe of 32 KiB.
 const BLOCKS_MAX: usize = 8;
 
 /// Offset of `crc32c` in `struct al_transaction_on_disk`.
 const CHECKSUM_AT: usize = 8;
 
-/// Replays a ring as it is, then with checksums that fit, so that what lies behind them is reached too. The ring has as
-/// many blocks as the input.
+/// Replays the input as a ring of transactions: first unchanged, then with corrected checksums to reach the
+/// code behind that check.
 pub fn run(input: &[u8]) {
     let blocks = input.len().div_ceil(BLOCK_BYTES).clamp(1, BLOCKS_MAX);
     let mut ring = vec![0; blocks * BLOCK_BYTES];
@@ -30,7 +30,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-/// As the kernel computes it: without the usual inversions at both ends.
+/// The block's CRC-32C as the kernel computes it, without the usual initial and final inversion.
 fn checksum(block: &[u8]) -> [u8; 4] {
     (!crc32c::crc32c_append(!0, block)).to_be_bytes()
 }

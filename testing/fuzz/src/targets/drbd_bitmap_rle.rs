@@ -1,11 +1,11 @@
-//! A peer's run-length code: size of the bitmap, encoding, code.
+//! Fuzzes DRBD's run-length bitmap decoder. The input holds the bitmap size, the encoding, and the code.
 
 use drbd_format::bitmap::Bitmap;
 
-/// Bits of the largest bitmap; 1 GiB of device.
+/// The maximum bitmap size in bits, which covers a 1 GiB device.
 const BITS_MAX: u64 = 1 << 18;
 
-/// Marks what the code marks. What is marked then must survive being encoded and decoded again.
+/// Decodes the runs into a bitmap, and checks that the bitmap survives a round trip.
 pub fn run(input: &[u8]) {
     let Some((&[low, high, encoding], code)) = input.split_first_chunk() else { return };
     let bits = u64::from(u16::from_be_bytes([high, low])) * 5 % BITS_MAX;
@@ -19,7 +19,7 @@ pub fn run(input: &[u8]) {
         assert!(part.next_bit > from, "no progress at bit {from} of {bits}");
         from = part.next_bit;
     }
-    // Word by word: bit by bit would take a hundred times as long as the code under test.
+    // Compare whole words: comparing bits would take a hundred times as long as the code under test.
     let words = from / 64;
     let bytes = |bitmap: &Bitmap| bitmap.words_bytes(0, words as usize * 8);
     assert!(bytes(&again) == bytes(&bitmap), "a word below bit {from} of {bits}");

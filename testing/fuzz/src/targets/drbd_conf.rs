@@ -1,4 +1,4 @@
-//! A configuration as somebody wrote it: drbd.conf, and behind each zero byte a file of the directory drbd.d.
+//! Fuzzes the drbd.conf parser. Each zero byte in the input starts another file in the directory drbd.d.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -8,10 +8,10 @@ use std::path::{Component, Path, PathBuf};
 use conf::Files;
 use drbd_conf::{dump, load_from};
 
-/// Where the files would be.
+/// The virtual path of the main configuration file.
 const MAIN: &str = "/etc/drbd.conf";
 
-/// Files that are nowhere else than here.
+/// An in-memory set of configuration files, by path.
 struct Held(BTreeMap<PathBuf, Vec<u8>>);
 
 impl Held {
@@ -54,7 +54,7 @@ impl Files for Held {
     }
 }
 
-/// Loads it; prints what is in it, or what is wrong with it.
+/// Loads the configuration, and renders either its resources or its errors.
 pub fn run(input: &[u8]) {
     match load_from(&Held::of(input), Path::new(MAIN)) {
         Ok(config) => {
@@ -78,7 +78,7 @@ mod tests {
         assert_eq!(config.resources.len(), 1);
         assert!(
             load_from(&Held::of(b"include \"drbd.d/../drbd.conf\";"), MAIN.as_ref()).is_err(),
-            "a circle"
+            "an include cycle"
         );
     }
 }

@@ -1,4 +1,5 @@
-//! A disk that is taken into use: size and kind by the first byte, then superblock, then what log and bitmap are made of.
+//! Fuzzes attaching a DRBD disk. The first byte selects size and meta-data placement; the superblock follows,
+//! then the content of activity log and bitmap.
 
 use std::io;
 
@@ -9,10 +10,10 @@ use drbd_engine::event::{Event, Order, Ticket};
 use drbd_format::meta::{DiskSizes, Placement, SUPER_BLOCK_BYTES};
 use drbd_node::attach;
 
-/// Of a superblock all else must be zero.
+/// The length of the superblock's fields. The rest of its block must be zero.
 const SUPER_BLOCK_HEAD_BYTES: usize = 96;
 
-/// Finds what is on the disk, and attaches it.
+/// Reads the meta-data from the simulated disk, and attaches it to an engine.
 pub fn run(input: &[u8]) {
     let Some((choice, rest)) = input.split_first() else { return };
     let placement = match choice % 4 {

@@ -1,4 +1,4 @@
-//! Meta-data as text: what `drbdmeta restore-md` and `verify-dump` read.
+//! Fuzzes the parser of meta-data dumps behind `drbdmeta restore-md` and `verify-dump`.
 
 use std::fs::File;
 use std::io;
@@ -7,22 +7,22 @@ use std::sync::OnceLock;
 use drbd_format::meta::Placement;
 use drbd_tools::meta_disk::{Dump, MetaDisk};
 
-/// Size of the disk for which dumps are read.
+/// The size of the disk against which dumps are validated.
 const DISK_BYTES: u64 = 64 << 20;
 
-/// An empty disk: of it a dump's reader wants to know nothing but the size.
+/// An empty disk, of which the parser uses only the size.
 fn disk() -> &'static MetaDisk {
     static DISK: OnceLock<MetaDisk> = OnceLock::new();
     DISK.get_or_init(|| {
         let path = std::env::temp_dir().join(format!("lockstep-fuzz-{}", std::process::id()));
         File::create(&path).and_then(|file| file.set_len(DISK_BYTES)).expect("a temporary file");
-        let disk = MetaDisk::open(&path, Placement::Internal, None).expect("a disk that nobody uses");
+        let disk = MetaDisk::open(&path, Placement::Internal, None).expect("an unused disk");
         std::fs::remove_file(&path).expect("our own file");
         disk
     })
 }
 
-/// Reads the text for that disk.
+/// Parses the input as a meta-data dump.
 pub fn run(input: &[u8]) {
     let _ = Dump::parse(disk(), &String::from_utf8_lossy(input), &mut io::sink());
 }

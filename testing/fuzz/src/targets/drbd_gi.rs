@@ -1,9 +1,9 @@
-//! Generation identifiers and flags as a person types them for `drbdmeta set-gi`.
+//! Fuzzes the parser of generation identifiers and flags behind `drbdmeta set-gi`.
 
 use drbd_format::meta::MetaFlags;
 use drbd_tools::meta_disk::generations::{line, parse};
 
-/// What is understood must be printed so that it is understood again.
+/// Checks that any accepted text survives being printed and parsed again.
 pub fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let before = ([1, 2, 3, 4], MetaFlags::AL_CLEAN);

@@ -1,8 +1,8 @@
-//! A superblock, as the last 4 KiB of a disk hold it.
+//! Fuzzes the decoder of the DRBD meta-data superblock.
 
 use drbd_format::meta::{SUPER_BLOCK_BYTES, SuperBlock};
 
-/// Short inputs are filled up with zeroes, as a disk would.
+/// Decodes the input, also padded with zeroes to a full block, and checks the round trip.
 pub fn run(input: &[u8]) {
     let mut block = [0; SUPER_BLOCK_BYTES];
     let length = input.len().min(SUPER_BLOCK_BYTES);

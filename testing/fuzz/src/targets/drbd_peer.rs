@@ -1,8 +1,8 @@
-//! A peer that lies, opposite the real shell and engine. An input is a script: what the node is, how far the two come in
-//! honesty, then steps of the peer, of disks, of time, of the front and of the administrator.
+//! Fuzzes the real DRBD engine and driver with a misbehaving peer. An input is a script: the node's initial
+//! state, a number of well-behaved rounds, then steps of the peer, disks, clock, frontend and administrator.
 //!
-//! Whatever the script says, the node does not panic, asks for no timer again and again, holds a bounded amount, and
-//! acknowledges nothing that did not happen.
+//! For any script, the node must not panic, spin on its timer, use unbounded memory, or acknowledge a write
+//! that did not happen.
 
 mod honest;
 mod node;
@@ -18,13 +18,13 @@ use honest::Peer;
 use node::{Node, Outgoing};
 use script::Script;
 
-/// Rounds of honesty at most before the script begins.
+/// Maximum number of well-behaved rounds before the scripted steps.
 const HONEST_ROUNDS_MAX: usize = 40;
 
-/// A packet is repeated so often at most.
+/// Maximum number of times that one step repeats a packet.
 const REPEATED_MAX: usize = 64;
 
-/// Plays the script.
+/// Runs the input as a script, then disconnects and checks that the node releases its buffers.
 pub fn run(input: &[u8]) {
     play(input).wind_up();
 }
@@ -162,7 +162,7 @@ fn order(script: &mut Script<'_>) -> Order {
     }
 }
 
-/// A packet for which nobody asked, of plausible parts.
+/// Builds an unsolicited packet from plausible fields, and returns whether it goes to the meta socket.
 fn invented(node: &Node, script: &mut Script<'_>) -> (bool, Outgoing) {
     let sector = script.sector();
     let blksize = script.bytes_count();
@@ -225,7 +225,7 @@ fn invented(node: &Node, script: &mut Script<'_>) -> (bool, Outgoing) {
         Command::OvReply | Command::CsumRsRequest => 4,
         _ => 0,
     };
-    // Now and then on the wrong socket, or of a volume that is not there.
+    // Occasionally use the wrong socket or a nonexistent volume.
     let volume = if low > 240 { 9 } else { 0 };
     (is_answer != (high > 240), Outgoing { volume, packet, payload_bytes })
 }

@@ -1,13 +1,15 @@
-//! A peer's socket: what was agreed, which digest protects data, sizes of the pieces, then the stream.
+//! Fuzzes the reassembly of DRBD packets from a socket. Three bytes select protocol, integrity digest and
+//! fragment sizes; the stream follows.
 
 use drbd_format::auth::Digest;
 use drbd_format::wire::{Agreed, PAYLOAD_BYTES_MAX};
 use drbd_node::{Incoming, Received};
 
-/// What came out of a stream, and whether something in it is no packet. (How much of that is told depends on the pieces.)
+/// The packets decoded from a stream, and whether decoding ended in an error. The error's details may depend
+/// on fragmentation.
 type Read = (Vec<Received>, bool);
 
-/// However a stream is cut, the same packets come out of it.
+/// Checks that a stream decodes to the same packets however it is fragmented.
 pub fn run(input: &[u8]) {
     let Some((&[choice, digest, cut], stream)) = input.split_first_chunk() else { return };
     let agreed = Agreed { protocol: 86 + u32::from(choice % 16), features: u32::from(choice >> 4) };

@@ -1,9 +1,10 @@
-//! A stream of packets: first byte chooses what was agreed, then header, body, payload, again and again.
+//! Fuzzes the DRBD packet decoder. The first byte selects the protocol version, and a stream of packets
+//! follows.
 
 use drbd_format::wire::{Agreed, Features, Header, Packet, Sizes, body_bytes};
 
-/// Reads packets until one is refused or the bytes end. What is accepted must come back the same when it is written
-/// and read again.
+/// Decodes packets until a header is invalid or the input ends. Each accepted packet must survive a round
+/// trip.
 pub fn run(input: &[u8]) {
     let Some((choice, mut bytes)) = input.split_first() else { return };
     let features = |protocol| Features { protocol_min: 86, feature_flags: 15, protocol_max: protocol };
@@ -15,7 +16,8 @@ pub fn run(input: &[u8]) {
         let Some((body, rest)) = bytes.split_at_checked(body_length) else { return };
         let payload_length = header.length as usize - body_length;
         let packet = Packet::decode(header.command, body, &agreed);
-        // Headers of every form are understood; written is the agreed one, which may be for shorter payloads.
+        // All header formats are accepted, but only the negotiated one is written, and it may not allow this
+        // payload length.
         if let Ok(packet) = packet
             && payload_length <= agreed.bio_bytes_max() as usize
         {
@@ -34,7 +36,7 @@ fn again(packet: &Packet, header: &Header, payload_length: usize, agreed: &Agree
     let body_length = body_bytes(second.command, second.length, agreed).expect("our own length");
     let body = &written[header_bytes..][..body_length];
     match (packet, Packet::decode(second.command, body, agreed)) {
-        // Where WSAME was agreed, sizes are written with their limits, also if they came without.
+        // If WSAME was negotiated, sizes are always written with their limits, even if they arrived without.
         (Packet::Sizes(sent), Ok(Packet::Sizes(read))) if sent.limits.is_none() => {
             assert_eq!(Sizes { limits: None, ..read }, *sent);
         }

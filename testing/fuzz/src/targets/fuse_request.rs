@@ -1,14 +1,14 @@
-//! A request of the kernel. The kernel hands requests out aligned, so they are here.
+//! Fuzzes the FUSE request parser, with an aligned buffer as the kernel would supply.
 
 use block::Buffer;
 use fuse::Request;
 use fuse::abi::InitFlags;
 
-/// With these agreed, requests are at their longest.
+/// The INIT flags that add optional extensions to requests.
 const EXTENDED: InitFlags =
     InitFlags::SETXATTR_EXT.or(InitFlags::SECURITY_CTX).or(InitFlags::CREATE_SUPP_GROUP);
 
-/// Parses the input as one request; once as it is, once with the length that its header should have.
+/// Parses the input as one request: unchanged, and again with the header's length corrected.
 pub fn run(input: &[u8]) {
     let mut bytes = Buffer::copy_of(input);
     let _ = Request::parse(&bytes, EXTENDED);

@@ -1,4 +1,4 @@
-//! A block of GFS2 metadata, read as each kind that it could be.
+//! Fuzzes the GFS2 metadata parsers, by reading one block as every kind.
 
 use gfs2_format::attribute::attributes;
 use gfs2_format::dinode::{DINODE_BYTES, Dinode};
@@ -8,7 +8,7 @@ use gfs2_format::resource_group::{GroupHeader, IndexEntry};
 use gfs2_format::{BlockSize, Geometry, HEADER_BYTES, Superblock};
 use zerocopy::FromBytes;
 
-/// Pads the input to a block, or cuts it.
+/// Pads or truncates the input to one block, and passes it to every parser.
 pub fn run(input: &[u8]) {
     let Ok(superblock) = Superblock::read(input) else { return blocks(input, 4096) };
     blocks(input, superblock.block().bytes());

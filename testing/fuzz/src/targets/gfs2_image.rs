@@ -1,8 +1,7 @@
-//! A small file system in which some bytes of metadata are wrong: they are shown, and it is mounted, read through, changed and
-//! unmounted.
+//! Corrupts the metadata of a small GFS2 file system, then shows, mounts, reads, changes and unmounts it.
 //!
-//! The input's first byte chooses between one that was unmounted and one whose journal is to be replayed. Then each eight bytes
-//! are a change: a block of metadata, a place in it, and four bytes.
+//! The first input byte selects a clean image or one with a dirty journal. Each following group of eight
+//! bytes is one corruption: a metadata block, an offset in it, and four new bytes.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,16 +19,17 @@ use zerocopy::{FromBytes, IntoBytes};
 const BLOCK_BYTES: usize = 1024;
 const BLOCKS: usize = 16 << 10;
 
-/// Directories, files and bytes that one input may look at: a loop in the metadata is no loop here.
+/// Maximum number of directory entries visited per input, so that a cycle in the metadata cannot hang the
+/// walk.
 const LOOKS_MAX: u32 = 400;
 
 struct Template {
     bytes: Vec<u8>,
-    /// Where metadata are.
+    /// The byte offsets of all metadata blocks in the image.
     metadata: Vec<usize>,
 }
 
-/// Changes over a template.
+/// A copy-on-write device on top of a template image.
 #[derive(Clone)]
 struct Disk {
     below: Arc<Vec<u8>>,
@@ -41,7 +41,7 @@ impl Disk {
         Self { below: Arc::new(bytes), changed: Arc::default() }
     }
 
-    /// Calls `each` with every part of a block in a range: the block, and what of it.
+    /// Calls `each` with the block number and in-block range of every block that a byte range touches.
     fn parts(
         &self,
         offset: u64,
@@ -106,7 +106,7 @@ fn options() -> Options {
     Options { quota: QuotaMode::On, memory_bytes: 1 << 20, ..Options::default() }
 }
 
-/// One file system that was unmounted, and one that was not.
+/// Builds the two template images once: one cleanly unmounted, and one with a dirty journal.
 fn templates() -> &'static [Template; 2] {
     static TEMPLATES: OnceLock<[Template; 2]> = OnceLock::new();
     TEMPLATES.get_or_init(|| {
@@ -141,7 +141,8 @@ fn new(kind: FileType, target: &[u8]) -> NewInode<'_> {
     NewInode { mode: kind as u32 | 0o755, umask: 0, uid: 1, gid: 2, device: (0, 0), target }
 }
 
-/// One of everything.
+/// Creates a hashed directory, sparse and stuffed files, extended attributes, a symbolic link and an unlinked
+/// inode.
 fn fill(fs: &FileSystem) -> Result<(), Error> {
     let root = fs.root()?;
     let large = fs.create(root, b"large", &new(FileType::Directory, b""))?.ino;
@@ -171,7 +172,8 @@ fn template(disk: &Disk) -> Template {
     Template { bytes, metadata }
 }
 
-/// Changes bytes, then uses the file system. It may refuse, and it may withdraw.
+/// Applies the corruptions and exercises the file system. It may return errors or withdraw, but must not
+/// panic.
 pub fn run(input: &[u8]) {
     static BELOW: OnceLock<[Arc<Vec<u8>>; 2]> = OnceLock::new();
     let Some((choice, changes)) = input.split_first() else { return };
@@ -185,7 +187,7 @@ pub fn run(input: &[u8]) {
         let place = number(2) % (BLOCK_BYTES - 3);
         disk.write_at(&change[4..8], (block + place) as u64).expect("inside");
         seal(&disk, block as u64);
-        // What cannot be read is an answer, too.
+        // A read error is an acceptable result.
         let _ = show(&disk, Some(&(block / BLOCK_BYTES).to_string())).map(|page| page.text());
     }
     let Ok(fs) = FileSystem::open(Box::new(disk), &options()) else { return };
@@ -195,7 +197,7 @@ pub fn run(input: &[u8]) {
     let _ = fs.close();
 }
 
-/// A sum over changed bytes would end the test before it begins.
+/// Recomputes a resource group header's checksum, which would otherwise reject the corruption immediately.
 fn seal(disk: &Disk, block: u64) {
     let mut bytes = [0; BLOCK_BYTES];
     disk.read_at(&mut bytes, block).expect("inside");

@@ -1,4 +1,4 @@
-//! A record as a brick gets it from a client: the call, its arguments, and the dictionaries in them.
+//! Fuzzes the RPC records that a brick receives: the call header, its arguments, and their dictionaries.
 
 use gluster_format::dict::Dict;
 use gluster_format::fop::Request;
@@ -9,7 +9,7 @@ use gluster_format::program::{self, Fop};
 use gluster_format::rpc::Message;
 use gluster_format::xdr::{Reader, Xdr};
 
-/// Reads it. What was understood is written and read again as the same.
+/// Decodes the input as an RPC call, and checks that whatever is accepted survives a round trip.
 pub fn run(input: &[u8]) {
     let mut from = Reader::new(input);
     let Ok(Message::Call(call)) = Message::read(&mut from) else { return };

@@ -1,9 +1,9 @@
-//! Files of `glusterd` that somebody may have edited: volfiles, and those with a key and a value on each line.
+//! Fuzzes the parsers of glusterd's editable text files: volfiles and key-value store files.
 
 use gluster_format::store::StoreFile;
 use gluster_format::volfile;
 
-/// Reads it as both. What was understood is written and read again as the same.
+/// Parses the input in both formats, and checks that whatever is accepted survives a round trip.
 pub fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     if let Ok(volumes) = volfile::parse(&text) {

@@ -1,4 +1,4 @@
-//! An NBD client: its flags, its options, and the commands after them.
+//! Fuzzes the NBD server with a client's handshake flags, options and commands.
 
 use std::cell::RefCell;
 use std::io::Write;
@@ -9,27 +9,27 @@ use block::Buffer;
 use front::nbd::{Export, NbdServer};
 use front::{Access, Front, Op};
 
-/// Size of the export: small, so that ranges beyond it are found.
+/// The size of the export, small enough that mutations produce ranges beyond it.
 const EXPORT_BYTES: u64 = 1 << 20;
 
 thread_local! {
-    /// One server for all inputs: a client that breaks it for the next one is found too.
+    /// One server for all inputs, to also detect a client that breaks it for the next one.
     static SERVER: RefCell<Option<(NbdServer, SocketAddr)>> = const { RefCell::new(None) };
 }
 
-/// Sends the input as one client and hangs up; every request that it makes is answered.
+/// Sends the input as one client and disconnects, completing every request that it makes.
 pub fn run(input: &[u8]) {
     requests(input);
 }
 
-/// The number of requests that the input made.
+/// Sends the input to the server, and returns the number of I/O requests that it produced.
 fn requests(input: &[u8]) -> usize {
     SERVER.with_borrow_mut(|server| {
         let (server, address) = server.get_or_insert_with(start);
         let mut client = UnixStream::connect_addr(address).expect("the server listens");
-        // The greeting first, as every client waits for it.
+        // Let the server send its greeting first, as a real client would.
         answer_all(server);
-        // A server that hangs up in the middle has read enough.
+        // The server may disconnect before it has read all input.
         let _ = client.write_all(input);
         let _ = client.shutdown(std::net::Shutdown::Write);
         answer_all(server)
@@ -39,7 +39,7 @@ fn requests(input: &[u8]) -> usize {
 fn start() -> (NbdServer, SocketAddr) {
     let name = format!("lockstep-fuzz-{}", std::process::id());
     let address = SocketAddr::from_abstract_name(name).expect("a short name");
-    let listener = UnixListener::bind_addr(&address).expect("a name nobody else has");
+    let listener = UnixListener::bind_addr(&address).expect("the socket name is unused");
     let export = Export {
         name: "disk".to_owned(),
         size_bytes: EXPORT_BYTES,
@@ -50,7 +50,7 @@ fn start() -> (NbdServer, SocketAddr) {
     (NbdServer::new(listener.into(), export).expect("a server"), address)
 }
 
-/// Polls until nothing new comes; what is asked must be inside the export, as the port promises.
+/// Completes requests until the server has no more, asserting that each lies within the export.
 fn answer_all(server: &mut NbdServer) -> usize {
     let mut requests = Vec::new();
     let mut answered = 0;

@@ -1,4 +1,4 @@
-//! The kernel's GFS2 and ours on the same disks; fsck.gfs2 has nothing to say of either.
+//! Runs the kernel's GFS2 and Lockstep's on the same disks, and checks the results with fsck.gfs2.
 
 mod cluster;
 mod flips;
@@ -38,19 +38,19 @@ const fn scenario(name: &'static str, run: fn(&mut Stage) -> anyhow::Result<()>)
     Scenario { name, quick: false, needs: NEEDS, run }
 }
 
-/// One that the tests run, too.
+/// Defines a scenario that is part of the quick selection.
 const fn quick(name: &'static str, run: fn(&mut Stage) -> anyhow::Result<()>) -> Scenario<Stage> {
     Scenario { name, quick: true, needs: NEEDS, run }
 }
 
-/// One that needs something more.
+/// Replaces a scenario's prerequisites with `needs`.
 const fn needing(needs: &'static [Need], scenario: Scenario<Stage>) -> Scenario<Stage> {
     Scenario { needs, ..scenario }
 }
 
 const PLAIN: Medium = Medium { made: "-J 8", mounted: "" };
 
-/// Made for two nodes, and mounted by one.
+/// A file system made for two `lock_dlm` nodes, but mounted by one with `lock_nolock`.
 const CLUSTERS: Medium = Medium { made: "-J 8 -j 2 -p lock_dlm -t pcmk:g", mounted: "lockproto=lock_nolock" };
 
 const SCENARIOS: &[Scenario<Stage>] = &[
@@ -112,7 +112,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario("a-bit-of-the-attributes", |s| flips::survived(s, &flips::ATTRIBUTES)),
 ];
 
-/// The suite.
+/// Runs the selected scenarios of the `gfs2` suite, and returns whether all passed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     if selection.list || !rustix::process::geteuid().is_root() {
         return scenario::run(SCENARIOS, selection, || anyhow::bail!("not root"));

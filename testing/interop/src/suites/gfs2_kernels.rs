@@ -1,6 +1,8 @@
-//! The kernel's GFS2 on two nodes at once, with its lock manager, `dlm_controld` and Corosync: the work that `gfs2-shared` gives ours, for the same judge.
+//! Runs the workloads and linearizability check of `gfs2-shared` on two nodes with the kernel's GFS2, DLM,
+//! `dlm_controld` and Corosync.
 //!
-//! It is the reference: what does not fit into one order here is a property of the original, and no mistake of the judge's.
+//! This is the reference: a history that is not linearizable here shows a property of the kernel's GFS2, not
+//! an error in the checker.
 
 use std::fs::{self, File};
 use std::time::{Duration, Instant};
@@ -26,12 +28,12 @@ const NEEDS: &[Need] = &[
     Need::Program("fsck.gfs2"),
 ];
 
-/// System calls take ten times as long there.
+/// The duration of a workload. It is long because system calls take ten times as long in User Mode Linux.
 const WORK_MS: u64 = 10_000;
 
 const DISK_BYTES: u64 = 200 << 20;
 
-/// How long the counter is watched to learn how fast it runs.
+/// How long the time stamp counter is sampled to measure its frequency.
 const CALIBRATION: Duration = Duration::from_millis(200);
 
 macro_rules! kind {
@@ -40,18 +42,18 @@ macro_rules! kind {
     };
 }
 
-/// With what is known not to fit into one order.
+/// One scenario per workload, each with its known violation of linearizability, if any.
 const SCENARIOS: &[Scenario<Table>] = &[
     kind!("data", true, Data, None),
     kind!("mapped", false, Mapped, None),
-    // Where the end of a file is, the kernel looks up before it has the lock.
-    kind!("log", false, Log, Some("appends of one node go over those of the other")),
+    // The kernel reads the file's size before it takes the glock.
+    kind!("log", false, Log, Some("appends of one node overwrite those of the other")),
     kind!("names", false, Names, None),
     kind!("listing", false, Listing, None),
     kind!("locks", false, Locks, None),
 ];
 
-/// The suite.
+/// Runs the selected scenarios of the `gfs2-kernels` suite, and returns whether all passed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     if selection.list || !rustix::process::geteuid().is_root() {
         return scenario::run(SCENARIOS, selection, || bail!("not root"));
@@ -60,14 +62,14 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCENARIOS, selection, || Table::new(&segment))
 }
 
-/// Two nodes of a cluster, and their disk.
+/// A two-node Corosync cluster of kernel nodes with a shared disk.
 struct Table {
     nodes: Vec<Node>,
     folder: TempDir,
     khz: u64,
 }
 
-/// The tutorial's servers.
+/// Generates corosync.conf for the two servers of the Pacemaker tutorial.
 fn configuration() -> String {
     let nodes: String = (1..)
         .zip(Seat::ALL)
@@ -100,7 +102,7 @@ impl Table {
             let nodes = Seat::ALL.map(|seat| scope.spawn(move || boot(seat)));
             nodes
                 .into_iter()
-                .map(|node| node.join().expect("it does not panic"))
+                .map(|node| node.join().expect("the thread does not panic"))
                 .collect::<anyhow::Result<Vec<_>>>()
         })?;
         on_all(&mut nodes, |_| {
@@ -123,7 +125,8 @@ impl Table {
         Ok(Self { nodes, folder, khz: counter::khz(CALIBRATION) })
     }
 
-    /// `differs`: what is known not to fit.
+    /// Runs one workload on both nodes and checks its history. `differs` describes a known violation, which
+    /// is printed instead of failing.
     fn judge(&mut self, kind: Kind, differs: Option<&str>) -> anyhow::Result<()> {
         let interop = std::env::current_exe()?;
         let interop = interop.display();
@@ -139,7 +142,7 @@ impl Table {
                 "{interop} work /clustered/work --worker {node} --ms {WORK_MS} --kinds {name} --counter-khz {khz} >{MAILBOX}/{name}"
             )
         })?;
-        ensure!(begun.elapsed() > Duration::from_millis(WORK_MS), "they have not worked");
+        ensure!(begun.elapsed() > Duration::from_millis(WORK_MS), "the workers exited early");
         on_all(&mut self.nodes, |_| "umount /clustered".to_owned())?;
         let mut events: Vec<Event> = Vec::new();
         for seat in Seat::ALL {
@@ -150,7 +153,7 @@ impl Table {
         }
         output(std::process::Command::new("fsck.gfs2").arg("-n").arg(self.folder.path().join("disk")))?;
         match (check(&events, &[]), differs) {
-            (Ok(summary), _) => println!("    {} things done", summary.done),
+            (Ok(summary), _) => println!("    {} operations", summary.done),
             (Err(why), Some(known)) => {
                 println!("    {known}: {}", why.to_string().lines().next().unwrap_or_default())
             }
@@ -160,7 +163,7 @@ impl Table {
     }
 }
 
-/// Runs a script on both at once; `script` is given the node's index.
+/// Runs a script on all nodes concurrently. `script` receives the node's index.
 fn on_all(nodes: &mut [Node], script: impl Fn(usize) -> String + Sync) -> anyhow::Result<()> {
     std::thread::scope(|scope| {
         let script = &script;
@@ -169,6 +172,6 @@ fn on_all(nodes: &mut [Node], script: impl Fn(usize) -> String + Sync) -> anyhow
             .enumerate()
             .map(|(index, node)| scope.spawn(move || node.run(&script(index)).map(drop)))
             .collect();
-        running.into_iter().try_for_each(|run| run.join().expect("it does not panic"))
+        running.into_iter().try_for_each(|run| run.join().expect("the thread does not panic"))
     })
 }

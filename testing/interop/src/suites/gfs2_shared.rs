@@ -1,5 +1,5 @@
-//! Several servers have one GFS2 mounted and do things to the same files, while something breaks. What each of them has seen must fit into one order
-//! for all; afterwards fsck.gfs2 has nothing to say, and the kernel's GFS2 reads everything.
+//! Several servers work on the same files of one GFS2 while a fault is injected. The combined history must be
+//! linearizable, fsck.gfs2 must find no errors, and the kernel's GFS2 must be able to read everything.
 
 mod faults;
 mod stage;
@@ -29,14 +29,14 @@ const NEEDS: &[Need] = &[
 
 const ALL: &[Kind] = &[Kind::Data, Kind::Mapped, Kind::Log, Kind::Names, Kind::Listing, Kind::Locks];
 
-/// What the scenario before has left.
+/// The cluster and kernel reader that a scenario can reuse from the previous one.
 #[derive(Default)]
 struct Left {
     stage: Option<Stage>,
     reader: Option<KernelReader>,
 }
 
-/// Nothing breaks.
+/// Defines a scenario without a fault.
 macro_rules! together {
     ($name:literal, $quick:literal, $nodes:literal, $kinds:expr) => {
         Scenario {
@@ -48,7 +48,7 @@ macro_rules! together {
     };
 }
 
-/// Names are those of [`FAULTS`].
+/// Defines a scenario with the entry of [`FAULTS`] whose name is a prefix of the scenario's.
 macro_rules! breaks {
     ($name:literal, $quick:literal, $nodes:literal) => {
         breaks!($name, $quick, $nodes, ALL)
@@ -79,7 +79,7 @@ const SCENARIOS: &[Scenario<Left>] = &[
     breaks!("hung-server-of-two", false, 2),
     together!("three-nodes", true, 3, ALL),
     breaks!("grows", true, 3),
-    // A copy would have what has just lost its last name, and fsck.gfs2 a word to say about that.
+    // No workloads that unlink: fsck.gfs2 would report the copy's unlinked inodes.
     breaks!("frozen", true, 3, &[Kind::Data, Kind::Mapped, Kind::Log, Kind::Locks]),
     breaks!("power-cut", true, 3),
     breaks!("killed-server", false, 3),
@@ -106,21 +106,21 @@ const SCENARIOS: &[Scenario<Left>] = &[
     breaks!("power-cut-of-one-of-sixteen", false, 16),
 ];
 
-/// The suite.
+/// Runs the selected scenarios of the `gfs2-shared` suite, and returns whether all passed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCENARIOS, selection, || Ok(Left::default()))
 }
 
-/// Servers that a scenario has left broken are not used again.
+/// Runs one scenario. Its cluster is kept for the next scenario only if it passes.
 fn on(left: &mut Left, course: &Course) -> anyhow::Result<()> {
     let result = catch_unwind(AssertUnwindSafe(|| {
         let stage = left.stage.take().filter(|stage| stage.is_for(course));
         let stage = stage.unwrap_or_else(|| Stage::up(course));
         (stage.run(course), stage)
     }));
-    let (summary, stage) = result.map_err(|_| anyhow::anyhow!("said above"))?;
+    let (summary, stage) = result.map_err(|_| anyhow::anyhow!("the scenario panicked; see the message above"))?;
     let summary = summary.inspect_err(|_| stage.tell())?;
-    println!("    {} things done, {} perhaps", summary.done, summary.unknown);
+    println!("    {} operations, {} with unknown outcome", summary.done, summary.unknown);
     let reader = match &mut left.reader {
         Some(reader) => reader,
         none => none.insert(KernelReader::start()?),

@@ -1,5 +1,5 @@
-//! `mkfs.gfs2` and `tunegfs2`: what they say and how they end, opposite gfs2-utils. That the file systems are the same to
-//! the byte is tested beside the code that makes them.
+//! Compares the output and exit statuses of Lockstep's GFS2 tools with gfs2-utils, and tests the mount daemon
+//! with shell scripts. The unit tests of `gfs2-tools` compare the file systems byte for byte.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -21,7 +21,7 @@ use crate::uml::Segment;
 const MKFS: &str = "mkfs.gfs2";
 const TUNE: &str = "tunegfs2";
 
-/// Superblock and nothing else.
+/// The position and size of the superblock on the device.
 const SUPERBLOCK_OFFSET: u64 = 65_536;
 const SUPERBLOCK_BYTES: usize = 512;
 
@@ -111,16 +111,17 @@ const RINGS: &[Need] = &[
     Need::Personality("mount.gfs2"),
 ];
 
-/// The suite.
+/// Runs the selected scenarios of the `gfs2-tools` suite, and returns whether all passed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     if !selection.list && rustix::process::geteuid().is_root() {
-        // What is mounted ends with this process, however that ends.
+        // A private mount namespace makes all mounts disappear when this process exits.
         Segment::enter()?;
     }
     scenario::run(SCENARIOS, selection, || Ok(tempfile::tempdir()?))
 }
 
-/// What is typed at the question, and options. `image` is a file of 200 MiB, `link` leads to it, `empty` has nothing.
+/// Pairs of standard input and arguments for mkfs.gfs2. `image` is a 200 MiB file, `link` a symbolic link to
+/// it, and `empty` an empty file.
 const MKFS_LINES: &[(&str, &str)] = &[
     ("y\n", "-p lock_nolock image"),
     ("n\n", "-p lock_nolock image"),
@@ -160,7 +161,7 @@ const MKFS_LINES: &[(&str, &str)] = &[
     ("", ""),
 ];
 
-/// One after the other on the same file system.
+/// Arguments for tunegfs2, run in this order on one file system.
 const TUNE_LINES: &[&str] = &[
     "-l image",
     "image",
@@ -190,7 +191,8 @@ const TUNE_LINES: &[&str] = &[
     "",
 ];
 
-/// Where nothing is mounted. What is said of a mounted one is compared by the suite `gfs2`.
+/// Arguments for gfs2_grow with nothing mounted. The `gfs2` suite compares its output on a mounted file
+/// system.
 const GROW_LINES: &[&str] = &[
     "",
     "-h",
@@ -221,7 +223,7 @@ const JADD_LINES: &[&str] = &[
     "-j 2 -J 64 -c 4 -q folder",
 ];
 
-/// A program's folder: names in it are the same for both.
+/// Creates the files `image`, `empty` and `link` in one implementation's working directory.
 fn furnish(folder: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(folder)?;
     for (name, bytes) in [("image", 200 << 20), ("empty", 0)] {
@@ -233,12 +235,13 @@ fn furnish(folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Everything that a line answers.
+/// Runs a command with the arguments `line` and the input `typed`, and returns its output and exit status as
+/// one text.
 fn said(mut command: Command, folder: &Path, line: &str, typed: &str) -> anyhow::Result<String> {
     command.args(line.split_whitespace()).current_dir(folder);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut program = command.spawn()?;
-    // One that does not ask may have ended.
+    // The program may exit without reading its input.
     let _ = program.stdin.take().context("piped")?.write_all(typed.as_bytes());
     let output = program.wait_with_output()?;
     let [stdout, stderr] =
@@ -247,7 +250,7 @@ fn said(mut command: Command, folder: &Path, line: &str, typed: &str) -> anyhow:
     Ok(said.replace(&folder.display().to_string(), "FOLDER"))
 }
 
-/// Types a line to both programs.
+/// Runs the same command line with gfs2-utils and with Lockstep, and requires identical output and status.
 fn compare(folder: &TempDir, program: &str, line: &str, typed: &str) -> anyhow::Result<()> {
     let mut original = Command::new(format!("/usr/sbin/{program}"));
     original.arg0(program);
@@ -291,7 +294,8 @@ fn mkfs_fsck(folder: &mut TempDir) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The superblock of `image`, without what the original leaves of a longer name behind the end of a shorter one.
+/// Reads the superblock of `image`, zeroing the bytes after each name's NUL, where gfs2-utils leaves remnants
+/// of a longer name.
 fn superblock(folder: &Path) -> anyhow::Result<[u8; SUPERBLOCK_BYTES]> {
     let mut bytes = [0; SUPERBLOCK_BYTES];
     File::open(folder.join("image"))?.read_exact_at(&mut bytes, SUPERBLOCK_OFFSET)?;
@@ -322,10 +326,10 @@ fn tunegfs2_words(folder: &mut TempDir) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Unmounted when it is let go, whatever happened before.
+/// A mounted file system that is thawed and unmounted on drop.
 struct Mounted {
     directory: PathBuf,
-    /// Where daemons have their sockets.
+    /// The `LOCKSTEP_RUN` directory, which holds the daemon's control socket.
     run: PathBuf,
     device: LoopDevice,
 }
@@ -345,7 +349,7 @@ impl Mounted {
         output(mount.args(["-o", options])).map(drop)
     }
 
-    /// `lockstep gfs2 …` about this mount: what it says, or why it refuses.
+    /// Runs `lockstep gfs2` with the arguments `line`, replacing `MOUNT` with the mount point.
     fn gfs2(&self, line: &str) -> anyhow::Result<String> {
         let mut command = lockstep::personality("gfs2");
         let words = line
@@ -357,7 +361,7 @@ impl Mounted {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        // A frozen one would keep its last writers waiting.
+        // Unmounting a frozen file system would leave its writers blocked.
         let _ = self.gfs2("thaw MOUNT");
         let _ = output(Command::new("umount").arg(&self.directory));
     }
@@ -370,14 +374,14 @@ fn image(folder: &TempDir) -> anyhow::Result<PathBuf> {
     Ok(image)
 }
 
-/// `fsck.gfs2` has nothing to say.
+/// Checks that `fsck.gfs2 -n` finds no errors. `when` labels the failure message.
 fn is_whole(image: &Path, when: &str) -> anyhow::Result<()> {
     let found = output(Command::new("/usr/sbin/fsck.gfs2").arg("-nq").arg(image))?;
     ensure!(found.is_empty(), "{when}: fsck.gfs2 says\n{found}");
     Ok(())
 }
 
-/// Runs a script that mounts a file system, and looks at it afterwards.
+/// Runs a bash script that mounts a new file system, then checks the result with fsck.gfs2.
 fn script(folder: &mut TempDir, script: &str) -> anyhow::Result<()> {
     const PATIENCE: Duration = Duration::from_secs(120);
     let (image, directory) = (image(folder)?, folder.path().join("mounted"));
@@ -400,7 +404,7 @@ fn quota_and_freeze(folder: &mut TempDir) -> anyhow::Result<()> {
     std::fs::write(&file, vec![1; 1 << 20])?;
     mounted.mount("remount,quota=on")?;
     let wrong = mounted.gfs2("quota check MOUNT").map_or_else(|why| why.to_string(), |_| String::new());
-    ensure!(wrong.contains("user 4711: 0 bytes"), "nobody has counted, and `quota check` says {wrong:?}");
+    ensure!(wrong.contains("user 4711: 0 bytes"), "usage was not accounted, but `quota check` prints {wrong:?}");
     mounted.gfs2("quota check MOUNT --repair")?;
     mounted.gfs2("quota check MOUNT")?;
     mounted.gfs2("quota limit MOUNT --user 4711 2M")?;
@@ -422,7 +426,7 @@ fn quota_and_freeze(folder: &mut TempDir) -> anyhow::Result<()> {
     let late = mounted.directory.join("late");
     let writer = std::thread::spawn(move || std::fs::write(late, "late"));
     std::thread::sleep(Duration::from_millis(300));
-    ensure!(!writer.is_finished(), "somebody writes to a frozen file system");
+    ensure!(!writer.is_finished(), "a write completed on a frozen file system");
     mounted.gfs2("thaw MOUNT")?;
     writer.join().expect("writing does not panic")?;
     drop(mounted);

@@ -1,4 +1,4 @@
-//! Draws the next step: mostly something that succeeds, and now and then something that must be refused.
+//! Generates random operations: mostly valid ones, and occasionally one that must fail.
 
 use fastrand::Rng;
 use rustix::fs::IFlags;
@@ -6,19 +6,19 @@ use rustix::fs::IFlags;
 use super::model::{Id, Model, TOP};
 use super::operation::{New, Operation, Renaming, Target, Way};
 
-/// Files together hold no more than this, in bytes; then they are cut and removed.
+/// The limit on data in all files. Above it, only truncations and unlinks are generated.
 const WRITTEN_BYTES_MAX: u64 = 24 << 20;
 
-/// How many files are open at once.
+/// Maximum number of files held open at once.
 const HELD_MAX: u32 = 8;
 
-/// The largest block of a file system here.
+/// The largest block size of any file system under test.
 const BLOCK_BYTES_MAX: u64 = 4096;
 
-/// How long a path may grow.
+/// The path length above which no deeper entries are created.
 const PATH_BYTES_MAX: usize = 1_000;
 
-/// The next step on this tree. `stamp` is for the bytes it writes.
+/// Generates the next operation for the model's current tree. `stamp` seeds any data that it writes.
 pub fn draw(random: &mut Rng, model: &Model, stamp: u64) -> Operation {
     if model.written_bytes() > WRITTEN_BYTES_MAX {
         return match file(random, model) {
@@ -37,7 +37,7 @@ pub fn draw(random: &mut Rng, model: &Model, stamp: u64) -> Operation {
     }
 }
 
-/// Names come and go.
+/// Generates a namespace operation: create, link, unlink, rmdir, rename, or holding a file open.
 fn draw_naming(random: &mut Rng, model: &Model) -> Operation {
     let mode = random.u32(..0o1000);
     match random.u32(..48) {
@@ -61,7 +61,7 @@ fn draw_naming(random: &mut Rng, model: &Model) -> Operation {
                 1 => Renaming::Exchange,
                 _ => Renaming::Over,
             };
-            // To a name that is there, or to a new one.
+            // Rename onto an existing name or to a new one.
             let to = if random.bool() { path(random, model) } else { new_path(random, model) };
             Operation::Rename { from: path(random, model), to, how }
         }
@@ -84,14 +84,14 @@ fn draw_content(random: &mut Rng, model: &Model, stamp: u64) -> Operation {
     let Some(file) = target else {
         return Operation::Make { path: new_path(random, model), new: New::File, mode: 0o644 };
     };
-    // Small ones are in the dinode; now and then one far away makes the tree of pointers grow.
+    // Small offsets keep files stuffed; an occasional huge one makes the block map grow.
     let offset = match random.u32(..20) {
         0 => random.u64(..1 << 40),
         1..8 => random.u64(..4_500),
         _ => random.u64(..400_000),
     };
     let bytes = if random.bool() { random.u64(1..3_000) } else { random.u64(1..120_000) };
-    // Linux allocates nothing beforehand for journaled files, and makes no holes in them; others do.
+    // The kernel's GFS2 supports neither fallocate nor hole punching on files with journaled data.
     let is_journaled = model.target(&file).is_ok_and(|id| model.node(id).has(IFlags::JOURNALING));
     match random.u32(..if is_journaled { 28 } else { 34 }) {
         0..14 => {
@@ -102,7 +102,8 @@ fn draw_content(random: &mut Rng, model: &Model, stamp: u64) -> Operation {
         22..28 => Operation::Resize { file, size: offset },
         28..31 => Operation::Allocate { file, offset: offset % 1_000_000, bytes, keeps_size: random.bool() },
         _ => {
-            // Linux 6.1 lets a file of GFS2 grow where parts of blocks beyond its end are to become zeros.
+            // In Linux 6.1, GFS2 extends a file when a hole covers a partial block beyond its end, so avoid
+            // that case.
             let size = model.target(&file).map_or(0, |id| model.node(id).size());
             if offset < size {
                 return Operation::Punch { file, offset, bytes: bytes.min(size - offset) };
@@ -120,7 +121,7 @@ fn draw_attributes(random: &mut Rng, model: &Model, stamp: u64) -> Operation {
         !node.is_directory() && !node.is_file()
     });
     match random.u32(..16) {
-        // A symbolic link has no mode of its own.
+        // A symbolic link has no mode to change.
         0..3 if !is_link => Operation::SetMode { path, mode: random.u32(..0o1000) },
         3..5 => Operation::SetOwner { path, user: random.u32(..70_000), group: random.u32(..70_000) },
         5..8 => Operation::SetTimes {
@@ -133,7 +134,7 @@ fn draw_attributes(random: &mut Rng, model: &Model, stamp: u64) -> Operation {
             None => Operation::Sync,
         },
         choice => {
-            // Only files and directories may have attributes of users.
+            // `user.` attributes are allowed only on regular files and directories.
             let namespace = if is_link || random.u32(..4) == 0 { "trusted" } else { "user" };
             let name = format!("{namespace}.{}", "a".repeat(random.usize(1..8)));
             if choice < 12 {
@@ -150,13 +151,13 @@ fn flags(random: &mut Rng, model: &Model, path: String) -> Operation {
     for (flag, one_of) in [(IFlags::SYNC, 8), (IFlags::NOATIME, 4), (IFlags::JOURNALING, 2)] {
         flags.set(flag, random.u32(..one_of) == 0);
     }
-    // Linux 6.1 dies now and then when the bytes of a file of GFS2 are to be journaled no more.
+    // Linux 6.1 sometimes crashes when data journaling is turned off on a non-empty GFS2 file.
     if let Ok(id) = model.find(&path)
         && model.node(id).size() > 0
     {
         flags.set(IFlags::JOURNALING, model.node(id).has(IFlags::JOURNALING));
     }
-    // What is open may not become protected: the rules for descriptors are others.
+    // Do not protect open files, because existing descriptors follow different rules.
     if !model.is_held(&path) {
         flags.set(IFlags::IMMUTABLE, random.u32(..6) == 0);
         flags.set(IFlags::APPEND, random.u32(..6) == 0);
@@ -168,21 +169,21 @@ fn is_protected(model: &Model, path: &str) -> bool {
     model.find(path).is_ok_and(|id| model.may_write(id, false).is_err())
 }
 
-/// A random walk from the top: where it ends, and the path there.
+/// Walks randomly down from the root, and returns the path and ID where it stops.
 fn walk(random: &mut Rng, model: &Model) -> (String, Id) {
     let (mut path, mut id) = (String::new(), TOP);
     while let Some(names) = model.names(id) {
         if names.is_empty() || (id != TOP && random.u32(..4) == 0) {
             break;
         }
-        let (name, next) = names.iter().nth(random.usize(..names.len())).expect("it is not empty");
+        let (name, next) = names.iter().nth(random.usize(..names.len())).expect("the directory is not empty");
         path = if path.is_empty() { name.clone() } else { format!("{path}/{name}") };
         id = *next;
     }
     (path, id)
 }
 
-/// Something that is there; where nothing is, a name for which there is none.
+/// Picks an existing path, or the nonexistent name `nothing` if the tree is empty.
 fn path(random: &mut Rng, model: &Model) -> String {
     match walk(random, model).0 {
         path if path.is_empty() => "nothing".to_owned(),
@@ -190,7 +191,7 @@ fn path(random: &mut Rng, model: &Model) -> String {
     }
 }
 
-/// A file with bytes, if one is found quickly.
+/// Picks the path of a regular file, giving up after ten tries.
 fn file(random: &mut Rng, model: &Model) -> Option<String> {
     (0..10).find_map(|_| {
         let (path, id) = walk(random, model);
@@ -198,7 +199,7 @@ fn file(random: &mut Rng, model: &Model) -> Option<String> {
     })
 }
 
-/// A name in a directory, mostly one that is free.
+/// Picks a path in an existing directory, usually one that does not exist yet.
 fn new_path(random: &mut Rng, model: &Model) -> String {
     let (mut path, id) = walk(random, model);
     if !model.node(id).is_directory() || path.len() > PATH_BYTES_MAX {
@@ -207,7 +208,7 @@ fn new_path(random: &mut Rng, model: &Model) -> String {
     if path.len() > PATH_BYTES_MAX {
         path.clear();
     }
-    // Directories whose name begins with `w` become wide.
+    // Directories whose names start with `w` get many entries.
     let is_wide = path.rsplit('/').next().is_some_and(|name| name.starts_with('w'));
     let name = match random.u32(..12) {
         0 => format!("{}{}", "long".repeat(random.usize(1..60)), random.u32(..9)),

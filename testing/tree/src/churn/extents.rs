@@ -1,4 +1,4 @@
-//! What a file should hold: from where to where the bytes of which stamp, and zeros elsewhere.
+//! Models a file's content as extents of patterned data, with zeroes in between.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -6,28 +6,28 @@ use std::collections::BTreeMap;
 use crate::content::{Digest, PIECE_BYTES};
 use crate::pattern;
 
-/// A file's bytes.
+/// The expected content of a file, stored as the stamp of each written range.
 #[derive(Clone, Debug, Default)]
 pub struct Extents {
     size: u64,
-    /// By start: end and stamp. They do not overlap.
+    /// Maps each extent's start to its end and stamp. Extents do not overlap.
     written: BTreeMap<u64, (u64, u64)>,
-    /// Of the bytes as they are now.
+    /// The cached digest of the current content.
     digest: OnceCell<String>,
 }
 
 impl Extents {
-    /// In bytes.
+    /// The file's size in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// How many bytes were written and are still there.
+    /// The number of bytes in all extents, excluding holes.
     pub fn written_bytes(&self) -> u64 {
         self.written.iter().map(|(start, (end, _))| end - start).sum()
     }
 
-    /// Writes the bytes of a stamp; the file grows if they end beyond its end.
+    /// Records a write of the pattern `stamp`, extending the file if necessary.
     pub fn write(&mut self, start: u64, bytes: u64, stamp: u64) {
         if bytes == 0 {
             return;
@@ -37,7 +37,7 @@ impl Extents {
         self.size = self.size.max(start + bytes);
     }
 
-    /// Zeros from `start` to `end`, and the same size.
+    /// Zeroes the range from `start` to `end`, without changing the size.
     pub fn clear(&mut self, start: u64, end: u64) {
         self.digest = OnceCell::new();
         let touched = self.written.range(..end).filter(|(_, (old_end, _))| *old_end > start);
@@ -53,13 +53,13 @@ impl Extents {
         }
     }
 
-    /// Cuts it, or adds zeros.
+    /// Truncates the file, or extends it with zeroes.
     pub fn resize(&mut self, size: u64) {
         self.clear(size, u64::MAX);
         self.size = size;
     }
 
-    /// What a read gives.
+    /// Returns the data that reading `bytes` bytes at `start` must produce.
     pub fn read(&self, start: u64, bytes: usize) -> Vec<u8> {
         let end = (start + bytes as u64).min(self.size);
         let mut found = vec![0; usize::try_from(end.saturating_sub(start)).unwrap_or_default()];
@@ -72,7 +72,7 @@ impl Extents {
         found
     }
 
-    /// The digest that a scan finds.
+    /// The content digest that a manifest scan of the real file must report.
     pub fn digest(&self) -> &str {
         self.digest.get_or_init(|| {
             let mut digest = Digest::default();
@@ -96,7 +96,7 @@ mod tests {
     use super::Extents;
     use crate::content::{Digest, PIECE_BYTES};
 
-    /// Beside the same operations on plain bytes.
+    /// Random operations on extents must match the same operations on a byte vector.
     #[test]
     fn as_plain_bytes() {
         let mut random = fastrand::Rng::with_seed(1);

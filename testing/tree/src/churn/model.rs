@@ -1,4 +1,4 @@
-//! The tree in memory: what every step must lead to on the real one.
+//! An in-memory model of the tree, which predicts the result of every operation.
 
 mod rules;
 
@@ -12,40 +12,37 @@ use super::operation::{New, Operation, Target, Way};
 use crate::manifest::{ANYTHING, Fields, Manifest, attribute_field, digest_of, flag_letters};
 use crate::pattern;
 
-/// The number of a file here.
+/// Identifies an inode in the model.
 pub type Id = u32;
 
-/// The top's.
+/// The ID of the root directory.
 pub const TOP: Id = 0;
 
-/// What a file is.
+/// The type of an inode in the model, with its content.
 #[derive(Clone, Debug)]
 pub enum Body {
-    /// With bytes.
+    /// A regular file and its data.
     File(Extents),
-    /// Its names, and the directory it is in.
+    /// A directory, with its entries and its parent.
     Directory { names: BTreeMap<String, Id>, parent: Id },
-    /// To this.
+    /// A symbolic link and its target.
     Symlink(String),
-    /// A pipe.
     Fifo,
-    /// A device.
     Device,
 }
 
-/// A file, whatever its kind.
+/// An inode of any type in the model.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// What it is.
     pub body: Body,
     mode: u32,
     owner: (u32, u32),
     links: u32,
-    /// Where it was set, and nothing has changed it since.
+    /// The modification time, if it was set explicitly and nothing has changed it since.
     mtime: Option<(i64, i64)>,
-    /// `FS_*_FL`.
+    /// The chattr(1) flags, as `FS_*_FL` bits.
     flags: u32,
-    /// Values by name: a stamp and a length.
+    /// Extended attributes by name, each as the stamp and length of its value.
     attributes: BTreeMap<String, (u64, usize)>,
 }
 
@@ -55,33 +52,31 @@ impl Node {
         Self { body, mode, owner: (0, 0), links, mtime: None, flags: 0, attributes: BTreeMap::new() }
     }
 
-    /// Bytes of a file.
+    /// The size of a regular file, or 0 for other types.
     pub fn size(&self) -> u64 {
         if let Body::File(extents) = &self.body { extents.size() } else { 0 }
     }
 
-    /// Whether it is one.
     pub fn is_directory(&self) -> bool {
         matches!(self.body, Body::Directory { .. })
     }
 
-    /// Whether it has bytes.
     pub fn is_file(&self) -> bool {
         matches!(self.body, Body::File(_))
     }
 
-    /// Whether `chattr` has set it.
+    /// Returns whether the inode has this chattr(1) flag.
     pub fn has(&self, flag: IFlags) -> bool {
         self.flags & flag.bits() != 0
     }
 }
 
-/// The tree.
+/// The expected state of the tree: all inodes, and the files held open.
 #[derive(Clone, Debug)]
 pub struct Model {
     nodes: HashMap<Id, Node>,
     next: Id,
-    /// Open files, in the order in which they were opened.
+    /// The files held open, in the order in which they were opened.
     held: Vec<Id>,
 }
 
@@ -93,7 +88,6 @@ impl Default for Model {
 }
 
 impl Model {
-    /// A file by its number.
     pub fn node(&self, id: Id) -> &Node {
         &self.nodes[&id]
     }
@@ -102,7 +96,7 @@ impl Model {
         self.nodes.get_mut(&id).expect("numbers come from the tree")
     }
 
-    /// The names in a directory; none in anything else.
+    /// The entries of a directory, or `None` for other types.
     pub fn names(&self, id: Id) -> Option<&BTreeMap<String, Id>> {
         match &self.node(id).body {
             Body::Directory { names, .. } => Some(names),
@@ -117,31 +111,31 @@ impl Model {
         }
     }
 
-    /// How many files are held open.
+    /// The number of files held open.
     pub fn held(&self) -> u32 {
         self.held.len() as u32
     }
 
-    /// Whether this file is one of them.
+    /// Returns whether the file at `path` is held open.
     pub fn is_held(&self, path: &str) -> bool {
         self.find(path).is_ok_and(|id| self.held.contains(&id))
     }
 
-    /// Bytes that all files hold together.
+    /// The total number of data bytes in all files, excluding holes.
     pub fn written_bytes(&self) -> u64 {
         let bytes =
             |node: &Node| if let Body::File(extents) = &node.body { extents.written_bytes() } else { 0 };
         self.nodes.values().map(bytes).sum()
     }
 
-    /// What a path leads to.
+    /// Resolves a path from the root, without following symbolic links.
     pub fn find(&self, path: &str) -> Result<Id, Errno> {
         path.split('/').filter(|name| !name.is_empty()).try_fold(TOP, |id, name| {
             self.names(id).ok_or(Errno::NOTDIR)?.get(name).copied().ok_or(Errno::NOENT)
         })
     }
 
-    /// The directory that a path's last name is in, and that name.
+    /// Splits a path into its parent directory's ID and its last component.
     fn place<'p>(&self, path: &'p str) -> Result<(Id, &'p str), Errno> {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let parent = self.find(parent)?;
@@ -149,7 +143,7 @@ impl Model {
         Ok((parent, name))
     }
 
-    /// Which file a step is about.
+    /// Resolves an operation's target to an inode.
     pub fn target(&self, target: &Target) -> Result<Id, Errno> {
         match target {
             Target::Path(path) => self.find(path),
@@ -157,7 +151,7 @@ impl Model {
         }
     }
 
-    /// What a read of a file must give.
+    /// Returns the data that reading this range of the file must produce.
     pub fn read(&self, target: &Target, offset: u64, bytes: u64) -> Result<Vec<u8>, Errno> {
         match &self.node(self.target(target)?).body {
             Body::File(extents) => Ok(extents.read(offset, usize::try_from(bytes).unwrap_or(usize::MAX))),
@@ -165,13 +159,13 @@ impl Model {
         }
     }
 
-    /// Closes what is held; files without a name are gone.
+    /// Closes all held files, and drops those that are unlinked.
     pub fn release(&mut self) {
         self.held.clear();
         self.nodes.retain(|_, node| node.links > 0);
     }
 
-    /// Does one step, or refuses it as the system call would; then nothing is changed.
+    /// Applies one operation, or returns the system call's error and changes nothing.
     pub fn apply(&mut self, operation: &Operation) -> Result<(), Errno> {
         match operation {
             Operation::Make { path, new, mode } => self.make(path, new, *mode),
@@ -242,19 +236,19 @@ impl Model {
         Ok(())
     }
 
-    /// Gives a file a name, in place of another if that is there.
+    /// Adds the entry `name` to `parent`, replacing any existing one.
     fn enter(&mut self, parent: Id, name: &str, id: Id) {
         self.names_mut(parent).insert(name.to_owned(), id);
         self.node_mut(parent).mtime = None;
         let node = self.node_mut(id);
         if let Body::Directory { parent: old, .. } = &mut node.body {
             *old = parent;
-            // Its `..` may be written again, which counts for GFS2.
+            // GFS2 updates a directory's mtime when it rewrites `..`.
             node.mtime = None;
         }
     }
 
-    /// Changes a file's bytes.
+    /// Applies `change` to a regular file's content, if the file may be written.
     fn change(
         &mut self,
         file: &Target,
@@ -262,7 +256,7 @@ impl Model {
         change: impl FnOnce(&mut Extents),
     ) -> Result<(), Errno> {
         let id = self.target(file)?;
-        // A file that was open before may be written still.
+        // A descriptor that is already open is not checked against the flags.
         if matches!(file, Target::Path(_)) {
             self.may_write(id, appends)?;
         }
@@ -279,7 +273,7 @@ impl Model {
         Ok(())
     }
 
-    /// What a scan of the tree must find.
+    /// The manifest that a scan of the real tree must produce.
     pub fn manifest(&self) -> Manifest {
         let mut manifest = Manifest::default();
         let mut linked: HashMap<Id, String> = HashMap::new();
@@ -335,7 +329,7 @@ impl Node {
             }
             Body::Device => {
                 set("size", "0".to_owned());
-                // Linux 6.1 says 0:0 of a GFS2's device once it has been read from the disk.
+                // The GFS2 of Linux 6.1 reports 0:0 for device nodes read from disk.
                 set("device", ANYTHING.to_owned());
                 "CharacterDevice"
             }

@@ -1,88 +1,77 @@
-//! What can be done to a tree.
+//! The operations that the random workload applies to a tree.
 
-/// Which file a step is about.
+/// The file on which a data operation acts.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Target {
-    /// By its path from the top.
+    /// The file at this path from the root.
     Path(String),
-    /// One that was opened in an earlier step, whether or not it still has a name.
+    /// The held file with this index, which may have been unlinked since it was opened.
     Held(u32),
 }
 
-/// What is made.
+/// The type of inode that `Operation::Make` creates.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum New {
-    /// An empty file.
     File,
-    /// An empty directory.
     Directory,
-    /// A symbolic link to this.
+    /// A symbolic link with this target.
     Symlink(String),
-    /// A pipe.
     Fifo,
-    /// A device.
+    /// A character device node.
     Device,
 }
 
-/// What a rename does about a name that is taken.
+/// The behavior of a rename when the destination exists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Renaming {
-    /// Removes it.
+    /// Replace the destination.
     Over,
-    /// Fails.
+    /// Fail with EEXIST (`RENAME_NOREPLACE`).
     NoReplace,
-    /// Gives it the other name.
+    /// Swap source and destination (`RENAME_EXCHANGE`).
     Exchange,
 }
 
-/// How bytes are written.
+/// The system calls that perform a write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Way {
-    /// pwrite(2).
+    /// A pwrite(2) at the given offset.
     Plain,
-    /// With O_APPEND; the offset says nothing.
+    /// A write with `O_APPEND`, which ignores the offset.
     Append,
-    /// And fsync(2).
+    /// A pwrite(2) followed by fsync(2).
     Synced,
 }
 
-/// One step. Permission bits are those of chmod(1).
+/// One step of the workload. Modes are permission bits, as for chmod(1).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Operation {
-    /// A new name.
+    /// Creates a new inode at `path`.
     Make { path: String, new: New, mode: u32 },
-    /// One more name for a file.
+    /// Creates the hard link `to` for the file `from`.
     Link { from: String, to: String },
-    /// unlink(2).
     Unlink { path: String },
-    /// rmdir(2).
     RemoveDirectory { path: String },
-    /// renameat2(2).
     Rename { from: String, to: String, how: Renaming },
-    /// Keeps a file open until the turn ends.
+    /// Opens a file and keeps it open until the end of the turn.
     Hold { path: String },
-    /// Writes the bytes of a stamp.
+    /// Writes `bytes` bytes of the pattern `stamp`.
     Write { file: Target, offset: u64, bytes: u64, stamp: u64, way: Way },
-    /// Reads and compares.
+    /// Reads a range and compares it with the model.
     Read { file: Target, offset: u64, bytes: u64 },
-    /// ftruncate(2).
     Resize { file: Target, size: u64 },
-    /// fallocate(2).
     Allocate { file: Target, offset: u64, bytes: u64, keeps_size: bool },
-    /// fallocate(2) with FALLOC_FL_PUNCH_HOLE.
+    /// Deallocates a range with `FALLOC_FL_PUNCH_HOLE`.
     Punch { file: Target, offset: u64, bytes: u64 },
-    /// chmod(2).
     SetMode { path: String, mode: u32 },
-    /// lchown(2).
     SetOwner { path: String, user: u32, group: u32 },
-    /// utimensat(2): access at 1, modification at the given time.
+    /// Sets the modification time as given, and the access time to 1.
     SetTimes { path: String, s: i64, ns: i64 },
-    /// setxattr(2) with a value of a stamp's bytes.
+    /// Sets an extended attribute to `bytes` bytes of the pattern `stamp`.
     SetAttribute { path: String, name: String, stamp: u64, bytes: usize },
-    /// removexattr(2).
     RemoveAttribute { path: String, name: String },
-    /// FS_IOC_SETFLAGS of a file.
+    /// Sets a regular file's chattr(1) flags with `FS_IOC_SETFLAGS`.
     SetFlags { path: String, flags: u32 },
-    /// syncfs(2).
+    /// Makes all earlier steps durable with syncfs(2).
     Sync,
 }

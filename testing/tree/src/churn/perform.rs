@@ -1,4 +1,4 @@
-//! Does a step on a real tree.
+//! Executes the workload's operations on a real file system.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -12,23 +12,23 @@ use rustix::io::Errno;
 use super::operation::{New, Operation, Renaming, Target, Way};
 use crate::pattern;
 
-/// The device that is made.
+/// The major and minor number of the device nodes that the workload creates.
 const DEVICE: (u32, u32) = (1, 3);
 
-/// A mounted tree.
+/// Executes operations below a directory, and keeps the held files open.
 pub struct Performer {
     top: PathBuf,
     held: Vec<OwnedFd>,
 }
 
 impl Performer {
-    /// Below this directory.
+    /// Prepares to work below `top`. Clears the process's umask.
     pub fn new(top: &Path) -> Self {
         rustix::process::umask(Mode::empty());
         Self { top: top.to_owned(), held: Vec::new() }
     }
 
-    /// Closes what is held open.
+    /// Closes all held files.
     pub fn release(&mut self) {
         self.held.clear();
     }
@@ -42,7 +42,7 @@ impl Performer {
         rustix::fs::open(self.path(path), flags, Mode::empty())
     }
 
-    /// Calls `act` with the file, open for this.
+    /// Calls `act` with a descriptor of `file`, opening it with `flags` unless it is held.
     fn with<T>(
         &self,
         file: &Target,
@@ -55,7 +55,7 @@ impl Performer {
         }
     }
 
-    /// Does it.
+    /// Executes one operation, and returns the system call's result.
     pub fn perform(&mut self, operation: &Operation) -> Result<(), Errno> {
         match operation {
             Operation::Make { path, new, mode } => self.make(path, new, Mode::from_raw_mode(*mode)),
@@ -80,7 +80,7 @@ impl Performer {
             Operation::Write { file, offset, bytes, stamp, way } => {
                 self.write(file, *offset, *bytes, *stamp, *way)
             }
-            // A step that only compares; see `read`.
+            // Only open the file here; the caller compares the data through `read`.
             Operation::Read { file, .. } => self.with(file, OFlags::RDONLY, |_| Ok(())),
             Operation::Resize { file, size } => {
                 self.with(file, OFlags::RDWR, |file| rustix::fs::ftruncate(file, *size))
@@ -114,7 +114,7 @@ impl Performer {
         }
     }
 
-    /// What is not about names or bytes.
+    /// Executes an operation that changes attributes.
     fn set(&self, operation: &Operation) -> Result<(), Errno> {
         match operation {
             Operation::SetMode { path, mode } => {
@@ -150,7 +150,7 @@ impl Performer {
         let appends = way == Way::Append;
         let flags = if appends { OFlags::WRONLY | OFlags::APPEND } else { OFlags::WRONLY };
         self.with(file, flags, |file| {
-            // The bytes say where they are, so an appending writer has to know.
+            // The pattern depends on the offset, so find out where the append will land.
             let offset = if appends { rustix::fs::fstat(file)?.st_size.cast_unsigned() } else { offset };
             let mut content = vec![0; usize::try_from(bytes).unwrap_or_default()];
             pattern::fill(stamp, offset, &mut content);
@@ -162,7 +162,7 @@ impl Performer {
         })
     }
 
-    /// What a file holds there.
+    /// Reads up to `bytes` bytes at `offset` of the file.
     pub fn read(&self, file: &Target, offset: u64, bytes: u64) -> Result<Vec<u8>, Errno> {
         self.with(file, OFlags::RDONLY, |file| {
             let mut found = vec![0; usize::try_from(bytes).unwrap_or_default()];

@@ -1,4 +1,4 @@
-//! What a power cut may leave of a history.
+//! Checks the state of a tree after a power cut against the workload's history.
 
 use anyhow::{Context, bail};
 
@@ -6,11 +6,11 @@ use super::History;
 use super::operation::Operation;
 use crate::manifest::{Compared, Manifest};
 
-/// Bytes of a file go their own way to the disk, and its size with them.
+/// The manifest fields that depend on file data, which reaches the disk independently of the journal.
 const OF_CONTENT: &[&str] = &["content", "size", "mtime"];
 
-/// That the tree found after a power cut is one that the history has been through, and that nothing is lost of what was there
-/// at the step `stable` and has not changed since. The cut came before the next sync after that had ended.
+/// Checks that `found` matches some step between the durable step `stable` and the next sync, apart from file
+/// data, and that every file unchanged in that interval is intact.
 pub fn check_survival(found: &Manifest, seed: u64, stable: u64) -> anyhow::Result<()> {
     let mut history = History::new(seed);
     history.advance_to(stable);
@@ -24,7 +24,7 @@ pub fn check_survival(found: &Manifest, seed: u64, stable: u64) -> anyhow::Resul
     let differences = nearest.context("there is one moment at least")?;
     if !differences.is_empty() {
         bail!(
-            "seed {seed}: no moment from step {stable} on was like this; in the nearest:\n{}",
+            "seed {seed}: the tree matches no step from {stable} on; differences from the closest:\n{}",
             differences.join("\n")
         );
     }

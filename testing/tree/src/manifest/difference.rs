@@ -1,4 +1,4 @@
-//! Where two manifests differ, in words.
+//! Compares two manifests and describes their differences.
 
 use std::collections::BTreeSet;
 
@@ -6,20 +6,20 @@ use anyhow::bail;
 
 use super::{ANYTHING, Fields, Manifest};
 
-/// How many differences are told; the rest is counted.
+/// Maximum number of differences listed in an error message.
 const TOLD_MAX: usize = 20;
 
-/// Two trees that should be the same.
+/// The settings for comparing two manifests that should be equal.
 #[derive(Clone, Copy, Debug)]
 pub struct Compared<'a> {
-    /// What the differences call them.
+    /// The labels of the two manifests in messages.
     pub names: [&'a str; 2],
-    /// Fields that may differ.
+    /// The names of the fields that may differ.
     pub ignored: &'a [&'a str],
 }
 
 impl Compared<'_> {
-    /// That they are the same; the error tells where not.
+    /// Fails with a list of differences unless the manifests are equal.
     pub fn check(&self, one: &Manifest, other: &Manifest) -> anyhow::Result<()> {
         let differences = self.differences(one, other);
         if differences.is_empty() {
@@ -36,7 +36,7 @@ impl Compared<'_> {
         bail!(text)
     }
 
-    /// One line for each field that differs, and for each name that only one of them has.
+    /// Returns one message for each differing field, and for each path that only one manifest has.
     pub fn differences(&self, one: &Manifest, other: &Manifest) -> Vec<String> {
         let [first, second] = self.names;
         let paths: BTreeSet<&String> = one.lines.keys().chain(other.lines.keys()).collect();

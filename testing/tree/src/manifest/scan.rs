@@ -1,4 +1,4 @@
-//! Asks a mounted tree for all of it.
+//! Builds the manifest of a mounted tree.
 
 use std::collections::HashMap;
 use std::ffi::CString;
@@ -13,20 +13,20 @@ use xxhash_rust::xxh64::xxh64;
 use super::{Fields, attribute_field, escape, text};
 use crate::{access_list, content};
 
-/// Extents in words; more are a number.
+/// Maximum number of extents to list. More are summarized as a count and a hash.
 const EXTENTS_TOLD_MAX: usize = 8;
 
-/// Bytes of a value in words; of more, the length and a number.
+/// Maximum length of an xattr value to show. A longer one is summarized as a length and a hash.
 const VALUE_TOLD_BYTES_MAX: usize = 64;
 
-/// `chattr`'s letters for what GFS2 knows; upstream `FS_*_FL`.
+/// The `FS_*_FL` flags that GFS2 supports, with their chattr(1) letters.
 const FLAGS: [(u32, char); 7] =
     [(0x8, 'S'), (0x10, 'i'), (0x20, 'a'), (0x80, 'A'), (0x1000, 'I'), (0x4000, 'j'), (0x2_0000, 'T')];
 
-/// Writes the manifest of the tree at `top`, line by line: a large one does not fit into a small node. What cannot be had
-/// is told in its field. Nothing is changed, access times neither.
+/// Writes the manifest of the tree at `top` line by line, since a large one may not fit into a small node's
+/// memory. Errors are recorded in the affected field. Does not update access times.
 pub fn scan(top: &Path, into: &mut dyn Write) -> io::Result<()> {
-    // Names that lead to the same file say so, but the first.
+    // Each further hard link records the first path of its inode as `same-as`.
     let mut linked = HashMap::new();
     let mut open = vec![PathBuf::new()];
     while let Some(path) = open.pop() {
@@ -47,7 +47,7 @@ pub fn scan(top: &Path, into: &mut dyn Write) -> io::Result<()> {
                 }
                 if is_directory {
                     match names(&full) {
-                        // The last one is next.
+                        // Push in reverse, so that the stack yields sorted order.
                         Ok(names) => open.extend(names.iter().rev().map(|name| path.join(name))),
                         Err(error) => set(&mut fields, "names", Err(error)),
                     }
@@ -131,7 +131,7 @@ fn flags(file: impl AsFd) -> io::Result<String> {
     Ok(flag_letters(rustix::fs::ioctl_getflags(file)?.bits()))
 }
 
-/// Flags of a file as `lsattr` writes them, and as a number those that GFS2 does not know.
+/// Formats inode flags as lsattr(1) letters, followed by any flags unknown to GFS2 in hexadecimal.
 pub fn flag_letters(mut flags: u32) -> String {
     let mut letters = String::new();
     for (flag, letter) in FLAGS {
@@ -146,7 +146,7 @@ pub fn flag_letters(mut flags: u32) -> String {
     letters
 }
 
-/// The names in a directory, sorted: their order there is the file system's own.
+/// Lists a directory's names in sorted order, because readdir order depends on the file system.
 fn names(path: &Path) -> io::Result<Vec<PathBuf>> {
     let directory = open(path, OFlags::DIRECTORY)?;
     let mut names = Vec::new();
@@ -178,7 +178,7 @@ fn attribute(path: &Path, name: &[u8]) -> io::Result<Vec<u8>> {
     Ok(value)
 }
 
-/// An extended attribute's value, or its length and a number where it is long.
+/// Formats an xattr value for the manifest: as an ACL, as quoted text, or as length and hash if it is long.
 pub fn digest_of(name: &[u8], value: &[u8]) -> String {
     if name.starts_with(b"system.posix_acl")
         && let Some(list) = access_list::text(value)

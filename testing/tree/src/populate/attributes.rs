@@ -1,4 +1,4 @@
-//! Extended attributes in all forms, access lists, and what `chattr` sets.
+//! Creates extended attributes in every on-disk form, ACLs, and chattr(1) flags.
 
 use std::fs::File;
 use std::os::unix::fs::symlink;
@@ -23,9 +23,9 @@ fn set(path: &Path, name: &str, value: &[u8]) -> anyhow::Result<()> {
 
 fn extended(filler: &mut Filler) -> anyhow::Result<()> {
     let folder = filler.directory("attributes")?;
-    // GFS2 has the pointers to a value in one block.
+    // In GFS2, the pointers to a value's blocks must fit into one block.
     let largest = (filler.block_bytes * 40).min(65_536);
-    // In one block; one value in blocks of its own; more than one block of them.
+    // A stuffed value, values in their own blocks, and more records than fit into one block.
     for (name, count, bytes) in
         [("one", 1, 5), ("large", 1, 9_000), ("largest", 1, largest), ("many", 60, 150)]
     {
@@ -66,7 +66,7 @@ fn access_lists(filler: &mut Filler) -> anyhow::Result<()> {
     };
     filler.file("access-lists/file", 10)?;
     set(&folder.join("file"), ACCESS, &list(1234, 6))?;
-    // No more than a mode says: kept as a mode.
+    // An ACL that the mode expresses fully is stored as the mode.
     filler.file("access-lists/as-a-mode", 10)?;
     let mode = encode(&[(Who::Owner, 0, 6), (Who::OwningGroup, 0, 4), (Who::Others, 0, 1)]);
     set(&folder.join("as-a-mode"), ACCESS, &mode)?;

@@ -1,4 +1,5 @@
-//! Directories of every size: in a dinode, with a hash table, with leaves in chains, deep ones, and odd names.
+//! Creates directories of every form: stuffed, hashed, with chained leaves, deeply nested, and with unusual
+//! names.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -9,10 +10,10 @@ use anyhow::Context;
 
 use super::Filler;
 
-/// A hash table's index is so many of a name's highest hash bits at most; upstream `GFS2_DIR_MAX_DEPTH`.
+/// The maximum depth of a directory hash table (`GFS2_DIR_MAX_DEPTH`).
 const DEPTH_MAX: u32 = 17;
 
-/// More of the longest names than fit into one leaf of the largest block.
+/// More maximum-length names than fit into one leaf at the largest block size.
 const CHAINED_NAMES: usize = 45;
 
 pub fn fill(filler: &mut Filler, entries: u32) -> anyhow::Result<()> {
@@ -20,14 +21,14 @@ pub fn fill(filler: &mut Filler, entries: u32) -> anyhow::Result<()> {
     for index in 0..12 {
         filler.file(&format!("small/f{index}"), 40 * index)?;
     }
-    // Just more than a dinode has room for.
+    // Slightly more entries than fit into a dinode.
     let some = filler.directory("some")?;
     for index in 0..300 {
         File::create(some.join(format!("m{index}")))?;
     }
     large(filler, entries)?;
     chained(&filler.directory("chained")?)?;
-    // Full leaves of few names split early.
+    // With long names, leaves fill and split after only a few entries.
     let long = filler.directory("long-names")?;
     for index in 0..200 {
         File::create(long.join(format!("{index:0>250}")))?;
@@ -36,7 +37,7 @@ pub fn fill(filler: &mut Filler, entries: u32) -> anyhow::Result<()> {
     names(filler)
 }
 
-/// With holes where names were removed, and new ones in some of them.
+/// Creates a large directory, removes some entries, and reuses some of the gaps.
 fn large(filler: &mut Filler, entries: u32) -> anyhow::Result<()> {
     let large = filler.directory("large")?;
     let name = |index: u32| large.join(format!("entry-{index:05}"));
@@ -52,7 +53,8 @@ fn large(filler: &mut Filler, entries: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Names whose hashes begin alike: the hash table grows to its end and the leaf gets successors.
+/// Creates names whose hashes share their top bits, which grows the hash table to its limit and chains
+/// leaves.
 fn chained(folder: &Path) -> anyhow::Result<()> {
     let mut base = crc32fast::Hasher::new();
     let prefix = [b'c'; 240];
@@ -82,7 +84,7 @@ fn deep(filler: &mut Filler) -> anyhow::Result<()> {
         filler.directory(&path)?;
     }
     filler.file(&format!("{path}/bottom"), 100)?;
-    // A directory that has moved has another parent.
+    // Moving a directory rewrites its `..` entry.
     filler.directory("deep/moves")?;
     filler.directory("deep/moves/inner")?;
     fs::rename(filler.path("deep/moves/inner"), filler.path("deep/moved")).context("deep/moved")
@@ -90,7 +92,7 @@ fn deep(filler: &mut Filler) -> anyhow::Result<()> {
 
 fn names(filler: &mut Filler) -> anyhow::Result<()> {
     let folder = filler.directory("names")?;
-    // Every byte that a name may have.
+    // A name with every byte value that is allowed.
     let bytes: Vec<u8> = (1..=255).filter(|byte| *byte != b'/').collect();
     for name in [
         &bytes[..],

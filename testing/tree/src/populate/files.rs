@@ -1,4 +1,5 @@
-//! Files of every shape: in a dinode, with trees of pointers of every height, with holes, cut, preallocated, journaled.
+//! Creates files of every form: stuffed, with block maps of every height, sparse, truncated, preallocated and
+//! journaled.
 
 use std::fs::File;
 
@@ -16,7 +17,7 @@ pub fn fill(filler: &mut Filler) -> anyhow::Result<()> {
     journaled(filler)
 }
 
-/// Around everything that is a limit somewhere.
+/// Creates files with sizes at and around each boundary, such as the block size.
 fn sizes(filler: &mut Filler) -> anyhow::Result<()> {
     filler.directory("sizes")?;
     let (block, stuffed) = (filler.block_bytes, filler.stuffed_bytes_max());
@@ -30,7 +31,7 @@ fn sizes(filler: &mut Filler) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Holes: nothing but one, between data, and as large as a file can be.
+/// Creates sparse files: one that is only a hole, one with holes between data, and several huge ones.
 fn sparse(filler: &mut Filler) -> anyhow::Result<()> {
     filler.directory("sparse")?;
     filler.file("sparse/only-a-hole", 0)?.set_len(3 << 20)?;
@@ -45,7 +46,7 @@ fn sparse(filler: &mut Filler) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Files that have been longer or shorter.
+/// Creates files that were truncated or extended after being written.
 fn cut(filler: &mut Filler) -> anyhow::Result<()> {
     filler.directory("cut")?;
     for (name, from, to) in [
@@ -81,7 +82,7 @@ fn preallocated(filler: &mut Filler) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Two files that grow in turns.
+/// Creates two interleaved files by appending to each in turn.
 fn fragmented(filler: &mut Filler) -> anyhow::Result<()> {
     filler.directory("fragmented")?;
     let files = [filler.file("fragmented/one", 0)?, filler.file("fragmented/other", 0)?];
@@ -94,7 +95,7 @@ fn fragmented(filler: &mut Filler) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Files whose content goes through the journal, by their own flag and by their directory's.
+/// Creates files with journaled data, by their own flag and by inheritance from their directory.
 fn journaled(filler: &mut Filler) -> anyhow::Result<()> {
     let folder = filler.directory("journaled")?;
     let file = filler.file("journaled/by-its-own-flag", 0)?;

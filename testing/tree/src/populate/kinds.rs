@@ -1,4 +1,4 @@
-//! Links and special files, owners, modes and times.
+//! Creates links and special files, and files with unusual owners, modes and times.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
@@ -66,7 +66,7 @@ fn modes(filler: &mut Filler) -> anyhow::Result<()> {
     }
     let sticky = filler.directory("modes/sticky")?;
     fs::set_permissions(sticky, fs::Permissions::from_mode(0o1777))?;
-    // What is made in there belongs to the directory's group.
+    // Files created in a setgid directory inherit its group.
     let group = filler.directory("modes/group")?;
     chown(&group, Some(100), Some(200))?;
     fs::set_permissions(group, fs::Permissions::from_mode(0o2775))?;

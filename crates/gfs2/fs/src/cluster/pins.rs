@@ -19,12 +19,12 @@ const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
 thread_local! {
     /// The glocks that this thread holds, with counts, so that it never waits for itself.
-    static MINE: RefCell<FxHashMap<LockName, u32>> = RefCell::default();
+    static HELD_BY_THREAD: RefCell<FxHashMap<LockName, u32>> = RefCell::default();
 }
 
 /// Returns whether the current thread already has a holder on the glock.
 pub(super) fn is_mine(name: LockName) -> bool {
-    MINE.with_borrow(|mine| mine.contains_key(&name))
+    HELD_BY_THREAD.with_borrow(|mine| mine.contains_key(&name))
 }
 
 /// Keeps a set of glocks from being demoted until dropped (`struct gfs2_holder`). Must be dropped on the
@@ -42,7 +42,7 @@ impl Drop for Pins<'_> {
         let mut core = self.fs.core.lock().unwrap_or_else(PoisonError::into_inner);
         let mut is_awaited = false;
         for name in self.names.drain(..) {
-            MINE.with_borrow_mut(|mine| {
+            HELD_BY_THREAD.with_borrow_mut(|mine| {
                 let count = mine.get_mut(&name).expect("the holder is registered for this thread");
                 *count -= 1;
                 if *count == 0 {
@@ -65,7 +65,7 @@ impl<'a> Pins<'a> {
 
     /// Takes ownership of a holder that the caller has already counted in the glock.
     pub(super) fn add(&mut self, name: LockName) {
-        MINE.with_borrow_mut(|mine| *mine.entry(name).or_default() += 1);
+        HELD_BY_THREAD.with_borrow_mut(|mine| *mine.entry(name).or_default() += 1);
         self.names.push(name);
     }
 }

@@ -29,7 +29,7 @@ pub(super) const IDLE_MAX: usize = 10_000;
 
 thread_local! {
     /// The glocks held for this thread's reply, or `None` outside the scope of a `ReplyGuard`.
-    static TOLD: RefCell<Option<Covered>> = const { RefCell::new(None) };
+    static REPLY_GLOCKS: RefCell<Option<Covered>> = const { RefCell::new(None) };
 }
 
 /// The glocks that protect the result of a thread's last operation until its reply is sent.
@@ -72,7 +72,7 @@ impl Drop for Told<'_> {
     fn drop(&mut self) {
         if self.0.locks.is_some() {
             self.0.uncover();
-            TOLD.take();
+            REPLY_GLOCKS.take();
         }
     }
 }
@@ -88,7 +88,7 @@ impl FileSystem {
     /// kernel has received the reply.
     pub fn telling(&self) -> Told<'_> {
         if self.locks.is_some() {
-            TOLD.set(Some(Covered::default()));
+            REPLY_GLOCKS.set(Some(Covered::default()));
         }
         Told(self)
     }
@@ -96,13 +96,13 @@ impl FileSystem {
     /// Returns whether the kernel may cache the result of this thread's last operation until it is
     /// invalidated.
     pub fn is_lasting(&self) -> bool {
-        TOLD.with_borrow(|told| told.as_ref().is_none_or(|covered| covered.is_lasting))
+        REPLY_GLOCKS.with_borrow(|told| told.as_ref().is_none_or(|covered| covered.is_lasting))
     }
 
     /// Adds holders to the glocks that the finished attempt used, if this thread has a `ReplyGuard`.
     pub(crate) fn cover(&self, core: &mut Core) {
         let Some(held) = core.held.as_mut() else { return };
-        let is_awaited = TOLD
+        let is_awaited = REPLY_GLOCKS
             .with_borrow_mut(|told| told.as_mut().is_some_and(|covered| held.cover(covered, &mut core.used)));
         if is_awaited {
             self.locks_changed.notify_all();
@@ -112,7 +112,7 @@ impl FileSystem {
     /// Releases the glocks held for this thread's reply. Must precede any wait for other glocks, to preserve
     /// the lock order.
     pub(crate) fn uncover(&self) {
-        let names = TOLD.with_borrow_mut(|told| told.as_mut().map(std::mem::take)).unwrap_or_default().names;
+        let names = REPLY_GLOCKS.with_borrow_mut(|told| told.as_mut().map(std::mem::take)).unwrap_or_default().names;
         if names.is_empty() {
             return;
         }

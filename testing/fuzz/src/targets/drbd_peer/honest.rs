@@ -1,4 +1,4 @@
-//! What an honest peer answers.
+//! A well-behaved DRBD peer, which answers the node's packets according to the protocol.
 
 use drbd_format::bitmap::{Bitmap, BitmapSender};
 use drbd_format::names::{ConnectionState, DiskState, Role};
@@ -10,10 +10,10 @@ use units::SectorRange;
 use super::node::Outgoing;
 use super::script::Script;
 
-/// `SS_SUCCESS`.
+/// The result code of a successful state change (`SS_SUCCESS`).
 const SUCCESS: i32 = 1;
 
-/// How its data stand to those of the node.
+/// How the peer's data generation relates to the node's.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Relation {
     Same,
@@ -22,22 +22,22 @@ enum Relation {
     Unrelated,
 }
 
-/// An honest peer, with a disk of its own.
+/// The state of the simulated well-behaved peer.
 pub struct Peer {
     relation: Relation,
     features: Features,
     role: Role,
     disk: DiskState,
-    /// Of the device, as the node told it.
+    /// The device size that the node announced.
     sectors: u64,
-    /// Writes since the last barrier.
+    /// Number of writes received since the last barrier.
     epoch: u32,
-    /// It has said what state it is in.
+    /// The peer has sent its initial state on this connection.
     introduced: bool,
 }
 
 impl Peer {
-    /// By the script.
+    /// Creates a peer whose role, disk state, data generation and protocol version come from the script.
     pub fn new(script: &mut Script<'_>) -> Self {
         let (choice, protocol) = (script.byte(), script.byte());
         let relation =
@@ -56,13 +56,14 @@ impl Peer {
         Self { relation, features, role, disk, sectors: 0, epoch: 0, introduced: false }
     }
 
-    /// A new connection.
+    /// Resets the per-connection state for a new connection.
     pub fn forget(&mut self) {
         self.epoch = 0;
         self.introduced = false;
     }
 
-    /// What it says to a packet with so many bytes behind its body, and whether on the meta socket.
+    /// Returns the peer's replies to a packet with `payload_bytes` of payload, each with whether it goes to
+    /// the meta socket.
     pub fn answers(&mut self, packet: &Packet, payload_bytes: usize) -> Vec<(bool, Outgoing)> {
         let blksize = payload_bytes as u32;
         let ack = |sector, block_id, blksize| BlockAck { sector, block_id, blksize, seq_num: 0 };
@@ -132,7 +133,7 @@ impl Peer {
         }
     }
 
-    /// What the node lacks, from a source.
+    /// The bitmap packets that the peer sends as sync source.
     fn bitmap(&self) -> Vec<Packet> {
         let agreed = Agreed { protocol: self.features.protocol_max, features: 0 };
         let mut bitmap = Bitmap::of_device(self.sectors);

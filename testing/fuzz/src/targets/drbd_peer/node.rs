@@ -1,4 +1,4 @@
-//! The node under test: real engine and shell, and a world that does what the script says.
+//! The node under test: the real engine and driver, with scripted disks, network and clock.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -24,42 +24,41 @@ use super::honest::Peer;
 use super::promises::Promises;
 use super::script::Script;
 
-/// Size of the disk with its meta-data.
+/// The size of the backing disk, including internal meta-data.
 const DISK_BYTES: u64 = 9 << 20;
 
-/// About the size of the device.
+/// The approximate usable size of the device.
 pub const DEVICE_SECTORS: u64 = DISK_BYTES / 512 - 80;
 
-/// What the node said and nobody answered is forgotten beyond this.
+/// Maximum number of unanswered packets from the node to keep. Older ones are dropped.
 const UNANSWERED_MAX: usize = 512;
 
-/// Operations of a disk at most after the peer has gone.
+/// Maximum number of disk operations after the peer has disconnected. More indicates a loop.
 const OPERATIONS_MAX: usize = 20_000;
 
-/// Turns by the timer at one instant: more is a loop.
+/// Maximum number of timer events at one instant. More indicates a loop.
 const TIMER_TURNS_MAX: usize = 50;
 
-/// A packet of the peer, with so many zeroes behind its body.
+/// A packet that the peer sends, with a payload of zeroes.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
-    /// Volume of its header.
+    /// The volume number in the packet's header.
     pub volume: u16,
-    /// Header and body.
     pub packet: Packet,
-    /// Zeroes.
+    /// The length of the all-zero payload.
     pub payload_bytes: usize,
 }
 
-/// What waits in the network for the node to read it.
+/// Bytes in flight to the node: an encoded packet, then a run of zeroes.
 struct Segment {
     head: VecDeque<u8>,
     zeroes: usize,
 }
 
-/// What the node said: volume, packet, bytes behind its body.
+/// A packet that the node sent: volume, packet and payload length.
 type Said = (u16, Packet, usize);
 
-/// The ports of the node.
+/// The simulated environment behind the node's ports, which records what the node requests.
 struct World {
     now: Instant,
     agreed: Agreed,
@@ -111,10 +110,10 @@ impl Ports for World {
     fn log(&mut self, _level: Level, _text: String) {}
 }
 
-/// The node, and the wires to it.
+/// The node under test and its two connections from the peer.
 pub struct Node {
     shell: Shell<World>,
-    /// Data and meta.
+    /// The data socket and the meta socket, each with its unread bytes.
     wires: [(SocketId, VecDeque<Segment>); 2],
     sockets: u64,
     requests: u64,
@@ -123,7 +122,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// With a disk that is as the script says, not connected.
+    /// Creates a disconnected node, with a disk whose state the script chooses.
     pub fn new(script: &mut Script<'_>) -> Self {
         let mut seed = 1_u64;
         let entropy = Box::new(move |bytes: &mut [u8]| {
@@ -185,18 +184,18 @@ impl Node {
         self.end_disk_operations();
     }
 
-    /// As the tools see it.
+    /// The resource's status, as the tools would show it.
     pub fn status(&self) -> ResourceStatus {
         self.shell.engine.status()
     }
 
-    /// An event of the world.
+    /// Passes an event to the node, then lets it read pending packets.
     pub fn handle(&mut self, event: Event) {
         self.shell.handle(event);
         self.read();
     }
 
-    /// An order of the administrator.
+    /// Sends an administrative command to the node.
     pub fn order(&mut self, order: Order) {
         self.tickets += 1;
         if let Order::Connect { options, .. } = &order {
@@ -206,7 +205,7 @@ impl Node {
         self.handle(Event::Admin { ticket: Ticket(self.tickets), order });
     }
 
-    /// Both sockets are there, and the peer has named them.
+    /// Opens the data and meta sockets, and sends the peer's initial packet on each.
     pub fn meet(&mut self) {
         self.shell.ports.agreed = Agreed::NOTHING;
         self.shell.ports.said.clear();
@@ -218,7 +217,7 @@ impl Node {
         }
     }
 
-    /// The peer closes one socket or both.
+    /// Closes the sockets whose bit in `choice` is clear, from the peer's side.
     pub fn hang_up(&mut self, choice: u8) {
         for at in 0..2 {
             if choice & 1 << at == 0 {
@@ -228,7 +227,7 @@ impl Node {
         self.read();
     }
 
-    /// The peer says something.
+    /// Delivers a packet from the peer on the data socket, or on the meta socket if `on_meta` is set.
     pub fn say(&mut self, on_meta: bool, said: Outgoing) {
         let Outgoing { volume, packet, payload_bytes } = said;
         let agreed = self.shell.ports.agreed;
@@ -251,7 +250,7 @@ impl Node {
         self.read();
     }
 
-    /// The peer sends bytes that may be anything.
+    /// Delivers arbitrary bytes from the peer.
     pub fn say_bytes(&mut self, on_meta: bool, bytes: &[u8]) {
         self.shell.ports.promises.anything_may_be_told();
         let segment = Segment { head: bytes.iter().copied().collect(), zeroes: 0 };
@@ -259,7 +258,7 @@ impl Node {
         self.read();
     }
 
-    /// Answers all that the node has said up to now; programs that it has started end well.
+    /// Has the peer answer all pending packets correctly, and lets all running handlers succeed.
     pub fn be_honest(&mut self, peer: &mut Peer) {
         while !self.shell.ports.handlers.is_empty() {
             self.end_handler(0);
@@ -272,7 +271,8 @@ impl Node {
         }
     }
 
-    /// Answers one thing that the node has said; `lie`: a byte of the answer's body is another one.
+    /// Has the peer answer one pending packet. `lie` gives the position and new value of a byte to corrupt in
+    /// the reply's body.
     pub fn answer_one(&mut self, peer: &mut Peer, lie: Option<(usize, u8)>, script: &mut Script<'_>) {
         let said = &mut self.shell.ports.said;
         let choice = usize::from(script.byte());
@@ -298,7 +298,7 @@ impl Node {
         }
     }
 
-    /// The node reads what has arrived, as far as it wants.
+    /// Lets the node read from both sockets until it accepts no more.
     fn read(&mut self) {
         let mut reads = true;
         while reads {
@@ -318,7 +318,7 @@ impl Node {
         }
     }
 
-    /// Disks end all they have to do, and what follows from it.
+    /// Completes up to 64 pending disk operations successfully, including follow-up ones.
     pub fn end_disk_operations(&mut self) {
         for _ in 0..64 {
             if self.shell.ports.operations.is_empty() {
@@ -328,7 +328,7 @@ impl Node {
         }
     }
 
-    /// A disk ends one of its operations.
+    /// Completes the pending disk operation selected by `which`, with success or an I/O error.
     pub fn end_disk_operation(&mut self, which: usize, succeeds: bool) {
         let operations = &mut self.shell.ports.operations;
         let which = which % operations.len().max(1);
@@ -345,7 +345,8 @@ impl Node {
         self.read();
     }
 
-    /// Time passes: until something is due, or for so many tenths of a second.
+    /// Advances the clock to the engine's deadline if `tenths` is below 128, otherwise by that many tenths of
+    /// a second.
     pub fn let_time_pass(&mut self, tenths: u8) {
         let now = self.shell.ports.now;
         self.shell.ports.now = match self.shell.engine.deadline() {
@@ -354,9 +355,10 @@ impl Node {
         };
     }
 
-    /// The two part, disks and programs end all they do: only the front may still have something here.
+    /// Disconnects and completes all disk operations and handlers. Asserts that buffers remain only for
+    /// pending frontend requests.
     pub fn wind_up(&mut self) {
-        // Also those that the peer has replaced without closing them.
+        // Include sockets that the peer replaced without closing.
         for socket in 1..=self.sockets {
             self.shell.ended(SocketId(socket));
         }
@@ -372,7 +374,7 @@ impl Node {
         panic!("the disk is never done");
     }
 
-    /// Gives the engine the turns that it asked for.
+    /// Fires the engine's timer while it is due, and panics if that never ends.
     pub fn check_timer(&mut self) {
         let now = self.shell.ports.now;
         for _ in 0..TIMER_TURNS_MAX {
@@ -384,7 +386,7 @@ impl Node {
         panic!("the timer is asked for again and again");
     }
 
-    /// The front asks.
+    /// Submits a frontend I/O request to the node.
     pub fn submit(&mut self, op: FrontOp) {
         let size = self.status().devices.first().map_or(0, |device| device.size_sectors);
         let range = match op {
@@ -392,7 +394,7 @@ impl Node {
             FrontOp::Write { range, .. } | FrontOp::WriteZeroes { range, .. } => range,
             FrontOp::Flush => SectorRange::new(0, 0),
         };
-        // As the port promises.
+        // A frontend never submits requests beyond the device.
         if range.start.checked_add(range.count).is_none_or(|end| end > size) {
             return;
         }
@@ -404,20 +406,20 @@ impl Node {
         self.handle(Event::Submit { volume: 0, request, op, payload });
     }
 
-    /// A program of the administrator ends.
+    /// Completes the oldest running handler with the exit status `status`.
     pub fn end_handler(&mut self, status: u8) {
         if let Some(run) = self.shell.ports.handlers.pop_front() {
             self.handle(Event::HandlerEnded { run, status });
         }
     }
 
-    /// A socket takes no more, or takes all again.
+    /// Reports a socket as congested or as writable again, as `choice` selects.
     pub fn stall(&mut self, choice: u8) {
         let socket = self.wires[usize::from(choice & 1)].0;
         self.handle(Event::Sending { socket, waits: choice & 2 != 0 });
     }
 
-    /// A name that the node gave to something it asked, or one that nobody gave.
+    /// Returns the block ID of one of the node's pending requests, or a made-up ID, as `choice` selects.
     pub fn known_id(&self, choice: u8) -> u64 {
         let ids = self.shell.ports.said.iter().filter_map(|(_, packet, _)| match packet {
             Packet::Data(data) | Packet::Trim { data, .. } => Some(data.block_id),

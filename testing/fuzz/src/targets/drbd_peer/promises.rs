@@ -1,4 +1,4 @@
-//! What the node may say: an acknowledgement is true, to the peer and to the front.
+//! Checks that every write that the node acknowledges, to the peer or the frontend, has really happened.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,10 +8,10 @@ use drbd_format::wire::Packet;
 use drbd_node::shell::DiskOp;
 use units::SectorRange;
 
-/// Sectors that are watched; more than any device of the target has.
+/// Number of sectors tracked, which exceeds the size of the test device.
 const SECTORS: usize = 20_000;
 
-/// When something was last done to each sector, by a count of events.
+/// The logical time of the last write to each sector.
 struct Done(Vec<u32>);
 
 impl Default for Done {
@@ -35,27 +35,27 @@ impl Done {
     }
 }
 
-/// The record.
+/// Tracks writes and acknowledgements, and panics on an acknowledgement without a write.
 #[derive(Default)]
 pub struct Promises {
     count: u32,
-    /// Written to our disk.
+    /// When each sector was last written to the node's disk.
     here: Done,
-    /// Written to our disk, or acknowledged by the peer.
+    /// When each sector was last written to the node's disk or acknowledged by the peer.
     anywhere: Done,
-    /// When the peer sent what it names so: sector and id.
+    /// The logical times at which the peer sent each write, by sector and block ID.
     told: BTreeMap<(u64, u64), VecDeque<u32>>,
     submitted: BTreeMap<FrontId, (FrontOp, u32)>,
     two_primaries: bool,
-    /// The front has changed something.
+    /// The frontend has submitted at least one write.
     front_writes: bool,
-    /// A write is complete when the peer's answer is here.
+    /// Protocol C is in use, so a write completes only after the peer's acknowledgement.
     waits_for_peer: bool,
-    /// The peer has sent bytes that nobody understands here.
+    /// The peer has sent arbitrary bytes, which may have contained acknowledgements.
     is_blind: bool,
 }
 
-/// What a request of the front changes.
+/// The sectors that a frontend request modifies, if any.
 fn changed(op: FrontOp) -> Option<SectorRange> {
     match op {
         FrontOp::Read(_) | FrontOp::Flush => None,
@@ -70,19 +70,19 @@ fn range(sector: u64, bytes: u32) -> SectorRange {
 }
 
 impl Promises {
-    /// How the two mirror.
+    /// Records the connection's replication protocol and dual-primary setting.
     pub fn replication(&mut self, protocol: ReplicationProtocol, two_primaries: bool) {
         self.waits_for_peer = protocol == ReplicationProtocol::C;
-        // Of two writes in one place one may be left out: that is for others to judge.
+        // With two primaries, one of two conflicting writes may be dropped, so the checks are disabled.
         self.two_primaries |= two_primaries;
     }
 
-    /// From now on the peer may have said anything.
+    /// Records that the peer sent bytes that this checker cannot interpret.
     pub fn anything_may_be_told(&mut self) {
         self.is_blind = true;
     }
 
-    /// The peer says something, with so many bytes.
+    /// Records a packet from the peer, with its payload length.
     pub fn told(&mut self, packet: &Packet, payload_bytes: usize) {
         self.count += 1;
         match packet {
@@ -103,8 +103,8 @@ impl Promises {
         }
     }
 
-    /// The peer says that it has something. Who lies about the length may as well lie about the rest: it is believed for all
-    /// of a write that it names a part of.
+    /// Records the peer's acknowledgement of `sector`. It counts for the whole of any write containing that
+    /// sector, since a faulty peer's length cannot be trusted.
     fn promised(&mut self, sector: u64) {
         let Self { submitted, anywhere, count, .. } = self;
         for (op, _) in submitted.values() {
@@ -114,7 +114,7 @@ impl Promises {
         }
     }
 
-    /// Our disk has changed something.
+    /// Records a completed write to the node's data disk.
     pub fn done_here(&mut self, op: &DiskOp) {
         self.count += 1;
         let (offset, bytes) = match op {
@@ -127,29 +127,30 @@ impl Promises {
         self.anywhere.note(range, self.count);
     }
 
-    /// The node acknowledges to the peer: that must be on its disk.
+    /// Asserts that a write which the node acknowledges to the peer is on the node's disk.
     pub fn acknowledged(&mut self, packet: &Packet) {
         let (Packet::WriteAck(ack) | Packet::RsWriteAck(ack)) = packet else { return };
         let told = self.told.get_mut(&(ack.sector, ack.block_id)).and_then(VecDeque::pop_front);
-        // What the front writes there meanwhile may stand in its place.
+        // A concurrent frontend write to the same sectors may supersede the peer's.
         let since = told.filter(|_| !self.front_writes).unwrap_or(1);
         let is_done = self.here.since(range(ack.sector, ack.blksize), since);
         assert!(is_done || self.two_primaries, "{packet:?} is not on the disk");
     }
 
-    /// The front asks.
+    /// Records a request that the frontend has submitted.
     pub fn submitted(&mut self, request: FrontId, op: FrontOp) {
         self.count += 1;
         self.front_writes |= changed(op).is_some();
         self.submitted.insert(request, (op, self.count));
     }
 
-    /// Whether the front has asked something that is not answered.
+    /// Returns whether any frontend request is still unanswered.
     pub fn front_waits(&self) -> bool {
         !self.submitted.is_empty()
     }
 
-    /// The front is answered, with so many bytes of a read.
+    /// Checks a frontend completion: a read must have the right length, and a protocol C write must be on
+    /// some disk.
     pub fn completed(&mut self, request: FrontId, outcome: Result<Option<u64>, FrontFault>) {
         let (op, since) = self.submitted.remove(&request).expect("an answer to what was asked, once");
         let Ok(bytes) = outcome else { return };

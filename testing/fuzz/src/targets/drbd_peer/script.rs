@@ -1,29 +1,28 @@
-//! The input, read as choices.
+//! Interprets the fuzzer's input as a sequence of choices.
 
 use super::node::DEVICE_SECTORS;
 
-/// What is left of it; zeroes at the end.
+/// The unread part of the input. After its end, every choice is 0.
 pub struct Script<'i>(&'i [u8]);
 
 impl<'i> Script<'i> {
-    /// From the beginning.
     pub fn new(input: &'i [u8]) -> Self {
         Self(input)
     }
 
-    /// Nothing is left.
+    /// Returns whether the whole input has been consumed.
     pub fn is_over(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The next choice.
+    /// Consumes one byte as the next choice.
     pub fn byte(&mut self) -> u8 {
         let Some((&byte, rest)) = self.0.split_first() else { return 0 };
         self.0 = rest;
         byte
     }
 
-    /// Some bytes as they are.
+    /// Consumes a length byte and then up to 63 raw bytes.
     pub fn bytes(&mut self) -> &'i [u8] {
         let count = usize::from(self.byte() % 64).min(self.0.len());
         let (bytes, rest) = self.0.split_at(count);
@@ -31,7 +30,7 @@ impl<'i> Script<'i> {
         bytes
     }
 
-    /// Mostly a block of the device, sometimes its end, what is beyond, or between two blocks.
+    /// Chooses a sector: usually aligned and on the device, sometimes at or beyond its end, or unaligned.
     pub fn sector(&mut self) -> u64 {
         match self.byte() {
             block @ 0..=199 => u64::from(block) * 8,
@@ -45,7 +44,7 @@ impl<'i> Script<'i> {
         }
     }
 
-    /// Mostly a request's length in bytes, sometimes none.
+    /// Chooses a request length in bytes: usually valid, sometimes zero, unaligned or too large.
     pub fn bytes_count(&mut self) -> u32 {
         match self.byte() {
             0..=99 => 4096,

@@ -1,4 +1,4 @@
-//! Two of the kernel's nodes on one disk, with locks of DLM's.
+//! Two kernel nodes that share one disk through the kernel's DLM.
 
 use std::fs;
 
@@ -11,10 +11,11 @@ use crate::side::Side;
 use crate::tutorial::Seat;
 use crate::uml::{MAILBOX, Node};
 
-/// The name of the cluster and of the file system in it.
+/// The cluster name and file system name of the lock table.
 pub const TABLE: [&str; 2] = ["pcmk", "g"];
 
-/// What corosync and dlm_controld(8) tell a kernel: `start NODE…` that the lock space has these members from now on.
+/// Shell functions that configure the kernel's DLM through configfs, in place of Corosync and
+/// dlm_controld(8). `start NODE…` sets the lockspace's members.
 const CONTROL: &str = r#"
 config=/sys/kernel/config/dlm/cluster
 space=/sys/kernel/dlm/$table
@@ -58,9 +59,9 @@ fn script(text: &str) -> String {
     format!("cluster={cluster} table={table}\n{CONTROL}\n{text}")
 }
 
-/// Both have the disk mounted.
+/// Boots two kernel nodes and mounts a new file system on both.
 pub fn start(stage: &mut Stage) -> anyhow::Result<[Node; 2]> {
-    // It has one of their seats.
+    // The single kernel node occupies one of the two network addresses.
     stage.cut_power(Maker::Kernel)?;
     let [cluster, table] = TABLE;
     stage.make(256, &format!("-J 8 -j 2 -p lock_dlm -t {cluster}:{table}"))?;
@@ -76,12 +77,12 @@ pub fn start(stage: &mut Stage) -> anyhow::Result<[Node; 2]> {
     std::thread::scope(|scope| {
         let joins = scope.spawn(|| second.run(&script(&format!("join 1 2 & {mount}; wait"))));
         first.run(&script("stop; start 1 2"))?;
-        joins.join().expect("it does not panic").context("the second mount")
+        joins.join().expect("the thread does not panic").context("the second mount")
     })?;
     Ok([first, second])
 }
 
-/// Both lose their power at once while they work, each in a tree of its own: two journals are to be replayed.
+/// Cuts the power of both nodes while each works in its own tree, so that two journals need replay.
 pub fn both_lose_power(stage: &mut Stage) -> anyhow::Result<()> {
     const STEP: u64 = 500;
     let [mut first, mut second] = start(stage)?;

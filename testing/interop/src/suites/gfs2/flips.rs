@@ -1,4 +1,5 @@
-//! One bit of the disk is wrong: what needs it is refused, all else is read as it was, and nothing gets worse.
+//! Flips one bit of metadata. Operations that need it must fail, other data must stay readable, and no
+//! further damage may occur.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -15,22 +16,22 @@ use zerocopy::{FromBytes, big_endian::U64};
 
 use super::stage::{Maker, Stage};
 
-/// Finds a byte of the disk.
+/// Computes the device offset of the byte to corrupt.
 type Find = fn(&Reader<'_>) -> Result<u64, Trouble>;
 
-/// A bit, and who comes across it.
+/// A bit to flip, and the command that runs into it.
 pub struct Flip {
-    /// Its byte.
+    /// Locates the byte whose lowest bit is flipped.
     find: Find,
-    /// For mount(8).
+    /// The mount options to use.
     options: &'static str,
-    /// What is done before, and stays done.
+    /// A shell command that runs before the failure, and whose effect must persist.
     before: &'static str,
-    /// What needs it; where there is nothing, mounting does.
+    /// The shell command that must fail. If it is empty, the mount itself must fail.
     needs: &'static str,
 }
 
-/// Blocks so small that a few files have some of each kind.
+/// mkfs options with blocks so small that a few files use every kind of block.
 const MADE: &str = "-b 1024 -J 8";
 
 const FILL: &str = r#"seq 100000 >$top/large
@@ -40,16 +41,16 @@ touch $top/attributed
 setfattr -n user.wide -v "$(seq -s , 200)" $top/attributed
 echo first >$top/first"#;
 
-/// Says the same as long as all of that is right.
+/// A shell command that checksums everything that `FILL` created.
 const SUM: &str =
     "{ cat $top/large $top/first; ls $top/names; getfattr -d --absolute-names $top/attributed; } | cksum";
 
-/// In every block of metadata: the last byte of the number that says what it is.
+/// The offset of the last byte of `mh_type` in a metadata block.
 const KIND: u64 = 7;
 
 pub const SUPERBLOCK: Flip = mounting("rw", |_| Ok(SUPERBLOCK_OFFSET + KIND));
 pub const GROUP_INDEX: Flip = mounting("rw", |reader| {
-    // Where the blocks of the first group begin.
+    // The last byte of the first entry's `ri_data0`.
     Ok(content(reader, &reader.own_file("rindex")?)? + 23)
 });
 pub const TOTALS: Flip =
@@ -71,7 +72,7 @@ pub const INODE: Flip = reading("cat $top/large", |reader| Ok(kind(reader, reade
 pub const POINTERS: Flip =
     reading("cat $top/large", |reader| Ok(kind(reader, first(&reader.path("large")?.after))));
 pub const HASH_TABLE: Flip = reading("ls $top/names", |reader| {
-    // The first pointer leads far beyond the disk.
+    // Make the first leaf pointer point far beyond the device.
     Ok(content(reader, &reader.path("names")?)? + HEADER_BYTES as u64)
 });
 pub const LEAF: Flip =
@@ -96,18 +97,19 @@ fn kind(reader: &Reader<'_>, block: u64) -> u64 {
     (block << reader.geometry.block.shift()) + KIND
 }
 
-/// The first of some pointers.
+/// Decodes the first block pointer in `pointers`.
 fn first(pointers: &[u8]) -> u64 {
     U64::read_from_prefix(pointers).map_or(0, |(block, _)| block.get())
 }
 
-/// The first byte of an inode's content.
+/// The device offset of the first byte of an inode's content.
 fn content(reader: &Reader<'_>, inode: &Inode) -> Result<u64, Trouble> {
     let shift = reader.geometry.block.shift();
     Ok(reader.map(inode, 0)?.map_or((inode.addr << shift) + DINODE_BYTES as u64, |block| block << shift))
 }
 
-/// The resource group that a file's own block is in, and how many blocks of its bitmap come before the one that tells of it.
+/// The address of the resource group that contains a file's dinode, and the number of the bitmap block that
+/// covers it.
 fn group_of(reader: &Reader<'_>, name: &str) -> Result<(u64, u64), Trouble> {
     let addr = reader.path(name)?.addr;
     let index = reader.whole(&reader.own_file("rindex")?, 1 << 20)?;
@@ -131,7 +133,7 @@ fn turn(disk: &Path, at: u64) -> anyhow::Result<()> {
     Ok(file.write_all_at(&[byte[0] ^ 1], at)?)
 }
 
-/// The bit is wrong while we have the disk, and right again when the kernel gets it.
+/// Flips a bit while Lockstep uses the disk, then restores it and verifies all data with the kernel.
 pub fn survived(stage: &mut Stage, flip: &Flip) -> anyhow::Result<()> {
     stage.make(64, MADE)?;
     let sum = stage.mounted(Maker::Kernel, "rw", &format!("{FILL}\n{SUM}"))?;
@@ -141,7 +143,7 @@ pub fn survived(stage: &mut Stage, flip: &Flip) -> anyhow::Result<()> {
     let Flip { options, before, needs, .. } = flip;
     if needs.is_empty() {
         let refused = stage.finish(Maker::Ours, &format!("attach {options}"))?;
-        // What is wrong, and what would be right.
+        // The error must name the invalid and the expected value.
         ensure!(refused.status == Some(32) && refused.stderr.contains(", expected "), "{refused:?}");
     } else {
         let script = format!(
@@ -157,14 +159,14 @@ released"#
         ensure!(said.contains("Input/output error"), "{needs}: {said}");
     }
     turn(&disk, at)?;
-    // Who withdraws leaves its journal to the next one.
+    // After a withdraw, the next mount must replay the journal.
     let found =
         stage.mounted(Maker::Kernel, "rw", &format!("{SUM}\n[ -z '{before}' ] || grep -q later $top/later"));
-    ensure!(found.context("the bit is right again")? == sum, "something else is not what it was");
+    ensure!(found.context("after restoring the bit")? == sum, "other data has changed");
     stage.check()
 }
 
-/// The header of the last transaction but one.
+/// The offset of a checksummed byte in the second newest log header.
 fn committed(reader: &Reader<'_>) -> Result<u64, Trouble> {
     let mut headers = Vec::new();
     for (place, block) in reader.content_blocks(&reader.own_file("jindex/journal0")?)? {
@@ -173,7 +175,7 @@ fn committed(reader: &Reader<'_>) -> Result<u64, Trouble> {
         }
     }
     headers.sort_unstable();
-    // What follows the number of the kind is part of what its checksum is of.
+    // The byte after `mh_type` is covered by the header's checksum.
     headers
         .iter()
         .rev()
@@ -182,7 +184,7 @@ fn committed(reader: &Reader<'_>) -> Result<u64, Trouble> {
         .ok_or_else(|| Trouble::NotFound("a log header".to_owned()))
 }
 
-/// A journal that is to be replayed has a wrong bit: nobody guesses what it says.
+/// With a corrupt header in a dirty journal, both implementations must refuse to mount.
 pub fn journal(stage: &mut Stage) -> anyhow::Result<()> {
     stage.make(64, MADE)?;
     stage.run(Maker::Ours, "attach\nfor file in one two; do echo kept >$top/$file; sync $top/$file; done")?;

@@ -1,4 +1,4 @@
-//! A copy that is made of a disk while its file system is frozen is a whole file system, and nobody who writes has to stop.
+//! A copy of a frozen file system must be consistent, and writers must continue after the thaw.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use super::stage::{Maker, Stage};
 
 const SEED: u64 = 41;
 
-/// Steps before the copy is made, and after it.
+/// Number of workload steps before the copy, and again after it.
 const STEPS: u64 = 300;
 
-/// Copied in the middle of random operations.
+/// Freezes and copies the disk during random operations, and checks the copy with both implementations.
 pub fn copied(stage: &mut Stage) -> anyhow::Result<()> {
     stage.make(256, "-J 8")?;
     let stable = stage.shelf().join("stable");
@@ -42,9 +42,9 @@ pub fn copied(stage: &mut Stage) -> anyhow::Result<()> {
     check_survival(&kernel, SEED, before)
 }
 
-/// Gives the copy, and the last step that was stable before it was made.
+/// Returns the path of the copy, and the last step that was durable before it was made.
 fn copy_frozen(stage: &mut Stage, stable: &Path) -> anyhow::Result<(PathBuf, u64)> {
-    // A sync that came to its end just before is still to be told of.
+    // Allow time for the workload to report a sync that finished just before the freeze.
     stage.run(Maker::Ours, "$lockstep gfs2 freeze $top && sleep 0.3")?;
     let before = step(stable)?;
     stage.run(Maker::Ours, "cp --sparse=always $disk $shelf/copy.img")?;

@@ -1,4 +1,4 @@
-//! A disk without room left: everything on it stays whole, and what is removed makes room again.
+//! A full file system must stay consistent, and deleting files must free all their space.
 
 use anyhow::ensure;
 use tree::manifest::Compared;
@@ -6,8 +6,8 @@ use tree::manifest::Compared;
 use super::images::IGNORED;
 use super::stage::{Maker, Stage, TOTALS};
 
-/// Fills `$top/full` until the disk has no room left; nothing else may go wrong. With what status the filling ends depends on the
-/// program; what counts is that it was told, and told nothing else.
+/// Builds a script that fills `$top/full` with the command `with`. It must report ENOSPC and no other error;
+/// its exit status is ignored.
 fn filling(with: &str) -> String {
     format!(
         r#"mkdir -p $top/full
@@ -18,7 +18,8 @@ if grep -v "No space left on device\|records in\|records out\|bytes .* copied" $
     )
 }
 
-/// We fill the disk, the kernel reads it and removes what is there, and we fill it again.
+/// Fills the disk through Lockstep twice. The kernel deletes the files the first time, and Lockstep the
+/// second.
 pub fn filled_with(stage: &mut Stage, with: &str) -> anyhow::Result<()> {
     stage.make(64, "-J 8 -c 1")?;
     let empty = stage.mounted(Maker::Ours, "rw", TOTALS)?;

@@ -1,4 +1,4 @@
-//! `gfs2_grow` and `gfs2_jadd`: those of gfs2-utils where the kernel has the disk mounted, and ours where we have.
+//! Compares `gfs2_grow` and `gfs2_jadd` of gfs2-utils on a kernel mount with Lockstep's on its own mount.
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -12,7 +12,8 @@ use zerocopy::FromBytes;
 
 use super::stage::{Maker, Stage, TOTALS};
 
-/// The program of who has the disk mounted; both say the same, but for the loop device. What is wrong comes after the rest.
+/// Defines a shell function that runs the implementation's own tool `name`, hiding the loop device's number
+/// and printing errors last.
 fn program(maker: Maker, name: &str) -> String {
     let program = if maker == Maker::Kernel { "command " } else { "$lockstep " };
     format!(
@@ -24,8 +25,8 @@ fn larger(stage: &Stage, mib: u64) -> anyhow::Result<()> {
     Ok(OpenOptions::new().write(true).open(stage.disk())?.set_len(mib << 20)?)
 }
 
-/// Blocks that may differ: the journal; the file `rindex`, which upstream moves out of its inode's block even if it fits there, and all that
-/// counts free blocks.
+/// The blocks in which the grown images may differ: the journal, the free block counters, and `rindex`, which
+/// upstream unstuffs even if it still fits.
 fn may_differ(disk: &Path) -> Result<BTreeSet<u64>, Trouble> {
     let device = FileDevice::open(disk, false).map_err(|why| Trouble::NotFound(why.to_string()))?;
     let reader = Reader::new(&device)?;
@@ -47,7 +48,8 @@ fn may_differ(disk: &Path) -> Result<BTreeSet<u64>, Trouble> {
     Ok(blocks)
 }
 
-/// Either grows the same disk, says the same and leaves the same blocks; the other one uses the new room.
+/// Both implementations must print the same output and write the same blocks when growing a disk, and each
+/// must be able to use the other's new space.
 pub fn grown_alike(stage: &mut Stage) -> anyhow::Result<()> {
     stage.make(96, "-J 8")?;
     larger(stage, 400)?;
@@ -57,7 +59,7 @@ pub fn grown_alike(stage: &mut Stage) -> anyhow::Result<()> {
     for maker in Maker::ALL {
         fs::copy(&small, stage.disk())?;
         let grow = program(maker, "gfs2_grow");
-        // What is counted in blocks differs by the one that upstream takes for `rindex`.
+        // Free block counts are not compared, because upstream allocates one more block for `rindex`.
         let script = format!("{grow}\ngfs2_grow -T $top\ngfs2_grow $top\ngfs2_grow $top\ngfs2_grow -q $top");
         let said = stage.mounted(maker, "noatime", &script)?;
         stage.check()?;
@@ -68,7 +70,7 @@ pub fn grown_alike(stage: &mut Stage) -> anyhow::Result<()> {
         stage.check()?;
         grown.push((said, image));
     }
-    let [(theirs, their_image), (ours, our_image)] = &grown[..] else { anyhow::bail!("two have grown it") };
+    let [(theirs, their_image), (ours, our_image)] = &grown[..] else { anyhow::bail!("expected one image per implementation") };
     ensure!(theirs == ours, "the original says\n{theirs}\nand ours\n{ours}");
     let (theirs, ours) = (fs::read(their_image)?, fs::read(our_image)?);
     let differs =
@@ -79,7 +81,7 @@ pub fn grown_alike(stage: &mut Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Either adds journals, and both use them.
+/// Each implementation adds journals, and both then mount with them.
 pub fn journals_added(stage: &mut Stage) -> anyhow::Result<()> {
     let mut said = Vec::new();
     for maker in Maker::ALL {

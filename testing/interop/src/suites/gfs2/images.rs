@@ -1,13 +1,13 @@
-//! What one side has written, the other one reads to the last byte.
+//! Each implementation must read exactly what the other has written.
 
 use tree::manifest::Compared;
 
 use super::stage::{Maker, Stage};
 
-/// Linux 6.1 says 0:0 of a device that it has read from a disk with GFS2.
+/// Manifest fields that are not compared: the GFS2 of Linux 6.1 reports 0:0 for device nodes read from disk.
 pub const IGNORED: &[&str] = &["device"];
 
-/// One side fills a new file system with one of everything; both say the same of it.
+/// One implementation fills a new file system with every kind of file; the manifests of both must match.
 pub fn filled_by(stage: &mut Stage, maker: Maker, block_bytes: u32) -> anyhow::Result<()> {
     stage.make(160, &format!("-J 8 -j 1 -b {block_bytes}"))?;
     stage.mounted(maker, "acl", "tree populate $top")?;

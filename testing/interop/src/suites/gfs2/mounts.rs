@@ -1,4 +1,4 @@
-//! What servers do with a mount beside using it: fstab, remounting, an agent of the cluster's, and mistakes.
+//! Mount administration: fstab, remounting, the Pacemaker resource agent, and invalid mounts.
 
 use std::fs;
 
@@ -6,7 +6,8 @@ use anyhow::{Context, ensure};
 
 use super::stage::{Maker, Stage};
 
-/// `fails WORDS COMMAND…`: it does, and says these words.
+/// Defines the shell function `fails WORDS COMMAND…`, which checks that the command fails with a message
+/// containing WORDS.
 const FAILS: &str = r#"fails() {
   words=$1; shift
   if said=$("$@" 2>&1); then echo "no error: $*"; exit 1; fi
@@ -22,7 +23,7 @@ fn run(stage: &mut Stage, maker: Maker, script: &str) -> anyhow::Result<()> {
     done.map(drop)
 }
 
-/// The tutorial's line, and what goes by it.
+/// Mounts and unmounts through the fstab line from the Pacemaker tutorial.
 pub fn by_fstab(stage: &mut Stage) -> anyhow::Result<()> {
     stage.make(64, "-J 8")?;
     let script = r#"device=$(losetup --find --show $disk)
@@ -44,7 +45,7 @@ losetup --detach $device; released"#;
     stage.check()
 }
 
-/// What is mounted becomes read-only and writable again. While it is read-only, the disk is whole and stays as it is.
+/// Remounts read-only and read-write again. While read-only, the disk must be consistent and must not change.
 pub fn remounted(stage: &mut Stage) -> anyhow::Result<()> {
     let script = r#"attach
 exec 3>$top/file
@@ -73,15 +74,15 @@ detach"#;
     Ok(())
 }
 
-/// A disk that is not to be mounted like that.
+/// A mount that must be refused, and the expected message.
 struct Mistake {
-    /// For mkfs.gfs2.
+    /// Additional options for mkfs.gfs2.
     made: &'static str,
-    /// What happens to the disk then, in sh.
+    /// A shell command that damages the disk after mkfs.
     before: &'static str,
-    /// For mount(8).
+    /// The options of the failing mount.
     options: &'static str,
-    /// What ours says.
+    /// Text that Lockstep's error message must contain.
     said: &'static str,
 }
 
@@ -95,10 +96,10 @@ const MISTAKES: &[Mistake] = &[
         made: "",
         before: "truncate -s 0 $disk; truncate -s 64M $disk",
         options: "rw",
-        said: "no GFS2",
+        said: "no valid GFS2 superblock",
     },
-    Mistake { made: "", before: "mkfs.ext4 -q -F $disk", options: "rw", said: "no GFS2" },
-    // The last digit of the format's number, 1802.
+    Mistake { made: "", before: "mkfs.ext4 -q -F $disk", options: "rw", said: "no valid GFS2 superblock" },
+    // Change the format version from 1802 to 1803.
     Mistake {
         made: "",
         before: r"printf '\013' | dd of=$disk bs=1 seek=65563 conv=notrunc status=none",
@@ -114,11 +115,11 @@ const MISTAKES: &[Mistake] = &[
     },
 ];
 
-/// The kernel mounts this, and withdraws when it gets beyond the end.
+/// A truncated device. Only Lockstep refuses it; the kernel mounts it and withdraws on access beyond the end.
 const TOO_SHORT: Mistake =
-    Mistake { made: "", before: "truncate -s 40M $disk", options: "rw", said: "the device has 10240 blocks" };
+    Mistake { made: "", before: "truncate -s 40M $disk", options: "rw", said: "it has 10240 blocks" };
 
-/// What the kernel refuses, we refuse, and say why.
+/// Lockstep must refuse every mount that the kernel refuses, with a message that gives the reason.
 pub fn refused(stage: &mut Stage) -> anyhow::Result<()> {
     for (mistake, is_the_kernels) in
         MISTAKES.iter().map(|mistake| (mistake, true)).chain([(&TOO_SHORT, false)])
@@ -135,8 +136,8 @@ pub fn refused(stage: &mut Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A journal is to be replayed. Whoever may write to the disk does that, be it mounted to be read; whoever may not does not
-/// show what is not right.
+/// A mount with write access to the device replays a dirty journal, even with `ro`. One without write access
+/// must fail instead of showing stale data.
 pub fn with_a_dirty_journal(stage: &mut Stage, left_by: Maker) -> anyhow::Result<()> {
     let script = r#"attempt() { mount $internal -t gfs2 -o $1 $device $top; }
 device=$(losetup --find --show --read-only $disk)
@@ -165,7 +166,7 @@ losetup --detach $device; released"#;
     Ok(())
 }
 
-/// Debian's agent for Pacemaker, on a kernel that does not know GFS2.
+/// Starts, monitors and stops a mount with Debian's `Filesystem` agent, on a kernel without GFS2.
 pub fn by_agent(stage: &mut Stage) -> anyhow::Result<()> {
     stage.make(64, "-J 8")?;
     let script = r#"export OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=clustered HA_LOGFACILITY=none

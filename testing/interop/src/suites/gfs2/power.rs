@@ -1,4 +1,4 @@
-//! A side loses its power in the middle of its work; either side makes the same of what is on the disk.
+//! Cuts the power during a workload. Both implementations must recover the same file system from the disk.
 
 use std::fs;
 use std::path::Path;
@@ -11,10 +11,10 @@ use tree::manifest::{Compared, Manifest};
 use super::images::IGNORED;
 use super::stage::{Maker, Stage};
 
-/// How long the work may take to come to where the power is cut.
+/// How long the workload may take to reach the step at which the power is cut.
 const WORK_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// Random operations are cut short after a step of that number is stable.
+/// Runs random operations, cuts the power once step number `step` is durable, and checks what survived.
 pub fn cut_short(stage: &mut Stage, maker: Maker, seed: u64, step: u64, options: &str) -> anyhow::Result<()> {
     stage.make(256, "-J 8")?;
     let stable = stage.shelf().join("stable");
@@ -27,7 +27,7 @@ pub fn cut_short(stage: &mut Stage, maker: Maker, seed: u64, step: u64, options:
         ),
     )?;
     await_step(&stable, step)?;
-    // So that it is not always right after a sync.
+    // Vary the delay, so that the cut does not always follow a sync.
     std::thread::sleep(Duration::from_millis(seed % 10 * 20));
     stage.cut_power(maker)?;
     let stable = self::step(&stable)?;
@@ -35,26 +35,28 @@ pub fn cut_short(stage: &mut Stage, maker: Maker, seed: u64, step: u64, options:
     check_survival(&found, seed, stable)
 }
 
-/// The last stable step, as `tree churn` has left it in a file.
+/// Reads the number of the last durable step from the file that `tree churn --stable` writes.
 pub fn step(stable: &Path) -> anyhow::Result<u64> {
     fs::read_to_string(stable)?.parse().context("the number of a step")
 }
 
-/// Waits until a step of that number is stable. What `tree churn` says instead is in the file `churn` beside it.
+/// Waits until step `number` is durable. Fails if `tree churn` writes an error to the file `churn` next to
+/// `stable`.
 pub fn await_step(stable: &Path, number: u64) -> anyhow::Result<()> {
     let begun = Instant::now();
     while step(stable).map_or(true, |reached| reached < number) {
         let said = fs::read_to_string(stable.with_file_name("churn")).unwrap_or_default();
         ensure!(
             said.is_empty() && begun.elapsed() < WORK_TIME_MAX,
-            "it does not get to step {number}: {said}"
+            "the workload did not reach step {number}: {said}"
         );
         std::thread::sleep(Duration::from_millis(2));
     }
     Ok(())
 }
 
-/// Either side replays the journals of `user` on a copy of the disk, and finds what the other one finds; so does fsck.gfs2.
+/// Has each implementation replay a copy of the disk that `user` left, checks both with fsck.gfs2, and
+/// returns their common manifest.
 pub fn replayed(stage: &mut Stage, user: Maker) -> anyhow::Result<Manifest> {
     let (disk, cut) = (stage.disk(), stage.shelf().join("cut.img"));
     fs::rename(&disk, &cut)?;

@@ -1,18 +1,18 @@
-//! Limits hold on either side, whoever has set them: at the same place, for the same callers.
+//! Both implementations must enforce a quota limit that either of them has set.
 
 use anyhow::ensure;
 
 use super::stage::{Maker, Stage};
 
-/// `spend` writes to a file as a user with a limit of 4 MiB, 64 KiB at a time, and says why it ends, if not at 6 MiB. What the
-/// kernel wants to have left before it writes is less than that piece.
+/// Defines the shell function `spend`, which writes 6 MiB in 64 KiB pieces as a user with a 4 MiB limit, and
+/// prints any quota error. The kernel reserves less than one piece ahead.
 const SPEND: &str = r#"spend() {
   setpriv --reuid 4711 --regid 4711 --clear-groups dd if=/dev/zero of=$top/spent/file bs=64k count=96 2>&1 |
     sed -n "s/.*: //; /exceeded/p"
 }
 "#;
 
-/// One side sets a limit; both are held to it.
+/// Sets a limit with one implementation, and checks that both enforce it.
 pub fn limit_holds(stage: &mut Stage, setter: Maker) -> anyhow::Result<()> {
     stage.make(128, "-J 8 -c 1")?;
     let limit = match setter {

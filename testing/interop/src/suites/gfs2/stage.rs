@@ -1,4 +1,5 @@
-//! One disk, and the two who can mount it. The same words are typed on either side.
+//! The test fixture: one disk image, and a kernel and a Lockstep environment that run the same shell scripts
+//! on it.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -16,10 +17,10 @@ use crate::side::Side;
 use crate::tutorial::Seat;
 use crate::uml::{MAILBOX, Node, Segment};
 
-/// Longer than anything that a script does.
+/// The timeout of one script, longer than any should take.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// What fsck.gfs2 says while nothing is wrong, by a part of each line.
+/// Fragments of the lines that fsck.gfs2 prints for a consistent file system.
 const PASSES: &[&str] = &[
     "Initializing fsck",
     "Validating resource group index.",
@@ -31,30 +32,30 @@ const PASSES: &[&str] = &[
     "fsck.gfs2 complete",
 ];
 
-/// What it says of blocks that are taken and in no tree.
+/// Fragments of the lines that fsck.gfs2 prints about unlinked inodes that still have blocks.
 const NAMELESS: &[&str] = &[
     "but FSCK saw 0 (free)",
     "left inconsistent",
     "free count inconsistent",
     "Inode count inconsistent",
-    // It counts them as free.
+    // fsck.gfs2 counts those blocks as free, so the statfs counters differ too.
     "statfs",
     "blocks: ",
     "free: ",
     "dinodes: ",
 ];
 
-/// What it says of an inode that the kernel's GFS2 had taken a block for and not yet written: gfs2_create_inode does so in two
-/// transactions, and a log flush between them is common where another node wants the resource group.
+/// What fsck.gfs2 prints about an inode that the kernel allocated but had not written. `gfs2_create_inode`
+/// uses two transactions, and another node's request for the resource group often flushes the log between
+/// them.
 const UNWRITTEN: &[&str] = &[
     "Found invalid inode at block",
     "was 'inode', should be free.",
     "The bitmap inconsistency was ignored.",
 ];
 
-/// Every script begins with it: `disk`, `top` where it is mounted, `shelf` for files, `lockstep`, and the programs of the
-/// crate `tree`.
-/// `-i` keeps mount(8) in User Mode Linux from looking for helpers.
+/// The start of every script. It defines `$disk` and the functions `tree`, `attach`, `detach` and `released`.
+/// `$internal` is `-i` in User Mode Linux, which keeps mount(8) from running helpers.
 const PROLOGUE: &str = r#"disk=$shelf/disk.img
 mkdir -p $top
 tree() { $interop tree "$@"; }
@@ -63,33 +64,33 @@ detach() { umount $top && released; }
 released() { while losetup --noheadings --associated $disk | grep -q .; do sleep 0.02; done; }
 "#;
 
-/// How much there is and how much of it is in use, as statfs(2), `df` and `df -i` say it.
+/// A script that prints size and usage as statfs(2), `df` and `df -i` report them.
 pub const TOTALS: &str = "stat -f -c '%b %f %a %c %d %s %S %l' $top
 df -B1 --output=size,used,avail,pcent,itotal,iused,iavail,ipcent $top | tail -n 1";
 
-/// What our side finds: mount(8) looks for its helpers in one place. `$1` is the program.
+/// Sets up Lockstep's container, installing the program `$1` as the mount helper in the one directory where
+/// mount(8) looks.
 const FURNISH: &str = r#"mount -t tmpfs -o mode=755 run /run
 mkdir -p /run/sbin /run/lock
 for type in gfs2 fuse.gfs2 fuseblk.gfs2; do ln -s "$1" /run/sbin/mount.$type; done
 mount -t overlay -o lowerdir=/run/sbin:/usr/sbin sbin /usr/sbin
 ip link set lo up
-# That the last of these processes are killed is no news.
+# Hide the shell's reports about the processes that are killed at the end.
 exec 2>/dev/null"#;
 
-/// Whose GFS2 it is.
+/// One of the two GFS2 implementations under comparison.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Maker {
-    /// The kernel's, in User Mode Linux.
+    /// The kernel's GFS2, running in User Mode Linux.
     Kernel,
-    /// Ours.
+    /// Lockstep's GFS2, running in a container.
     Ours,
 }
 
 impl Maker {
-    /// Both.
     pub const ALL: [Self; 2] = [Self::Kernel, Self::Ours];
 
-    /// In messages.
+    /// The implementation's name in failure messages.
     pub fn name(self) -> &'static str {
         match self {
             Self::Kernel => "the kernel",
@@ -98,8 +99,8 @@ impl Maker {
     }
 }
 
-/// Our side, where daemons end before what they have mounted: the kernel waits for a daemon's answer when a file system goes
-/// with the last process of a namespace, and if that is the daemon itself, then for ever, and every sync(2) on the machine too.
+/// Lockstep's container. Dropping it kills the daemons before unmounting: if a daemon is the last process of
+/// its namespace, the kernel waits forever for its reply, which also hangs every sync(2) on the machine.
 struct OurSide(Container);
 
 impl Drop for OurSide {
@@ -109,7 +110,7 @@ impl Drop for OurSide {
     }
 }
 
-/// What the scenarios share: a side boots when it is first needed, and is kept.
+/// The fixture shared by all scenarios. Each environment boots on first use and is then reused.
 pub struct Stage {
     kernel: Option<Node>,
     ours: Option<OurSide>,
@@ -118,30 +119,30 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Nobody is there yet.
+    /// Creates the shared directory, without booting either environment.
     pub fn new(segment: Segment) -> anyhow::Result<Self> {
         let folder = tempfile::tempdir()?;
-        // User Mode Linux wants a disk when it boots; those that are mounted come later.
+        // User Mode Linux needs a disk to boot. The disks under test are attached later as loop devices.
         File::create(folder.path().join("none.img"))?.set_len(1 << 20)?;
         Ok(Self { kernel: None, ours: None, segment, folder })
     }
 
-    /// Where nodes stand.
+    /// The network segment to which kernel nodes are attached.
     pub fn segment(&self) -> &Segment {
         &self.segment
     }
 
-    /// Files that both sides see as `$shelf`.
+    /// The directory that scripts on both sides see as `$shelf`.
     pub fn shelf(&self) -> &Path {
         self.folder.path()
     }
 
-    /// The disk, where nobody has it mounted.
+    /// The path of the disk image under test.
     pub fn disk(&self) -> PathBuf {
         self.shelf().join("disk.img")
     }
 
-    /// Makes a file system on an empty disk, with mkfs.gfs2 of gfs2-utils.
+    /// Creates a new disk image of `mib` MiB and formats it with the mkfs.gfs2 of gfs2-utils.
     pub fn make(&self, mib: u64, options: &str) -> anyhow::Result<()> {
         let disk = self.disk();
         let _ = fs::remove_file(&disk);
@@ -153,7 +154,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Runs a script for sh on one side, to its end.
+    /// Runs a shell script on one side, and returns its status and output whether or not it succeeds.
     pub fn finish(&mut self, maker: Maker, script: &str) -> anyhow::Result<Finished> {
         let interop = std::env::current_exe()?;
         let (shelf, top, internal) = match maker {
@@ -171,7 +172,8 @@ impl Stage {
         }
     }
 
-    /// Its standard output; an error with everything it said unless its status is 0.
+    /// Runs a shell script on one side and returns its standard output. A nonzero status is an error that
+    /// includes all output.
     pub fn run(&mut self, maker: Maker, script: &str) -> anyhow::Result<String> {
         let finished = self.finish(maker, script)?;
         ensure!(
@@ -185,17 +187,17 @@ impl Stage {
         Ok(finished.stdout)
     }
 
-    /// Runs a script while one side has the disk mounted with these options.
+    /// Mounts the disk on one side with `options`, runs a script, and unmounts.
     pub fn mounted(&mut self, maker: Maker, options: &str, script: &str) -> anyhow::Result<String> {
         let said = self.run(maker, &format!("set -e\nattach {options}\n{script}\ndetach"));
         if said.is_err() {
-            // The next scenario begins anew.
+            // Unmount, so that the next scenario starts clean.
             let _ = self.finish(maker, "umount $top");
         }
         said
     }
 
-    /// All that one side says of the tree on the disk, which it mounts to read only.
+    /// Mounts the disk read-only on one side and returns the manifest of its tree.
     pub fn manifest(&mut self, maker: Maker) -> anyhow::Result<Manifest> {
         self.mounted(maker, "ro,acl,lockproto=lock_nolock", "tree manifest $top >$shelf/manifest")?;
         Manifest::parse(&fs::read_to_string(self.shelf().join("manifest"))?)
@@ -218,7 +220,7 @@ impl Stage {
         self.ours.as_ref().map(|ours| &ours.0).context("it was just started")
     }
 
-    /// One side loses its power: what it had not flushed may be lost.
+    /// Kills one side abruptly, so that anything it has not flushed may be lost.
     pub fn cut_power(&mut self, maker: Maker) -> anyhow::Result<()> {
         match maker {
             Maker::Kernel => drop(self.kernel.take()),
@@ -230,18 +232,17 @@ impl Stage {
         Ok(())
     }
 
-    /// That `fsck.gfs2 -n` has nothing to say.
+    /// Checks that `fsck.gfs2 -n` finds no errors on the disk.
     pub fn check(&self) -> anyhow::Result<()> {
         self.check_but(&[])
     }
 
-    /// The same, but files that were open without a name may still have their blocks. Whoever mounts the disk frees them
-    /// when it gets round to it.
+    /// Runs `fsck.gfs2 -n`, but tolerates unlinked inodes that still have blocks, which a later mount frees.
     pub fn check_but_nameless(&self) -> anyhow::Result<()> {
         self.check_but(NAMELESS)
     }
 
-    /// The same for a disk whose user has lost its power.
+    /// Runs `fsck.gfs2 -n`, tolerating only the leftovers that a power cut of `user` is known to cause.
     pub fn check_after_cut(&self, user: Maker) -> anyhow::Result<()> {
         match user {
             Maker::Kernel => self.check_but(&[NAMELESS, UNWRITTEN].concat()),

@@ -1,15 +1,17 @@
-//! How much there is, and how much is in use.
+//! Compares the statfs counters of the two implementations.
 
 use anyhow::ensure;
 
 use super::stage::{Maker, Stage, TOTALS};
 
-/// After the same work both say the same, while it is mounted and afterwards.
+/// After the same workload, both implementations must report the same usage, while mounted and after
+/// remounting.
 pub fn same_after_the_same_work(stage: &mut Stage) -> anyhow::Result<()> {
     let mut said = Vec::new();
     for maker in Maker::ALL {
         stage.make(256, "-J 8")?;
-        // chattr(1) refuses links and devices, which need it not; were a file still protected, `rm` would fail.
+        // chattr(1) fails on links and devices, which have no flags. `rm` would fail if any file were still
+        // protected.
         let work = format!(
             "{TOTALS}\ntree churn $top --seed 31\nsync\n{TOTALS}\nchattr -R -f -ia $top || true\nrm -r $top/*\nsync\n{TOTALS}"
         );

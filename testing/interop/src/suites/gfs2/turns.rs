@@ -1,17 +1,18 @@
-//! Both sides change one tree in turns, at random and checked step by step.
+//! The two implementations take turns applying verified random operations to one tree.
 
 use super::stage::{Maker, Stage};
 
-/// How a file system is made, and mounted.
+/// The mkfs and mount options of a scenario.
 #[derive(Clone, Copy, Debug)]
 pub struct Medium {
-    /// For mkfs.gfs2.
+    /// The options for mkfs.gfs2.
     pub made: &'static str,
-    /// For mount(8), on either side.
+    /// The mount options, used on both sides.
     pub mounted: &'static str,
 }
 
-/// Turns of a history that follows from the seed; fsck.gfs2 has nothing to say after any of them.
+/// Runs `turns` turns of the seeded workload, alternating between the implementations, with fsck.gfs2 after
+/// each.
 pub fn alternate(stage: &mut Stage, seed: u64, medium: Medium, turns: u64) -> anyhow::Result<()> {
     stage.make(256, medium.made)?;
     for turn in 0..turns {

@@ -1,40 +1,40 @@
-//! What breaks, or is ordered, while the servers work.
+//! The faults and administrative actions that are injected during a workload.
 
 use std::thread::sleep;
 use std::time::Duration;
 
 use super::stage::Stage;
 
-/// Something that breaks.
+/// A fault or administrative action to inject while the servers work.
 pub struct Fault {
-    /// Its name.
+    /// The prefix of the names of the scenarios that use this fault.
     pub name: &'static str,
-    /// Servers whose work may end in any way.
+    /// The indexes of the servers whose workers may fail or be killed.
     pub hits: &'static [usize],
-    /// Breaks it; what is still broken afterwards is mended when all work is over.
+    /// Injects the fault. Anything that it leaves broken is healed after the workload.
     pub act: fn(&Stage),
-    /// The nodes turn each other off by this, a shell script, as nobody else breaks their tie.
+    /// The shell script of a fence agent. If it is set, two nodes use fencing instead of a witness.
     pub fence_agent: Option<&'static str>,
 }
 
-/// All is well.
+/// The absence of a fault, which also supplies defaults for the other entries.
 pub const NOTHING: Fault = Fault { name: "nothing", hits: &[], act: |_| {}, fence_agent: None };
 
-/// Longer than a node that is silent is waited for, and than its promises hold.
+/// A fault duration longer than the membership timeout and the vote leases.
 const LONG: Duration = Duration::from_secs(3);
 
-/// Nobody notices.
+/// Stops the mount and cluster daemons too briefly for the other nodes to notice.
 const PAUSE_SHORTLY: &str =
     "daemons=$(pgrep -f '[m]ount.gfs2 --worker'; pgrep -f '[l]ockstep cluster daemon')
     kill -STOP $daemons; sleep 0.1; kill -CONT $daemons; sleep 0.1";
 
 const KILL_MOUNT: &str = "kill -9 $(pgrep -f '[m]ount.gfs2 --holder') $(pgrep -f '[m]ount.gfs2 --worker')";
 
-/// A journal is added while it is in use, and it grows by what its disk has got.
+/// Adds a journal and grows the file system while it is in use, then checks the new size.
 const GROW: &str = "blocks() { stat -f -c %b /clustered; }
     before=$(blocks) && gfs2_jadd -J 32 /clustered && gfs2_grow /clustered && test $(blocks) -gt $((before + 40000))";
 
-/// By name; a scenario's may go on after it.
+/// All faults. A scenario's name starts with the name of its fault.
 pub const FAULTS: &[Fault] = &[
     Fault {
         name: "grows",
@@ -97,7 +97,7 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "partition",
-        // Either may have to go.
+        // Either of the two nodes may be evicted.
         hits: &[0, 1],
         act: |stage| {
             stage.lab.fault(&["partition", "a", "b"]);
@@ -139,7 +139,7 @@ pub const FAULTS: &[Fault] = &[
         hits: &[2],
         act: |stage| {
             for _ in 0..3 {
-                // Who works there is turned out.
+                // Kill the workers that keep the mount busy.
                 stage.lab.within(LONG, "c", "fuser -km /clustered; umount /clustered");
                 stage.mount(2);
             }

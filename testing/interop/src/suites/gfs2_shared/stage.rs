@@ -1,4 +1,4 @@
-//! Servers of a lab that reach one disk, as over a storage network, and form a cluster.
+//! A lab cluster whose servers share one disk image, as over a SAN.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -31,32 +31,32 @@ const SERVERS: [(&str, &str); 16] = [
     ("p", "10.1.0.17"),
 ];
 
-/// Breaks the tie of two.
+/// The witness that breaks ties in a two-node cluster.
 const WITNESS: cluster::Witness<'static> = cluster::Witness { server: "w", address: "10.1.0.4" };
 
-/// Until a cluster has come to terms with anything.
+/// The timeout for the cluster to settle after any change.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// All work, and what comes before the fault.
+/// The duration of the workload, and the time from its start to the fault.
 const WORK_MS: u64 = 4000;
 const BEFORE: Duration = Duration::from_secs(1);
 
-/// For a last look.
+/// The duration of the final workload on a surviving node.
 const LOOK_MS: u64 = 300;
 
 const DISK_BYTES: u64 = 300 << 20;
 
-/// What is done by how many, and what breaks meanwhile.
+/// The parameters of one scenario: cluster size, workloads and fault.
 pub struct Course {
-    /// So many servers, up to 16.
+    /// Number of servers, at most 16.
     pub nodes: usize,
-    /// What they do.
+    /// The workloads that every server runs.
     pub kinds: &'static [Kind],
-    /// What breaks.
+    /// The fault to inject during the workload.
     pub fault: &'static Fault,
 }
 
-/// Two nodes, each of which can have the other one turned off.
+/// A cluster.conf for two nodes that can fence each other.
 const CLUSTER_CONF: &str = r#"<cluster name="lab">
  <clusternodes>
   <clusternode name="a" nodeid="1"><fence><method name="1"><device name="pdu" port="1"/></method></fence></clusternode>
@@ -65,12 +65,13 @@ const CLUSTER_CONF: &str = r#"<cluster name="lab">
  <fencedevices><fencedevice name="pdu" agent="fence_pdu" action="off"/></fencedevices>
 </cluster>"#;
 
-/// What a broken disk still has: the file system's name.
+/// The size to which a failed disk shrinks, which keeps only the superblock readable.
 const LEFT_BYTES: u64 = 128 << 10;
 
-/// See the module.
+/// A running lab cluster with the lock manager started, and one loop device per server on a common disk
+/// image.
 pub struct Stage {
-    /// With servers that are called `a`, `b`, ….
+    /// The lab, whose servers are named `a`, `b` and so on.
     pub lab: TestLab,
     fence_agent: Option<&'static str>,
     devices: Vec<LoopDevice>,
@@ -78,10 +79,10 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Boots servers and starts their cluster.
+    /// Boots the servers that `course` needs, and starts their cluster and lock manager.
     pub fn up(course: &Course) -> Self {
         let (nodes, fence_agent) = (course.nodes, course.fault.fence_agent);
-        // The kernel that reads it has a /tmp of its own.
+        // Not in /tmp: the kernel node that reads the disk has its own /tmp.
         let disk = tempfile::NamedTempFile::new_in("/var/tmp").expect("there is room for a disk");
         disk.as_file().set_len(DISK_BYTES).expect("there is room for a disk");
         let lab = TestLab::pair("gfs2-shared");
@@ -110,12 +111,12 @@ impl Stage {
         stage
     }
 
-    /// Whether it has what the course needs.
+    /// Returns whether this cluster has the size and fencing setup that `course` needs.
     pub fn is_for(&self, course: &Course) -> bool {
         (self.nodes(), self.fence_agent) == (course.nodes, course.fault.fence_agent)
     }
 
-    /// The file behind all devices.
+    /// The disk image behind all servers' loop devices.
     pub fn disk(&self) -> &std::path::Path {
         self.disk.path()
     }
@@ -124,21 +125,21 @@ impl Stage {
         self.devices.len()
     }
 
-    /// Nearly all of the disk is gone for one node.
+    /// Shrinks one node's loop device, so that nearly all its I/O fails.
     pub fn fail_disk(&self, node: usize) {
-        self.devices[node].limit(LEFT_BYTES).expect("it is bound");
+        self.devices[node].limit(LEFT_BYTES).expect("the loop device is bound");
     }
 
-    /// Until all are members, and all know that.
+    /// Waits until every server sees all servers as members.
     fn wait(&self) {
         let all = format!("test $(corosync-quorumtool -l | grep -cE '^ +[1-9][0-9]* ') = {}", self.nodes());
         SERVERS[..self.nodes()].iter().for_each(|(server, _)| self.lab.within(PATIENCE, server, &all));
     }
 
-    /// Ends all faults, and has every server in the cluster again.
+    /// Ends all faults, restarts dead cluster daemons, and waits for full membership.
     pub fn heal(&self) {
         self.lab.fault(&["heal", "--all"]);
-        self.devices.iter().for_each(|device| device.limit(0).expect("it is bound"));
+        self.devices.iter().for_each(|device| device.limit(0).expect("the loop device is bound"));
         for (server, _) in &SERVERS[..self.nodes()] {
             if self.lab.ssh(server, "corosync-quorumtool -l").status != 0 {
                 cluster::daemon(&self.lab, server, "cluster daemon");
@@ -147,37 +148,37 @@ impl Stage {
         self.wait();
     }
 
-    /// Makes a file system with a journal of so many MiB for each.
+    /// Creates a `lock_dlm` file system with one journal of `journal_mib` MiB per server.
     pub fn format(&self, journal_mib: u32) -> anyhow::Result<()> {
         let (nodes, size) = (self.nodes().to_string(), journal_mib.to_string());
         let mut make = Command::new("mkfs.gfs2");
-        // Small resource groups, so that there are several.
+        // Use small resource groups, so that there are several.
         make.args(["-O", "-r", "32", "-J", &size, "-j", &nodes, "-p", "lock_dlm", "-t", "lab:g"]);
-        // Not one of the devices: each has a cache of its own.
+        // Format the image directly, because each loop device has its own cache.
         output(make.arg(self.disk.path())).map(drop)
     }
 
-    /// Mounts it on a server, at `/clustered`.
+    /// Mounts the file system at `/clustered` on server number `node`, with `noatime`.
     pub fn mount(&self, node: usize) {
         self.mount_with(node, "noatime");
     }
 
-    /// The same with other options.
+    /// Mounts the file system at `/clustered` on server number `node`, with `options`.
     pub fn mount_with(&self, node: usize, options: &str) {
         let device = self.devices[node].path();
         let words = format!("mkdir -p /clustered && mount -t gfs2 -o {options} {device} /clustered");
         self.lab.within(PATIENCE, SERVERS[node].0, &words);
     }
 
-    /// Unmounts it there.
+    /// Unmounts the file system on server number `node`, if it is mounted.
     pub fn unmount(&self, node: usize) {
-        // Only one whose daemon is gone is not let go of in order.
+        // Fall back to a lazy unmount only if the daemon is dead.
         let words = "! mountpoint -q /clustered 2>/dev/null || umount /clustered || \
                      { ! stat -f /clustered && umount -l /clustered; }";
         self.lab.within(PATIENCE, SERVERS[node].0, words);
     }
 
-    /// The disk gets larger, and all servers see that.
+    /// Extends the disk image by `bytes`, and updates the size of every loop device.
     pub fn enlarge(&self, bytes: u64) {
         let file = self.disk.as_file();
         let size = file.metadata().expect("it is open").len();
@@ -188,30 +189,31 @@ impl Stage {
         }
     }
 
-    /// Freezes it on one server, and looks whether a copy that is made meanwhile is a whole file system.
+    /// Freezes the file system from `server`, copies the disk, thaws, and checks the copy with fsck.gfs2.
     pub fn copy_frozen(&self, server: &str) {
         let copy = tempfile::NamedTempFile::new().expect("there is room for a copy");
-        // It may not have noticed yet that another one has thawed it.
+        // Retry, because the server may not have noticed the previous thaw yet.
         self.lab.within(PATIENCE, server, "lockstep gfs2 freeze /clustered");
         let copied = std::fs::copy(self.disk.path(), copy.path());
         self.lab.inside(server, "lockstep gfs2 thaw /clustered");
         copied.expect("there is room for a copy");
-        // Not before: fsck.gfs2 begins with sync(2), which waits for whoever writes to a frozen file system.
-        output(Command::new("fsck.gfs2").arg("-n").arg(copy.path())).expect("nothing is wrong");
+        // Only after the thaw: fsck.gfs2 starts with sync(2), which would block on the frozen file system.
+        output(Command::new("fsck.gfs2").arg("-n").arg(copy.path())).expect("the frozen copy is consistent");
     }
 
-    /// What the clusters' daemons have said last.
+    /// Prints the end of every server's cluster log.
     pub fn tell(&self) {
         for (server, _) in &SERVERS[..self.nodes()] {
             println!("    {server}:\n{}", self.lab.ssh(server, "tail -n 25 /var/log/cluster").text());
         }
     }
 
-    /// Has a server work, and gives what it says.
+    /// Starts a worker on a server. Its standard output carries the history's events.
     fn work(&self, node: usize, worker: u32, ms: u64, course: &Course) -> anyhow::Result<Child> {
         let program = std::env::current_exe()?;
         let kinds: Vec<String> = course.kinds.iter().map(|kind| format!("{kind:?}").to_lowercase()).collect();
-        // Of what a thread has not made stable the others must not have seen anything when the power goes.
+        // If a node may fail, every operation is synced, so that no other node observes a change that is then
+        // lost.
         let how = if course.fault.hits.is_empty() { "" } else { "--threads 1 --stable" };
         let words = format!(
             "{} work /clustered/work --worker {worker} --ms {ms} --kinds {} {how}",
@@ -222,7 +224,8 @@ impl Stage {
         command.stdout(Stdio::piped()).spawn().context("nova")
     }
 
-    /// Everything as it must be, or why not.
+    /// Formats and mounts the disk, runs the workload with its fault, and checks the history and the file
+    /// system.
     pub fn run(&self, course: &Course) -> anyhow::Result<Summary> {
         self.format(8)?;
         (0..self.nodes()).for_each(|node| self.mount(node));
@@ -239,10 +242,10 @@ impl Stage {
         for (node, reader) in readers.into_iter().enumerate() {
             let end = Instant::now() + PATIENCE;
             while !reader.is_finished() {
-                ensure!(Instant::now() < end, "{} does not come to an end", SERVERS[node].0);
+                ensure!(Instant::now() < end, "{} did not finish its workload", SERVERS[node].0);
                 std::thread::sleep(Duration::from_millis(10));
             }
-            events.extend(reader.join().expect("it only reads")?);
+            events.extend(reader.join().expect("the reader thread does not panic")?);
         }
         let survivor = (0..self.nodes()).find(|node| !course.fault.hits.contains(node)).unwrap_or(0);
         events.extend(hear(self.work(survivor, 100, LOOK_MS, course)?)?);
@@ -256,9 +259,9 @@ impl Stage {
     }
 }
 
-/// All that a worker says; the last line may be cut off.
+/// Collects a worker's events until it exits, ignoring a truncated last line.
 fn hear(mut worker: Child) -> anyhow::Result<Vec<Event>> {
-    let lines = BufReader::new(worker.stdout.take().context("it is piped")?).lines();
+    let lines = BufReader::new(worker.stdout.take().context("the worker's output is piped")?).lines();
     let events = lines.map_while(Result::ok).map_while(|line| serde_json::from_str(&line).ok()).collect();
     worker.wait()?;
     Ok(events)

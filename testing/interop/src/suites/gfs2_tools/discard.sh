@@ -1,4 +1,4 @@
-# $1: lockstep, $2: a loop device on a sparse file, $3: a directory. What is freed is given back: at once with `discard`, otherwise
+# $1: lockstep, $2: a loop device on a sparse file, $3: a directory. Freed blocks are discarded: immediately with `discard`, otherwise
 # by fstrim(8).
 mounted=$3
 chmod 755 "$(dirname "$3")"

@@ -1,5 +1,5 @@
-# $1: lockstep, $2: a device that stays as it is, $3: a directory. A disk gets full: every program that writes too much is told,
-# also one that had opened its file when there was room for everything that the kernel collects.
+# $1: lockstep, $2: a device that stays as it is, $3: a directory. The disk fills up: every program that writes too much gets ENOSPC,
+# even one that opened its file while there was enough space for the writeback cache.
 image=$(dirname "$3")/larger
 truncate -s 600M "$image"
 device=$(losetup --find --show "$image")
@@ -9,12 +9,12 @@ trap 'umount "$3"; losetup -d "$device"; rm "$image"' EXIT
 head -c 4M /dev/urandom > "$3/before"
 sum=$(sha256sum < "$3/before")
 for round in early late; do
-    # The second one begins when little is left.
+    # The second writer starts when space is already low.
     [ $round = early ] || head -c 450M /dev/zero > "$3/much"
     ! timeout 60 dd if=/dev/zero of="$3/$round" bs=256K 2> "$image.said"
     grep "No space left on device" "$image.said"
     size=$(stat -c %s "$3/$round")
-    # What is there can be changed in place.
+    # Existing data can still be overwritten.
     dd if=/dev/urandom of="$3/before" bs=1M count=2 conv=notrunc,fsync
     test "$(sha256sum < "$3/before")" != "$sum"
     rm -f "$3"/{early,late,much}

@@ -3,7 +3,7 @@ allowed=/sys/module/fuse/parameters/enable_uring
 before=$(cat $allowed); trap 'echo $before > $allowed; ! mountpoint -q "$3" || umount "$3"' EXIT
 echo N > $allowed
 if "$1" mount.gfs2 "$2" "$3" -o io_uring 2> "$3/../said"; then exit 1; fi
-grep -q 'the kernel.s FUSE has no io_uring' "$3/../said"
+grep -q 'FUSE over io_uring is unsupported or disabled' "$3/../said"
 echo Y > $allowed
 "$1" mount.gfs2 "$2" "$3" -o io_uring
 for worker in $(seq 20); do

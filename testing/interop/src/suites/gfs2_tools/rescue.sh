@@ -1,5 +1,5 @@
-# $1: lockstep, $2: a device, $3: a directory. Somebody mounts it below a root of his own, as rescue systems have it.
-# That root is the host's: nobody but this script may see it in the folder, which is removed afterwards.
+# $1: lockstep, $2: a device, $3: a directory. Mounts the file system inside a chroot, as a rescue system does.
+# The chroot is a bind mount of the host's root. It must stay private to this script, because its directory is deleted afterwards.
 unshare --mount --propagation private bash -euc '
 folder=$(dirname "$3") root=$(dirname "$3")/root
 mkdir "$root"

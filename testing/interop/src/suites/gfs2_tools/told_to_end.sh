@@ -1,4 +1,4 @@
-# $1: lockstep, $2: a device, $3: a directory. SIGTERM, as a service manager sends it, unmounts what nobody uses, and only that.
+# $1: lockstep, $2: a device, $3: a directory. SIGTERM, as from a service manager, unmounts the file system only if it is unused.
 "$1" mount.gfs2 "$2" "$3"
 holder=$(pgrep -f "mount.gfs2 --holder [0-9]+ $2 ")
 echo open > "$3/file"
@@ -6,7 +6,7 @@ exec 5< "$3/file"
 kill -TERM "$holder"
 sleep 1
 echo written > "$3/file"
-# Who has refused to end still has a successor.
+# A worker that refused to exit is still restarted after a crash.
 pkill -KILL -P "$holder"
 test "$(cat "$3/file")" = written
 exec 5<&-

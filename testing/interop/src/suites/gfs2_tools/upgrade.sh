@@ -1,4 +1,4 @@
-# $1: lockstep, $2: a device, $3: a directory. The program is replaced again and again under a file system at work.
+# $1: lockstep, $2: a device, $3: a directory. The daemon is upgraded repeatedly while the file system is under load.
 program=$(dirname "$3")/lockstep
 cp "$1" "$program"
 "$program" mount.gfs2 "$2" "$3"

@@ -1,5 +1,5 @@
-//! What the kernel refuses, in the order in which it looks (`fs/namei.c`, `fs/attr.c`, `fs/xattr.c` of Linux): who asks is
-//! root, so only what a file is and what `chattr` has set count.
+//! The kernel's permission checks, in its order (`fs/namei.c`, `fs/attr.c` and `fs/xattr.c` of Linux). The
+//! caller is root, so only file types and chattr(1) flags matter.
 
 use rustix::fs::IFlags;
 use rustix::io::Errno;
@@ -8,20 +8,21 @@ use super::{Body, Id, Model, Node, TOP};
 use crate::churn::operation::Renaming;
 
 impl Node {
-    /// `chattr +i` and `+a` alike protect what is not content.
+    /// Returns whether the inode is immutable or append-only; either protects its metadata and links.
     fn is_protected(&self) -> bool {
         self.has(IFlags::IMMUTABLE) || self.has(IFlags::APPEND)
     }
 }
 
 impl Model {
-    /// A file whose mode, owner, times, attributes and names may change.
+    /// Resolves `path`, failing with EPERM if the inode's metadata is protected.
     pub(super) fn changeable(&self, path: &str) -> Result<Id, Errno> {
         let id = self.find(path)?;
         if self.node(id).is_protected() { Err(Errno::PERM) } else { Ok(id) }
     }
 
-    /// Whether it can be opened for writing.
+    /// Fails with EPERM if the inode's flags forbid opening it for writing, or for appending if `appends` is
+    /// set.
     pub(in super::super) fn may_write(&self, id: Id, appends: bool) -> Result<(), Errno> {
         let node = self.node(id);
         let refused = node.has(IFlags::IMMUTABLE) || (node.has(IFlags::APPEND) && !appends);
@@ -43,7 +44,7 @@ impl Model {
         Ok(())
     }
 
-    /// Whether a name may go (`may_delete`).
+    /// Checks that an entry for this inode may be removed (`may_delete`).
     fn may_delete(&self, id: Id, as_directory: bool) -> Result<(), Errno> {
         let node = self.node(id);
         match (node.is_directory(), as_directory) {
@@ -71,7 +72,8 @@ impl Model {
         Ok(())
     }
 
-    /// A file has lost a name in `parent`.
+    /// Updates link counts after the inode's entry in `parent` was removed, and drops the inode if it is
+    /// unused.
     fn forget(&mut self, parent: Id, id: Id) {
         if self.node(id).is_directory() {
             self.node_mut(parent).links -= 1;
@@ -84,7 +86,7 @@ impl Model {
         }
     }
 
-    /// Whether `id` is the directory `below` or one that this is in.
+    /// Returns whether `id` is the directory `below` or one of its ancestors.
     fn contains(&self, id: Id, mut below: Id) -> bool {
         loop {
             if below == id {
