@@ -1,4 +1,4 @@
-//! The daemon is killed under a mounted file system, again and again.
+//! Repeatedly kills or upgrades the DRBD worker under a mounted file system.
 
 use std::time::Duration;
 
@@ -8,44 +8,45 @@ use crate::load::Load;
 use crate::pair::{Pair, Wish};
 use crate::random::SplitMix64;
 
-/// Longer than a worker takes to come back and the peer to notice.
+/// Longer than a worker takes to restart and reconnect to its peer.
 const ACKNOWLEDGE_PATIENCE: Duration = Duration::from_secs(20);
 
-/// The holder waits for five seconds before it starts a worker whose predecessors died soon.
+/// Allows for the supervisor's restart delay of up to five seconds after repeated crashes.
 const SUCCESSOR_PATIENCE: Duration = Duration::from_secs(45);
 
-/// A holder gives up after ten workers that died within ten seconds each: after every fifth of a server there is a rest.
+/// A pause before every fifth kill on a server, because the supervisor gives up after ten workers that each
+/// ran for less than ten seconds.
 const REST: Duration = Duration::from_secs(12);
 const KILLS_BEFORE_REST: usize = 5;
 
-/// The worker's process id in a server; the holder's is another.
+/// A shell command that prints the process id of a server's DRBD worker.
 pub const WORKER: &str = "pgrep -f 'lockstep drbd worker$'";
 
-/// How a worker ends.
+/// How a worker is terminated.
 #[derive(Clone, Copy, Debug)]
 pub enum Death {
-    /// SIGKILL.
+    /// With SIGKILL.
     Kill,
-    /// Its holder starts another one.
+    /// With `lockstep drbd upgrade`.
     Upgrade,
 }
 
-/// So many SIGKILLs, most of them of the primary's daemon.
+/// A random schedule of SIGKILLs, two thirds of them on the Primary.
 pub fn kills(rounds: usize, random: &mut SplitMix64) -> Vec<(&'static str, Death)> {
     (0..rounds).map(|_| (if random.below(3) == 0 { "drbd1" } else { "drbd0" }, Death::Kill)).collect()
 }
 
-/// Waits until the worker is another one than `before`.
+/// Waits until the worker's process id differs from `before`.
 #[track_caller]
 fn await_successor(lab: &TestLab, server: &str, before: &str) {
     let is_new = format!("now=$({WORKER}) && test \"$now\" != {before}");
     lab.within(SUCCESSOR_PATIENCE, server, &is_new);
 }
 
-/// Ends daemons one after the other while records are appended to a file, and looks for each of them in the end.
+/// Terminates workers in turn while records are appended to a file, then checks every record.
 ///
 /// # Panics
-/// If the load stands still, a record is missing or there twice, or the disks differ.
+/// If the writer stalls, a record is missing or duplicated, or the disks differ.
 pub fn run(name: &'static str, deaths: &[(&str, Death)], random: &mut SplitMix64, mirror_load: &str) {
     let pair = Pair::mirrored(Wish::small(name), mirror_load);
     let lab = &pair.lab;
@@ -64,12 +65,12 @@ pub fn run(name: &'static str, deaths: &[(&str, Death)], random: &mut SplitMix64
         };
         lab.inside(server, &words);
         await_successor(lab, server, worker.trim());
-        // The writer waits and goes on; what it says after a successor is there is new.
+        // The writer blocks and then continues. Anything it reports from now on was served by the new worker.
         told.extend(load.told(ACKNOWLEDGE_PATIENCE));
         pair.await_in_sync("drbd0", "Primary/Secondary");
         let before = told.len();
         told.extend(load.told(ACKNOWLEDGE_PATIENCE));
-        assert!(told.len() > before, "{server}# {words}: the load stands still");
+        assert!(told.len() > before, "{server}# {words}: the load is stalled");
         eprintln!("round {round}: {death:?} on {server}; {} records acknowledged so far", told.len());
     }
     told.extend(load.end());

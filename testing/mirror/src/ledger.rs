@@ -1,29 +1,30 @@
-//! What a writer was promised, and whether a disk holds it.
+//! Tracks acknowledged writes and checks that a disk contains them.
 //!
-//! The lines of `mirror-load stamps`: `w BLOCK COUNT STAMP` a write was acknowledged; `s NUMBER` a flush begins;
-//! `f NUMBER` it was acknowledged. Writes whose line precedes a flush's `s` are durable with its `f`. Stamps grow,
-//! and a block belongs to one thread of the writer: so a block may hold its last acknowledged stamp or a later one.
+//! `mirror-load stamps` prints `w BLOCK COUNT STAMP` when a write is acknowledged, `s NUMBER` when a flush
+//! starts, and `f NUMBER` when it is acknowledged. Writes reported before a flush's `s` are durable once its
+//! `f` appears. Stamps increase and each block belongs to one writer thread, so a block must hold its last
+//! acknowledged stamp or a later one.
 
 use std::collections::HashMap;
 
 use crate::stamp::{BLOCK_BYTES, Found, find};
 
-/// Acknowledged writes, and which of them are durable on a disk that forgets.
+/// The last acknowledged stamp of each block, and the last one that was flushed.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     acknowledged: HashMap<u64, u64>,
     flushed: HashMap<u64, u64>,
-    /// Copies at the beginning of flushes that have no answer yet.
+    /// For each flush in progress, the stamps that were acknowledged when it started.
     flushing: HashMap<u64, HashMap<u64, u64>>,
-    /// Acknowledged writes and flushes.
+    /// The numbers of acknowledged writes and flushes.
     pub counts: (u64, u64),
 }
 
 impl Ledger {
-    /// Takes a line of the writer.
+    /// Records one complete line of the writer's output.
     ///
     /// # Panics
-    /// If it is not one: then the test does not know what was promised. A last line without its end is never given.
+    /// If the line is malformed.
     #[track_caller]
     pub fn take(&mut self, line: &str) {
         let words: Vec<&str> = line.split(' ').collect();
@@ -31,7 +32,7 @@ impl Ledger {
             words
                 .get(at)
                 .and_then(|word| word.parse().ok())
-                .unwrap_or_else(|| panic!("the writer says {line:?}"))
+                .unwrap_or_else(|| panic!("unexpected line from the writer: {line:?}"))
         };
         match words[0] {
             "w" => {
@@ -49,17 +50,17 @@ impl Ledger {
                 }
                 self.counts.1 += 1;
             }
-            _ => panic!("the writer says {line:?}"),
+            _ => panic!("unexpected line from the writer: {line:?}"),
         }
     }
 
-    /// All that lost power at once owe no more than what was flushed.
+    /// Drops the unflushed writes, which may be lost if all nodes lose power at once.
     pub fn forget_unflushed(&mut self) {
         self.acknowledged = self.flushed.clone();
         self.flushing.clear();
     }
 
-    /// What is wrong with a disk that has to hold all that was acknowledged; empty if nothing is.
+    /// Describes each block of `disk` that lacks its acknowledged write.
     pub fn faults(&self, disk: &[u8]) -> Vec<String> {
         let mut faults = Vec::new();
         for (&block, &owed) in &self.acknowledged {

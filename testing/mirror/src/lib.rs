@@ -1,8 +1,8 @@
-//! Two servers, one mirrored disk: the ground that the tests in `tests/` stand on.
+//! Fixtures for the end-to-end tests in `tests/`, which run DRBD and GlusterFS on lab servers.
 //!
-//! [`pair`] is the two servers in a lab that goes with its test, with their resource `r0`, [`load`] the program that
-//! writes in a server, and [`ledger`] what it was promised and what the disks must therefore hold.
-//! [`power_cuts`] and [`kills`] go on for as many rounds as they are told: a few in tests, hundreds by `mirror-campaign`.
+//! [`pair`] boots two servers with a DRBD resource `r0`. [`load`] runs a writer in a server, and [`ledger`]
+//! tracks which writes were acknowledged and must therefore be on the disks. [`power_cuts`] and [`kills`]
+//! inject faults for any number of rounds: a few in tests, hundreds in `mirror-campaign`.
 
 pub mod kills;
 pub mod ledger;

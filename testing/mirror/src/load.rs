@@ -1,4 +1,4 @@
-//! The program `mirror-load` at work in a server.
+//! Runs `mirror-load` in a lab server and collects its acknowledgements.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Stdio};
@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use testing_lab::TestLab;
 
-/// Where it is in a server.
+/// The path of `mirror-load` inside a server.
 pub const LOAD: &str = "/usr/local/bin/mirror-load";
 
-/// A running load. Dropped, it is left to end with its server.
+/// A running `mirror-load`. If dropped, it keeps running until its server stops.
 #[derive(Debug)]
 pub struct Load {
     child: Child,
@@ -18,10 +18,10 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts it with the words, in the server.
+    /// Starts `mirror-load` in `server` with the arguments `words`.
     ///
     /// # Panics
-    /// If it does not start.
+    /// If it cannot be started.
     pub fn start(lab: &TestLab, server: &str, words: &str) -> Self {
         let mut command = lab.command("nova", &["ssh", server, &format!("exec {LOAD} {words}")]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -30,7 +30,7 @@ impl Load {
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             let mut line = String::new();
-            // A line without its end was never a promise.
+            // A line without its newline was cut off, and does not count as an acknowledgement.
             while matches!(stdout.read_line(&mut line), Ok(1..)) && line.ends_with('\n') {
                 if sender.send(line.trim_end().to_owned()).is_err() {
                     return;
@@ -41,10 +41,10 @@ impl Load {
         Self { child, lines }
     }
 
-    /// What it has told so far; at least one line.
+    /// Waits for at least one line, and returns all lines not yet collected.
     ///
     /// # Panics
-    /// If none comes within `patience`, with what it complains of.
+    /// If none arrives within `timeout`, or the writer has exited.
     #[track_caller]
     pub fn told(&mut self, patience: Duration) -> Vec<String> {
         match self.lines.recv_timeout(patience) {
@@ -54,7 +54,7 @@ impl Load {
         }
     }
 
-    /// Reads on for a while, to give whatever it tells.
+    /// Collects the lines that arrive during `time`.
     pub fn told_for(&mut self, time: Duration) -> Vec<String> {
         let end = Instant::now() + time;
         let mut told = Vec::new();
@@ -72,27 +72,27 @@ impl Load {
         text
     }
 
-    /// Lets it end, and gives the rest of what it tells.
+    /// Stops the writer and returns its remaining lines.
     ///
     /// # Panics
-    /// If it met an error.
+    /// If it failed.
     #[track_caller]
     pub fn end(mut self) -> Vec<String> {
         drop(self.child.stdin.take());
         let told = self.rest();
-        let status = self.child.wait().expect("it is ours");
+        let status = self.child.wait().expect("the child can be waited for");
         assert!(status.success(), "the load failed: {}", self.complaint());
         told
     }
 
-    /// After its server's power was cut: what it told before.
+    /// Returns the writer's remaining lines after its server has lost power.
     ///
     /// # Panics
-    /// If it does not end.
+    /// If it does not exit.
     #[track_caller]
     pub fn cut(mut self) -> Vec<String> {
         let told = self.rest();
-        self.child.wait().expect("it is ours");
+        self.child.wait().expect("the child can be waited for");
         told
     }
 

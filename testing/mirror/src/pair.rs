@@ -1,4 +1,4 @@
-//! Two servers with a volume each and a resource `r0` between them.
+//! Test fixture: two lab servers, each with a disk, and a DRBD resource `r0` between them.
 
 use std::fmt::Write;
 use std::time::{Duration, Instant};
@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use crate::load::LOAD;
 use testing_lab::TestLab;
 
-/// The servers; the tutorial's names, so that they have the tutorial's addresses.
+/// The servers' names. They are those of the tutorial, so the servers get its addresses.
 pub const SERVERS: [&str; 2] = ["drbd0", "drbd1"];
 
-/// The tutorial's resource, as it stands.
+/// The tutorial's resource definition, verbatim.
 pub const TUTORIAL_RES: &str = r#"    resource r0 {
       protocol C;
         net {
@@ -34,10 +34,10 @@ pub const TUTORIAL_RES: &str = r#"    resource r0 {
 }
 "#;
 
-/// How long a state may take to come about.
+/// How long to wait for an expected state.
 const STATE_PATIENCE: Duration = Duration::from_secs(45);
 
-/// What a test wants.
+/// The parameters of a [`Pair`].
 #[derive(Clone, Copy, Debug)]
 pub struct Wish {
     /// Part of the lab's name.
@@ -53,33 +53,32 @@ pub struct Wish {
 }
 
 impl Wish {
-    /// Small and quick.
+    /// A small pair with 64 MiB partitions, for fast tests.
     pub fn small(test: &'static str) -> Self {
         Self { test, image: "This system", flavor: "2", volume_type: "SATA", partition_mib: 64 }
     }
 }
 
-/// The two servers.
+/// Two lab servers for DRBD tests. If the test panics, their logs are printed on drop.
 #[derive(Debug)]
 pub struct Pair {
-    /// Their lab.
     pub lab: TestLab,
 }
 
 impl Pair {
-    /// Servers, volumes and partitions, and the program that writes; nothing of DRBD yet.
+    /// Boots the servers with partitioned disks and `mirror-load` installed. DRBD is not configured yet.
     ///
     /// # Panics
-    /// If something refuses.
+    /// If a lab command fails.
     #[track_caller]
     pub fn booted(wish: Wish, mirror_load: &str) -> Self {
         Self::with_files(wish, &["--file", &format!("{LOAD}={mirror_load}")])
     }
 
-    /// The same without that program.
+    /// Like [`booted`](Self::booted), but without `mirror-load`.
     ///
     /// # Panics
-    /// If something refuses.
+    /// If a lab command fails.
     #[track_caller]
     pub fn bare(wish: Wish) -> Self {
         Self::with_files(wish, &[])
@@ -96,7 +95,7 @@ impl Pair {
             let boot = ["boot", "--image", wish.image, "--flavor", wish.flavor];
             lab.nova(&[&boot, &network[..], files, &[server]].concat());
             lab.nova(&["volume-attach", server, server, device]);
-            // The root is the host's, whose daemon may have a log and resources.
+            // The root file system is a view of the host's, which may have its own DRBD log and resources.
             lab.inside(server, "rm -rf /var/log/lockstep /etc/drbd.d/*.res");
             let typed = format!("n\\np\\n1\\n2048\\n+{}M\\nw\\n", wish.partition_mib);
             lab.inside(server, &format!("printf '{typed}' | fdisk {device}"));
@@ -105,10 +104,10 @@ impl Pair {
         Self { lab }
     }
 
-    /// Puts the resource into both servers.
+    /// Writes the resource definition to both servers.
     ///
     /// # Panics
-    /// If a server refuses.
+    /// If a command fails.
     #[track_caller]
     pub fn configure(&self, resource: &str) {
         for server in SERVERS {
@@ -116,10 +115,10 @@ impl Pair {
         }
     }
 
-    /// Puts the resource into one server.
+    /// Writes the resource definition to one server.
     ///
     /// # Panics
-    /// If it refuses.
+    /// If the command fails.
     #[track_caller]
     pub fn configure_one(&self, server: &str, resource: &str) {
         let script = format!(
@@ -128,10 +127,10 @@ impl Pair {
         self.lab.inside(server, &script);
     }
 
-    /// Two servers with the resource up, in sync, `drbd0` Primary.
+    /// Boots a pair whose resource is up and in sync, with `drbd0` as Primary.
     ///
     /// # Panics
-    /// If that does not come about.
+    /// If that state is not reached.
     #[track_caller]
     pub fn mirrored(wish: Wish, mirror_load: &str) -> Self {
         let pair = Self::booted(wish, mirror_load);
@@ -139,10 +138,10 @@ impl Pair {
         pair
     }
 
-    /// Puts the resource into both servers and up, in sync, `drbd0` Primary.
+    /// Configures the resource, brings it up, promotes `drbd0` and waits for the initial resync.
     ///
     /// # Panics
-    /// If that does not come about.
+    /// If that state is not reached.
     #[track_caller]
     pub fn mirror(&self, resource: &str) {
         self.configure(resource);
@@ -154,16 +153,16 @@ impl Pair {
         self.await_in_sync("drbd0", "Primary/Secondary");
     }
 
-    /// Connection, roles and disks as a server's drbdadm prints them, a blank between.
+    /// A server's connection state, roles and disk states, separated by spaces.
     pub fn state(&self, server: &str) -> String {
         let answer = self.lab.ssh(server, "drbdadm cstate r0; drbdadm role r0; drbdadm dstate r0");
         answer.text().split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
-    /// Waits for a state.
+    /// Waits until a server reports exactly these states.
     ///
     /// # Panics
-    /// If it does not come about.
+    /// On timeout.
     #[track_caller]
     pub fn await_state(&self, server: &str, connection: &str, roles: &str, disks: &str) {
         self.await_any(server, &format!("{connection} {roles} {disks}"), |found| {
@@ -171,19 +170,20 @@ impl Pair {
         });
     }
 
-    /// Waits for "Connected", the roles, and "UpToDate/UpToDate".
+    /// Waits until a server reports Connected, the given roles, and UpToDate/UpToDate.
     ///
     /// # Panics
-    /// If it does not come about.
+    /// On timeout.
     #[track_caller]
     pub fn await_in_sync(&self, server: &str, roles: &str) {
         self.await_state(server, "Connected", roles, "UpToDate/UpToDate");
     }
 
-    /// Waits for a state that is `wanted`.
+    /// Waits until a server's [`state`](Self::state) satisfies `is_wanted`. `wanted` describes it for the
+    /// failure message.
     ///
     /// # Panics
-    /// If it does not come about.
+    /// On timeout.
     #[track_caller]
     pub fn await_any(&self, server: &str, wanted: &str, is_wanted: impl Fn(&str) -> bool) {
         let end = Instant::now() + STATE_PATIENCE;
@@ -197,10 +197,11 @@ impl Pair {
         }
     }
 
-    /// Takes the resource down on both servers and gives what the lower disks hold, without their meta-data.
+    /// Takes the resource down on both servers and returns the contents of the backing devices, without their
+    /// meta-data.
     ///
     /// # Panics
-    /// If a server refuses.
+    /// If a command fails.
     #[track_caller]
     pub fn down_and_read(&self) -> [Vec<u8>; 2] {
         let size = self.lab.inside(
@@ -221,13 +222,13 @@ impl Pair {
         })
     }
 
-    /// The daemon's log of a server.
+    /// The DRBD daemon's log on a server.
     pub fn log(&self, server: &str) -> String {
         self.lab.ssh(server, "cat /var/log/lockstep/drbd.log").text()
     }
 }
 
-/// The last of the logs of a test that failed.
+/// Prints the end of each server's log if the test has failed.
 impl Drop for Pair {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -241,7 +242,7 @@ impl Drop for Pair {
     }
 }
 
-/// A resource that notices the loss of its peer within two seconds, and syncs as fast as it can.
+/// A resource definition that detects a lost peer within two seconds and resyncs at full speed.
 pub fn quick_resource() -> String {
     let mut text = String::from("resource r0 {\n  protocol C;\n");
     text += "  disk { resync-rate 1G; c-plan-ahead 0; }\n";
@@ -250,8 +251,8 @@ pub fn quick_resource() -> String {
     for (server, disk, address) in
         [("drbd0", "/dev/xvdb1", "172.16.16.4"), ("drbd1", "/dev/xvdf1", "172.16.16.3")]
     {
-        write!(text, "  on {server} {{ device /dev/drbd0; disk {disk}; ").expect("a String takes every text");
-        writeln!(text, "address {address}:7788; meta-disk internal; }}").expect("a String takes every text");
+        write!(text, "  on {server} {{ device /dev/drbd0; disk {disk}; ").expect("writing to a String cannot fail");
+        writeln!(text, "address {address}:7788; meta-disk internal; }}").expect("writing to a String cannot fail");
     }
     text + "}\n"
 }

@@ -1,4 +1,4 @@
-//! Power cuts at random moments under load, and every acknowledged write.
+//! Cuts the power at random moments under load, and checks every acknowledged write.
 
 use std::time::Duration;
 
@@ -7,18 +7,18 @@ use crate::load::Load;
 use crate::pair::{Pair, SERVERS, Wish};
 use crate::random::SplitMix64;
 
-/// Longer than the peer's loss takes to be noticed.
+/// Longer than it takes to detect the loss of the peer.
 const ACKNOWLEDGE_PATIENCE: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Victim {
     Primary,
     Secondary,
-    /// The Primary first: what it writes alone would be owed by nobody else.
+    /// Both servers, the Primary first: writes that it made alone would be on no other disk.
     Both,
 }
 
-/// Each of them as often as the others, in an order of chance.
+/// A shuffled schedule in which each kind of victim occurs equally often.
 fn victims(rounds: usize, random: &mut SplitMix64) -> Vec<Victim> {
     let kinds = [Victim::Primary, Victim::Secondary, Victim::Both];
     let mut victims: Vec<Victim> = kinds.into_iter().cycle().take(rounds).collect();
@@ -29,23 +29,23 @@ fn victims(rounds: usize, random: &mut SplitMix64) -> Vec<Victim> {
     victims
 }
 
-/// What is cut, how often, and on which disks.
+/// The parameters of a power cut run.
 #[derive(Clone, Copy, Debug)]
 pub struct PowerCuts {
     /// Part of the lab's name.
     pub name: &'static str,
     /// Type of the volumes.
     pub volume_type: &'static str,
-    /// So many rounds; in each the power of one server fails, or of both.
+    /// Number of rounds. Each cuts the power of one server or both.
     pub rounds: usize,
-    /// Of the random sequence.
+    /// Seed of the random sequence.
     pub seed: u64,
 }
 
-/// Cuts the power of servers under a load again and again, and holds both disks against what was acknowledged.
+/// Repeatedly cuts the power of servers under load, and checks both disks against the acknowledged writes.
 ///
 /// # Panics
-/// At the first block that is not what it must be.
+/// If a write is lost or the disks differ.
 pub fn run(wish: PowerCuts, mirror_load: &str) {
     let PowerCuts { name, volume_type, rounds, seed } = wish;
     let mut random = SplitMix64(seed);
@@ -67,7 +67,7 @@ pub fn run(wish: PowerCuts, mirror_load: &str) {
                 pair.lab.fault(&["power-cut", first]);
                 told.extend(load_now.cut());
                 told.drain(..).for_each(|line| ledger.take(&line));
-                // The peer has to notice before it may take over.
+                // The peer must detect the loss before it can be promoted.
                 pair.await_any(second, "alone", |found| found.starts_with("WFConnection"));
                 pair.lab.inside(second, "drbdadm primary r0");
                 load_now = load(1 - primary, 1, &mut random);

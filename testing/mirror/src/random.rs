@@ -1,11 +1,11 @@
-//! Chance that can be repeated.
+//! Reproducible random numbers.
 
-/// The generator of Steele, Lea and Flood (2014): any seed will do.
+/// The SplitMix64 generator of Steele, Lea and Flood (2014). Any seed is valid.
 #[derive(Clone, Debug)]
 pub struct SplitMix64(pub u64);
 
 impl SplitMix64 {
-    /// The next 64 bits.
+    /// The next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -14,7 +14,7 @@ impl SplitMix64 {
         z ^ (z >> 31)
     }
 
-    /// A number below `end`, which is not 0; the bias is of no importance here.
+    /// A random number below `end`, which must not be 0. The modulo bias does not matter here.
     pub fn below(&mut self, end: u64) -> u64 {
         self.next_u64() % end
     }

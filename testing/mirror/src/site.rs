@@ -1,6 +1,7 @@
-//! What the tutorial leaves to be done by hand: a web server on a mirrored disk, with an address, that survives its server.
+//! A highly available web server on DRBD, with a floating IP address, managed by a cluster.
 //!
-//! A client puts numbered records through HTTP all the time. None that was acknowledged may be lost, whatever breaks.
+//! A client continuously PUTs numbered records over HTTP. No acknowledged record may be lost, whichever fault
+//! is injected.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -34,7 +35,8 @@ colocation site-with-data inf: site disks:Master
 order data-before-site inf: disks:promote site:start
 ";
 
-/// Where the third server is a node like the others, and whoever is lost has to be turned off.
+/// Additional configuration for stacks in which the third server is a full node and lost nodes must be
+/// fenced.
 const AMONG_THREE: &str = "
 primitive cloud stonith:fence_openstack params auth_url=http://127.0.0.1:5000/v3 username=lab password=lab pcmk_host_list=\"drbd0 drbd1 w\"
 location disks-not-there disks -inf: w
@@ -42,43 +44,43 @@ location site-not-there site -inf: w
 property stonith-action=off
 ";
 
-/// Who keeps the cluster together, and who decides what runs where.
+/// The combination of membership layer and resource manager.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Stack {
     /// Lockstep, with a witness.
     Ours,
-    /// The same on servers without Debian's resource agents.
+    /// Lockstep with a witness, using Lockstep's resource agents instead of Debian's.
     OursAlone,
-    /// Corosync, and Lockstep.
+    /// Lockstep's resource manager on Corosync.
     OursOnCorosync,
-    /// Corosync, and Pacemaker with our agent for the mirror.
+    /// Pacemaker on Corosync, with Lockstep's DRBD agent.
     Pacemaker,
 }
 
 impl Stack {
-    /// The third server is the witness, and no node.
+    /// Whether the third server is a witness rather than a node.
     fn has_witness(self) -> bool {
         matches!(self, Self::Ours | Self::OursAlone)
     }
 }
 
-/// Numbers and instants of what was acknowledged go to /var/log/acked.
+/// The client script. It appends the number and time of each acknowledged record to /var/log/acked.
 const CLIENT: &str = "i=0; while test ! -e /run/enough; do i=$((i+1));
   curl -sf -m 0.5 -X PUT -d $i http://172.16.16.99/r/$i -o /dev/null && echo $i $(date +%s%N) >> /var/log/acked; sleep 0.01; done";
 
-/// Servers, witness, client and everything that runs.
+/// A running site: two servers, and a third that is the client and the witness or third node.
 pub struct Site {
     stack: Stack,
     _cloud: Cloud,
-    /// The servers.
+    /// The two servers that can host the site.
     pub pair: Pair,
 }
 
 impl Site {
-    /// Starts it all, with records coming in.
+    /// Starts the cluster, its resources and the client.
     ///
     /// # Panics
-    /// If something does not start.
+    /// If anything fails to start.
     #[track_caller]
     pub fn up(test: &'static str, stack: Stack) -> Self {
         let pair = Pair::bare(Wish::small(test));
@@ -89,7 +91,7 @@ impl Site {
         lab.inside("drbd0", "drbdadm secondary r0");
         for server in SERVERS {
             lab.inside(server, &format!("mkdir -p /srv && cat > /etc/site.conf <<'END'\n{NGINX}\nEND"));
-            // The root is the host's.
+            // The root file system is a view of the host's, which may have Pacemaker state.
             lab.inside(server, "rm -rf /var/lib/pacemaker");
         }
         let site = Self { stack, _cloud: pair.lab.cloud(), pair };
@@ -130,7 +132,7 @@ impl Site {
         self.pair.lab.inside_within(PATIENCE, "drbd0", &told);
     }
 
-    /// As crm shell would: it is made XML here, and taken by Pacemaker's tool, which looks whether it is valid.
+    /// Converts the crm shell syntax to XML and loads it with Pacemaker's cibadmin, which validates it.
     fn configure_pacemaker(&self, resources: &str) {
         let mut sources = Sources::new();
         let file = sources.add("resources".as_ref(), resources.to_owned()).expect("it is short");
@@ -138,21 +140,21 @@ impl Site {
             crm::read(&sources, file).unwrap_or_else(|why| panic!("{}", why.render(&sources, false)));
         let mut cib = cluster_cib::empty();
         crm::update(&mut cib, statements).expect("nothing is there yet");
-        let configuration = cib.child("configuration").expect("every one has it");
+        let configuration = cib.child("configuration").expect("every CIB has this section");
         for section in ["crm_config", "resources", "constraints"] {
-            let text = configuration.child(section).map(Element::to_string).expect("every one has it");
+            let text = configuration.child(section).map(Element::to_string).expect("every CIB has this section");
             let take =
                 format!("/usr/sbin/cibadmin --replace --scope {section} --xml-pipe <<'END'\n{text}\nEND");
             self.pair.lab.inside("drbd0", &take);
         }
     }
 
-    /// Says what runs where.
+    /// The command that prints the cluster's status.
     fn mon(&self) -> &'static str {
         if self.stack == Stack::Pacemaker { "/usr/sbin/crm_mon -1" } else { "crm_mon -1" }
     }
 
-    /// Starts what decides on a server.
+    /// Starts the resource manager, or the witness, on a server.
     fn manages(&self, server: &str) {
         let lab = &self.pair.lab;
         match self.stack {
@@ -163,24 +165,25 @@ impl Site {
         }
     }
 
-    /// Who answers at the address. (One that hangs may have it, too, and must not be asked itself.)
+    /// The server that answers at the site's address. Asks over HTTP, because a hung server may also hold the
+    /// address.
     ///
     /// # Panics
-    /// Nobody does.
+    /// If no server answers.
     pub fn active(&self) -> &'static str {
         let asks = "until curl -sf -m 0.5 http://172.16.16.99/who; do sleep 0.1; done";
         let answer = self.pair.lab.ssh("w", &format!("timeout 30 bash -c '{asks}'"));
         let name = answer.text();
-        SERVERS.into_iter().find(|server| *server == name.trim()).expect("somebody answers at the address")
+        SERVERS.into_iter().find(|server| *server == name.trim()).expect("a server answers at the address")
     }
 
-    /// Whoever has it not.
+    /// The server that is not hosting the site.
     pub fn other(&self) -> &'static str {
         let active = self.active();
         SERVERS[usize::from(active == SERVERS[0])]
     }
 
-    /// Numbers of the records that were acknowledged, and when, in nanoseconds.
+    /// The number of each acknowledged record, with its time in nanoseconds.
     fn acknowledged(&self) -> Vec<(u64, u64)> {
         let text = self.pair.lab.inside("w", "cat /var/log/acked");
         let pair = |line: &str| {
@@ -190,7 +193,7 @@ impl Site {
         text.lines().filter_map(pair).collect()
     }
 
-    /// Waits until more than `since` records are acknowledged.
+    /// Waits until ten records beyond the first `since` have been acknowledged.
     fn goes_on(&self, since: usize) {
         let began = Instant::now();
         while self.acknowledged().len() < since + 10 {
@@ -199,7 +202,7 @@ impl Site {
         }
     }
 
-    /// Every record that was acknowledged is there.
+    /// Asserts that the active server has every acknowledged record.
     fn has_all(&self) {
         let acknowledged = self.acknowledged();
         let there = self.pair.lab.inside(self.active(), "cd /srv/site/r && grep -H . *");
@@ -209,7 +212,7 @@ impl Site {
         assert!(lost.is_empty(), "acknowledged and lost: {lost:?}");
     }
 
-    /// Waits until both servers are what they were: one promoted, the other in sync.
+    /// Waits until both servers are online and in sync, with one of them promoted.
     fn is_whole(&self) {
         self.is_whole_by(self.mon());
     }
@@ -222,17 +225,17 @@ impl Site {
         }
     }
 
-    /// Lets something break, looks that the site goes on, lets it be mended, and looks that all is as before. How long nothing was
-    /// acknowledged.
+    /// Injects a fault, checks that the site keeps serving, repairs the fault and checks that the cluster
+    /// recovers. Returns the longest time without an acknowledgement.
     ///
     /// # Panics
-    /// If it is not so, or a record is lost.
+    /// If the site does not recover or a record is lost.
     #[track_caller]
     pub fn survives(&self, fault: &Fault) -> Duration {
         let (active, other) = (self.active(), self.other());
         let before = self.acknowledged().len();
         (fault.breaks)(self, active, other);
-        // Whatever is still on its way when it breaks.
+        // Let acknowledgements from before the fault arrive.
         std::thread::sleep(Duration::from_millis(300));
         self.goes_on(self.acknowledged().len());
         let gap = self.gap_since(before);
@@ -248,10 +251,11 @@ impl Site {
         gap
     }
 
-    /// What has been said to one node is known when that one is gone, and all agree when it is back.
+    /// Checks that a configuration change survives the loss of the node that accepted it, and that the nodes
+    /// agree when it returns.
     ///
     /// # Panics
-    /// If it is not so.
+    /// If a change is lost.
     #[track_caller]
     pub fn remembers(&self) {
         let active = self.active();
@@ -270,10 +274,11 @@ impl Site {
         self.inside(active, "crm configure delete told");
     }
 
-    /// Pacemaker hands everything over to us while it runs, and gets it back.
+    /// Hands the running resources from Pacemaker to Lockstep and back. Returns the longest time without an
+    /// acknowledgement.
     ///
     /// # Panics
-    /// If something is stopped for that, or not found by who takes over.
+    /// If the new manager does not adopt the resources or a record is lost.
     #[track_caller]
     pub fn changes_hands(&self) -> Duration {
         let before = self.acknowledged().len();
@@ -304,7 +309,7 @@ impl Site {
         self.gap_since(before)
     }
 
-    /// Ends the cluster manager of that name everywhere, in order.
+    /// Stops the named cluster manager cleanly on every node.
     fn all_end(&self, program: &str) {
         let own = format!("pgrep -f '^{program} (cluster daemon|-f)'");
         for (server, _) in NODES {
@@ -315,7 +320,7 @@ impl Site {
         }
     }
 
-    /// The longest time without an acknowledgement since so many records.
+    /// The longest interval between acknowledgements after the first `records`.
     fn gap_since(&self, records: usize) -> Duration {
         let times: Vec<u64> = self.acknowledged()[records - 1..].iter().map(|(_, at)| *at).collect();
         let gap = times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max();
@@ -331,7 +336,7 @@ impl Site {
         self.manages(server);
     }
 
-    /// Whatever has befallen a server, and if it has been turned off for that, it is a node again.
+    /// Repairs all faults and, if the server was fenced, restarts its cluster stack.
     fn revive(&self, server: &str) {
         self.fault(&["heal", "--all"]);
         if self.pair.lab.ssh(server, "pgrep -x corosync").status != 0 {
@@ -345,13 +350,13 @@ impl Site {
     }
 }
 
-/// Something that breaks, on the server that has the site or on the other one.
+/// A fault on the active or the passive server, with its repair.
 pub struct Fault {
-    /// What.
+    /// The name by which the fault is reported and selected.
     pub name: &'static str,
-    /// Breaks it: the site, who has it, the other one.
+    /// Injects the fault, given the site, the active server and the other server.
     breaks: fn(&Site, &str, &str),
-    /// Mends it.
+    /// Repairs the fault. Takes the same arguments as `inject`.
     mends: fn(&Site, &str, &str),
 }
 
@@ -359,12 +364,12 @@ const fn fault(name: &'static str, breaks: fn(&Site, &str, &str), mends: fn(&Sit
     Fault { name, breaks, mends }
 }
 
-/// The cluster mends it by itself.
+/// The repair for faults that the cluster recovers from by itself.
 const ITSELF: fn(&Site, &str, &str) = |_, _, _| {};
 
 const HEALS: fn(&Site, &str, &str) = |site, _, _| site.fault(&["heal", "--all"]);
 
-/// Everything that can be expected to break.
+/// All faults that a site must survive.
 pub const FAULTS: &[Fault] = &[
     fault(
         "power-cut",
@@ -387,7 +392,8 @@ pub const FAULTS: &[Fault] = &[
         |site, active, _| site.fault(&["pause", active]),
         |site, active, _| {
             site.fault(&["resume", active]);
-            // It still has the address, and asks for its neighbours with it: they take it for the owner again.
+            // The resumed server still has the address. Its ARP requests would make neighbours treat it as
+            // the owner again.
             site.inside(active, "ip neigh flush dev eth0");
         },
     ),
@@ -456,7 +462,7 @@ pub const FAULTS: &[Fault] = &[
 impl Drop for Site {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // One that is paused would say nothing.
+            // Resume paused servers, which could not answer otherwise.
             self.fault(&["heal", "--all"]);
             for server in SERVERS {
                 eprintln!(

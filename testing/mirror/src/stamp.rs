@@ -1,7 +1,7 @@
-//! A block that says which write it is from.
+//! Self-describing test blocks that identify the write that produced them.
 //!
-//! Its first 24 bytes are a magic number, the block's number on the device and the stamp; the rest follows from
-//! those two. So a block from elsewhere, or one of two writes' halves, is told from a whole one.
+//! The first 24 bytes are a magic number, the block number and the stamp; the rest is derived from the last
+//! two. A misplaced or torn block can therefore be detected.
 
 use crate::random::SplitMix64;
 
@@ -10,21 +10,21 @@ pub const BLOCK_BYTES: usize = 4096;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"stampedB");
 
-/// What a block holds.
+/// The contents of a block.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Found {
     /// All zeroes.
     Nothing,
-    /// The whole of the write with this stamp.
+    /// The complete block written with this stamp.
     Stamp(u64),
-    /// Neither.
+    /// A torn, misplaced or otherwise invalid block.
     Torn,
 }
 
-/// Fills one block.
+/// Fills `bytes` with the contents for a block number and stamp.
 ///
 /// # Panics
-/// If `bytes` is not of one block's size.
+/// If `bytes` is not exactly one block long.
 pub fn fill(bytes: &mut [u8], block: u64, stamp: u64) {
     assert_eq!(bytes.len(), BLOCK_BYTES);
     let mut random = SplitMix64(block.rotate_left(32) ^ stamp);
@@ -36,7 +36,7 @@ pub fn fill(bytes: &mut [u8], block: u64, stamp: u64) {
     }
 }
 
-/// Reads one block.
+/// Classifies the contents of the block with the number `block`.
 pub fn find(bytes: &[u8], block: u64) -> Found {
     if bytes.iter().all(|&byte| byte == 0) {
         return Found::Nothing;

@@ -1,4 +1,5 @@
-//! A GlusterFS volume of ours: a brick on each of two servers, and a third one that is its client and the pool's third voice.
+//! Test fixture: a replicated GlusterFS volume with bricks on two servers. A third server is its client and
+//! the pool's third voter.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -13,24 +14,24 @@ pub const BRICKS: [&str; 2] = ["brick0", "brick1"];
 /// The server that has the volume mounted.
 pub const CLIENT: &str = "client";
 
-/// Where it has it.
+/// The client's mount point.
 pub const MOUNT: &str = "/mnt/v";
 
-/// For everything that takes as long as this machine needs.
+/// A generous timeout for steps whose duration depends on the machine.
 pub const PATIENCE: Duration = Duration::from_secs(90);
 
 /// The servers, with the volume `v` mounted.
 #[derive(Debug)]
 pub struct Volume {
-    /// Their lab.
     pub lab: TestLab,
 }
 
 impl Volume {
-    /// Builds it, on disks that forget what was not flushed. In servers of the image `Originals` it is GlusterFS's own.
+    /// Creates and mounts the volume, on disks that lose unflushed writes. With the image `Originals`, the
+    /// servers run upstream GlusterFS.
     ///
     /// # Panics
-    /// If something refuses.
+    /// If a command fails.
     #[track_caller]
     pub fn mounted(test: &str, image: &str, mirror_load: &str) -> Self {
         let lab = TestLab::new(test);
@@ -57,26 +58,28 @@ impl Volume {
         Self { lab }
     }
 
-    /// What is in the numbered files and in the log of `mirror-load files`, where a server has them: lines of `PATH:CONTENT`. A client
-    /// that has not found its bricks again has nothing.
+    /// Lists the files that `mirror-load files` wrote under a directory, as lines of `PATH:CONTENT`. Fails on
+    /// a client that has not reconnected to its bricks.
     fn contents(&self, server: &str, folder: &str) -> Result<String, String> {
         let words = "find . -path './.glusterfs*' -prune -o -type f -exec grep -H '' {} + | sort";
         let answer = self.lab.ssh(server, &format!("cd {folder} && {words}"));
         if answer.status == 0 { Ok(answer.text()) } else { Err(format!("{server}: {}", answer.stderr)) }
     }
 
-    /// Waits until client and bricks have all that was acknowledged, and the same. Names that a brick had taken and not yet kept when
-    /// it was lost are marked nowhere: then all has to be looked through.
+    /// Waits until the client and both bricks have identical contents, including every acknowledged file.
+    ///
+    /// Entries that a brick acknowledged but lost before they were durable are not marked for healing, so
+    /// such faults need `full_heal`.
     ///
     /// # Panics
-    /// If that does not come about.
+    /// On timeout.
     #[track_caller]
     pub fn check(&self, acknowledged: &[String], looks_through_all: bool) {
         let until = Instant::now() + PATIENCE;
         while let Err(why) = self.compare(acknowledged) {
             assert!(Instant::now() < until, "{why}");
             if looks_through_all {
-                // Refused, or done in part, until the bricks have found each other.
+                // The heal is refused or incomplete until the bricks have reconnected.
                 self.lab.ssh(CLIENT, "gluster volume heal v full");
             }
             std::thread::sleep(Duration::from_secs(1));
@@ -111,14 +114,14 @@ impl Volume {
     }
 }
 
-/// Lines that one has and the other has not.
+/// The lines that occur in only one of the two texts, if any.
 fn difference(own: &str, seen: &str) -> Option<Vec<String>> {
     let (own, seen): (HashSet<&str>, HashSet<&str>) = (own.lines().collect(), seen.lines().collect());
     let lines: Vec<String> = own.symmetric_difference(&seen).map(|line| (*line).to_owned()).collect();
     (!lines.is_empty()).then_some(lines)
 }
 
-/// The last of the logs of a test that failed.
+/// Prints the end of each server's logs if the test has failed.
 impl Drop for Volume {
     fn drop(&mut self) {
         if std::thread::panicking() {

@@ -1,4 +1,5 @@
-//! Servers of a volume lose processes, power, cables and disks while its client writes, and every file that was fsynced.
+//! Fails the processes, power, network and disks of a volume's servers while a client writes, and checks
+//! every fsynced file.
 
 use std::time::Duration;
 
@@ -6,29 +7,29 @@ use crate::load::Load;
 use crate::random::SplitMix64;
 use crate::volume::{BRICKS, CLIENT, MOUNT, PATIENCE, Volume};
 
-/// Finds a brick's process by its command line.
+/// The pgrep(1) pattern for a brick process.
 const BRICK: &str = "'^[^ ]*glusterfsd '";
 
-/// What happens to a server.
+/// A fault injected into one server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
-    /// SIGKILL of the brick's process; `volume start force` brings it back.
+    /// The brick process gets SIGKILL, and `volume start force` restarts it.
     BrickKilled,
-    /// SIGKILL of `glusterd`, which systemd starts again; the brick goes on.
+    /// `glusterd` gets SIGKILL and systemd restarts it. The brick keeps running.
     GlusterdKilled,
-    /// One server is off for a while.
+    /// One server loses power for a while.
     PowerCut,
-    /// Both are.
+    /// Both servers lose power.
     AllPowerCut,
-    /// One server hears nobody, and the configuration changes without it.
+    /// One server is disconnected from the network while the configuration changes.
     LinkDown,
-    /// Its disk fails, and is put right and mounted again.
+    /// The server's disk fails, and is then repaired and remounted.
     DiskFails,
-    /// Its clock is an hour ahead, for whatever is started from then on: brick and `glusterd` are.
+    /// The server's clock jumps an hour ahead, and its brick and `glusterd` are restarted to see it.
     ClockJumps,
 }
 
-/// Each of them.
+/// Every kind of fault.
 pub const FAULTS: [Fault; 7] = [
     Fault::BrickKilled,
     Fault::GlusterdKilled,
@@ -39,7 +40,8 @@ pub const FAULTS: [Fault; 7] = [
     Fault::ClockJumps,
 ];
 
-/// Breaks something of a server, and puts it right after a while in which the client goes on; `meanwhile` gives a number that grows.
+/// Injects a fault and repairs it after `meanwhile`, which lets the client make progress and returns an
+/// increasing number.
 fn strike(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() -> usize) {
     let lab = &volume.lab;
     match fault {
@@ -56,7 +58,7 @@ fn strike(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() 
             assert_eq!(
                 lab.inside(server, &format!("pgrep -f {BRICK}")),
                 brick,
-                "{server}: the brick was started anew"
+                "{server}: the brick was restarted"
             );
         }
         Fault::PowerCut => {
@@ -67,7 +69,7 @@ fn strike(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() 
         Fault::AllPowerCut => BRICKS.iter().for_each(|server| lab.fault(&["power-cut", server])),
         Fault::LinkDown => {
             lab.fault(&["link-down", server]);
-            // Another value each time.
+            // Use a different value each time.
             let option = format!("cluster.heal-timeout {}", 600 + meanwhile());
             lab.within(PATIENCE, CLIENT, &format!("gluster volume set v {option}"));
             let refused = lab.refused(server, "gluster volume set v performance.readdir-ahead on", 1);
@@ -79,11 +81,12 @@ fn strike(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() 
         Fault::DiskFails => {
             lab.fault(&["volume", server, "error"]);
             meanwhile();
-            // What the kernel could not write it must not write later: then the journal has what was flushed.
+            // Unmount before healing the disk, so that the kernel cannot write its failed blocks later. The
+            // journal then holds exactly what was flushed.
             lab.inside(server, &format!("pkill -9 -f {BRICK}"));
             lab.within(PATIENCE, server, "umount /bricks");
             lab.fault(&["volume", server, "heal"]);
-            // It is in use until the last thread of the brick has ended.
+            // The disk stays busy until the brick's last thread has exited.
             lab.within(PATIENCE, server, "e2fsck -fy /dev/xvdb; test $? -lt 4");
             lab.inside(server, "mount /bricks");
             lab.inside(CLIENT, "gluster volume start v force");
@@ -98,10 +101,11 @@ fn strike(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() 
     }
 }
 
-/// Lets these faults happen one after the other, each to a server of chance.
+/// Injects the faults in turn, each into a randomly chosen server.
 ///
 /// # Panics
-/// If a file that was fsynced is missing somewhere, the bricks differ, or the client meets an error while a brick is there.
+/// If an fsynced file is missing anywhere, the bricks differ, or the client gets an error while a brick is
+/// up.
 pub fn run(name: &str, image: &str, faults: &[Fault], random: &mut SplitMix64, mirror_load: &str) {
     let volume = Volume::mounted(name, image, mirror_load);
     let mut told: Vec<String> = Vec::new();
@@ -120,8 +124,8 @@ pub fn run(name: &str, image: &str, faults: &[Fault], random: &mut SplitMix64, m
         });
         if fault == Fault::AllPowerCut {
             told.extend(load.cut());
-            // Nobody writes before both are there: the first one may not know what the other had taken alone, and two copies have no
-            // majority that could tell.
+            // Do not write until both are back: the first may lack what the other accepted alone, and two
+            // replicas have no quorum to detect that.
             BRICKS.iter().for_each(|server| volume.lab.fault(&["power-on", server]));
         } else {
             told.extend(load.end());

@@ -4,7 +4,8 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// Becomes `program`, for which and for whose children io_uring_setup(2) fails with EPERM. Returns only why it could not.
+/// Executes `program` with a seccomp filter that fails io_uring_setup(2) with EPERM, also in its children.
+/// Returns only on failure.
 pub fn exec(program: &str, arguments: &[&str]) -> io::Error {
     let step = |code: u32, jf: u8, k: u32| libc::sock_filter { code: code as u16, jt: 0, jf, k };
     let mut steps = [

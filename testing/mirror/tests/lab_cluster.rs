@@ -1,4 +1,4 @@
-//! The mirror in a cluster: of two that do not hear each other one goes on writing, and never both.
+//! DRBD in a cluster: when two nodes are partitioned, exactly one keeps writing.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +10,12 @@ const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
 
 const NODES: [(&str, &str); 2] = [("drbd0", "172.16.16.4"), ("drbd1", "172.16.16.3")];
 
-/// As drbd.conf(5) has it, for the kernel's DRBD, too.
+/// The fencing configuration of drbd.conf(5), which is the same for the kernel's DRBD.
 const FENCING: &str = "  handlers { fence-peer \"/usr/local/bin/lockstep cluster fence-peer\"; }\n  disk { fencing resource-and-stonith; ";
 
 const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 oflag=direct status=none";
 
-/// A loss is noticed by the mirror within two seconds, by the cluster sooner.
+/// DRBD detects a lost peer within two seconds, and the cluster sooner.
 const FAILOVER_MAX: Duration = Duration::from_secs(6);
 
 #[test]

@@ -1,4 +1,4 @@
-//! The daemon dies, is upgraded, and lives below its own dirty pages.
+//! The DRBD daemon survives crashes, upgrades and memory pressure from its own device's dirty pages.
 
 use std::time::Duration;
 
@@ -26,10 +26,11 @@ fn the_daemon_dies_under_a_mounted_ext4() {
     kills::run("dies", &deaths, &mut random, MIRROR_LOAD);
 }
 
-/// Memory of the servers: small, so that twice as much is soon dirty.
+/// The servers' memory limit, small enough that twice as much is quickly dirtied.
 const MEMORY_MIB: u64 = 128;
 
-/// A daemon that waits for itself holds up every sync of the machine: this ends, and the lab with it.
+/// Bounds the write, because a deadlocked daemon would block every sync on the machine until the lab is
+/// removed.
 const WRITE_PATIENCE: Duration = Duration::from_secs(150);
 
 #[test]
@@ -45,7 +46,7 @@ fn twice_the_memory_dirty() {
         eprintln!("skip twice_the_memory_dirty: {why}");
         return;
     }
-    // What is written can be told from its place, and is not kept anywhere else.
+    // The data can be regenerated from its position, so no copy needs to be kept in memory.
     let stream = format!("seq -f '%015.0f' {} {}", 1, 2 * MEMORY_MIB * (1 << 20) / 16);
     let write = format!("{stream} | dd of=/drbd/big bs=1M iflag=fullblock conv=fsync status=none");
     lab.inside_within(WRITE_PATIENCE, "drbd0", &write);

@@ -1,4 +1,4 @@
-//! What programs see of a mirror's block device: its names in both roles, and its discards.
+//! Tests the DRBD block device as programs see it: its names in both roles, and discards.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ const DISKS: [(&str, &str); 2] = [("drbd0", "/dev/xvdb1"), ("drbd1", "/dev/xvdf1
 
 const MIB: usize = 1 << 20;
 
-/// The node has udev's owner and mode, every link leads to it, and only a Primary's can be opened.
+/// Checks that the node has udev's owner and mode, that every symlink leads to it, and that only a Primary's
+/// can be opened.
 #[track_caller]
 fn check_names(pair: &Pair, is_primary: bool) {
     let names = ["drbd0", "drbd_web", "drbd/by-res/r0/0", "drbd/by-disk/xvdb1"];
@@ -59,7 +60,7 @@ fn names_last_from_up_until_down() {
     assert_eq!(lab.inside("drbd0", "drbdadm down r0 && find /dev -name '*drbd*'"), "");
 }
 
-/// MiB that each server's disk has been told to discard and to write, by the kernel's count.
+/// The MiB discarded and written on each server's disk, according to the kernel's statistics.
 fn traffic(pair: &Pair) -> [(usize, usize); 2] {
     DISKS.map(|(server, disk)| {
         let stat = pair.lab.inside(server, &format!("cat /sys/dev/block/$(mountpoint --devno {disk})/stat"));
@@ -93,7 +94,7 @@ fn discards_reach_both_disks_as_discards() {
         }
     }
 
-    // Where discards would have to be written as zeroes, none are offered; zeroing still works.
+    // If discards would have to be written as zeroes, none are offered. Zeroing still works.
     lab.inside("drbd0", "drbdadm secondary r0 && drbdadm disk-options --discard-zeroes-if-aligned=no r0");
     let said = lab.refused("drbd0", "drbdadm primary r0 && blkdiscard /dev/drbd0", 1);
     assert!(said.contains("not supported"), "{said}");

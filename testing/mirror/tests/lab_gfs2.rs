@@ -1,15 +1,15 @@
-//! GFS2 on the mirror: one server after the other has it mounted.
+//! GFS2 on DRBD, mounted by one server at a time.
 
 use mirror::pair::{Pair, SERVERS, Wish};
 use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
 
-/// The tutorial's line.
+/// Adds the tutorial's fstab entry.
 const FSTAB: &str =
     "echo '/dev/drbd0  /clustered  gfs2    noatime 0   0' >> /etc/fstab && mkdir -p /clustered";
 
-/// Files of all sizes, and what they hold.
+/// Writes files of various sizes and prints their checksums.
 const WRITE: &str = "cd /clustered && cp -r /etc/security . && dd if=/dev/urandom of=big bs=1M count=8 status=none && \
                      find . -type f | sort | xargs sha256sum";
 
@@ -42,7 +42,7 @@ fn gfs2_goes_with_the_role() {
     lab.inside("drbd1", "rm -r /clustered/security");
     let sums = lab.inside("drbd1", WRITE);
 
-    // What was written in time is there for whoever takes over.
+    // Synced data is available to the node that takes over.
     lab.inside("drbd1", "sync -f /clustered");
     lab.fault(&["power-cut", "drbd1"]);
     pair.await_any("drbd0", "alone", |found| found.starts_with("WFConnection"));
@@ -51,7 +51,7 @@ fn gfs2_goes_with_the_role() {
     lab.inside("drbd0", "umount /clustered && fsck.gfs2 -nq /dev/drbd0");
 }
 
-/// Below the file system is the mirror's daemon, and each is replaced while the other is at work.
+/// Upgrades the DRBD daemon and the GFS2 daemon in turn while files are being written.
 #[test]
 fn gfs2_while_both_daemons_are_upgraded() {
     if !can_run("gfs2_while_both_daemons_are_upgraded") {
@@ -63,7 +63,7 @@ fn gfs2_while_both_daemons_are_upgraded() {
         "drbd0",
         &format!("mkfs.gfs2 -O -q -p lock_nolock -J 16 /dev/drbd0 && {FSTAB} && mount /clustered"),
     );
-    // The worker talks to the mirror's daemon itself.
+    // The GFS2 worker is connected directly to the DRBD daemon.
     lab.inside("drbd0", "grep -z ^LOCKSTEP_GFS2_MIRROR= /proc/$(pgrep -f '[m]ount.gfs2 --worker')/environ");
     let work = "cd /clustered && for i in $(seq 400); do mkdir $i && echo $i > $i/new && mv $i/new $i/file && echo $i >> log && \
                 { test $((i % 20)) != 0 || sync -f .; } || exit 1; done";
@@ -76,7 +76,8 @@ fn gfs2_while_both_daemons_are_upgraded() {
     lab.inside("drbd0", "umount /clustered && fsck.gfs2 -nq /dev/drbd0");
 }
 
-/// The tutorial's two Primaries: each may have it mounted after the other, whatever its kernel has read of the device before.
+/// With the tutorial's two Primaries, each node can mount after the other, regardless of what its page cache
+/// holds.
 #[test]
 fn gfs2_on_one_of_two_primaries_after_the_other() {
     if !can_run("gfs2_on_one_of_two_primaries_after_the_other") {

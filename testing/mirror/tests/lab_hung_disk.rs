@@ -1,4 +1,4 @@
-//! A disk that answers nothing: the front goes on with the peer's, and nobody waits for it any more.
+//! When a disk hangs, it is detached and the device continues with the peer's disk.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=64 oflag=direc
 
 const WITHOUT_DISK: (&str, &str, &str) = ("Connected", "Primary/Secondary", "Diskless/UpToDate");
 
-/// The disk answers again, and is synced.
+/// Heals the disk, attaches it again and waits for the resync.
 fn comes_back(pair: &Pair) {
     pair.lab.fault(&["heal", "--all"]);
-    // What hung has the disk open until it has ended.
+    // The hung operations keep the disk open until they complete.
     pair.lab.within(Duration::from_secs(10), "drbd0", "drbdadm attach r0");
     pair.await_in_sync("drbd0", "Primary/Secondary");
 }
@@ -36,7 +36,7 @@ fn a_disk_that_hangs_is_let_go_without_io_uring() {
     let pair = Pair::booted(Wish::small("threads"), MIRROR_LOAD);
     pair.configure(&quick_resource());
     for server in SERVERS {
-        // The command that starts the daemon passes its filter on.
+        // The daemon inherits the seccomp filter of the command that starts it.
         pair.lab.inside(server, &format!("{LOAD} without-io-uring drbdadm new-resource r0"));
         pair.lab.within(
             Duration::from_secs(5),
@@ -53,7 +53,7 @@ fn let_go(pair: &Pair) {
     lab.fault(&["volume", "drbd0", "hang"]);
     lab.inside("drbd0", &format!("({WRITE}; echo $? >/run/written) >/run/said 2>&1 & sleep 1"));
     lab.inside("drbd0", "test ! -e /run/written");
-    // One that asks politely waits for the disk, and holds up nobody.
+    // A normal detach waits for the disk, but does not block a forced one.
     lab.inside("drbd0", "(drbdadm detach r0; echo $? >/run/detached) >/run/said 2>&1 & sleep 1");
     lab.inside_within(Duration::from_secs(5), "drbd0", "drbdadm detach --force r0");
     lab.within(Duration::from_secs(5), "drbd0", "grep -qx 0 /run/written && grep -qx 0 /run/detached");

@@ -1,4 +1,4 @@
-//! Power cuts under load; `cargo xtask campaign power-cuts` does the same for as long as one likes.
+//! Power cuts under load. `cargo xtask campaign power-cuts` runs any number of rounds.
 
 use mirror::power_cuts::{self, PowerCuts};
 use mirror::random::seed;
@@ -6,7 +6,7 @@ use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
 
-/// Twice each: the primary, the secondary, both.
+/// Two rounds each for the Primary, the Secondary and both.
 const ROUNDS: usize = 6;
 
 fn cuts(test: &str, name: &'static str, volume_type: &'static str) {

@@ -1,4 +1,4 @@
-//! What must be refused, and what must be survived.
+//! Commands and peers that DRBD must refuse, and faults that it must survive.
 
 use std::time::{Duration, Instant};
 
@@ -25,20 +25,20 @@ fn another_secret_is_no_peer() {
     for server in SERVERS {
         lab.inside(server, "drbdadm create-md r0 && drbdadm up r0");
     }
-    // Whoever sees the wrong response first leaves for good; the other finds nobody any more.
+    // The first node to see the wrong response goes StandAlone; the other keeps waiting for a peer.
     let left = |server: &str| pair.state(server).starts_with("StandAlone");
     let end = Instant::now() + Duration::from_secs(20);
     while !SERVERS.into_iter().any(left) {
-        assert!(Instant::now() < end, "nobody is StandAlone");
+        assert!(Instant::now() < end, "neither node is StandAlone");
         std::thread::sleep(Duration::from_millis(30));
     }
     for server in SERVERS {
         let log = pair.log(server);
-        assert!(!log.contains("WFReportParams"), "{server} talked to a stranger");
+        assert!(!log.contains("WFReportParams"), "{server} completed the handshake with an unauthenticated peer");
         let why = "Authentication of peer failed: the peer's response is wrong: its shared-secret differs";
         assert!(!left(server) || log.contains(why), "the log of {server} does not say {why:?}");
     }
-    // With the right one, all is well.
+    // With matching secrets, the nodes connect.
     pair.configure(&quick_resource());
     lab.inside("drbd1", "drbdadm disconnect r0; drbdadm connect r0");
     lab.inside("drbd0", "drbdadm disconnect r0; drbdadm connect r0");
@@ -63,7 +63,7 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
     assert!(said.contains("Need access to UpToDate data"), "{said}");
     lab.inside("drbd0", "test ! -e /dev/drbd0 -o \"$(blockdev --getsize64 /dev/drbd0 2>/dev/null)\" = ''");
 
-    // Twice up is up.
+    // `up` is idempotent.
     lab.inside("drbd1", "drbdadm create-md r0 && drbdadm up r0");
     pair.await_state("drbd0", "Connected", "Secondary/Secondary", "Inconsistent/Inconsistent");
     let before = pair.log("drbd0").lines().count();
@@ -77,7 +77,7 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
     let said = lab.refused("drbd1", "drbdadm primary r0", code::STATE_CHANGE_FAILED);
     assert!(said.contains("(-1) Multiple primaries not allowed by config"), "{said}");
     pair.await_in_sync("drbd0", "Primary/Secondary");
-    // Its disk is in use.
+    // The backing device is claimed exclusively.
     assert_ne!(
         lab.ssh("drbd0", "drbdadm create-md --force r0").status,
         0,
@@ -104,7 +104,7 @@ fn disks_that_are_too_small() {
     pair.configure(&quick_resource().replace("/dev/xvdf1", "/dev/xvdf2"));
     let said = lab.refused("drbd1", "drbdadm create-md r0", 10);
     assert!(said.contains("at least 69632 are needed"), "{said}");
-    // Large enough for itself, not for the device of a Primary.
+    // Large enough for meta-data, but smaller than the Primary's device.
     lab.inside("drbd1", "printf 'n\\np\\n3\\n\\n+48M\\nw\\n' | fdisk /dev/xvdf");
     lab.within(Duration::from_secs(1), "drbd1", "test -b /dev/xvdf3");
     pair.configure(&quick_resource().replace("/dev/xvdf1", "/dev/xvdf3"));
@@ -129,7 +129,7 @@ fn a_pulled_cable_is_noticed_and_healed() {
     for server in ["drbd1", "drbd0"] {
         lab.fault(&["link-down", server]);
         let begun = Instant::now();
-        // Waits for the peer until that is given up, then goes on.
+        // The write blocks until the peer is declared dead, then completes.
         lab.inside("drbd0", &format!("timeout 20 {write}"));
         // ping-int 1 s and ping-timeout 0.5 s, or timeout 2 s; twice that on a busy machine.
         assert!(begun.elapsed() < Duration::from_secs(5), "noticed after {:?}", begun.elapsed());

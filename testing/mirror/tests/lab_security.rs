@@ -1,4 +1,5 @@
-//! docs/security.md against one server that runs every daemon: roles, secrets, file modes, ports and capabilities.
+//! Checks the claims of docs/security.md on one server that runs every daemon: roles, secrets, file modes,
+//! ports and capabilities.
 
 use std::time::Duration;
 
@@ -65,11 +66,12 @@ const DAEMONS: &[(&str, usize, Daemon)] = &[
 
 struct Server {
     lab: TestLab,
-    /// What glusterd has generated for the volume.
+    /// The password that glusterd generated for the volume.
     brick_password: String,
 }
 
-/// Runs `command` as an unprivileged user. The role's group comes after more groups than the daemon first makes room for.
+/// Wraps `command` to run as an unprivileged user with `role`. The role's group comes after 40 others, more
+/// than the daemon's initial buffer holds.
 fn with_role(role: &str, command: &str) -> String {
     format!("setpriv --reuid 4242 --regid 4242 --groups $(seq -s, 1 40),lockstep-{role} {command}")
 }
@@ -122,7 +124,7 @@ impl Server {
         }
     }
 
-    /// The tools hide secrets too, so this bypasses them.
+    /// Talks to the sockets directly, because the tools also hide secrets.
     fn sockets_keep_secrets(&self) {
         let ask = |role, socket: &str, json: &str| {
             let socat = with_role(role, &format!("socat -t 60 - UNIX:{socket}"));
@@ -161,7 +163,7 @@ impl Server {
         self.lab.within(
             PATIENCE,
             SERVER,
-            &with_role("view", "drbdsetup status 2>&1 | grep 'maximum of clients'"),
+            &with_role("view", "drbdsetup status 2>&1 | grep 'too many clients'"),
         );
         self.run(&with_role("operate", "drbdsetup status"));
         self.run("drbdsetup status");
@@ -213,7 +215,7 @@ impl Server {
         let all = field(&self.run("cat /proc/self/status"), "CapBnd:")[0];
         for &(pattern, count, daemon) in DAEMONS {
             self.lab.within(PATIENCE, SERVER, &format!("test $(pgrep -cf '{pattern}') = {count}"));
-            // Its status does not count: a thread may end meanwhile.
+            // The exit status is ignored, because a thread may exit meanwhile.
             let threads =
                 format!("for pid in $(pgrep -f '{pattern}'); do cat /proc/$pid/task/*/status; done");
             let (threads, kept) = (self.lab.ssh(SERVER, &threads).text(), daemon.kept().bits() & all);

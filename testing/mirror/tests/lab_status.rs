@@ -8,7 +8,7 @@ use testing_lab::{TestLab, can_run, cluster};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A server under observation.
+/// A lab server on which `lockstep status` is checked.
 struct Server<'a>(&'a TestLab, &'a str);
 
 impl Server<'_> {
@@ -26,7 +26,7 @@ impl Server<'_> {
         self.run(&format!("setsid {line} > /root/{log} 2>&1 < /dev/null &"));
     }
 
-    /// Waits for this exit status, and a screen that has these texts in this order.
+    /// Waits until `lockstep status` exits with `status` and prints these texts in order.
     #[track_caller]
     fn shows(&self, status: i32, texts: &[&str]) {
         let deadline = Instant::now() + PATIENCE;
@@ -62,7 +62,7 @@ impl Server<'_> {
             .to_string()
     }
 
-    /// Waits until a log has these patterns in this order.
+    /// Waits until a log contains these patterns in order.
     #[track_caller]
     fn logs(&self, log: &str, patterns: &[&str]) {
         self.until(&format!("cat /root/{log}; grep -zq '{}' /root/{log}", patterns.join(".*")));
@@ -117,7 +117,7 @@ fn first_sync(a: &Server, b: &Server) {
     a.run("drbdsetup wait-sync /dev/drbd0");
     a.shows(0, &["Connected, Primary/Secondary, UpToDate/UpToDate"]);
     assert!(a.metric("mirror_size_bytes") > 60 << 20);
-    // Too short for polling to see.
+    // The suspension is too short for polling to see.
     a.run("drbdadm suspend-io r0 && drbdadm resume-io r0");
     a.logs("events", &["daemon drbd: started", "mirror-suspended: ", "mirror-suspended cleared"]);
 

@@ -1,4 +1,4 @@
-//! The tutorial's part one, and what an administrator does with the result.
+//! Part one of the tutorial, and routine administration of the resulting resource.
 
 use mirror::pair::{Pair, SERVERS, TUTORIAL_RES, Wish};
 use testing_lab::can_run;
@@ -38,7 +38,7 @@ fn the_tutorials_part_one() {
     let state = " 0: cs:SyncSource ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----\n    ns:";
     assert!(proc.contains(state), "{proc}");
     assert!(proc.contains("sync'ed:") && proc.contains("K/sec"), "no bar:\n{proc}");
-    // A file system is made while the first sync runs.
+    // Create a file system while the initial resync is running.
     lab.inside("drbd0", "mkfs.ext4 -q /dev/drbd0");
     lab.inside("drbd0", "mkdir /drbd && mount /dev/drbd0 /drbd && touch /drbd/.woot.$RANDOM");
     let sums = "cd /drbd && dd if=/dev/urandom of=big bs=1M count=12 status=none && \
@@ -63,7 +63,7 @@ fn the_tutorials_part_one() {
     assert!(disks[0] == disks[1], "the disks differ");
 }
 
-/// What was read before a demotion must not answer for the disk after the next promotion.
+/// Data cached before a demotion must not be returned after the next promotion.
 #[test]
 fn demote_write_on_the_peer_promote_read() {
     if !can_run("demote_write_on_the_peer_promote_read") {
@@ -71,7 +71,7 @@ fn demote_write_on_the_peer_promote_read() {
     }
     let pair = Pair::mirrored(Wish::small("stale"), MIRROR_LOAD);
     let lab = &pair.lab;
-    // Through the page cache, and past it in the middle of the device.
+    // Write through the page cache at the start of the device, and with direct I/O in the middle.
     let write = |server: &str, word: &str| {
         let words = format!(
             "yes {word} | head -c 1048576 | dd of=/dev/drbd0 bs=64k conv=fsync,notrunc status=none; \
@@ -96,7 +96,7 @@ fn demote_write_on_the_peer_promote_read() {
     pair.await_in_sync("drbd0", "Primary/Secondary");
 }
 
-/// A server that was away gets what was written meanwhile, and no more.
+/// A server that was disconnected receives exactly the blocks written in the meantime.
 #[test]
 fn a_lost_server_resyncs_only_what_differs() {
     if !can_run("a_lost_server_resyncs_only_what_differs") {
@@ -130,7 +130,7 @@ fn a_lost_server_resyncs_only_what_differs() {
     assert!(disks[0] == disks[1], "the disks differ");
 }
 
-/// The second front of the device: NBD on a unix socket.
+/// The NBD socket and the block device present the same data.
 #[test]
 fn nbd_and_loop_serve_the_same_disk() {
     if !can_run("nbd_and_loop_serve_the_same_disk") {
@@ -148,7 +148,7 @@ fn nbd_and_loop_serve_the_same_disk() {
     let uri = "'nbd+unix:///?socket=/run/lockstep/drbd/drbd0.nbd'";
     let device_bytes = lab.inside("drbd0", "blockdev --getsize64 /dev/drbd0");
     assert_eq!(lab.inside("drbd0", &format!("nbdinfo --size {uri}")), device_bytes);
-    // Written through one, read through the other, both ways.
+    // Write through one frontend and read through the other, in both directions.
     let words = format!(
         "dd if=/dev/urandom of=/dev/drbd0 bs=1M count=20 oflag=direct conv=fsync,notrunc status=none && \
          nbdcopy {uri} - | cmp - /dev/drbd0"
@@ -161,10 +161,10 @@ fn nbd_and_loop_serve_the_same_disk() {
         device_bytes.trim()
     );
     lab.inside("drbd0", &words);
-    // The socket goes with the role.
+    // The socket exists only while the node is Primary.
     lab.inside("drbd0", "drbdadm secondary r0");
     assert_ne!(lab.ssh("drbd0", &format!("timeout 5 nbdinfo --size {uri}")).status, 0);
     let image = lab.ssh("drbd0", "cat /tmp/image").stdout;
     let disks = pair.down_and_read();
-    assert!(disks[0] == image && disks[1] == image, "not what was copied is on the disks");
+    assert!(disks[0] == image && disks[1] == image, "the disks do not contain the copied image");
 }

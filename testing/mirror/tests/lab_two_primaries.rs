@@ -20,7 +20,7 @@ const BLOCK_BYTES: usize = 4096;
 /// Each server writes to its own part of the device.
 const BLOCKS_PER_SERVER: usize = 8000;
 
-/// Both nodes Primary, each writing numbered blocks; /run/acked has the numbers of those that were acknowledged.
+/// Promotes both nodes and starts writing numbered blocks on each. /run/acked lists the acknowledged ones.
 fn start_writers(pair: &Pair, resource: &str) {
     pair.mirror(&resource.replace("cram-hmac-alg", "allow-two-primaries; cram-hmac-alg"));
     pair.lab.inside("drbd1", "drbdadm primary r0");
@@ -56,7 +56,7 @@ fn kill(pair: &Pair, servers: &[&str]) {
     });
 }
 
-/// No write has failed, and both disks have every one that was acknowledged.
+/// Checks that no write failed and that both disks contain every acknowledged block.
 fn check_disks(pair: &Pair) {
     let mut acked = String::new();
     for server in SERVERS {
@@ -92,7 +92,8 @@ fn workers_die_under_two_primaries_that_fence() {
         await_writes(&pair);
     }
 
-    // While the peer's worker is stopped, a new worker cannot finish: it answers all the same, and may die in turn.
+    // While the peer's worker is stopped, a new worker cannot complete its takeover. It must still answer
+    // status requests, and may itself be killed.
     lab.inside("drbd1", &format!("kill -STOP $({WORKER})"));
     kill(&pair, &["drbd0"]);
     lab.within(
@@ -138,7 +139,7 @@ fn a_device_that_cannot_be_served_again_fails() {
     kill(&pair, &["drbd0"]);
     let write = "dd if=/dev/zero of=/dev/drbd0 bs=4k count=1 oflag=direct";
     lab.inside("drbd0", &format!("({write}; echo $? > /run/written) >/dev/null 2>&1 &"));
-    // As the cluster does before a demotion; otherwise the same happens after a minute.
+    // Send the cluster's pre-demote notification. Without it, the device would fail after a minute.
     let notify = "OCF_RESKEY_drbd_resource=r0 OCF_RESKEY_CRM_meta_notify_type=pre \
                   OCF_RESKEY_CRM_meta_notify_operation=demote OCF_RESKEY_CRM_meta_notify_demote_uname=drbd0";
     lab.within(
@@ -150,7 +151,7 @@ fn a_device_that_cannot_be_served_again_fails() {
     lab.within(RECOVERY_MAX, "drbd0", "grep -qx 1 /run/written");
     lab.inside("drbd0", "lockstep status --json | grep -q 'fails all I/O'");
 
-    // Its old user must not go on as if nothing had happened.
+    // The device's old user must not continue as if nothing had happened.
     lab.inside("drbd1", &format!("kill -CONT $({WORKER})"));
     pair.await_in_sync("drbd0", "Secondary/Secondary");
     let said = lab.refused("drbd0", "drbdadm primary r0", 11);

@@ -1,4 +1,5 @@
-//! Resources with several volumes, several resources in one daemon, their names below /dev/drbd, and no secret anywhere.
+//! Tests resources with several volumes, several resources in one daemon, their names under /dev/drbd, and
+//! that secrets stay hidden.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
 
-/// A resource with volumes 0 and 7, and one with a single volume without a section.
+/// The definitions of r0, with volumes 0 and 7, and r1, with one implicit volume.
 fn resources(extra_net: &str) -> String {
     let hosts = |volumes: &dyn Fn(&str) -> String, port: u16| {
         let host = |(name, disk, ip): (&str, &str, &str)| {
@@ -32,7 +33,7 @@ fn resources(extra_net: &str) -> String {
     )
 }
 
-/// Both volumes of r0 are Primary on `drbd1`, before and after.
+/// Checks that volumes have independent roles. Both volumes of r0 are Primary on `drbd1` before and after.
 fn each_volume_has_a_role(pair: &Pair) {
     let lab = &pair.lab;
     let of_r0 = |server: &str, verb: &str| lab.inside(server, &format!("drbdadm {verb} r0"));
@@ -45,12 +46,12 @@ fn each_volume_has_a_role(pair: &Pair) {
     assert!(of_r0("drbd1", "status").starts_with("r0 role:Primary\n"), "the highest of them");
     assert!(lab.inside("drbd0", "drbdsetup events2 --now r0").contains("role:Primary"), "the peer's highest");
 
-    // Without `allow-two-primaries` the other node may be primary of no volume.
+    // Without `allow-two-primaries`, the other node may not be Primary for any volume.
     let refused = lab.ssh("drbd0", "drbdsetup primary 1");
     let why = "1: State change failed: (-20) Other vol primary on peer not allowed by config\n";
     assert_eq!((refused.status, refused.stderr.as_str()), (11, why));
 
-    // A worker that dies leaves each volume its role, and the device that stands its users.
+    // After a worker crash, each volume keeps its role and open devices keep working.
     lab.inside(
         "drbd1",
         &format!(
@@ -60,7 +61,7 @@ fn each_volume_has_a_role(pair: &Pair) {
     pair.await_any("drbd0", "connected again", |state| state.starts_with("Connected Connected"));
     assert_eq!(of_r0("drbd1", "role"), "Primary/Secondary\nSecondary/Secondary\n");
 
-    // A device that somebody holds keeps its role; the other one does not need it to.
+    // An open device cannot be demoted, but the other volume can.
     lab.inside("drbd1", "drbdadm primary r0 && true </dev/drbd1");
     let held = lab.ssh("drbd1", "exec 3</dev/drbd0; drbdsetup secondary 0; drbdsetup secondary 1");
     assert!(held.stderr.contains("0: State change failed: (-12) Device is held open by someone"), "{held:?}");
@@ -77,7 +78,7 @@ fn two_volumes_and_two_resources() {
     let lab = &pair.lab;
     pair.configure(&resources(""));
     for server in SERVERS {
-        // Debian's has `udev-always-use-vnr`, with which r1 would have a volume number, too.
+        // Debian's file sets `udev-always-use-vnr`, which would give r1's symlink a volume number.
         lab.inside(server, "echo > /etc/drbd.d/global_common.conf");
     }
     for (server, disk) in SERVERS.into_iter().zip(["/dev/xvdb", "/dev/xvdf"]) {
@@ -118,7 +119,7 @@ fn two_volumes_and_two_resources() {
 
     each_volume_has_a_role(&pair);
 
-    // The difference alone is applied; a volume that the configuration has no longer goes.
+    // `adjust` applies only the differences, and restores a volume that was removed.
     pair.configure_one("drbd0", &resources("ping-int 5;"));
     assert_eq!(
         lab.inside("drbd0", "drbdadm -d adjust r1"),
@@ -131,7 +132,7 @@ fn two_volumes_and_two_resources() {
         "drbdadm detach r0/7 && drbdsetup del-minor 1 && drbdadm adjust r0 && drbdadm dstate r0/7",
     );
 
-    // The secret is in no log, no status and no list of processes.
+    // The secret appears in no log, status or process list.
     for server in SERVERS {
         let seen = "drbdadm status; drbdsetup status --json; drbdsetup show; drbdsetup show --show-defaults; \
                     drbdsetup events2 --now --statistics; drbdadm -d up all; drbdadm -d adjust all; \

@@ -1,4 +1,4 @@
-//! Mistakes that only show when all sections are seen together.
+//! Checks that involve several sections of a resource.
 //!
 //! Upstream: `validate_resource` of drbdadm 8.4.
 
@@ -6,12 +6,13 @@ use conf::{Diagnostic, Span};
 
 use super::model::{Config, Resource, Setting};
 
-/// What is wrong with the resources of `node`, as far as options were handed down ([`super::effective::expand`]).
+/// The inconsistencies in the resources of `node`. Inherited options count only after
+/// [`super::effective::expand`].
 pub fn findings(config: &Config, node: &str) -> Vec<Diagnostic> {
     config.resources.iter().filter(|resource| resource.host(node).is_some()).flat_map(of_resource).collect()
 }
 
-/// The same for one resource.
+/// The inconsistencies in one resource.
 pub fn of_resource(resource: &Resource) -> impl Iterator<Item = Diagnostic> {
     two_primaries(resource).into_iter().chain(unknown_hosts(resource))
 }
@@ -26,10 +27,10 @@ fn two_primaries(resource: &Resource) -> Option<Diagnostic> {
         return None;
     }
     let name = &resource.name.text;
-    let message = format!("{name}: both nodes are to become primary, and two primaries are not allowed");
+    let message = format!("{name}: `become-primary-on both` requires `allow-two-primaries`");
     Some(
         Diagnostic::error(message, both.span, "")
-            .help("`allow-two-primaries;` in the net section, or the name of one node here"),
+            .help("add `allow-two-primaries;` to the net section, or name a single node here"),
     )
 }
 
@@ -49,8 +50,8 @@ fn unknown_hosts(resource: &Resource) -> Vec<Diagnostic> {
     let unknown = named.into_iter().filter(|(name, _)| !hosts.contains(name));
     unknown
         .map(|(name, span)| {
-            let message = format!("{}: no host section is for `{name}`", resource.name.text);
-            Diagnostic::error(message, span, "").help(format!("there are {}", hosts.join(", ")))
+            let message = format!("{}: there is no host section for `{name}`", resource.name.text);
+            Diagnostic::error(message, span, "").help(format!("the hosts are {}", hosts.join(", ")))
         })
         .collect()
 }
@@ -84,11 +85,11 @@ mod tests {
         assert_eq!(messages("startup { become-primary-on both; } net { allow-two-primaries; }"), [""; 0]);
         assert_eq!(
             messages("startup { become-primary-on both; }"),
-            ["r0: both nodes are to become primary, and two primaries are not allowed"]
+            ["r0: `become-primary-on both` requires `allow-two-primaries`"]
         );
         assert_eq!(
             messages("startup { become-primary-on c; } net { after-sb-0pri discard-node-d; }"),
-            ["r0: no host section is for `c`", "r0: no host section is for `d`"]
+            ["r0: there is no host section for `c`", "r0: there is no host section for `d`"]
         );
     }
 }

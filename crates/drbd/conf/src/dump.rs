@@ -1,21 +1,22 @@
-//! `drbdadm dump`: the configuration as the program has understood it, in drbdadm's form.
+//! `drbdadm dump`: prints the parsed configuration in drbd-utils' canonical format.
 
 use std::path::{Path, PathBuf};
 
 use super::model::{Address, Config, Global, Host, MetaDisk, Place, Resource, Sections, Setting, Volume};
 use crate::indented::Indented;
 
-/// Column in which the values of options begin.
+/// The column at which option values start.
 const VALUE_COLUMN: usize = 24;
 
-/// Column in which the path of a device begins.
+/// The column at which the path of a `device` statement starts.
 const DEVICE_COLUMN: usize = 25;
 
-/// Name, value without a statement, value that is not shown. drbdadm 9.22 does not hold its own defaults for
-/// defaults, so it shows two that nobody set.
+/// For each `cmd-timeout-*`: its name, its default, and the value that is omitted from a dump. These differ
+/// in drbdadm 9.22, which therefore prints two timeouts that were never set.
 const COMMAND_TIMEOUTS: [(&str, u32, u32); 3] = [("short", 5, 5), ("medium", 600, 121), ("long", 0, 600)];
 
-/// The head of a dump: the file, `global` and `common`. With `is_verbose`, `global` also where it says nothing.
+/// The start of a dump: the file name, `global` and `common`. With `is_verbose`, `global` is printed even if
+/// it has only defaults.
 pub fn head(config: &Config, path: &Path, is_verbose: bool) -> String {
     let mut out = Indented::default();
     out.line(format_args!("# {}", canonical(path).display()));
@@ -27,7 +28,7 @@ pub fn head(config: &Config, path: &Path, is_verbose: bool) -> String {
     out.into_text()
 }
 
-/// One resource as seen from `node`.
+/// The dump of one resource, with a comment on how it applies to `node`.
 pub fn resource(config: &Config, resource: &Resource, node: &str) -> String {
     let mut out = Indented::default();
     let name = escaped(&resource.name.text);
@@ -47,7 +48,7 @@ pub fn resource(config: &Config, resource: &Resource, node: &str) -> String {
     out.into_text()
 }
 
-/// The directory's real path with the file's own name, as drbdadm shows files.
+/// Resolves the symlinks in a path's directory but not in its file name, as drbdadm does for display.
 pub fn canonical(path: &Path) -> PathBuf {
     let directory = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match (directory.canonicalize(), path.file_name()) {
@@ -56,7 +57,7 @@ pub fn canonical(path: &Path) -> PathBuf {
     }
 }
 
-/// In quotes if the configuration's grammar needs them.
+/// Quotes and escapes `text` if drbd.conf's syntax requires it.
 pub fn escaped(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '_' | '-');
     if !text.is_empty() && text.len() <= 80 && text.chars().all(is_plain) {
@@ -73,7 +74,7 @@ pub fn escaped(text: &str) -> String {
     quoted
 }
 
-/// A name and a value in its column.
+/// Writes `name value;` with the value aligned to [`VALUE_COLUMN`].
 fn write_aligned(out: &mut Indented, name: &str, value: &str) {
     let width = VALUE_COLUMN.saturating_sub(out.columns());
     out.line(format_args!("{name:width$} {value:>3};"));
@@ -181,7 +182,7 @@ fn write_volume(out: &mut Indented, volume: &Volume, is_stacked: bool) {
     let device = volume.device.as_ref().map(|device| format!("{} ", escaped(&device.text)));
     let minor = volume.minor.map_or(String::new(), |(minor, _)| format!("minor {minor}"));
     out.line(format_args!("{:width$}{}{minor};", "device", device.unwrap_or_default()));
-    // They come from the resource below.
+    // A stacked volume inherits `disk` and `meta-disk` from the lower resource.
     if is_stacked {
         return;
     }

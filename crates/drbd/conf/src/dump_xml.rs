@@ -1,4 +1,4 @@
-//! `drbdadm dump-xml`: the configuration in drbdadm's XML, for programs.
+//! `drbdadm dump-xml`: prints the configuration in drbd-utils' XML format.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use super::dump::canonical;
 use super::model::{Config, Global, Host, MetaDisk, Place, Resource, Sections, Setting, Volume};
 use crate::indented::Indented;
 
-/// The whole document; of resources, `selected`.
+/// The XML document with the global and common sections and the `selected` resources.
 pub fn document(config: &Config, path: &Path, selected: &[&Resource]) -> String {
     let mut out = Indented::default();
     let file = escaped(&canonical(path).to_string_lossy());
@@ -25,7 +25,7 @@ pub fn document(config: &Config, path: &Path, selected: &[&Resource]) -> String 
     out.into_text()
 }
 
-/// With what XML gives a meaning to written as entities.
+/// Replaces XML's special characters with entities.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
@@ -41,7 +41,7 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-/// `tag` is the name with its attributes.
+/// Writes an element. `tag` is its name followed by its attributes.
 fn element(out: &mut Indented, tag: &str, content: impl FnOnce(&mut Indented)) {
     let name = tag.split(' ').next().unwrap_or(tag);
     out.between(format_args!("<{tag}>"), format_args!("</{name}>"), content);

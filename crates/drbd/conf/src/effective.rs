@@ -1,4 +1,5 @@
-//! What a connection or volume gets from all sections together, and the same for the daemon.
+//! Resolves the inheritance of options between sections, and converts settings to the daemon's option
+//! structures.
 
 use drbd_engine::admin::{
     DiskOptions, MetaIndex, NetOptions, ReplicationProtocol, ResourceOptions, SizeWish,
@@ -12,8 +13,8 @@ use super::model::{Config, Host, MetaDisk, Setting, Word};
 use super::options::{Kind, OptionDef, Section};
 use super::value;
 
-/// Hands options down: from `common` to each resource, from there to each volume of each host. What is set below
-/// stays. Names every device that has only a minor.
+/// Copies inherited options from `common` to each resource, and from there to each volume of each host. More
+/// specific settings win. Also gives a path to every device that has only a minor.
 pub fn expand(config: &mut Config) {
     for resource in &mut config.resources {
         if let Some(common) = &config.common {
@@ -42,7 +43,8 @@ pub fn expand(config: &mut Config) {
     }
 }
 
-/// Puts minors in the place of the devices on `node` that `resync-after` names. What is not there is forgotten, and returned.
+/// Replaces the resource names in `node`'s `resync-after` settings with minors. Settings that cannot be
+/// resolved are removed and returned as diagnostics.
 pub fn name_minors(config: &mut Config, node: &str) -> Vec<Diagnostic> {
     let names_device = |setting: &Setting| setting.option.kind == Kind::Device;
     let here = |host: &&Host| host.is_about(node);
@@ -73,7 +75,7 @@ pub fn name_minors(config: &mut Config, node: &str) -> Vec<Diagnostic> {
     missing
 }
 
-/// The minor of `RES/VOL`, or of the only volume of `RES`.
+/// Resolves `RESOURCE/VOLUME`, or a resource with a single volume, to its minor on `node`.
 fn minor_of(config: &Config, node: &str, name: &str) -> Result<u32, &'static str> {
     let (name, number) = name.split_once('/').map_or((name, None), |(name, number)| (name, Some(number)));
     let resource = config.resource(name).ok_or("no such resource")?;
@@ -81,12 +83,12 @@ fn minor_of(config: &Config, node: &str, name: &str) -> Result<u32, &'static str
     let volume = match (number, &volumes[..]) {
         (Some(number), _) => volumes.iter().find(|volume| volume.number.to_string() == number),
         (None, [only]) => Some(only),
-        (None, _) => return Err("it has several volumes, and none is named"),
+        (None, _) => return Err("the resource has several volumes; specify one"),
     };
     volume.and_then(|volume| volume.minor).map(|(minor, _)| minor).ok_or("no such volume")
 }
 
-/// Puts options of a command line behind the configuration's: the last word counts.
+/// Appends command-line options to every resource, so that they override the configuration.
 pub fn append(config: &mut Config, settings: &[Setting]) {
     for resource in &mut config.resources {
         for setting in settings {
@@ -101,7 +103,8 @@ pub fn append(config: &mut Config, settings: &[Setting]) {
     }
 }
 
-/// Puts each option of `from` that `to` has not before the rest, as drbdadm does: the order is seen in dumps.
+/// Prepends each option of `from` that `to` lacks. The order matches drbdadm's, because it is visible in
+/// dumps.
 fn hand_down(from: &[Setting], to: &mut Vec<Setting>) {
     for setting in from {
         if !to.iter().any(|own| own.option.name == setting.option.name) {
@@ -110,7 +113,7 @@ fn hand_down(from: &[Setting], to: &mut Vec<Setting>) {
     }
 }
 
-/// The value an option has here, if it is set: the last word counts.
+/// The last setting of the option `name`, which is the one that applies.
 fn value_of<'a>(settings: &'a [Setting], name: &str) -> Option<&'a Setting> {
     settings.iter().rfind(|setting| setting.option.name == name)
 }
@@ -123,7 +126,7 @@ fn number(settings: &[Setting], name: &str) -> Option<u64> {
     }
 }
 
-/// A number into a field; all that the table's limits let through fit.
+/// Stores a numeric option in `field` if it is set. The option table's limits keep it within `u32`.
 fn take_number(settings: &[Setting], name: &str, field: &mut u32) {
     if let Some(value) = number(settings, name).and_then(|value| u32::try_from(value).ok()) {
         *field = value;
@@ -151,7 +154,8 @@ fn take_choice(settings: &[Setting], name: &str, node: &str, field: &mut u32) {
     }
 }
 
-/// 8.3's `discard-node-NAME` is `discard-local` on that node and `discard-remote` on the other. Other words stay.
+/// Translates DRBD 8.3's `discard-node-NAME` to `discard-local` on that node and `discard-remote` on the
+/// other. Other policies are returned unchanged.
 pub fn discard_node<'a>(word: &'a str, node: &str) -> &'a str {
     match word.strip_prefix("discard-node-") {
         Some(named) if named == node => "discard-local",
@@ -160,12 +164,12 @@ pub fn discard_node<'a>(word: &'a str, node: &str) -> &'a str {
     }
 }
 
-/// The disk section for the daemon.
+/// The daemon's disk options for a `disk` section, with defaults for the rest.
 pub fn disk_options(settings: &[Setting]) -> DiskOptions {
     disk_options_over(DiskOptions::default(), settings)
 }
 
-/// `options` with what the settings say over them.
+/// Applies the settings of a `disk` section on top of `options`.
 pub fn disk_options_over(mut options: DiskOptions, settings: &[Setting]) -> DiskOptions {
     if let Some(sectors) = number(settings, "size") {
         options.size_sectors = sectors;
@@ -183,7 +187,7 @@ pub fn disk_options_over(mut options: DiskOptions, settings: &[Setting]) -> Disk
     take_flag(settings, "disk-drain", &mut options.disk_drain);
     take_flag(settings, "md-flushes", &mut options.md_flushes);
     take_flag(settings, "al-updates", &mut options.al_updates);
-    // In 8.3 the rate of the syncer section was the rate, as its default of c-plan-ahead was 0.
+    // In DRBD 8.3, the `syncer` section's rate was a fixed rate, because `c-plan-ahead` defaulted to 0.
     if value_of(settings, "resync-rate").is_some_and(|setting| setting.in_syncer) {
         options.c_plan_ahead_ds = 0;
     }
@@ -197,7 +201,7 @@ pub fn disk_options_over(mut options: DiskOptions, settings: &[Setting]) -> Disk
     options
 }
 
-/// What the options of `resize` ask for.
+/// The parameters of a `resize` command with these settings.
 pub fn size_wish(settings: &[Setting]) -> SizeWish {
     let small = |name| number(settings, name).and_then(|value| u32::try_from(value).ok());
     let mut wish = SizeWish {
@@ -211,7 +215,8 @@ pub fn size_wish(settings: &[Setting]) -> SizeWish {
     wish
 }
 
-/// The activity log of new meta-data, and the largest request in bytes that the peer is assumed to take.
+/// The parameters of `create-md`: the activity log's geometry, and the peer's assumed maximum request size in
+/// bytes.
 pub fn new_meta_data(settings: &[Setting]) -> (AlSize, u32) {
     let small = |name| number(settings, name).and_then(|value| u32::try_from(value).ok());
     let al = AlSize {
@@ -221,12 +226,12 @@ pub fn new_meta_data(settings: &[Setting]) -> (AlSize, u32) {
     (al, small("peer-max-bio-size").unwrap_or(0))
 }
 
-/// The net section for the daemon on `node`.
+/// The daemon's network options for a `net` section on `node`, with defaults for the rest.
 pub fn net_options(settings: &[Setting], node: &str) -> NetOptions {
     net_options_over(NetOptions::default(), settings, node)
 }
 
-/// `options` with what the settings say over them.
+/// Applies the settings of a `net` section on top of `options`.
 pub fn net_options_over(mut options: NetOptions, settings: &[Setting], node: &str) -> NetOptions {
     if let Some(protocol) = value_of(settings, "protocol") {
         options.protocol = match protocol.value.as_str() {
@@ -267,19 +272,19 @@ pub fn net_options_over(mut options: NetOptions, settings: &[Setting], node: &st
     options
 }
 
-/// The options section for the daemon.
+/// The daemon's resource options for an `options` section, with defaults for the rest.
 pub fn resource_options(settings: &[Setting]) -> ResourceOptions {
     resource_options_over(ResourceOptions::default(), settings)
 }
 
-/// `options` with what the settings say over them.
+/// Applies the settings of an `options` section on top of `options`.
 pub fn resource_options_over(mut options: ResourceOptions, settings: &[Setting]) -> ResourceOptions {
     take_choice(settings, "on-no-data-accessible", "", &mut options.on_no_data_accessible);
     take_text(settings, "cpu-mask", &mut options.cpu_mask);
     options
 }
 
-/// Where the meta-data are, for the daemon.
+/// Converts a `meta-disk` statement to the daemon's meta-data index.
 pub fn meta_index(meta_disk: Option<&MetaDisk>) -> MetaIndex {
     match meta_disk {
         Some(MetaDisk::Internal) | None => MetaIndex::Internal,
@@ -288,7 +293,7 @@ pub fn meta_index(meta_disk: Option<&MetaDisk>) -> MetaIndex {
     }
 }
 
-/// Settings that ask for something the daemon does not do: not its default, and without effect.
+/// The settings that give a non-default value to an option that Lockstep ignores.
 pub fn without_effect(settings: &[Setting]) -> impl Iterator<Item = &Setting> {
     settings.iter().filter(|setting| {
         setting.option.support != Support::Implemented && !is_default(setting.option, &setting.value)

@@ -1,4 +1,4 @@
-//! The programs that a handler's shell command runs.
+//! Finds the programs that a handler's shell command runs.
 
 /// The absolute paths that begin a command in `script`. Other commands may be built into the shell, and a path with
 /// an expansion is known only when it runs, so both are left out.

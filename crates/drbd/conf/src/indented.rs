@@ -1,11 +1,11 @@
-//! Text in lines that are indented by what they stand in.
+//! A text builder for nested, indented blocks.
 
 use std::fmt::{self, Write};
 
-/// Of each level.
+/// Spaces of indentation per nesting level.
 const INDENT_COLUMNS: usize = 4;
 
-/// The text so far, and how deep its next line is.
+/// A text buffer that tracks the current nesting depth.
 #[derive(Debug, Default)]
 pub struct Indented {
     text: String,
@@ -13,18 +13,18 @@ pub struct Indented {
 }
 
 impl Indented {
-    /// One line.
+    /// Appends one line at the current depth.
     pub fn line(&mut self, content: fmt::Arguments<'_>) {
         let indent = self.columns();
-        writeln!(self.text, "{:indent$}{content}", "").expect("a String takes every text");
+        writeln!(self.text, "{:indent$}{content}", "").expect("writing to a String cannot fail");
     }
 
-    /// An empty line.
+    /// Appends an empty line.
     pub fn gap(&mut self) {
         self.text.push('\n');
     }
 
-    /// Lines between two others, one level deeper than they are.
+    /// Appends `open`, then `content` one level deeper, then `close`.
     pub fn between(
         &mut self,
         open: fmt::Arguments<'_>,
@@ -38,17 +38,16 @@ impl Indented {
         self.line(close);
     }
 
-    /// The same in braces behind a title.
+    /// Appends `title {`, then `content` one level deeper, then `}`.
     pub fn block(&mut self, title: &str, content: impl FnOnce(&mut Self)) {
         self.between(format_args!("{title} {{"), format_args!("}}"), content);
     }
 
-    /// How far the next line is indented.
+    /// The current indentation in columns.
     pub fn columns(&self) -> usize {
         self.depth * INDENT_COLUMNS
     }
 
-    /// All of it.
     pub fn into_text(self) -> String {
         self.text
     }

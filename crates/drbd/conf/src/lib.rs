@@ -1,8 +1,9 @@
-//! The language of drbd.conf, in the spelling of 8.3 and of 8.4.
+//! The parser for drbd.conf, in the syntax of DRBD 8.3 and 8.4.
 //!
-//! [`load`] reads a configuration and everything it includes. What it returns is the text's structure with the
-//! places; [`effective`] works out what a volume or connection gets from all sections together, and [`dump`] prints
-//! it as `drbdadm dump` does.
+//! [`load`] reads a configuration with all its includes and returns its [`model`], in which every item keeps
+//! its source position. [`effective`] resolves inheritance and converts settings to the daemon's options, and
+//! [`dump`] prints a configuration as `drbdadm dump` does. Every option is defined once, in the table in
+//! [`options`].
 
 pub mod consistency;
 pub mod dump;

@@ -1,4 +1,4 @@
-//! A configuration as it was written, with the places.
+//! The syntax tree of a configuration, with source positions.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -7,51 +7,44 @@ use conf::{Diagnostic, Sources, Span};
 
 use super::options::{OptionDef, Section};
 
-/// A word of the configuration.
+/// A word or quoted string of the configuration, with its position.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Word {
-    /// Its value.
+    /// The text, without quotes and escapes.
     pub text: String,
-    /// Where it stands.
     pub span: Span,
 }
 
-/// An option that is set.
+/// One option with its value.
 #[derive(Clone, Debug)]
 pub struct Setting {
-    /// Which.
     pub option: &'static OptionDef,
-    /// Its value as written; `yes` for a bare flag.
+    /// The value as written, or `yes` for a flag without a value.
     pub value: String,
-    /// Where it stands.
     pub span: Span,
-    /// Whether it stands in 8.3's syncer section.
+    /// Whether the setting comes from DRBD 8.3's `syncer` section.
     pub in_syncer: bool,
 }
 
-/// The option sections that a resource and `common` have.
+/// The option sections of a resource or of `common`.
 #[derive(Clone, Debug, Default)]
 pub struct Sections {
-    /// `options`.
     pub options: Vec<Setting>,
-    /// `net`.
     pub net: Vec<Setting>,
-    /// `disk`.
     pub disk: Vec<Setting>,
-    /// `startup`.
+    /// The `startup` section, without the two statements that have their own fields.
     pub startup: Vec<Setting>,
-    /// `become-primary-on` of the startup section.
+    /// The hosts named by `become-primary-on` in the `startup` section, or `both`.
     pub become_primary_on: Vec<Word>,
-    /// `stacked-timeouts` of the startup section.
+    /// Whether the `startup` section also applies to stacked resources (`stacked-timeouts`).
     pub stacked_timeouts: bool,
-    /// `handlers`.
     pub handlers: Vec<Setting>,
-    /// Of `resize` and `create-md`; a configuration has none.
+    /// Options of `resize` and `create-md`. Always empty in a configuration file.
     pub of_commands: Vec<Setting>,
 }
 
 impl Sections {
-    /// The settings of one section.
+    /// The list that holds the settings of `section`.
     pub fn of_mut(&mut self, section: Section) -> &mut Vec<Setting> {
         match section {
             Section::Net => &mut self.net,
@@ -67,54 +60,53 @@ impl Sections {
 /// The `global` section.
 #[derive(Clone, Debug, Default)]
 pub struct Global {
-    /// `disable-ip-verification`.
+    /// Skip the check that this machine has each resource's local address.
     pub disable_ip_verification: bool,
-    /// `minor-count`.
+    /// The kernel module's `minor_count`. Only reported by `sh-mod-parms`.
     pub minor_count: Option<u32>,
-    /// `dialog-refresh`.
+    /// Refresh interval of the boot dialog in seconds. Accepted and ignored.
     pub dialog_refresh: Option<u32>,
-    /// `udev-always-use-vnr`: devices of volumes without a section have the number in their name, too.
+    /// Include the volume number in the by-res symlinks of implicit volumes too.
     pub udev_always_use_vnr: bool,
-    /// `usage-count`.
+    /// `yes`, `no` or `ask`. Accepted and ignored.
     pub usage_count: Option<String>,
-    /// `cmd-timeout-short`, `-medium`, `-long`.
+    /// `cmd-timeout-short`, `cmd-timeout-medium` and `cmd-timeout-long`, in that order.
     pub command_timeouts_s: [Option<u32>; 3],
 }
 
-/// Where meta-data are.
+/// Where a volume's meta-data is stored.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum MetaDisk {
-    /// At the end of the disk.
+    /// At the end of the backing device.
     Internal,
-    /// The whole of another device.
+    /// On a separate device that holds nothing else.
     Flexible(Word),
-    /// Slot N of another device.
+    /// In a numbered 128 MiB slot of a separate device.
     Indexed(Word, u32),
 }
 
-/// One volume.
+/// One volume of a resource. Fields are `None` if their statement is absent.
 #[derive(Clone, Debug)]
 pub struct Volume {
-    /// Its number.
     pub number: u16,
-    /// Made by `device`, `disk` or `meta-disk` outside of a volume section.
+    /// The volume was defined by `device`, `disk` or `meta-disk` statements outside a `volume` section.
     pub is_implicit: bool,
-    /// Path of the device.
+    /// The path of the DRBD device.
     pub device: Option<Word>,
-    /// Minor of the device.
+    /// The minor number, and where it was specified.
     pub minor: Option<(u32, Span)>,
-    /// Lower-level device; `none` for a node without one.
+    /// The backing device, or `none` on a diskless node.
     pub disk: Option<Word>,
-    /// Where its meta-data are.
+    /// Where the meta-data is stored.
     pub meta_disk: Option<MetaDisk>,
-    /// Options of its own disk section.
+    /// The options of the volume's own `disk` section.
     pub disk_options: Vec<Setting>,
-    /// The keyword.
+    /// The position of the volume's number, or of its first statement if it is implicit.
     pub span: Span,
 }
 
 impl Volume {
-    /// A volume of which nothing is said yet.
+    /// Creates a volume without any statements.
     pub fn new(number: u16, is_implicit: bool, span: Span) -> Self {
         Self {
             number,
@@ -128,48 +120,45 @@ impl Volume {
         }
     }
 
-    /// Whether this node keeps no data of it (`disk none`).
+    /// Whether the volume has no backing device on this host (`disk none`).
     pub fn is_diskless(&self) -> bool {
         self.disk.as_ref().is_some_and(|disk| disk.text == "none")
     }
 }
 
-/// An address: IP and port.
+/// The IP address and port of an `address` or `floating` statement.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Address {
-    /// IP.
     pub ip: IpAddr,
-    /// IP and scope as written.
+    /// The IP address and scope exactly as written.
     pub written: String,
-    /// Interface of a link-local address (`fe80::1%eth0`).
+    /// The interface of a link-local address (`fe80::1%eth0`).
     pub scope: Option<String>,
-    /// Port.
     pub port: u16,
-    /// Where it stands.
     pub span: Span,
 }
 
 impl Address {
-    /// `ipv4` or `ipv6`.
+    /// The address family's keyword: `ipv4` or `ipv6`.
     pub fn family(&self) -> &'static str {
         if self.ip.is_ipv4() { "ipv4" } else { "ipv6" }
     }
 
-    /// Whether this machine has it.
+    /// Whether the IP address is assigned to this machine, tested by binding a socket to it.
     pub fn is_local(&self) -> bool {
         let mut probe = self.to_socket_addr();
         probe.set_port(0);
         std::net::UdpSocket::bind(probe).is_ok()
     }
 
-    /// As a socket takes it; the scope becomes the number of this machine's interface.
+    /// Converts to a socket address, resolving the scope to this machine's interface index.
     pub fn to_socket_addr(&self) -> SocketAddr {
         let mut address = SocketAddr::new(self.ip, self.port);
         if let (SocketAddr::V6(v6), Some(scope)) = (&mut address, &self.scope) {
             let number = std::fs::read_to_string(format!("/sys/class/net/{scope}/ifindex"))
                 .ok()
                 .and_then(|text| text.trim().parse().ok());
-            // Without such an interface the number stays 0, and the system refuses the address where it is used.
+            // For an unknown interface the index stays 0, and the kernel rejects the address when it is used.
             v6.set_scope_id(number.unwrap_or(0));
         }
         address
@@ -185,36 +174,37 @@ impl fmt::Display for Address {
     }
 }
 
-/// What a host section says of whom it is about.
+/// How a host section selects the nodes that it applies to.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Place {
-    /// `on HOST…`.
+    /// `on HOST…`: by host name.
     Named,
-    /// `floating ADDRESS`: whoever has the address.
+    /// `floating ADDRESS`: the node that has this address.
     Floating,
-    /// `stacked-on-top-of RESOURCE`: whoever has that resource, above its devices.
+    /// `stacked-on-top-of RESOURCE`: the nodes of the lower resource, whose devices become the backing
+    /// devices.
     StackedOn(Word),
 }
 
-/// One host section.
+/// One `on`, `floating` or `stacked-on-top-of` section.
 #[derive(Clone, Debug)]
 pub struct Host {
-    /// In which of its forms.
+    /// The form of the section's header.
     pub place: Place,
-    /// Whom it concerns.
+    /// The host names. A floating section has its address here; a stacked one has the lower resource's hosts.
     pub names: Vec<Word>,
-    /// Where it listens.
+    /// The host's replication address.
     pub address: Option<Address>,
-    /// Sorted by number.
+    /// The host's volumes, sorted by number.
     pub volumes: Vec<Volume>,
-    /// Its own `options` section.
+    /// The host's own `options` section.
     pub options: Vec<Setting>,
-    /// The keyword.
+    /// The position of the section's header.
     pub span: Span,
 }
 
 impl Host {
-    /// Whether the section is about `node`.
+    /// Whether the section applies to `node`.
     pub fn is_about(&self, node: &str) -> bool {
         match (&self.place, &self.address) {
             (Place::Floating, Some(address)) => address.written == node || address.is_local(),
@@ -222,12 +212,12 @@ impl Host {
         }
     }
 
-    /// Whether it is above another resource.
+    /// Whether this is a `stacked-on-top-of` section.
     pub fn is_stacked(&self) -> bool {
         matches!(self.place, Place::StackedOn(_))
     }
 
-    /// Whether `--peer WORD` means it: by name, or by address where it floats.
+    /// Whether `--peer WORD` selects this section: by host name, or by address if it is floating.
     fn is_called(&self, word: &str) -> bool {
         match (&self.place, &self.address) {
             (Place::Floating, Some(address)) => address.written == word,
@@ -235,39 +225,38 @@ impl Host {
         }
     }
 
-    /// Its names with blanks between.
+    /// The host names, separated by spaces.
     pub fn names_text(&self) -> String {
         self.names.iter().map(|name| name.text.as_str()).collect::<Vec<_>>().join(" ")
     }
 }
 
-/// One resource.
+/// One `resource` section.
 #[derive(Clone, Debug)]
 pub struct Resource {
-    /// Its name.
     pub name: Word,
-    /// Sections for all hosts.
+    /// The option sections that apply to all hosts.
     pub sections: Sections,
-    /// Volumes said for all hosts; already part of each host's.
+    /// The volumes defined for all hosts. They have already been merged into each host's volumes.
     pub volumes: Vec<Volume>,
-    /// Its `on` sections.
+    /// The host sections, in file order.
     pub hosts: Vec<Host>,
-    /// The brace that opens it: where it is "defined at".
+    /// The position of the opening brace, which dumps show as "defined at".
     pub span: Span,
 }
 
 impl Resource {
-    /// The section of `node`.
+    /// The host section that applies to `node`, if any.
     pub fn host(&self, node: &str) -> Option<&Host> {
         self.hosts.iter().find(|host| host.is_about(node))
     }
 
-    /// Whether it is above another resource on `node`.
+    /// Whether the resource is stacked on another one on `node`.
     pub fn is_stacked(&self, node: &str) -> bool {
         self.host(node).is_some_and(Host::is_stacked)
     }
 
-    /// The other node's section, if there are two; of more, the one that is about `wanted`.
+    /// The peer's host section: the other of two, or among more the single one that `wanted` names.
     pub fn peer_of(&self, node: &str, wanted: Option<&str>) -> Option<&Host> {
         match &self.hosts[..] {
             [a, b] if a.is_about(node) => Some(b),
@@ -282,23 +271,22 @@ impl Resource {
     }
 }
 
-/// A whole configuration.
+/// A parsed configuration, including all files that it includes.
 #[derive(Debug)]
 pub struct Config {
-    /// Its files.
+    /// The text of the files, for diagnostics.
     pub sources: Sources,
-    /// `global`.
     pub global: Global,
-    /// `common`.
+    /// The `common` section, if there is one.
     pub common: Option<Sections>,
-    /// In the order of the files.
+    /// The resources in file order.
     pub resources: Vec<Resource>,
-    /// What works but is perhaps not meant.
+    /// Warnings about statements that are valid but probably unintended.
     pub warnings: Vec<Diagnostic>,
 }
 
 impl Config {
-    /// A resource by name.
+    /// Looks up a resource by name.
     pub fn resource(&self, name: &str) -> Option<&Resource> {
         self.resources.iter().find(|resource| resource.name.text == name)
     }

@@ -1,33 +1,28 @@
-//! The one table of options: name, section, spelling of 8.3, kind, limits.
+//! The table of all options, with their section, DRBD 8.3 name, type and limits.
 //!
-//! Upstream: drbd.conf(5) of 8.3 and 8.4, `drbd_limits.h`, the enums of `linux/drbd.h`. Whatever parses, dumps or
-//! looks up an option does it from here.
+//! Upstream: drbd.conf(5) of 8.3 and 8.4, `drbd_limits.h`, and the enums of `linux/drbd.h`. The parser, the
+//! dumps and the command lines all use this table.
 
 use support::Support;
 
 use super::value::Scale;
 
-/// A section that holds options.
+/// The drbd.conf section, or the command, that an option belongs to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Section {
-    /// `net`.
     Net,
-    /// `disk`.
     Disk,
-    /// `options`.
     Options,
-    /// `startup`.
     Startup,
-    /// `handlers`.
     Handlers,
-    /// Options of the command `resize`; no configuration has them.
+    /// The options of the `resize` command, which do not appear in drbd.conf.
     Resize,
-    /// Options of `create-md`, likewise.
+    /// The options of `create-md`, which do not appear in drbd.conf.
     MetaData,
 }
 
 impl Section {
-    /// Its keyword.
+    /// The section's keyword, or the command's name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Net => "net",
@@ -41,58 +36,55 @@ impl Section {
     }
 }
 
-/// What values an option takes, and what it is without one.
+/// An option's type, with its limits and default.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
-    /// A number in units of `scale`; the limits too.
+    /// A number. The inclusive limits and the default are in units of `scale`.
     Number {
-        /// Lowest.
         min: u64,
-        /// Highest.
         max: u64,
-        /// Without the option.
+        /// The value if the option is not set.
         default: u64,
-        /// What a bare number counts.
+        /// The unit of a number without a suffix.
         scale: Scale,
-        /// The same in words, empty for plain counts.
+        /// The unit's name for messages; empty for plain counts.
         unit: &'static str,
     },
-    /// `yes` or `no`; without a value `yes`.
+    /// `yes` or `no`. The option without a value means `yes`.
     Flag {
-        /// Without the option.
+        /// The value if the option is not set.
         default: bool,
-        /// `no-NAME;` is its spelling of 8.3.
+        /// DRBD 8.3 spelled the negative form `no-NAME;`.
         negated_83: bool,
     },
-    /// One of these words with upstream's numbers; the first is the default.
+    /// One of these keywords, each with upstream's numeric value. The first is the default.
     Choice(&'static [(&'static str, u32)]),
-    /// `A`, `B` or `C`, in either case.
+    /// The replication protocol: `A`, `B` or `C`, in either case.
     Protocol,
-    /// A resource, or a volume of one (`RES/VOL`); for drbdsetup the minor of its device, -1 for none.
+    /// Another device: `RESOURCE` or `RESOURCE/VOLUME` in drbd.conf; a minor, or -1 for none, for drbdsetup.
     Device,
-    /// Any text of at most so many bytes.
+    /// Any text of at most `bytes_max` bytes.
     Text {
-        /// Bound.
         bytes_max: usize,
     },
-    /// Read and forgotten, as the original does: options of long ago.
+    /// An obsolete option that is parsed and discarded, as in drbd-utils.
     Forgotten,
 }
 
-/// One option.
+/// The definition of one option.
 #[derive(Debug)]
 pub struct OptionDef {
-    /// Its name in 8.4.
+    /// The option's name in DRBD 8.4.
     pub name: &'static str,
-    /// Its section in 8.4.
+    /// The option's section in DRBD 8.4.
     pub section: Section,
-    /// What it takes.
+    /// The option's type, limits and default.
     pub kind: Kind,
-    /// Whether 8.3 had it in the syncer section.
+    /// Whether DRBD 8.3 had the option in the `syncer` section.
     pub syncer_83: bool,
-    /// Its name in 8.3, if another.
+    /// The option's name in DRBD 8.3, if it differs.
     pub name_83: Option<&'static str>,
-    /// Whether Lockstep acts on it, or why that is not needed.
+    /// Whether Lockstep implements the option, or why it has no effect.
     pub support: Support,
 }
 
@@ -113,49 +105,49 @@ impl OptionDef {
         Self { name_83: Some(name_83), ..self }
     }
 
-    /// Whether its value must not be shown.
+    /// Whether the option's value must be hidden in output.
     pub fn is_secret(&self) -> bool {
         self.name == "shared-secret"
     }
 
-    /// Whether `word` means this option, in either spelling.
+    /// Whether `word` is this option's name in DRBD 8.3 or 8.4.
     pub fn is_named(&self, word: &str) -> bool {
         self.name == word || self.name_83 == Some(word)
     }
 }
 
-/// The option called `word` in `section`.
+/// Looks up an option of `section` by its DRBD 8.3 or 8.4 name.
 pub fn find(section: Section, word: &str) -> Option<&'static OptionDef> {
     OPTIONS.iter().chain(COMMAND_OPTIONS).find(|option| option.section == section && option.is_named(word))
 }
 
-/// The option called `word` in the syncer section of 8.3.
+/// Looks up an option of DRBD 8.3's `syncer` section.
 pub fn find_syncer(word: &str) -> Option<&'static OptionDef> {
     OPTIONS.iter().find(|option| option.syncer_83 && option.is_named(word))
 }
 
-/// The flag that `word` switches off in the spelling of 8.3 (`no-disk-barrier`).
+/// Looks up the flag that a DRBD 8.3 keyword such as `no-disk-barrier` turns off.
 pub fn find_negated(section: Section, word: &str) -> Option<&'static OptionDef> {
     let name = word.strip_prefix("no-")?;
     find(section, name).filter(|option| matches!(option.kind, Kind::Flag { negated_83: true, .. }))
 }
 
-/// An option of any section.
+/// Looks up a drbd.conf option in any section.
 pub fn find_anywhere(word: &str) -> Option<&'static OptionDef> {
     OPTIONS.iter().find(|option| option.is_named(word))
 }
 
-/// The options of a section.
+/// The options that belong to `section`.
 pub fn of_section(section: Section) -> impl Iterator<Item = &'static OptionDef> {
     OPTIONS.iter().chain(COMMAND_OPTIONS).filter(move |option| option.section == section)
 }
 
-/// Their names.
+/// The names of the options that belong to `section`.
 pub fn names(section: Section) -> impl Iterator<Item = &'static str> {
     of_section(section).map(|option| option.name)
 }
 
-/// Options that DRBD 9 has and 8.4 has not, for a better word than "unknown".
+/// Options that only DRBD 9 has, listed to give a better error than "unknown option".
 pub const ONLY_IN_9: &[&str] = &[
     "allow-remote-read",
     "auto-promote",
@@ -229,7 +221,7 @@ const fn handler(name: &'static str) -> OptionDef {
 
 const OBSOLETE: &str = "the kernel's DRBD 8.4 ignores it, too";
 
-/// `SHARED_SECRET_MAX`: bytes of a secret or of a digest's name.
+/// Maximum length of a secret or of an algorithm's name (`SHARED_SECRET_MAX`).
 const SECRET_BYTES_MAX: usize = 64;
 
 const RATE_MAX_KIB_PER_S: u64 = 4 << 20;
@@ -239,7 +231,7 @@ const AL_EXTENTS_DEFAULT: u64 = 1237;
 const SOCKET_BUFFER_BYTES_MAX: u64 = 10 << 20;
 const WFC_TIMEOUT_S_MAX: u64 = 300_000;
 
-/// `enum drbd_after_sb_p`.
+/// The `after-sb-0pri` policies, with their values in `enum drbd_after_sb_p`.
 const AFTER_SB_0PRI: &[(&str, u32)] = &[
     ("disconnect", 0),
     ("discard-younger-primary", 1),
@@ -283,7 +275,7 @@ const fn al_stripe_size(section: Section) -> OptionDef {
     OptionDef::new(section, "al-stripe-size-kB", number(4, 16_777_216, 32, Scale::Kib, "KiB"))
 }
 
-/// The options of commands that no configuration has.
+/// The options of `resize` and `create-md`, which drbd.conf does not have.
 pub static COMMAND_OPTIONS: &[OptionDef] = &[
     OptionDef::new(Section::Resize, "size", number(0, 2 << 40, 0, Scale::Sectors, "sectors")),
     OptionDef::new(Section::Resize, "assume-peer-has-space", flag(false)),
@@ -295,7 +287,7 @@ pub static COMMAND_OPTIONS: &[OptionDef] = &[
     al_stripe_size(Section::MetaData),
 ];
 
-/// Every option of drbd.conf, in the order in which the original tells of them.
+/// Every drbd.conf option, in the order in which drbd-utils lists them.
 pub static OPTIONS: &[OptionDef] = &[
     net("protocol", Kind::Protocol),
     net("timeout", tenths(1, 600, 60)),
@@ -385,7 +377,7 @@ mod tests {
 
     use super::*;
 
-    /// The engine's defaults and the table's are the same numbers, for every option the engine knows.
+    /// For every option that the engine implements, its default matches the table's.
     #[test]
     fn defaults_agree_with_the_engine() {
         let disk = serde_json::to_value(DiskOptions::default()).unwrap();

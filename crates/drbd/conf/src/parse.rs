@@ -1,4 +1,4 @@
-//! The parser: files, top level, resources.
+//! The parser's core: loading files, includes, the top-level sections and resources.
 
 use std::collections::HashSet;
 use std::io::Read;
@@ -14,37 +14,37 @@ use super::statements;
 use super::survey::Tolerance;
 use super::unique::Unique;
 
-/// Depth of includes, as drbdadm has it.
+/// Maximum nesting depth of includes, as in drbdadm.
 const INCLUDE_DEPTH_MAX: usize = 10;
 
-/// A configuration that is not one; all that is wrong with it.
+/// The errors of a configuration that could not be loaded.
 #[derive(Debug)]
 pub struct Invalid {
-    /// Its files, as far as they were read.
+    /// The files that were read, for rendering the findings.
     pub sources: Sources,
-    /// What is wrong, and warnings.
+    /// The errors and warnings.
     pub findings: Vec<Diagnostic>,
 }
 
 impl Invalid {
-    /// The text for a person.
+    /// Renders all findings with their source lines.
     pub fn render(&self, colour: bool) -> String {
         self.findings.iter().map(|finding| finding.render(&self.sources, colour)).collect()
     }
 }
 
-/// Reads the configuration at `path`.
+/// Loads the configuration at `path` and its includes.
 ///
 /// # Errors
-/// Everything that is wrong with it: of mistakes in the grammar the first in each file.
+/// All errors found. Parsing of a file stops at its first syntax error.
 pub fn load(path: &Path) -> Result<Config, Invalid> {
     load_also(path, None)
 }
 
-/// Reads the configuration at `path`, or with `-` from stdin, and `also` as if it were part of it.
+/// Loads the configuration at `path` (stdin for `-`), and then `also` as if it were included.
 ///
 /// # Errors
-/// As [`load`].
+/// As for [`load`].
 pub fn load_also(path: &Path, also: Option<&Path>) -> Result<Config, Invalid> {
     if path == Path::new("-") {
         let mut bytes = Vec::new();
@@ -65,18 +65,18 @@ pub fn load_also(path: &Path, also: Option<&Path>) -> Result<Config, Invalid> {
     load_with(&FileSystem, also, |sources| sources.read(&FileSystem, path))
 }
 
-/// Reads the configuration at `path` of other files than the system's.
+/// Loads the configuration at `path` from `files` instead of the local file system.
 ///
 /// # Errors
-/// As [`load`].
+/// As for [`load`].
 pub fn load_from(files: &dyn Files, path: &Path) -> Result<Config, Invalid> {
     load_with(files, None, |sources| sources.read(files, path))
 }
 
-/// Reads `/etc/drbd.conf`, or without one `/etc/drbd.d` as Debian's drbd.conf includes it.
+/// Loads `/etc/drbd.conf`. If it is missing, loads `/etc/drbd.d` as Debian's drbd.conf would.
 ///
 /// # Errors
-/// As [`load`].
+/// As for [`load`].
 pub fn load_default(also: Option<&Path>) -> Result<Config, Invalid> {
     let file = Path::new("/etc/drbd.conf");
     if file.exists() || !Path::new("/etc/drbd.d").is_dir() {
@@ -85,7 +85,7 @@ pub fn load_default(also: Option<&Path>) -> Result<Config, Invalid> {
     load_with(&FileSystem, also, |sources| sources.add(file, default_includes(&FileSystem).into()))
 }
 
-/// What stands in for a missing /etc/drbd.conf.
+/// The text used in place of a missing /etc/drbd.conf.
 pub(super) fn default_includes(files: &dyn Files) -> &'static str {
     if files.exists(Path::new("/etc/drbd.d/global_common.conf")) {
         "include \"drbd.d/global_common.conf\";\ninclude \"drbd.d/*.res\";\n"
@@ -123,17 +123,19 @@ fn load_with(
     }
 }
 
-/// State of a parse. Methods that return an error have met a mistake after which the file makes no sense; lesser
-/// mistakes are collected in `findings`.
+/// A recursive-descent parser for a configuration and its includes.
+///
+/// A method returns an error for a syntax error, which ends the parsing of the current file. Other errors are
+/// collected in `findings`, and parsing continues.
 pub(super) struct Parser<'a> {
     files: &'a dyn Files,
     pub(super) sources: &'a mut Sources,
     lexer: Lexer,
-    /// The token that [`Parser::next`] gave last.
+    /// The position of the most recently consumed token.
     previous: Span,
     include_stack: Vec<PathBuf>,
     pub(super) read_files: HashSet<PathBuf>,
-    /// Set in a survey.
+    /// Set during a survey, which tolerates the syntax of other DRBD versions.
     pub(super) tolerance: Option<Tolerance>,
     pub(super) unique: Unique,
     pub(super) findings: Vec<Diagnostic>,
@@ -171,7 +173,7 @@ impl<'a> Parser<'a> {
         self.lexer.peek(self.sources)
     }
 
-    /// Everything up to `delimiter`, whatever it is made of.
+    /// Consumes raw text up to `delimiter` or the end of the line, without tokenizing it.
     pub(super) fn raw_until(&mut self, delimiter: char) -> Span {
         let span = self.lexer.take_raw(self.sources, delimiter);
         self.previous = span;
@@ -186,8 +188,8 @@ impl<'a> Parser<'a> {
         self.findings.extend(outcome.err());
     }
 
-    /// Takes `punctuation`, or says that it is missing. A missing `;` is missed where it should stand, not where the
-    /// next word does.
+    /// Consumes `punctuation` or reports it as missing. A missing `;` is reported after the previous token,
+    /// not at the next one.
     pub(super) fn expect(&mut self, punctuation: char) -> Result<Span, Diagnostic> {
         let before = self.previous;
         let token = self.peek();
@@ -202,13 +204,13 @@ impl<'a> Parser<'a> {
         Err(self.unexpected(token, &format!("`{punctuation}`")))
     }
 
-    /// What is said about a token that fits nowhere.
+    /// The diagnostic for a token that is invalid or not the `expected` one.
     pub(super) fn unexpected(&self, token: Token, expected: &str) -> Diagnostic {
         let text = self.sources.slice(token.span);
         match token.kind {
             TokenKind::UnterminatedString => {
-                Diagnostic::error("string without an end", token.span, "no closing `\"` on this line")
-                    .help("close the string with `\"`; a string cannot go on in the next line")
+                Diagnostic::error("unterminated string", token.span, "no closing `\"` on this line")
+                    .help("close the string with `\"`; a string cannot span lines")
             }
             TokenKind::StringTooLong => Diagnostic::error("string is too long", token.span, "")
                 .help(format!("a string has at most {} bytes", conf::STRING_BYTES_MAX)),
@@ -225,7 +227,7 @@ impl<'a> Parser<'a> {
             )
             .help("put a value with characters other than letters, digits and ./_- into quotes"),
             TokenKind::End => {
-                // Behind the last word there is nothing that could be marked.
+                // Point at the last character, because the end of the file cannot be highlighted.
                 let end = self.sources.text(token.span.file).trim_end().len();
                 let last = Span { start: end.saturating_sub(1), end, ..token.span };
                 Diagnostic::error(
@@ -241,7 +243,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// An unknown word where one of `known` belongs.
+    /// The diagnostic for a word that is not one of `known`, with a suggestion.
     pub(super) fn unknown(&self, token: Token, what: &str, known: &[&str]) -> Diagnostic {
         if token.kind != TokenKind::Word {
             return self.unexpected(token, &known_text(known));
@@ -257,7 +259,7 @@ impl<'a> Parser<'a> {
         Diagnostic::error(format!("unknown {what} `{text}`"), token.span, "").help(help)
     }
 
-    /// Takes a word or string as a value.
+    /// Consumes a word or a quoted string.
     pub(super) fn value(&mut self, expected: &str) -> Result<Word, Diagnostic> {
         let token = self.peek();
         match token.value(self.sources) {
@@ -270,7 +272,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Takes a number between limits.
+    /// Consumes an integer between `min` and `max`, inclusive.
     pub(super) fn integer(&mut self, what: &str, min: u32, max: u32) -> Result<(u32, Span), Diagnostic> {
         let word = self.value("a number")?;
         let out_of_range = |message: String| {
@@ -285,7 +287,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// One file, to its end or its first mistake in the grammar.
+    /// Parses the current file to its end or its first syntax error.
     pub(super) fn file(&mut self) {
         let outcome = self.top_level();
         match &mut self.tolerance {
@@ -294,7 +296,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Another file, after the first.
+    /// Parses an additional top-level file (`--config-to-test`).
     fn second_file(&mut self, path: &Path) {
         match self.sources.read(self.files, path) {
             Err(fault) => self.findings.push(Diagnostic::error_without_place(fault.to_string())),
@@ -343,7 +345,7 @@ impl<'a> Parser<'a> {
                 "udev-always-use-vnr" => self.global.udev_always_use_vnr = true,
                 "disable-ip-verification" => self.global.disable_ip_verification = true,
                 "minor-count" => {
-                    // DRBD 9 has raised the limit.
+                    // DRBD 9 has a higher limit.
                     let max = if self.tolerance.is_some() { 1 << 20 } else { 255 };
                     self.global.minor_count = Some(self.integer("minor-count", 1, max)?.0);
                 }
@@ -394,7 +396,7 @@ impl<'a> Parser<'a> {
         for host in &resource.hosts {
             self.findings.push(
                 Diagnostic::error("a host section in the common section", host.span, "")
-                    .help("`on` belongs into a resource section"),
+                    .help("move `on` into a resource section"),
             );
         }
         self.common = Some(resource.sections);
@@ -405,7 +407,7 @@ impl<'a> Parser<'a> {
         let name = self.value("the name of a resource")?;
         let named = if name.text == "all" || name.text.is_empty() || name.text.contains(['/', ' ', '\t']) {
             Err(Diagnostic::error(format!("`{}` cannot be the name of a resource", name.text), name.span, "")
-                .help("`all` means every resource, and `/` stands before the number of a volume"))
+                .help("`all` means every resource, and `/` separates a volume number"))
         } else {
             self.unique.note("resource", &name.text, name.span)
         };
@@ -419,7 +421,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// The statements between the braces of a resource; takes the closing one.
+    /// Parses the body of a resource, including its closing brace.
     fn resource_statements(&mut self, resource: &mut Resource) -> Result<(), Diagnostic> {
         const KNOWN: &[&str] = &[
             "protocol",
@@ -465,7 +467,8 @@ impl<'a> Parser<'a> {
                     self.volume_statement(volume, token)?;
                 }
                 "proxy" => return Err(proxy(token.span)),
-                // A node that no section names ignores the resource anyway, and dumps do not show it.
+                // Discarded: a node without a host section ignores the resource anyway, and dumps omit the
+                // statement.
                 "ignore-on" => {
                     self.value("the name of a host")?;
                     self.expect(';')?;
@@ -478,13 +481,13 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Notes something that a resource has once.
+    /// Reports an error if the resource already has a statement or section of the kind `what`.
     pub(super) fn once(&mut self, resource: &Resource, what: &str, span: Span) {
         let once = self.unique.note(what, &resource.name.text, span);
         self.report(once);
     }
 
-    /// `skip [TEXT] { … }`: what stands between the braces is not read.
+    /// Skips a `skip [TEXT] { … }` block.
     fn skip(&mut self) -> Result<(), Diagnostic> {
         let begin = self.previous();
         if !self.peek().is('{') {
@@ -536,20 +539,20 @@ impl<'a> Parser<'a> {
     fn include_file(&mut self, path: &Path, pattern: &Word, wild: bool) {
         let identity = self.files.identity(path);
         if self.include_stack.contains(&identity) {
-            // A pattern that also matches the file it stands in means the others.
+            // A wildcard that also matches the including file is meant for the other files.
             if !wild {
                 self.findings.push(
                     Diagnostic::error(
                         format!("{} includes itself", path.display()),
                         pattern.span,
-                        "this closes the circle",
+                        "this include closes the cycle",
                     )
-                    .help("remove one of the include statements of the circle"),
+                    .help("remove one of the include statements in the cycle"),
                 );
             }
             return;
         }
-        // As the original: a file that two patterns match is read once.
+        // As in drbd-utils, a file that two patterns match is read once.
         if !self.read_files.insert(identity.clone()) {
             return;
         }
@@ -575,16 +578,16 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// What is said of a section that only DRBD 9 knows.
+/// The diagnostic for a keyword that only DRBD 9 has.
 pub(super) fn only_in_9(word: &str, span: Span) -> Diagnostic {
-    Diagnostic::error(format!("`{word}` is of DRBD 9"), span, "")
-        .help("resources here are of 8.4: between two nodes, each with its `on HOST { … }` section")
+    Diagnostic::error(format!("`{word}` requires DRBD 9"), span, "")
+        .help("Lockstep implements DRBD 8.4: two nodes, each with an `on HOST { … }` section")
 }
 
-/// What is said of DRBD Proxy.
+/// The diagnostic for a `proxy` section.
 pub(super) fn proxy(span: Span) -> Diagnostic {
     Diagnostic::error("`proxy` is not supported", span, "")
-        .help("DRBD Proxy is a program of its own that is not part of this one: remove the section")
+        .help("DRBD Proxy is a separate product that Lockstep does not include: remove the section")
 }
 
 pub(super) fn known_text(known: &[&str]) -> String {

@@ -1,4 +1,4 @@
-//! The parser: host sections, volumes, addresses; and what must fit together across them.
+//! Parses host sections, volumes and addresses, and checks that they are complete and consistent.
 
 use std::net::IpAddr;
 
@@ -12,13 +12,13 @@ const MINOR_MAX: u32 = (1 << 20) - 1;
 const VOLUME_MAX: u32 = 65535;
 
 impl Parser<'_> {
-    /// `on HOST… { … }`, from the names on.
+    /// Parses `on HOST… { … }` after its keyword.
     pub(super) fn host(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
         let names = self.host_names('{')?;
         self.host_section(resource, Place::Named, names, None, span)
     }
 
-    /// `floating ADDRESS { … }` or `floating ADDRESS;`, from the address on.
+    /// Parses `floating ADDRESS { … }` or `floating ADDRESS;` after its keyword.
     pub(super) fn floating(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
         let address = self.address()?;
         let name = if address.ip.is_ipv6() { format!("ipv6 {address}") } else { address.to_string() };
@@ -26,7 +26,8 @@ impl Parser<'_> {
         self.host_section(resource, Place::Floating, names, Some(address), span)
     }
 
-    /// `stacked-on-top-of RESOURCE { … }`, from the name on. Who that is about is known when all is read.
+    /// Parses `stacked-on-top-of RESOURCE { … }` after its keyword. Its hosts are filled in once all files
+    /// are read.
     pub(super) fn stacked(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
         let lower = self.value("the name of a resource")?;
         let once = self.unique.note("stacked-on-top-of", &lower.text, lower.span);
@@ -67,12 +68,12 @@ impl Parser<'_> {
                     return Err(Diagnostic::error(
                         "`address` in a floating section",
                         token.span,
-                        "the section has its address in its head",
+                        "the section's header already gives the address",
                     ));
                 }
                 "disk" | "meta-disk" | "flexible-meta-disk" if is_stacked && !self.peek().is('{') => {
                     return Err(Diagnostic::error(
-                        format!("`{}` in a section that is stacked", self.sources.slice(token.span)),
+                        format!("`{}` in a stacked section", self.sources.slice(token.span)),
                         token.span,
                         "its disk is the device of the resource below, with internal meta-data",
                     ));
@@ -113,7 +114,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// `volume N { … }`, from the number on.
+    /// Parses `volume N { … }` after its keyword.
     pub(super) fn volume_section(&mut self, volumes: &mut Vec<Volume>) -> Result<(), Diagnostic> {
         const KNOWN: &[&str] = &["device", "disk", "meta-disk", "flexible-meta-disk"];
         let (number, span) = self.integer("volume number", 0, VOLUME_MAX)?;
@@ -133,7 +134,7 @@ impl Parser<'_> {
             let message = if first.is_implicit {
                 "volume sections and statements without one cannot be mixed".to_owned()
             } else {
-                format!("volume {} is there twice", volume.number)
+                format!("volume {} is defined twice", volume.number)
             };
             self.findings.push(Diagnostic::error(message, span, "").also(first.span, "first used here"));
             return Ok(());
@@ -143,7 +144,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Volume 0 for a statement outside of a volume section.
+    /// Returns the implicit volume 0, to which statements outside a `volume` section belong.
     pub(super) fn implicit_volume<'v>(&mut self, volumes: &'v mut Vec<Volume>, span: Span) -> &'v mut Volume {
         if let Some(explicit) = volumes.iter().find(|volume| !volume.is_implicit) {
             self.findings.push(
@@ -158,7 +159,7 @@ impl Parser<'_> {
         &mut volumes[0]
     }
 
-    /// `device`, `disk`, `meta-disk` or `flexible-meta-disk`, whose keyword is `token`.
+    /// Parses a `device`, `disk`, `meta-disk` or `flexible-meta-disk` statement whose keyword is `token`.
     pub(super) fn volume_statement(&mut self, volume: &mut Volume, token: Token) -> Result<(), Diagnostic> {
         let keyword = self.sources.slice(token.span).to_owned();
         let twice = match keyword.as_str() {
@@ -230,7 +231,7 @@ impl Parser<'_> {
             volume.minor = Some((minor, span));
         } else {
             self.findings.push(
-                Diagnostic::error(format!("`{}` does not say which minor it is", device.text), span, "")
+                Diagnostic::error(format!("device `{}` has no minor number", device.text), span, "")
                     .help(format!("add it: `device {} minor N;`", device.text)),
             );
         }
@@ -257,7 +258,7 @@ impl Parser<'_> {
         Ok(MetaDisk::Indexed(device, index))
     }
 
-    /// `[ipv4] A.B.C.D:PORT` or `ipv6 [ADDRESS]:PORT`, up to the semicolon.
+    /// Parses `[ipv4] A.B.C.D:PORT` or `ipv6 [ADDRESS]:PORT`, without the semicolon.
     fn address(&mut self) -> Result<Address, Diagnostic> {
         const FORM: &str = "write `address 192.0.2.1:7788;` or `address ipv6 [2001:db8::1]:7788;`";
         const OTHER_FAMILIES: [&str; 3] = ["sdp", "ssocks", "sci"];
@@ -285,14 +286,14 @@ impl Parser<'_> {
         };
         let bad = |span: Span, message: String| Diagnostic::error(message, span, "").help(FORM);
         let (plain, scope) = match text.split_once('%') {
-            // The scope becomes part of a path below /sys.
+            // The scope becomes part of a path under /sys, so it must not contain a slash.
             Some((plain, scope)) if !scope.contains('/') => (plain, Some(scope.to_owned())),
             _ => (text.as_str(), None),
         };
         let span = start.to(self.previous());
         let ip: IpAddr = plain.parse().map_err(|_| bad(span, format!("`{text}` is not an IP address")))?;
         if ip.is_ipv6() != token.is('[') || (scope.is_some() && ip.is_ipv4()) {
-            return Err(bad(span, format!("`{text}` is not written as an address should be")));
+            return Err(bad(span, format!("`{text}` does not have the syntax of its address family")));
         }
         if !self.peek().is(':') {
             return Err(bad(span, format!("address `{text}` has no port")));
@@ -302,7 +303,8 @@ impl Parser<'_> {
         Ok(Address { ip, written: text, scope, port: port as u16, span: start.to(port_span) })
     }
 
-    /// After the last file: what hosts inherit, what is missing, what is there twice.
+    /// Runs after the last file: merges shared volumes into the hosts, and checks for missing and duplicate
+    /// statements.
     pub(super) fn finish(&mut self) {
         let mut resources = std::mem::take(&mut self.resources);
         for resource in &mut resources {
@@ -313,7 +315,7 @@ impl Parser<'_> {
         self.put_on_top(&mut resources);
         for resource in &resources {
             for host in &resource.hosts {
-                // DRBD 9 can have addresses in connections, and volumes in templates.
+                // DRBD 9 can define addresses in connections and volumes in templates, which a survey skips.
                 if !self.has_unsupported(resource) {
                     self.check_complete(resource, host);
                 }
@@ -324,7 +326,8 @@ impl Parser<'_> {
         self.resources = resources;
     }
 
-    /// What stacked sections get from the resources below them: their hosts, and their devices as disks.
+    /// Fills in stacked sections from their lower resources: the host names, and the lower devices as backing
+    /// devices.
     fn put_on_top(&mut self, resources: &mut [Resource]) {
         let below = resources.to_vec();
         let hosts = resources.iter_mut().flat_map(|resource| &mut resource.hosts);
@@ -449,7 +452,7 @@ impl Parser<'_> {
     }
 }
 
-/// Adds to a host what the resource says about volumes for all hosts.
+/// Merges the resource's shared volume definitions into a host's volumes. The host's own statements win.
 fn inherit(shared: &[Volume], host: &mut Host) {
     for from in shared {
         let index = match host.volumes.iter().position(|volume| volume.number == from.number) {

@@ -1,4 +1,4 @@
-//! The parser: sections of options.
+//! Parses the sections that contain options.
 
 use conf::{Diagnostic, Span, Token, TokenKind, nearest};
 
@@ -9,7 +9,7 @@ use super::survey::is_valid_elsewhere;
 use super::value;
 
 impl Parser<'_> {
-    /// `net { … }` and its like, from the brace on.
+    /// Parses an option section such as `net { … }` after its keyword.
     pub(super) fn option_section(
         &mut self,
         resource: &mut Resource,
@@ -24,7 +24,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Options of a section and the brace that closes it.
+    /// Parses the options of a section, including its closing brace.
     pub(super) fn options_until_brace(&mut self, section: Section) -> Result<Vec<Setting>, Diagnostic> {
         let mut settings = Vec::new();
         loop {
@@ -37,7 +37,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The syncer section of 8.3; its options go to the sections where 8.4 has them.
+    /// Parses DRBD 8.3's `syncer` section, filing each option under its DRBD 8.4 section.
     pub(super) fn syncer_section(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
         self.once(resource, "syncer section", span);
         self.expect('{')?;
@@ -62,7 +62,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The startup section: options, and lists of hosts.
+    /// Parses the `startup` section, which has host lists as well as options.
     pub(super) fn startup_section(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
         self.once(resource, "startup section", span);
         self.expect('{')?;
@@ -83,7 +83,7 @@ impl Parser<'_> {
         }
     }
 
-    /// One or more names before `delimiter`, which stays the next token.
+    /// Parses one or more host names up to, but not including, `delimiter`.
     pub(super) fn host_names(&mut self, delimiter: char) -> Result<Vec<Word>, Diagnostic> {
         let mut names = vec![self.value("the name of a host")?];
         while !self.peek().is(delimiter) {
@@ -92,7 +92,8 @@ impl Parser<'_> {
         Ok(names)
     }
 
-    /// An option of `section`, whose name is `token`, up to its semicolon. None if it is one to forget.
+    /// Parses the option named by `token`, without its semicolon. Returns `None` if it is obsolete or its
+    /// error was only recorded.
     pub(super) fn setting(&mut self, section: Section, token: Token) -> Result<Option<Setting>, Diagnostic> {
         if token.kind != TokenKind::Word {
             return Err(
@@ -100,7 +101,7 @@ impl Parser<'_> {
             );
         }
         let word = &self.sources.slice(token.span).to_owned();
-        // DRBD 9 has moved it from the disk section.
+        // DRBD 9 moved `fencing` from the `disk` section to `net`.
         let is_moved = section == Section::Net && word == "fencing" && self.tolerates(token.span);
         let section = if is_moved { Section::Disk } else { section };
         if let Some(option) = options::find_negated(section, word) {
@@ -174,7 +175,7 @@ fn unknown_option(section: Section, word: &str, span: Span) -> Diagnostic {
         return error("").help(format!("did you mean `{near}`?"));
     }
     if ONLY_IN_9.contains(&word) {
-        return error("").help("this is an option of DRBD 9; these resources are of 8.4: remove it");
+        return error("").help("this is an option of DRBD 9, and Lockstep implements 8.4: remove it");
     }
     let known: Vec<_> = options::names(section).collect();
     error("").help(format!("the {} section has {}", section.name(), known_text(&known)))

@@ -1,11 +1,11 @@
-//! The class of every keyword of drbd.conf that is not a row of [`crate::options`].
+//! Lockstep's support for each drbd.conf keyword that is not an option in [`crate::options`].
 
 use support::Risk::Unsafe;
 use support::Support::{self, Implemented, NoEffect, Unsupported};
 
 use crate::options;
 
-/// Keywords with their class. drbdadm refuses a file that has an unsupported one.
+/// Keywords grouped by their level of support. drbdadm refuses a file that has an unsupported one.
 #[rustfmt::skip]
 pub const STATEMENTS: &[(&[&str], Support)] = &[
     (&["global", "common", "resource", "include", "skip", "on", "floating", "stacked-on-top-of", "volume", "device", "disk",
@@ -24,7 +24,7 @@ pub const STATEMENTS: &[(&[&str], Support)] = &[
 
 const ONLY_IN_9: Support = Unsupported(Unsafe, "it belongs to DRBD 9, and Lockstep implements 8.4");
 
-/// The class of a statement or an option, in the spelling of any version; none for an unknown word.
+/// The level of support for a statement or option of any DRBD version, or `None` for an unknown word.
 pub fn class(keyword: &str) -> Option<Support> {
     let option = || options::find_anywhere(keyword.strip_prefix("no-").unwrap_or(keyword));
     let statement = STATEMENTS.iter().find(|(keywords, _)| keywords.contains(&keyword));
@@ -46,7 +46,7 @@ mod tests {
             let roff = std::process::Command::new("zcat").arg(page).output().unwrap().stdout;
             let roff = String::from_utf8(roff).unwrap().replace("\\-", "-");
             let roff = roff.split(".SH \"SEE ALSO\"").next().unwrap();
-            // A term is what stands in bold between .PP and .RS.
+            // A documented term is the bold text between .PP and .RS.
             for head in roff.split("\n.PP\n").filter_map(|paragraph| Some(paragraph.split_once("\n.RS")?.0)) {
                 let bold = head.split([',', '\n']).filter_map(|part| part.trim().strip_prefix("\\fB"));
                 let words = bold.filter_map(|term| term.trim_start_matches('-').split([' ', '\\']).next());
@@ -59,7 +59,7 @@ mod tests {
                 .iter()
                 .any(|o| matches!(o.kind, Kind::Choice(all) if all.iter().any(|(name, _)| *name == term)))
         };
-        // Words with capitals are variables of handlers, or placeholders.
+        // Terms with capitals are handler variables or placeholders.
         terms.retain(|term| {
             !term.contains(char::is_uppercase) && !is_value(term) && super::class(term).is_none()
         });

@@ -1,5 +1,5 @@
-//! Reading a configuration in order to analyse it: whatever some version of drbdadm accepts is accepted, and there is a
-//! result in spite of errors.
+//! Lenient loading for analysis: accepts the syntax of any drbdadm version, and returns a result despite
+//! errors.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -16,13 +16,13 @@ use super::value::{Scale, number};
 /// The result of [`survey`].
 #[derive(Debug)]
 pub struct Survey {
-    /// What was understood.
+    /// The part of the configuration that could be parsed.
     pub config: Config,
     /// The first syntax error of each file; the rest of that file is missing from `config`.
     pub syntax_errors: Vec<Diagnostic>,
-    /// Other errors.
+    /// The errors that did not stop the parser.
     pub errors: Vec<Diagnostic>,
-    /// What is valid for the original and refused by [`super::load`].
+    /// Statements that some version of drbd-utils accepts but [`super::load`] refuses.
     pub unsupported: Vec<Unsupported>,
     /// [`Files::identity`] of every file that is part of the configuration.
     pub included: HashSet<PathBuf>,
@@ -31,9 +31,9 @@ pub struct Survey {
 /// A statement that only other versions of DRBD accept.
 #[derive(Debug)]
 pub struct Unsupported {
-    /// The resource it is in; none in `common` and at the top level.
+    /// The enclosing resource; `None` in `common` and at the top level.
     pub resource: Option<String>,
-    /// From its keyword on.
+    /// The position of the statement.
     pub span: Span,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Tolerance {
     unsupported: Vec<Unsupported>,
 }
 
-/// Reads /etc/drbd.conf of `files`, or /etc/drbd.d if there is none.
+/// Surveys /etc/drbd.conf in `files`, or /etc/drbd.d if that file is missing.
 ///
 /// # Errors
 /// If /etc/drbd.conf exists and cannot be read.
@@ -80,14 +80,14 @@ pub(super) fn is_valid_elsewhere(option: &OptionDef, value: &str) -> bool {
 }
 
 impl Parser<'_> {
-    /// Records something unsupported and returns true, if this is a survey.
+    /// In a survey, records an unsupported statement and returns true. Otherwise returns false.
     pub(super) fn tolerates(&mut self, span: Span) -> bool {
         let Some(tolerance) = &mut self.tolerance else { return false };
         tolerance.unsupported.push(Unsupported { resource: None, span });
         true
     }
 
-    /// The first token of the next statement. A survey skips unsupported statements.
+    /// Consumes the first token of the next statement. A survey skips unsupported statements.
     pub(super) fn keyword(&mut self) -> Result<Token, Diagnostic> {
         loop {
             let token = self.next();
@@ -104,7 +104,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Takes tokens up to the `;` or `}` that ends the current statement.
+    /// Consumes tokens through the `;` or `}` that ends the current statement.
     fn skip_statement(&mut self) -> Result<Span, Diagnostic> {
         let mut depth = 0_usize;
         loop {
@@ -121,7 +121,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Attributes to a resource that has just been parsed the unsupported statements in it.
+    /// Attributes the unsupported statements inside a newly parsed resource to that resource.
     pub(super) fn claim_unsupported(&mut self, resource: &Resource) {
         let Span { file, start, .. } = resource.span;
         let latest = self.tolerance.iter_mut().flat_map(|tolerance| &mut tolerance.unsupported).rev();

@@ -1,18 +1,18 @@
-//! What must be there once only.
+//! Detects duplicate names, addresses and sections.
 
 use std::collections::HashMap;
 
 use conf::{Diagnostic, Span};
 
-/// Uses of names that must not be used twice.
+/// The first use of each name that must be unique.
 #[derive(Debug, Default)]
 pub struct Unique {
     uses: HashMap<String, Span>,
 }
 
 impl Unique {
-    /// Notes a use of `key`, which is a `what` in the words of a person. The second use is a finding that names both
-    /// places.
+    /// Records a use of `key` in the category `what`, which also appears in the message. A second use returns
+    /// a diagnostic that shows both positions.
     pub fn note(&mut self, what: &str, key: &str, span: Span) -> Result<(), Diagnostic> {
         match self.uses.insert(format!("{what}\0{key}"), span) {
             None => Ok(()),

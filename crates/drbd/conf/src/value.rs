@@ -1,13 +1,14 @@
-//! Values of options: numbers with units, flags, choices.
+//! Parses and validates option values: numbers with units, flags and keywords.
 
 use super::options::{Kind, OptionDef};
 
-/// What a bare number counts, and what numbers with a unit are converted to.
+/// An option's base unit, which applies to a number without a suffix and to which suffixed numbers are
+/// converted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Scale {
     /// Bytes, or a plain count.
     One,
-    /// KiB.
+    /// Units of 1024 bytes.
     Kib,
     /// Sectors of 512 bytes.
     Sectors,
@@ -23,18 +24,19 @@ impl Scale {
     }
 }
 
-/// Why a value is none of its option's.
+/// Why a value is invalid for its option.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct BadValue {
-    /// What is wrong.
+    /// The error message.
     pub message: String,
-    /// What would be right.
+    /// A description of the valid values.
     pub help: String,
-    /// The words to choose from, if it is a choice.
+    /// The valid keywords, if the option takes one of a list.
     pub choices: Vec<&'static str>,
 }
 
-/// A number with an optional unit `k`, `M`, `G` or `s`, in units of `scale`, rounded up as drbdsetup does.
+/// Parses a number with an optional suffix (`k`, `M`, `G`, or `s` for sectors) into units of `scale`,
+/// rounding up as drbdsetup does.
 pub fn number(text: &str, scale: Scale) -> Option<u64> {
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     let unit_shift = match &text[digits.len()..] {
@@ -58,10 +60,10 @@ pub fn number(text: &str, scale: Scale) -> Option<u64> {
     }
 }
 
-/// Checks a value; returns it as it is to be kept (`protocol c` becomes `C`).
+/// Validates a value and returns its normalized form (`protocol c` becomes `C`).
 ///
 /// # Errors
-/// What is wrong with it and what would be right.
+/// If the value has the wrong type or is out of range.
 pub fn check(option: &OptionDef, value: &str) -> Result<String, BadValue> {
     let bad = |message: String, help: String| BadValue { message, help, choices: Vec::new() };
     match option.kind {
@@ -113,7 +115,7 @@ pub fn check(option: &OptionDef, value: &str) -> Result<String, BadValue> {
     }
 }
 
-/// `1 to 600 tenths of a second`.
+/// Describes a range, such as `1 to 600 tenths of a second`.
 fn range_text(min: u64, max: u64, unit: &str) -> String {
     let blank = if unit.is_empty() { "" } else { " " };
     format!("{min} to {max}{blank}{unit}")

@@ -1,4 +1,4 @@
-//! What is on a disk before it is taken into use: superblock, bitmap, activity log.
+//! Reads the meta-data that an attach needs: superblock, bitmap and activity log.
 
 use std::io;
 
@@ -9,45 +9,40 @@ use drbd_format::bitmap::Bitmap;
 use drbd_format::meta::{DiskSizes, Layout, Placement, SUPER_BLOCK_BYTES, SuperBlock};
 use thiserror::Error;
 
-/// Longest activity log that is read. A superblock may say up to 16 GiB; drbdmeta makes none beyond 4 MiB.
+/// Largest activity log that is read. A superblock can declare up to 16 GiB, but drbdmeta creates at most 4
+/// MiB.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// Reads from the meta-data disk: fills the buffer from a byte offset on.
+/// A function that fills a buffer from the meta-data disk, starting at a byte offset.
 pub type ReadAt<'a> = &'a mut dyn FnMut(u64, &mut [u8]) -> io::Result<()>;
 
 /// Why a disk cannot be attached.
 #[derive(Debug, Error)]
 pub enum AttachError {
-    /// It could not be read.
+    /// Reading the meta-data failed.
     #[error("cannot read the meta-data at byte {offset}: {source}")]
     Read {
-        /// Where.
         offset: u64,
-        /// Why not.
         source: io::Error,
     },
-    /// There is no place for meta-data.
+    /// The disk is too small to hold meta-data.
     #[error("the disk is too small: {found_bytes} bytes, at least {needed_bytes} are needed")]
     TooSmall {
-        /// Its size.
         found_bytes: u64,
-        /// What would do.
         needed_bytes: u64,
     },
-    /// What is there are no valid meta-data.
+    /// The superblock is malformed or does not fit the disk.
     #[error("no valid meta-data found (at byte {offset}): {source}; `drbdadm create-md` writes new ones")]
     Invalid {
-        /// Where.
         offset: u64,
-        /// What is wrong.
         source: Malformed,
     },
 }
 
-/// The superblock, and where by its word the other parts are.
+/// Reads the superblock and derives the positions of the bitmap and the activity log from it.
 ///
 /// # Errors
-/// See [`AttachError`].
+/// If the disk is too small, unreadable or has no valid superblock.
 pub fn superblock(
     read: ReadAt<'_>,
     placement: Placement,
@@ -66,13 +61,13 @@ pub fn superblock(
     Ok((superblock, layout))
 }
 
-/// Everything the engine must know of a disk.
+/// Reads the bitmap and replays the activity log, to describe the disk to the engine.
 ///
-/// An activity log that is too long or cannot be replayed counts every extent as hot: more is synced than need be, nothing
-/// is missed.
+/// If the activity log is too large or cannot be replayed, every extent counts as hot. The resync then copies
+/// more than necessary, but misses nothing.
 ///
 /// # Errors
-/// If the bitmap or the log cannot be read.
+/// If the bitmap or the activity log cannot be read.
 pub fn found_disk(
     read: ReadAt<'_>,
     superblock: SuperBlock,

@@ -1,4 +1,4 @@
-//! Opening a backing device, and reading its meta-data.
+//! Opens a backing device and reads its meta-data.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -15,7 +15,7 @@ use crate::attach::{self, AttachError};
 use crate::worker::OpenDisk;
 use crate::zeroing::Granules;
 
-/// `ERR_OPEN_DISK` and its neighbours.
+/// The values of DRBD's `enum drbd_ret_code` that an attach can fail with (`ERR_OPEN_DISK` and others).
 mod code {
     pub const OPEN_DISK: i32 = 104;
     pub const OPEN_MD_DISK: i32 = 105;
@@ -32,13 +32,13 @@ struct Device {
     block_bytes: u32,
 }
 
-/// Opens a device for ourselves alone, past the page cache.
+/// Opens a block device exclusively, or a regular file. Uses direct I/O where it is supported.
 fn open(path: &Path) -> io::Result<Device> {
     let is_device = std::fs::metadata(path)?.file_type().is_block_device();
     let exclusive = if is_device { libc::O_EXCL } else { 0 };
     let with = |flags| OpenOptions::new().read(true).write(true).custom_flags(exclusive | flags).open(path);
     let file = with(libc::O_DIRECT).or_else(|error| {
-        // A file system without direct IO.
+        // The file is on a file system without direct I/O.
         if !is_device && error.raw_os_error() == Some(libc::EINVAL) { with(0) } else { Err(error) }
     })?;
     if !is_device {
@@ -55,17 +55,17 @@ fn open(path: &Path) -> io::Result<Device> {
     Ok(Device { file, bytes, block_bytes: block_bytes.max(512) as u32 })
 }
 
-/// linux/fs.h: `_IO(0x12, 104)`.
+/// The ioctl that returns the logical block size (`_IO(0x12, 104)` in linux/fs.h).
 const BLKSSZGET: libc::c_ulong = 0x1268;
 
 fn refused(code: i32, detail: impl std::fmt::Display) -> Refusal {
     Refusal { code, detail: detail.to_string() }
 }
 
-/// Opens a backing device and reads what its meta-data say.
+/// Opens a backing device and its meta-data device, and reads the meta-data.
 ///
 /// # Errors
-/// In DRBD's numbers, with the path and what is wrong.
+/// A refusal with DRBD's error code, the path and the cause.
 pub fn open_disk(disk: &Path, meta_disk: &Path, index: MetaIndex) -> Result<(OpenDisk, FoundDisk), Refusal> {
     let classify = |path: &Path, open_code, claim_code, error: io::Error| {
         let code = if error.raw_os_error() == Some(libc::EBUSY) { claim_code } else { open_code };
@@ -81,7 +81,7 @@ pub fn open_disk(disk: &Path, meta_disk: &Path, index: MetaIndex) -> Result<(Ope
     };
     let (meta_file, meta_bytes) = meta.as_ref().map_or((&data.file, data.bytes), |m| (&m.file, m.bytes));
     let mut read = |offset: u64, bytes: &mut [u8]| {
-        // Direct IO wants aligned memory and whole blocks.
+        // Direct I/O requires aligned memory and whole blocks.
         let mut buffer = Buffer::new(bytes.len().next_multiple_of(4096));
         meta_file.read_exact_at(&mut buffer, offset)?;
         bytes.copy_from_slice(&buffer[..bytes.len()]);
@@ -108,7 +108,7 @@ pub fn open_disk(disk: &Path, meta_disk: &Path, index: MetaIndex) -> Result<(Ope
     Ok((open, found))
 }
 
-/// Whether [`open_disk`] was refused because something else has the device open.
+/// Whether [`open_disk`] failed because another user has claimed the device exclusively.
 pub fn is_claimed(refusal: &Refusal) -> bool {
     matches!(refusal.code, code::CLAIM_DISK | code::CLAIM_MD_DISK)
 }

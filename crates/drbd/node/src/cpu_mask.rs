@@ -1,16 +1,17 @@
-//! `cpu-mask`: on which processors the thread of a resource runs.
+//! The `cpu-mask` option, which pins a resource's thread to a set of CPUs.
 
 use drbd_engine::admin::Refusal;
 use rustix::process::getpid;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-/// `ERR_INVALID_REQUEST`.
+/// DRBD's `ERR_INVALID_REQUEST` code.
 const INVALID_REQUEST: i32 = 162;
 
-/// Hexadecimal digits between two commas.
+/// Maximum number of hexadecimal digits in one comma-separated group of a mask.
 const GROUP_DIGITS: usize = 8;
 
-/// Numbers of the processors in a mask as the kernel writes them: hexadecimal, a comma before each further 32 bits.
+/// Parses a CPU mask in the kernel's format (hexadecimal, in comma-separated groups of 32 bits) into CPU
+/// numbers.
 fn processors(mask: &str) -> Option<Vec<usize>> {
     let mut found = Vec::new();
     for (index, group) in mask.trim().rsplit(',').enumerate() {
@@ -22,14 +23,14 @@ fn processors(mask: &str) -> Option<Vec<usize>> {
     Some(found)
 }
 
-/// Keeps the calling thread on these processors; without any, or where none of them is there, on those that the daemon was
-/// started on.
+/// Pins the calling thread to the CPUs in `mask`. If the mask is empty or names no existing CPU, the thread
+/// gets the affinity of the daemon's main thread.
 ///
 /// # Errors
-/// If it is no mask.
+/// If `mask` is malformed.
 pub fn pin(mask: &str) -> Result<(), Refusal> {
     let Some(wanted) = processors(mask) else {
-        let detail = format!("cpu-mask `{mask}` is no hexadecimal mask");
+        let detail = format!("cpu-mask `{mask}` is not a hexadecimal CPU mask");
         return Err(Refusal { code: INVALID_REQUEST, detail });
     };
     let mut set = CpuSet::new();
@@ -38,10 +39,10 @@ pub fn pin(mask: &str) -> Result<(), Refusal> {
         return Ok(());
     }
     if !wanted.is_empty() {
-        tracing::warn!(mask, "cpu-mask names no processor of this machine");
+        tracing::warn!(mask, "cpu-mask names no CPU of this machine; ignoring it");
     }
     if let Err(error) = sched_getaffinity(Some(getpid())).and_then(|own| sched_setaffinity(None, &own)) {
-        tracing::warn!(%error, "a resource's thread stays on its processors");
+        tracing::warn!(%error, "cannot reset the CPU affinity of a resource's thread; keeping the previous one");
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! `lockstep drbd …`: the daemon, its holder and its worker.
+//! `lockstep drbd`: entry points of the supervisor and worker processes, and the `upgrade` and `stop`
+//! commands.
 
 use std::ffi::OsString;
 use std::io;
@@ -39,29 +40,31 @@ enum CommandLine {
     },
 }
 
-/// The definition of the command line.
+/// The clap definition of `lockstep drbd`, for generated documentation and completions.
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// linux/prctl.h.
+/// The prctl(2) option that marks a process as part of the block I/O path (linux/prctl.h).
 const PR_SET_IO_FLUSHER: libc::c_int = 57;
 
-/// How often /run/lockstep/proc/drbd is looked after.
+/// How often /run/lockstep/proc/drbd is refreshed.
 const PROC_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long devices that are in use are waited for when the daemon is asked to stop: less than the unit's
+/// How long a stop request waits for devices that are in use. Shorter than the systemd unit's
 /// `TimeoutStopSec`.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long a dead worker's thread may be stuck in the kernel before the next worker starts. It may wait for a hung disk or
-/// for the mirror itself. It keeps its exclusive claim on the disks, so the successor uses the peer's.
+/// How long the supervisor waits for a dead worker that is stuck in the kernel before it starts the next one.
+///
+/// The stuck thread may be waiting for a hung disk or for the DRBD device itself. It keeps its exclusive
+/// claim on the disks, so the new worker runs diskless and uses the peer's data.
 const STUCK_PATIENCE: Duration = Duration::from_secs(9);
 
-/// Pause between tries to take them down.
+/// Interval between attempts to take down resources that are in use.
 const RELEASE_POLL: Duration = Duration::from_millis(250);
 
-/// The personality `lockstep drbd`.
+/// Runs `lockstep drbd` with the given command line.
 pub fn daemon(args: Vec<OsString>) -> ExitCode {
     match cli::parse(args, 2) {
         CommandLine::Daemon => hold(),
@@ -92,15 +95,15 @@ fn ask(command: &Command) -> ExitCode {
     }
 }
 
-/// The holder: keeps descriptors, and a worker running.
+/// Runs the supervisor process, which keeps descriptors open and restarts the worker.
 fn hold() -> ExitCode {
     capabilities::restrict(capabilities::Daemon::Drbd);
     if control::Client::connect(&socket_path(), Duration::from_secs(5)).is_ok() {
-        eprintln!("lockstep drbd: the daemon runs already ({})", socket_path().display());
+        eprintln!("lockstep drbd: the daemon is already running ({})", socket_path().display());
         return ExitCode::FAILURE;
     }
     let Ok(program) = std::env::current_exe() else {
-        eprintln!("lockstep drbd: this program's own path is not known (is /proc mounted?)");
+        eprintln!("lockstep drbd: cannot find the path of this executable (is /proc mounted?)");
         return ExitCode::FAILURE;
     };
     start_log();
@@ -109,7 +112,7 @@ fn hold() -> ExitCode {
         Ok(front::holder::Ended::Exited(0) | front::holder::Ended::Stopped) => ExitCode::SUCCESS,
         Ok(front::holder::Ended::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(1)),
         Err(lost) => {
-            tracing::error!(error = %lost, "the daemon cannot go on");
+            tracing::error!(error = %lost, "the supervisor cannot keep a worker running; exiting");
             eprintln!("lockstep drbd: {lost}");
             ExitCode::FAILURE
         }
@@ -122,26 +125,28 @@ fn start_log() {
     }
 }
 
-/// Leaves the limits of whatever started us, if a way out is offered: files in whose cgroups a process is not limited (a
-/// lab's servers have them; with cgroup version 1 there is one for memory and one for processor time). Without it, reclaim
-/// within the limit of memory would wait for pages that only we can clean.
+/// Moves this process out of the resource limits of its parent, if `run` offers `cgroup.procs` files for
+/// that.
+///
+/// Lab servers provide these files; cgroup v1 needs one for memory and one for CPU time. Under a memory
+/// limit, reclaim could wait for dirty pages that only this daemon can write back.
 fn leave_limits(run: &Path) {
     for path in ["cgroup.procs", "cgroup.cpu.procs"].map(|name| run.join(name)) {
         if path.exists()
             && let Err(error) = std::fs::write(&path, "0")
         {
-            tracing::warn!(path = %path.display(), %error, "a limit of this server holds for the daemon, too");
+            tracing::warn!(path = %path.display(), %error, "cannot leave the server's cgroup; its limits also apply to the daemon");
         }
     }
 }
 
-/// What the system grants against waiting for ourselves: a block device's server must not be paged out, or made to write
-/// back through its own device while it serves it.
+/// Prevents deadlocks under memory pressure, as far as the process is permitted to. A block device's server
+/// must not be paged out, or be made to write back through its own device.
 fn protect_from_reclaim() {
     // SAFETY: no pointers involved.
     let locked = unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) };
     if locked != 0 {
-        tracing::warn!(error = %io::Error::last_os_error(), "memory is not locked");
+        tracing::warn!(error = %io::Error::last_os_error(), "cannot lock the daemon's memory; I/O may stall under memory pressure");
     }
     // SAFETY: no pointers involved.
     let flusher = unsafe { libc::prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0) };
@@ -153,21 +158,21 @@ fn protect_from_reclaim() {
     }
 }
 
-/// Gives that up again, in a process that serves no device.
+/// Clears `PR_SET_IO_FLUSHER` and the OOM score adjustment in a child process that serves no device.
 pub(crate) fn leave_reclaim_protection() {
     // SAFETY: no pointers involved.
     unsafe { libc::prctl(PR_SET_IO_FLUSHER, 0, 0, 0, 0) };
-    // What was not granted needs no taking back.
+    // If this fails, the adjustment was not granted in the first place.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
 }
 
-/// The worker: everything else.
+/// Runs the worker process, which serves all resources and the control socket.
 fn work() -> ExitCode {
     capabilities::restrict(capabilities::Daemon::Drbd);
     start_log();
     let outcome = serve();
     if let Err(error) = &outcome {
-        tracing::error!(%error, "the daemon cannot serve");
+        tracing::error!(%error, "the DRBD worker failed; exiting");
         eprintln!("lockstep drbd: {error}");
     }
     if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -213,7 +218,7 @@ fn serve() -> io::Result<()> {
             stopper.stop();
         }
         if upgrade && done {
-            // Nothing is under way.
+            // The upgrade command has drained all requests.
             make_way();
         }
         roles::redacted(response, peer.role)
@@ -227,8 +232,8 @@ fn spawn_named(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()
     std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
 }
 
-/// Ends in order. What is in use keeps the daemon running: it is waited for as long as a service manager waits for us,
-/// and then until the next signal.
+/// Shuts down cleanly on SIGTERM or SIGINT. Devices in use are retried for [`RELEASE_TIMEOUT`]; if they stay
+/// in use, the daemon keeps running until the next signal.
 fn stop_on_signal(mut signals: Signals, registry: &Registry, stopper: &control::Stopper) {
     for _ in signals.forever() {
         readiness::tell("STOPPING=1");
@@ -237,7 +242,7 @@ fn stop_on_signal(mut signals: Signals, registry: &Registry, stopper: &control::
         loop {
             let Err(stay) = registry.down_all() else { return stopper.stop() };
             if stay != said {
-                tracing::error!(resources = stay, "asked to stop, but in use");
+                tracing::error!(resources = stay, "cannot stop while devices are in use; unmount them");
                 readiness::tell(&format!("STATUS=in use: {stay}"));
                 said = stay;
             }
@@ -249,7 +254,7 @@ fn stop_on_signal(mut signals: Signals, registry: &Registry, stopper: &control::
     }
 }
 
-/// Keeps the text of /proc/drbd in a file.
+/// Keeps a file up to date with the text that the kernel would show in /proc/drbd. Never returns.
 fn keep_proc(registry: &Registry, path: &Path) {
     let era2013 = std::env::var("LOCKSTEP_ERA").is_ok_and(|era| era == "2013");
     let mut shown = String::new();

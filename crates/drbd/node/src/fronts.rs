@@ -1,4 +1,4 @@
-//! The block device and the NBD socket of a minor: there while it is Primary.
+//! The frontends of a minor: its block device and its NBD socket. They exist only while the minor is Primary.
 
 mod failing;
 
@@ -14,38 +14,36 @@ use crate::names::{DEV, Names};
 use crate::worker::{Command, Handle};
 use failing::Failing;
 
-/// What clients see of a device.
+/// The properties of a device that its users see.
 #[derive(Clone, Copy, Debug)]
 pub struct Geometry {
-    /// Its size.
     pub size_bytes: u64,
-    /// Its logical block size.
+    /// Logical block size.
     pub block_bytes: u32,
-    /// Whether it takes discards.
+    /// Whether the device supports discards.
     pub discards: bool,
 }
 
-/// What becomes of a resumed device's requests.
+/// How a resumed device handles requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Service {
-    /// They go to the engine.
+    /// Requests go to the engine.
     Normal,
-    /// They all fail.
+    /// Every request fails with an I/O error.
     Failing,
 }
 
-/// Where the fronts of a minor are made, served and kept.
+/// What is needed to create, serve and hand over the frontends of one minor.
 #[derive(Clone, Copy, Debug)]
 pub struct Site<'a> {
-    /// The daemon's directory.
+    /// The daemon's runtime directory.
     pub run: &'a Path,
-    /// The minor.
     pub minor: u32,
-    /// Its number within the resource.
+    /// The minor's volume number within its resource.
     pub volume: u16,
-    /// The resource's thread.
+    /// The resource thread that serves the frontends.
     pub worker: &'a Handle,
-    /// The holder.
+    /// Stores the frontends' descriptors with the supervisor.
     pub keeper: &'a Keeper,
 }
 
@@ -57,7 +55,7 @@ impl Site<'_> {
         };
         self.worker
             .ask(|reply| Command::AddFront { volume: self.volume, number, front, reply })
-            .ok_or_else(|| io::Error::other("the resource's thread has ended"))
+            .ok_or_else(|| io::Error::other("the resource's thread has exited"))
     }
 
     fn serve_file(&self, file: FuseFile, service: Service) -> io::Result<()> {
@@ -65,7 +63,7 @@ impl Site<'_> {
         self.serve(fuse_number(self.minor), file, service)
     }
 
-    /// The NBD socket is optional: without it the block device still works.
+    /// Serves the NBD socket. A failure is only logged, because the block device works without it.
     fn serve_nbd(&self, listener: io::Result<OwnedFd>, geometry: Geometry, service: Service) {
         let Geometry { size_bytes, block_bytes, discards } = geometry;
         let name = format!("drbd{}", self.minor);
@@ -75,17 +73,17 @@ impl Site<'_> {
             self.serve(nbd_number(self.minor), NbdServer::new(listener, export)?, service)
         });
         if let Err(error) = served {
-            tracing::warn!(minor = self.minor, %error, "no NBD socket");
+            tracing::warn!(minor = self.minor, %error, "cannot create the NBD socket; only the block device is available");
         }
     }
 
-    /// The front is dropped here, outside the thread that served it.
+    /// Stops serving a frontend and drops it on the calling thread rather than on the resource's thread.
     fn leave(&self, number: u32) {
         drop(self.worker.ask(|reply| Command::RemoveFront { number, reply }));
     }
 }
 
-/// Numbers of the fronts of a minor at its resource's thread.
+/// The number that identifies a minor's FUSE frontend to its resource's thread.
 fn fuse_number(minor: u32) -> u32 {
     minor * 2
 }
@@ -94,7 +92,7 @@ fn nbd_number(minor: u32) -> u32 {
     minor * 2 + 1
 }
 
-/// Where a minor's FUSE file is mounted.
+/// The mount point of a minor's FUSE file.
 fn directory(run: &Path, minor: u32) -> PathBuf {
     run.join(format!("minor-{minor}"))
 }
@@ -108,26 +106,27 @@ fn udev_path(run: &Path, minor: u32) -> PathBuf {
     run.join(format!("drbd{minor}.udev"))
 }
 
-/// Everything of one minor that clients may hold. The FUSE session and the NBD socket are with the resource's thread.
+/// The open frontends of one minor. Owns the loop device; the resource's thread owns the FUSE session and the
+/// NBD socket.
 #[derive(Debug)]
 pub struct Fronts {
     device: LoopDevice,
 }
 
-/// Why the fronts of a minor stay open.
+/// Why the frontends of a minor could not be closed. Each variant hands them back.
 #[derive(Debug)]
 pub enum StillOpen {
     /// The device is open or mounted.
     InUse(Box<Fronts>),
-    /// The kernel refused.
+    /// Releasing the loop device failed.
     Failed(Box<Fronts>, LoopError),
 }
 
 impl Fronts {
-    /// Makes the block device and the NBD socket of a minor.
+    /// Creates the block device and the NBD socket of a minor.
     ///
     /// # Errors
-    /// What of it failed; nothing is left behind.
+    /// If the FUSE file or the loop device cannot be set up; both are cleaned up.
     pub fn open(site: &Site<'_>, geometry: Geometry, names: &Names) -> io::Result<Self> {
         let Site { run, minor, volume, worker, keeper } = *site;
         let directory: PathBuf = directory(run, minor);
@@ -137,7 +136,8 @@ impl Fronts {
         let path: PathBuf = file.path();
         let hidden_holes = (!geometry.discards).then(|| file.hide_holes());
         site.serve_file(file, Service::Normal)?;
-        // Served by the resource's thread, bound by this one: binding reads the file.
+        // Binding the loop device reads the FUSE file, so it must not run on the resource's thread, which
+        // serves that file.
         let device = match LoopDevice::bind(&path, &names.node(), geometry.block_bytes, Access::ReadWrite) {
             Ok(device) => device,
             Err(error) => {
@@ -155,10 +155,10 @@ impl Fronts {
         Ok(Self { device })
     }
 
-    /// Takes over what the previous worker left with the holder.
+    /// Resumes the frontends that the previous worker stored with the supervisor.
     ///
     /// # Errors
-    /// If it cannot be resumed. The device is lost then, and fails all I/O.
+    /// If they cannot be resumed. The device is then lost and fails all I/O.
     pub fn resume(
         site: &Site<'_>,
         block_bytes: u32,
@@ -169,7 +169,7 @@ impl Fronts {
         let KeptFronts { fuse, device, nbd } = kept;
         let served = FuseFile::resume(fuse.1, &fuse.0).and_then(|file| {
             let (path, size_bytes) = (file.path(), file.size_bytes());
-            // First: even a look at the loop device may need an answer from the file.
+            // Serve the file first: even querying the loop device may send it a request.
             site.serve_file(file, service)?;
             let device = LoopDevice::resume(device.1.try_clone()?, &device.0).map_err(io::Error::other)?;
             Ok((device, path, size_bytes))
@@ -184,7 +184,7 @@ impl Fronts {
         // The size may have changed while the file was not served.
         let sizer = device.sizer(path);
         if let Err(error) = sizer.take_size() {
-            tracing::warn!(%error, "a device keeps its size until it is opened anew");
+            tracing::warn!(%error, "cannot resize the loop device; it keeps its old size until the next promotion");
         }
         site.worker.send(Command::SizeLoop { volume: site.volume, sizer });
         let listener =
@@ -193,15 +193,16 @@ impl Fronts {
         Ok(Self { device })
     }
 
-    /// Requests fail from now on, and are meant to.
+    /// Records that I/O errors are now intended, so that closing the device does not depend on a successful
+    /// flush.
     pub fn give_up(&mut self) {
         self.device.give_up();
     }
 
-    /// Takes the device away unless it is in use, and leaves a node that cannot be opened.
+    /// Removes the block device unless it is in use, and leaves a device node that cannot be opened.
     ///
     /// # Errors
-    /// [`StillOpen`], with everything as it was.
+    /// [`CloseError`], which returns the frontends unchanged.
     pub fn close(self, site: &Site<'_>) -> Result<(), StillOpen> {
         let Site { run, minor, keeper, .. } = *site;
         if let Err(kept) = self.device.release_and_reserve() {
@@ -223,9 +224,10 @@ impl Fronts {
     }
 }
 
-/// Removes all that is left of a minor's fronts once this process no longer has their FUSE session. Their users get errors.
+/// Removes the remains of a minor's frontends after this process has closed their FUSE session. Remaining
+/// users get I/O errors.
 pub fn clear(run: &Path, minor: u32, keeper: &Keeper) {
-    // The session first: the last close of the loop device would wait for it.
+    // Close the FUSE session first, because the last close of the loop device would wait for it.
     for kind in ["fuse", "loop", "nbd"] {
         keeper.forget(&format!("{kind}/{minor}"));
     }
@@ -236,7 +238,8 @@ pub fn clear(run: &Path, minor: u32, keeper: &Keeper) {
     let _ = std::fs::remove_file(udev_path(run, minor));
 }
 
-/// Clears the fronts that an earlier worker or daemon left half made or dead; `is_kept` names those that are whole.
+/// Removes incomplete or dead frontends left by an earlier worker or daemon. `is_resumable` selects the
+/// minors to leave alone.
 pub fn clear_leftovers(run: &Path, keeper: &Keeper, is_kept: impl Fn(u32) -> bool) {
     let names = std::fs::read_dir(run).into_iter().flatten().flatten().map(|entry| entry.file_name());
     let minors: Vec<u32> =
@@ -244,7 +247,8 @@ pub fn clear_leftovers(run: &Path, keeper: &Keeper, is_kept: impl Fn(u32) -> boo
     minors.into_iter().filter(|&minor| !is_kept(minor)).for_each(|minor| clear(run, minor, keeper));
 }
 
-/// The loop device above lets go of its file a moment after its last user did.
+/// Unmounts the FUSE file, retrying for 2 s: the loop device releases the file shortly after its own last
+/// close.
 fn unmount(directory: &Path) {
     for _ in 0..100 {
         match fuse::unmount(directory) {
@@ -252,11 +256,11 @@ fn unmount(directory: &Path) {
                 std::thread::sleep(std::time::Duration::from_millis(20));
             }
             Err(error) => {
-                tracing::warn!(directory = %directory.display(), %error, "cannot unmount");
+                tracing::warn!(directory = %directory.display(), %error, "cannot unmount the device's FUSE file");
                 return;
             }
             Ok(()) => return,
         }
     }
-    tracing::warn!(directory = %directory.display(), "still busy; detached");
+    tracing::warn!(directory = %directory.display(), "the device's FUSE file is still busy; unmounting it lazily");
 }

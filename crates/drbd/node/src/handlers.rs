@@ -1,7 +1,9 @@
-//! Runs the administrator's programs beside a resource's loop: `drbdadm NAME minor-N`, with the kernel's environment.
+//! Runs DRBD handlers off the resource's thread, as `drbdadm NAME minor-N` with the environment that the
+//! kernel would set.
 //!
-//! Upstream: `drbd_khelper` and `conn_khelper` (drbd_nl.c), `call_usermodehelper`. What concerns devices runs one after
-//! another, as in the kernel's receiver; what concerns the connection does not wait for that.
+//! Upstream: `drbd_khelper` and `conn_khelper` (drbd_nl.c), `call_usermodehelper`. Device handlers run one at
+//! a time, as in the kernel's receiver thread. Connection handlers have their own queue and do not wait for
+//! device handlers.
 
 use std::net::IpAddr;
 use std::os::unix::process::CommandExt;
@@ -12,17 +14,18 @@ use drbd_engine::handlers::{HandlerCall, Subject};
 
 use crate::worker::{self, Handle};
 
-/// This program, even if its file was replaced meanwhile.
+/// Path of the running executable. It stays valid after an upgrade has replaced the file.
 const OWN_PROGRAM: &str = "/proc/self/exe";
 
-/// What the kernel gives its helper, and nothing else.
+/// The complete environment that the kernel passes to its user-mode helper.
 const ENVIRONMENT: [(&str, &str); 3] =
     [("HOME", "/"), ("TERM", "linux"), ("PATH", "/sbin:/usr/sbin:/bin:/usr/bin")];
 
-/// What is ours in an environment: where the daemon is, and in which year.
+/// Lockstep's variables that handlers inherit: the runtime directory and the DRBD release to imitate.
 const OWN_VARIABLES: [&str; 2] = ["LOCKSTEP_RUN", "LOCKSTEP_ERA"];
 
-/// The ways to the threads that wait for programs; each is started with its first call and ends with the resource.
+/// Queues of the two threads that run a resource's handlers. Each thread starts on first use and exits with
+/// the resource.
 #[derive(Debug, Default)]
 pub struct Handlers {
     devices: Option<Sender<HandlerCall>>,
@@ -30,7 +33,7 @@ pub struct Handlers {
 }
 
 impl Handlers {
-    /// Has a program run; `handle` is told when it has ended.
+    /// Queues a handler. Its exit status is sent to the resource's thread through `handle`.
     pub fn run(&mut self, call: HandlerCall, handle: &Handle) {
         let lane = match call.subject {
             Subject::Minor(_) => &mut self.devices,
@@ -43,14 +46,14 @@ impl Handlers {
             {
                 Ok(_) => *lane = Some(sender),
                 Err(error) => {
-                    tracing::error!(%error, "no thread for handlers");
+                    tracing::error!(%error, "cannot start a thread for handlers; skipping the handler");
                     handle.send(worker::Command::HandlerEnded { run: call.run, status: 0 });
                     return;
                 }
             }
         }
         if let Some(sender) = lane {
-            // The thread ends after its sender only.
+            // The thread runs for as long as this sender exists.
             let _ = sender.send(call);
         }
     }
@@ -66,13 +69,14 @@ fn serve(calls: &Receiver<HandlerCall>, handle: &Handle) {
     }
 }
 
-/// The exit code; a program that cannot be run counts as one that had nothing against it, as in the kernel.
+/// Runs a handler and returns its exit code. As in the kernel, a handler that cannot be started counts as
+/// successful.
 fn status_of(call: &HandlerCall) -> u8 {
     let ended = command(call).status();
     match ended {
         Ok(status) => status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(0),
         Err(error) => {
-            tracing::warn!(handler = call.handler.name(), %error, "the handler cannot be run");
+            tracing::warn!(handler = call.handler.name(), %error, "cannot run the handler; treating it as successful");
             0
         }
     }
@@ -91,7 +95,8 @@ fn command(call: &HandlerCall) -> Command {
     command
 }
 
-/// `%pI4`, and `%pI6`, which leaves no zero out.
+/// Formats `DRBD_PEER_AF` and `DRBD_PEER_ADDRESS` like the kernel's `%pI4` and `%pI6`, which does not
+/// compress zeroes.
 fn peer_words(peer: IpAddr) -> (&'static str, String) {
     match peer {
         IpAddr::V4(v4) => ("ipv4", v4.to_string()),
@@ -102,8 +107,8 @@ fn peer_words(peer: IpAddr) -> (&'static str, String) {
     }
 }
 
-/// `lockstep drbd helper …`: what becomes drbdadm. It ends with the daemon, and has none of the daemon's privileges over
-/// memory.
+/// `lockstep drbd helper`: executes drbdadm with `words`, after dropping the daemon's protection from reclaim
+/// and arranging to be killed when the daemon exits.
 pub fn helper(words: &[String]) -> ExitCode {
     let died = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
     if died.is_err() {
@@ -112,7 +117,7 @@ pub fn helper(words: &[String]) -> ExitCode {
     crate::daemon::leave_reclaim_protection();
     let error = Command::new(OWN_PROGRAM).arg0("drbdadm").args(words).exec();
     eprintln!("lockstep drbd helper: {OWN_PROGRAM}: {error}");
-    // `call_usermodehelper` fails here, and that counts as success.
+    // The kernel also treats a failed `call_usermodehelper` as success.
     ExitCode::SUCCESS
 }
 

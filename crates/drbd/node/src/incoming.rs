@@ -1,55 +1,57 @@
-//! Bytes of a socket become packets. Payload lands in its aligned buffer: a long one is read into place, of a short one
-//! the copy costs less than a call of its own would.
+//! Splits a socket's byte stream into DRBD packets.
+//!
+//! Every payload ends up in an aligned buffer. Large payloads are read directly into it. Small ones are
+//! copied from the staging buffer, which is cheaper than a separate system call.
 
 use block::Buffer;
 use drbd_format::Malformed;
 use drbd_format::auth::Digest;
 use drbd_format::wire::{Agreed, Command, Header, Packet, body_bytes};
 
-/// Bytes read ahead at most: many packets in one call.
+/// Size of the read-ahead buffer, which lets one system call receive many packets.
 const STAGING_BYTES: usize = 64 << 10;
 
-/// What is missing of a payload is read into place if it is at least so long.
+/// The rest of a payload is read directly into its buffer if at least this many bytes are missing.
 const DIRECT_BYTES_MIN: usize = 16 << 10;
 
-/// A packet that has arrived whole.
+/// A completely received packet.
 #[derive(Debug)]
 pub struct Received {
-    /// Volume of its header.
+    /// The volume number from the packet header.
     pub volume: u16,
-    /// Its header and body.
     pub packet: Packet,
-    /// What follows the body.
+    /// The data that follows the packet's fixed fields.
     pub payload: Option<Buffer>,
-    /// The payload is not what the digest in front of it was computed of.
+    /// The payload does not match its `data-integrity-alg` digest.
     pub is_altered: bool,
 }
 
+/// A packet whose payload is still being received.
 #[derive(Debug)]
 struct Partial {
     volume: u16,
     packet: Packet,
-    /// What the payload's digest must be.
+    /// The algorithm and the expected digest of the payload.
     digest: Option<(Digest, Vec<u8>)>,
     buffer: Buffer,
     filled: usize,
 }
 
-/// The receiving side of one socket.
+/// The packet decoder of one socket. Read into [`space`](Self::space), report the count to
+/// [`filled`](Self::filled), then call [`next_packet`](Self::next_packet) until it returns `None`.
 #[derive(Debug)]
 pub struct Incoming {
     staging: Box<[u8]>,
     start: usize,
     end: usize,
     partial: Option<Partial>,
-    /// How packets are to be understood from the next one on.
+    /// The protocol version and features used to decode the following packets.
     pub agreed: Agreed,
-    /// The digest that protected packets carry from the next one on.
+    /// The `data-integrity-alg` digest that the following data packets carry.
     pub integrity: Option<Digest>,
 }
 
 impl Incoming {
-    /// Nothing has arrived.
     pub fn new(agreed: Agreed) -> Self {
         Self {
             staging: vec![0; STAGING_BYTES].into(),
@@ -61,14 +63,14 @@ impl Incoming {
         }
     }
 
-    /// The payload whose missing part is read into place.
+    /// The incomplete packet, if enough of its payload is missing for a direct read.
     fn direct(&mut self) -> Option<&mut Partial> {
         self.partial.as_mut().filter(|p| p.buffer.len() - p.filled >= DIRECT_BYTES_MIN)
     }
 
-    /// Where the next bytes belong; never empty.
+    /// The buffer that the next read from the socket must fill. Never empty.
     pub fn space(&mut self) -> &mut [u8] {
-        // `next_packet` leaves nothing staged behind a payload that is not whole.
+        // `next_packet` leaves the staging buffer empty while a payload is incomplete.
         if self.direct().is_some()
             && let Some(partial) = &mut self.partial
         {
@@ -82,7 +84,7 @@ impl Incoming {
         &mut self.staging[self.end..]
     }
 
-    /// So many bytes were put into `space`.
+    /// Records that `bytes` bytes were written to the start of [`space`](Self::space).
     pub fn filled(&mut self, bytes: usize) {
         match self.direct() {
             Some(partial) => partial.filled += bytes,
@@ -90,10 +92,10 @@ impl Incoming {
         }
     }
 
-    /// The next packet, if it has arrived whole.
+    /// Returns the next packet if it has been received completely.
     ///
     /// # Errors
-    /// If the bytes are no packet; the stream cannot be understood any further.
+    /// If the packet is malformed. The rest of the stream cannot be decoded.
     pub fn next_packet(&mut self) -> Result<Option<Received>, Malformed> {
         if self.partial.is_none() && !self.begin()? {
             return Ok(None);
@@ -116,7 +118,8 @@ impl Incoming {
         }))
     }
 
-    /// Takes header and body out of the staging; false if they are not there yet.
+    /// Decodes the header, body and digest of the next packet from the staging buffer. Returns false if they
+    /// are incomplete.
     fn begin(&mut self) -> Result<bool, Malformed> {
         let staged = &self.staging[self.start..self.end];
         let Some((Header { volume, command, length }, header_len)) = Header::decode(staged)? else {

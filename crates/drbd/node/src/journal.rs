@@ -1,4 +1,4 @@
-//! What has changed of late, for tools that follow it.
+//! Recent state changes, kept in memory for tools that follow them, such as `drbdsetup events2`.
 
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use drbd_engine::admin::StateChange;
 
-/// Changes that are kept. Who is further behind has to look at everything anew.
+/// Number of changes retained. A client that falls further behind must fetch the full status again.
 const CHANGES_MAX: usize = 1024;
 
-/// How long somebody is let wait for a change before the answer is that there was none.
+/// How long a long poll waits before it returns without changes.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 struct Kept {
-    /// The last ones.
+    /// The most recent changes, oldest first.
     changes: VecDeque<StateChange>,
-    /// How many there have been.
+    /// Number of changes since the worker started.
     count: u64,
     is_closed: bool,
 }
 
-/// The last changes of all resources, numbered.
+/// A bounded log of the state changes of all resources. Clients poll it by sequence number.
 #[derive(Debug, Default)]
 pub struct Journal {
     kept: Mutex<Kept>,
@@ -33,7 +33,7 @@ impl Journal {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a change, and wakes who waits for it.
+    /// Appends a change and wakes the waiting clients.
     pub fn add(&self, change: StateChange) {
         let mut kept = self.lock();
         if kept.changes.len() == CHANGES_MAX {
@@ -44,14 +44,14 @@ impl Journal {
         self.grown.notify_all();
     }
 
-    /// Lets nobody wait any more: the daemon ends.
+    /// Wakes all waiting clients and makes later polls return at once. Called when the daemon shuts down.
     pub fn close(&self) {
         self.lock().is_closed = true;
         self.grown.notify_all();
     }
 
-    /// How many changes there have been, and those after the first `seen` of them, which are waited for. None: so many
-    /// that not all are kept.
+    /// Waits for changes after the first `seen`, and returns the total count with those changes. The list is
+    /// `None` if some have already been dropped, or if `seen` exceeds the count.
     pub fn after(&self, seen: u64) -> (u64, Option<Vec<StateChange>>) {
         let kept = self.lock();
         let is_idle = |kept: &mut Kept| kept.count == seen && !kept.is_closed;
@@ -62,7 +62,7 @@ impl Journal {
         (kept.count, first.map(|first| kept.changes.range(first..).cloned().collect()))
     }
 
-    /// How many there have been.
+    /// Number of changes since the worker started.
     pub fn count(&self) -> u64 {
         self.lock().count
     }
@@ -106,7 +106,7 @@ mod tests {
         let all = CHANGES_MAX as u64 + 1;
         assert_eq!(journal.after(0), (all, None));
         assert_eq!(journal.after(1).1.map(|changes| changes.len()), Some(CHANGES_MAX));
-        // It counted the changes of a daemon that is gone.
+        // A client can be ahead if it got its count from a previous worker.
         assert_eq!(journal.after(all + 5), (all, None));
     }
 }

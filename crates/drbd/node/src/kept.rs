@@ -1,4 +1,5 @@
-//! What the holder keeps for the next worker: configurations, and descriptors of fronts.
+//! State that the supervisor keeps for the next worker: resource configurations and the descriptors of
+//! frontends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{BorrowedFd, OwnedFd};
@@ -13,39 +14,37 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::{DEV, Names};
 
-/// Format of [`KeptResource`].
+/// Format version of [`ResourceRecord`].
 const VERSION: u32 = 2;
 
-/// The way to the holder; without one nothing is kept.
+/// Stores hand-over records with the supervisor. Without a supervisor, every method does nothing.
 #[derive(Debug)]
 pub struct Keeper {
     holder: Mutex<Option<Holder>>,
 }
 
-/// A resource as the administrator has ordered it.
+/// The hand-over record of a resource: the configuration that the administrator has set.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct KeptResource {
     /// Always "lockstep drbd resource".
     pub magic: String,
-    /// Format.
+    /// Format version of this record.
     pub version: u32,
-    /// Its name.
     pub name: String,
-    /// Its options.
     #[serde(default)]
     pub options: ResourceOptions,
-    /// Minors, their volumes and disks (an `Attach`, if attached).
+    /// For each minor, its volume number and the `Attach` command of its disk, if one is attached.
     pub minors: BTreeMap<u32, (u16, Option<Command>)>,
-    /// Minors that are named as their resource.
+    /// Minors of an implicit volume, whose by-res link is the resource's name without a volume number.
     #[serde(default)]
     pub implicit: BTreeSet<u32>,
     /// File names from `device /dev/drbd_NAME`, by minor.
     #[serde(default)]
     pub aliases: BTreeMap<u32, String>,
-    /// The disk that each minor had last: its link outlasts a detach.
+    /// The most recent backing device of each minor. Its by-disk link remains after a detach.
     #[serde(default)]
     pub last_disks: BTreeMap<u32, PathBuf>,
-    /// A `Connect`, if connected.
+    /// The `Connect` command, if a peer is configured.
     pub connect: Option<Command>,
     /// Minors that are Primary.
     pub primaries: BTreeSet<u32>,
@@ -54,7 +53,7 @@ pub struct KeptResource {
 const MAGIC: &str = "lockstep drbd resource";
 
 impl KeptResource {
-    /// A resource without anything.
+    /// The record of a resource without minors or a peer.
     pub fn new(name: &str) -> Self {
         Self {
             magic: MAGIC.to_owned(),
@@ -70,7 +69,7 @@ impl KeptResource {
         }
     }
 
-    /// The same for the tools.
+    /// Converts the record to the form that `drbdsetup show` receives.
     pub fn configuration(&self) -> Configuration {
         let disk = |attach: &Command| match attach {
             Command::Attach { disk, meta_disk, meta_index, options, .. } => Some(ConfiguredDisk {
@@ -100,7 +99,7 @@ impl KeptResource {
         }
     }
 
-    /// The names of a minor below /dev.
+    /// The device node and symlinks of a minor under /dev.
     pub fn names(&self, minor: u32) -> Names {
         let volume: Option<u16> = self.minors.get(&minor).map(|&(volume, _)| volume);
         Names::new(Path::new(DEV), minor)
@@ -109,7 +108,6 @@ impl KeptResource {
             .by_alias(self.aliases.get(&minor).map(String::as_str))
     }
 
-    /// Forgets all about a minor.
     pub fn remove_minor(&mut self, minor: u32) {
         self.minors.remove(&minor);
         self.implicit.remove(&minor);
@@ -120,46 +118,44 @@ impl KeptResource {
     fn decode(bytes: &[u8]) -> Result<Self, String> {
         let kept: Self = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         if kept.magic != MAGIC || kept.version != VERSION {
-            return Err(format!("`{}` version {} is not known here", kept.magic, kept.version));
+            return Err(format!("unsupported hand-over record `{}` version {}", kept.magic, kept.version));
         }
         Ok(kept)
     }
 }
 
-/// Descriptors of one minor's fronts, each with what its owner must know of it.
+/// The inherited descriptors of one minor's frontends, each with the record needed to resume it.
 #[derive(Debug)]
 pub struct KeptFronts {
     /// The FUSE session.
     pub fuse: (Vec<u8>, OwnedFd),
-    /// The loop device.
     pub device: (Vec<u8>, OwnedFd),
     /// The listening NBD socket.
     pub nbd: Option<(Vec<u8>, OwnedFd)>,
 }
 
 impl KeptFronts {
-    /// Closes them. `forget` has the holder close its copies: the FUSE session must end before the loop device is closed.
+    /// Closes the descriptors. `forget` must make the supervisor close its copies; it runs before the loop
+    /// device is closed, because the FUSE session has to end first.
     pub fn abandon(self, forget: impl FnOnce()) {
         drop(self.fuse);
         forget();
     }
 }
 
-/// All that was kept.
+/// Everything that the previous worker stored with the supervisor.
 #[derive(Debug, Default)]
 pub struct Inheritance {
-    /// By name.
     pub resources: Vec<KeptResource>,
-    /// By minor.
+    /// The frontends of each Primary minor.
     pub fronts: BTreeMap<u32, KeptFronts>,
-    /// Names of the resources that write only with the cluster's permit.
+    /// Names of the resources that may write only while they hold the cluster's write lease.
     pub permits: BTreeSet<String>,
     /// The listening control socket.
     pub control: Option<OwnedFd>,
 }
 
 impl Keeper {
-    /// To this holder.
     pub fn new(holder: Option<Holder>) -> Self {
         Self { holder: Mutex::new(holder) }
     }
@@ -169,40 +165,41 @@ impl Keeper {
         if let Some(holder) = holder.as_mut()
             && let Err(error) = act(holder)
         {
-            tracing::error!(%error, "the holder does not keep what it should: a restart of the daemon will miss it");
+            tracing::error!(%error, "cannot exchange hand-over state with the supervisor; a restarted worker will lack this state");
         }
     }
 
-    /// Keeps data and descriptors under a name.
+    /// Stores data and descriptors under `name`, replacing any earlier record.
     pub fn store(&self, name: &str, data: &[u8], fds: &[BorrowedFd<'_>]) {
         self.with(|holder| holder.store(name, data, fds));
     }
 
-    /// Keeps them no longer.
+    /// Removes the record `name` and closes the supervisor's copies of its descriptors.
     pub fn forget(&self, name: &str) {
         self.with(|holder| holder.forget(name));
     }
 
-    /// Told to stop, the daemon goes on.
+    /// Notifies the supervisor that the worker keeps running despite a stop request.
     pub fn stay(&self) {
         self.with(Holder::stay);
     }
 
-    /// Keeps a resource's configuration.
+    /// Stores a resource's configuration for the next worker.
     pub fn store_resource(&self, resource: &KeptResource) {
         match serde_json::to_vec(resource) {
             Ok(bytes) => self.store(&format!("resource/{}", resource.name), &bytes, &[]),
-            Err(error) => tracing::error!(%error, "a configuration cannot be written"),
+            Err(error) => tracing::error!(%error, "cannot serialize a resource's configuration for the next worker"),
         }
     }
 
-    /// Keeps whether the cluster limits until when a resource may write.
+    /// Records whether a resource's writes depend on the cluster's write lease.
     pub fn store_permit(&self, resource: &str, is_limited: bool) {
         let name = format!("permit/{resource}");
         if is_limited { self.store(&name, &[], &[]) } else { self.forget(&name) }
     }
 
-    /// What a former worker has left.
+    /// Fetches and decodes the records that the previous worker stored. Unreadable records are logged and
+    /// skipped.
     pub fn inherit(&self) -> Inheritance {
         let mut all = Vec::new();
         self.with(|holder| {
@@ -215,7 +212,7 @@ impl Keeper {
             match name.split_once('/') {
                 Some(("resource", _)) => match KeptResource::decode(&data) {
                     Ok(resource) => inheritance.resources.push(resource),
-                    Err(why) => tracing::error!(name, why, "a kept configuration is lost"),
+                    Err(why) => tracing::error!(name, why, "cannot decode a resource's configuration from the previous worker; bring the resource up again"),
                 },
                 Some(("permit", resource)) => drop(inheritance.permits.insert(resource.to_owned())),
                 Some((kind, minor)) => {

@@ -1,8 +1,11 @@
-//! The DRBD daemon: events in, actions out.
+//! The DRBD daemon: connects `drbd-engine` to block devices, disks and TCP sockets.
 //!
-//! One thread a resource serves front, engine, disks and peer ([`worker`] around [`shell`]); the control threads
-//! configure it. A holder process above keeps the descriptors of mounted devices, so that a worker that dies or is
-//! upgraded is replaced beneath them.
+//! Each resource has one thread ([`resource_thread`]). It passes application I/O, disk completions and
+//! packets to the engine, and executes the engine's actions through the [`driver`]. Control threads execute
+//! the commands of drbdsetup and reach a resource only by message, so the engine needs no locks.
+//!
+//! All of this runs in a worker process. Its parent, the supervisor, keeps the descriptors of open devices
+//! and each resource's configuration, so the worker can crash or be upgraded while the devices stay mounted.
 
 pub mod attach;
 mod backing;

@@ -1,4 +1,5 @@
-//! A minor's names below /dev, in both roles: the node that the kernel would make, and the links of drbd-utils' udev rules.
+//! A minor's names under /dev: the device node that the kernel would create, and the symlinks of drbd-utils'
+//! udev rules. They exist in both roles.
 
 use std::io;
 use std::os::unix::fs::FileTypeExt;
@@ -7,58 +8,59 @@ use std::path::{Component, Path, PathBuf};
 /// The directory of device nodes.
 pub const DEV: &str = "/dev";
 
-/// The names of one minor.
+/// The device node and symlinks of one minor.
 #[derive(Debug)]
 pub struct Names {
     dev: PathBuf,
     minor: u32,
-    /// Relative to `dev`.
+    /// Paths of the symlinks, relative to `dev`.
     links: Vec<PathBuf>,
 }
 
 impl Names {
-    /// The node alone.
+    /// The device node of `minor`, without symlinks.
     pub fn new(dev: &Path, minor: u32) -> Self {
         Self { dev: dev.to_owned(), minor, links: Vec::new() }
     }
 
-    /// With a link by resource. Without a volume, the resource's name is the device's.
+    /// Adds the drbd/by-res symlink. Without a volume number, the resource's name is the symlink rather than
+    /// a directory.
     pub fn by_resource(self, resource: &str, volume: Option<u16>) -> Self {
         let mut link: PathBuf = Path::new("drbd/by-res").join(resource);
         link.extend(volume.map(|volume| volume.to_string()));
         self.with(Some(link))
     }
 
-    /// With a link by backing device, if there is one.
+    /// Adds the drbd/by-disk symlink, if the minor has a backing device.
     pub fn by_disk(self, disk: Option<&Path>) -> Self {
         let disk =
             disk.map(|disk| disk.strip_prefix(DEV).or_else(|_| disk.strip_prefix("/")).unwrap_or(disk));
         self.with(disk.map(|disk| Path::new("drbd/by-disk").join(disk)))
     }
 
-    /// With the name from `device /dev/drbd_NAME minor N`, if there is one.
+    /// Adds the symlink configured by `device /dev/drbd_NAME minor N`, if any.
     pub fn by_alias(self, alias: Option<&str>) -> Self {
         self.with(alias.filter(|alias| alias.starts_with("drbd_")).map(PathBuf::from))
     }
 
     fn with(mut self, link: Option<PathBuf>) -> Self {
-        // No name may lead out of its directory.
+        // Ignore names that would escape their directory.
         self.links
             .extend(link.filter(|link| link.components().all(|part| matches!(part, Component::Normal(_)))));
         self
     }
 
-    /// The node's file name.
+    /// The file name of the device node: `drbdN`.
     pub fn device(&self) -> String {
         format!("drbd{}", self.minor)
     }
 
-    /// The node's path.
+    /// The full path of the device node.
     pub fn node(&self) -> PathBuf {
         self.dev.join(self.device())
     }
 
-    /// The property by which udev tells systemd of all these names.
+    /// The `SYSTEMD_ALIAS` udev property, which makes systemd create a device unit for each name.
     pub fn udev_properties(&self) -> String {
         let paths = [self.node()].into_iter().chain(self.links.iter().map(|link| self.dev.join(link)));
         let mut words: Vec<String> = paths.map(|path| path.to_string_lossy().into_owned()).collect();
@@ -66,25 +68,27 @@ impl Names {
         format!("SYSTEMD_ALIAS={}\n", words.join(" "))
     }
 
-    /// The kernel's DRBD has a minor of this number, whose names these are.
+    /// Whether the kernel's DRBD has a minor with this number and therefore owns these names.
     fn are_the_kernels(&self) -> bool {
         self.dev == Path::new(DEV) && Path::new("/sys/block").join(self.device()).exists()
     }
 
-    /// Makes the node of a Secondary, which cannot be opened, and the links. Returns warnings for the administrator.
+    /// Creates the symlinks and a Secondary's placeholder node, which cannot be opened. Returns warnings for
+    /// the administrator.
     pub fn reserve(&self) -> Vec<String> {
         if self.are_the_kernels() {
             return Vec::new();
         }
         let mut warnings: Vec<String> = self.link();
         if let Err(error) = front::reserve_node(&self.node()) {
-            tracing::warn!(?error, "no device node for a Secondary");
-            warnings.push(format!("no device node for a Secondary: {error}"));
+            tracing::warn!(?error, "cannot create the device node of a Secondary");
+            warnings.push(format!("cannot create the device node of a Secondary: {error}"));
         }
         warnings
     }
 
-    /// Makes the links, and moves files aside that are in their way or in the node's. Returns warnings for the administrator.
+    /// Creates the symlinks, first renaming any regular file that occupies one of the names. Returns warnings
+    /// for the administrator.
     pub fn link(&self) -> Vec<String> {
         if self.are_the_kernels() {
             return Vec::new();
@@ -93,7 +97,7 @@ impl Names {
         let warnings: Vec<String> = paths.filter_map(|path| move_aside(&path)).collect();
         for link in &self.links {
             if let Err(error) = self.link_one(link) {
-                tracing::warn!(link = %self.dev.join(link).display(), %error, "no link to the device");
+                tracing::warn!(link = %self.dev.join(link).display(), %error, "cannot create a symlink to the device");
             }
         }
         warnings
@@ -105,7 +109,7 @@ impl Names {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         std::fs::create_dir_all(path.parent().unwrap_or(&self.dev))?;
-        // Relative, so that it also holds where /dev is mounted elsewhere.
+        // A relative target also works where /dev is mounted at another path.
         let mut target: PathBuf = link.components().skip(1).map(|_| Path::new("..")).collect();
         target.push(self.device());
         let staged: PathBuf = path.with_file_name(format!(".{}.new", self.device()));
@@ -114,14 +118,15 @@ impl Names {
         std::fs::rename(&staged, &path).inspect_err(|_| drop(std::fs::remove_file(&staged)))
     }
 
-    /// Keeps a node that leads to a lost loop device from leading to that device's next user.
+    /// Replaces the node of a lost loop device with a placeholder, so that it cannot lead to that device's
+    /// next user.
     pub fn disarm(&self) {
         if self.node().symlink_metadata().is_ok_and(|found| found.file_type().is_block_device()) {
             self.reserve();
         }
     }
 
-    /// Removes the node of a Secondary, and the links.
+    /// Removes the symlinks and a Secondary's placeholder node.
     pub fn remove(&self) {
         self.unlink(&Self::new(&self.dev, self.minor));
         if front::is_reserved_node(&self.node()) {
@@ -129,7 +134,8 @@ impl Names {
         }
     }
 
-    /// Removes the links that still lead to the node and are not among `staying`, and directories that are empty then.
+    /// Removes the symlinks that still point to this minor and are not in `staying`, and any directories left
+    /// empty.
     pub fn unlink(&self, staying: &Self) {
         if self.are_the_kernels() {
             return;
@@ -150,7 +156,8 @@ impl Names {
     }
 }
 
-/// Renames a plain file at `path`: a program wrote to the name while it did not exist. Returns what to tell the administrator.
+/// Renames a regular file at `path`, which a program created by writing to the name while the device did not
+/// exist. Returns a warning for the administrator.
 fn move_aside(path: &Path) -> Option<String> {
     path.symlink_metadata().ok().filter(|found| found.is_file())?;
     let mut names = (1_u32..).map(|number| PathBuf::from(format!("{}.stray-{number}", path.display())));
@@ -160,7 +167,7 @@ fn move_aside(path: &Path) -> Option<String> {
         Err(error) => format!("move it away ({error})"),
     };
     let warning = format!("{} is a plain file, whose contents were never mirrored; {fate}", path.display());
-    tracing::warn!(warning, "a plain file has a device's name");
+    tracing::warn!(warning, "a regular file occupies a device's name");
     Some(warning)
 }
 
@@ -177,7 +184,7 @@ mod tests {
         let three = minor(3).by_resource("r0", Some(0)).by_disk(Some(Path::new("/dev/mapper/vg-a")));
         let four = minor(4).by_resource("r0", Some(7));
         let named = minor(5).by_resource("r1", None).by_alias(Some("drbd_web"));
-        // What an earlier run left is replaced.
+        // Symlinks from an earlier run are replaced.
         for names in [&three, &three, &four, &named] {
             assert_eq!(names.link(), [""; 0]);
         }
@@ -194,7 +201,7 @@ mod tests {
         three.unlink(&minor(3).by_resource("r0", Some(0)));
         assert!(target("drbd/by-res/r0/0").is_some() && !dev.path().join("drbd/by-disk").exists());
         three.remove();
-        // Another minor's link stays.
+        // A symlink that points to another minor is not removed.
         minor(3).by_resource("r0", Some(7)).remove();
         assert!(target("drbd/by-res/r0/0").is_none() && target("drbd/by-res/r0/7").is_some());
         named.remove();

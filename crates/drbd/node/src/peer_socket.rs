@@ -1,4 +1,4 @@
-//! The shell's sockets: what is queued goes out in as few calls as possible.
+//! TCP sockets to the peer, with a send queue that is written in as few system calls as possible.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -11,7 +11,7 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use crate::ring::Interest;
 use crate::shell::Chunk;
 
-/// Pieces given to one writev(2).
+/// Maximum number of buffers in one writev(2).
 const PIECES_MAX: usize = 64;
 
 #[derive(Debug)]
@@ -29,27 +29,27 @@ impl Piece {
     }
 }
 
-/// A connected socket and its queue.
+/// A connected, non-blocking socket and its send queue.
 #[derive(Debug)]
 pub struct PeerSocket {
     fd: OwnedFd,
     queue: VecDeque<Piece>,
-    /// Bytes of the first piece that are sent.
+    /// Bytes of the first queued buffer that have already been sent.
     sent: usize,
-    /// To be closed once the queue is sent.
+    /// The socket is closed as soon as its queue is empty.
     pub draining: bool,
-    /// The kernel takes no more for now.
+    /// The kernel's send buffer was full at the last write.
     pub full: bool,
-    /// What is watched at present.
+    /// The events currently registered with epoll.
     pub watched: Interest,
-    /// The engine was told that something waits.
+    /// The engine was last notified that sending is blocked.
     told_to_wait: bool,
-    /// Bytes were taken since it was told.
+    /// The kernel has accepted bytes since the engine was last notified.
     has_moved: bool,
 }
 
 impl PeerSocket {
-    /// Around a connected, non-blocking socket.
+    /// Wraps a connected, non-blocking socket.
     pub fn new(fd: OwnedFd) -> Self {
         Self {
             fd,
@@ -63,23 +63,23 @@ impl PeerSocket {
         }
     }
 
-    /// Its descriptor.
     pub fn descriptor(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
 
-    /// Appends to the queue.
+    /// Queues an encoded packet and its payload, if any.
     pub fn push(&mut self, head: Vec<u8>, data: Option<Chunk>) {
         self.queue.push_back(Piece::Head(head));
         self.queue.extend(data.map(Piece::Data));
     }
 
-    /// Whether everything is sent.
+    /// Whether the send queue is empty.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// What the engine is to hear of it: something waits (again, after some was taken), or nothing does any more.
+    /// Returns a change that the engine must be notified of: `Some(true)` if sending has blocked, or is still
+    /// blocked after some progress; `Some(false)` if it is no longer blocked.
     pub fn news(&mut self) -> Option<bool> {
         let waits = self.full && !self.queue.is_empty();
         let is_news = waits != self.told_to_wait || (waits && self.has_moved);
@@ -88,8 +88,9 @@ impl PeerSocket {
         is_news.then_some(waits)
     }
 
-    /// Sends as much as the kernel takes; false: it is full, and a poll for room is needed. `corks`: what takes several
-    /// calls goes out in full segments (`tcp-cork`).
+    /// Sends as much as the kernel accepts. Returns false if the send buffer is full and the caller must wait
+    /// for writability. With `corks` (`tcp-cork`), a queue that needs several system calls is sent in full
+    /// segments.
     ///
     /// # Errors
     /// If the connection is broken.
@@ -139,10 +140,10 @@ impl PeerSocket {
         }
     }
 
-    /// Reads into the space given; 0 is the end.
+    /// Reads into `space`. Returns 0 if the peer has closed the connection.
     ///
     /// # Errors
-    /// `WouldBlock` if there is nothing; otherwise the connection is broken.
+    /// `WouldBlock` if no data is available; any other error means that the connection is broken.
     pub fn read(&self, space: &mut [u8]) -> io::Result<usize> {
         Ok(rustix::io::read(&self.fd, space)?)
     }
@@ -154,7 +155,7 @@ fn new_socket(address: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// What every connected socket gets.
+/// Makes a connected socket non-blocking and sets `TCP_NODELAY`.
 ///
 /// # Errors
 /// From setsockopt(2).
@@ -163,9 +164,10 @@ pub fn prepare(socket: &Socket) -> io::Result<()> {
     socket.set_tcp_nodelay(true)
 }
 
-/// Buffers as the kernel's DRBD sets them, before the connection is made: to these sizes, whatever the limits for others.
+/// Applies `sndbuf-size` and `rcvbuf-size` before connecting. Like the kernel's DRBD, it overrides the system
+/// limits where permitted.
 fn set_buffers(socket: &Socket, options: SocketOptions) -> io::Result<()> {
-    // The system doubles what it is told here, for what it needs beside the bytes.
+    // The kernel doubles these values to allow for its own overhead.
     let (send, receive) = (options.send_buffer_bytes / 2, options.receive_buffer_bytes / 2);
     if send != 0 && rustix::net::sockopt::set_socket_send_buffer_size_force(socket, send as usize).is_err() {
         socket.set_send_buffer_size(send as usize)?;
@@ -178,10 +180,11 @@ fn set_buffers(socket: &Socket, options: SocketOptions) -> io::Result<()> {
     Ok(())
 }
 
-/// Begins to connect from one address to another; writable when decided.
+/// Starts a non-blocking connect from `local` to `peer`. The socket becomes writable when the attempt has
+/// finished.
 ///
 /// # Errors
-/// If it fails at once.
+/// If the attempt fails immediately.
 pub fn dial(local: SocketAddr, peer: SocketAddr, options: SocketOptions) -> io::Result<Socket> {
     let socket = new_socket(peer)?;
     set_buffers(&socket, options)?;
@@ -195,7 +198,7 @@ pub fn dial(local: SocketAddr, peer: SocketAddr, options: SocketOptions) -> io::
     }
 }
 
-/// Listens at an address.
+/// Creates a non-blocking listening socket on `local`.
 ///
 /// # Errors
 /// From bind(2) and listen(2).

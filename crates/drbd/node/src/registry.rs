@@ -1,4 +1,4 @@
-//! The daemon's resources, and what the tools' commands do to them.
+//! The daemon's table of resources, and the execution of drbdsetup's commands on them.
 
 mod creation;
 mod recovery;
@@ -28,7 +28,7 @@ use crate::resync_groups::ResyncGroups;
 use crate::worker::{self, Handle, OpenDisk, Outcome};
 use recovery::Recovery;
 
-/// `enum drbd_ret_code`, as far as the daemon itself refuses.
+/// The values of DRBD's `enum drbd_ret_code` that the daemon returns itself, without involving the engine.
 mod code {
     pub const DEVICE_IN_USE: i32 = -12;
     pub const LOCAL_ADDRESS: i32 = 102;
@@ -50,12 +50,13 @@ fn refused(code: i32, detail: impl std::fmt::Display) -> Refusal {
     Refusal { code, detail: detail.to_string() }
 }
 
+/// The part of a resource's state that commands change. Its lock serializes the commands on that resource.
 struct Configured {
     kept: KeptResource,
     fronts: BTreeMap<u32, Fronts>,
-    /// Minors whose meta-data said, when they were attached, that this node was Primary without a peer.
+    /// Minors whose meta-data showed at attach time that this node had been Primary without a peer.
     degraded: BTreeSet<u32>,
-    /// Minors whose last disk takes no discards.
+    /// Minors whose most recent backing device does not support discards.
     without_discard: BTreeSet<u32>,
 }
 
@@ -64,7 +65,8 @@ impl Configured {
         Self { kept, fronts: BTreeMap::new(), degraded: BTreeSet::new(), without_discard: BTreeSet::new() }
     }
 
-    /// As drbd.conf(5) has it: not where discards would have to be written as zeroes here.
+    /// Whether the minor offers discards. Following drbd.conf(5), it does not if they would have to be
+    /// written as zeroes locally.
     fn offers_discard(&self, minor: u32) -> bool {
         match self.kept.minors.get(&minor) {
             Some((_, Some(Command::Attach { options, .. }))) => {
@@ -75,21 +77,27 @@ impl Configured {
     }
 }
 
+/// A shared reference to one resource: its thread, configuration and takeover progress.
 #[derive(Clone)]
 struct Entry {
     worker: Handle,
     configured: Arc<Mutex<Configured>>,
     recovery: Arc<Recovery>,
-    /// The cluster limits until when it may write.
+    /// The resource may write only while it holds the cluster's write lease.
     has_permit: Arc<AtomicBool>,
 }
 
-/// All resources of this server.
+/// All resources of this node, shared by the control threads.
+///
+/// Commands on one resource are serialized by that resource's configuration lock, which may be held while
+/// waiting for a disk or the peer. Status requests and lease renewals therefore never wait for that lock.
+/// Every configuration change is also stored with the supervisor.
 pub struct Registry {
     run: PathBuf,
     keeper: Keeper,
     resources: Mutex<BTreeMap<String, Entry>>,
-    /// Resource and volume of each minor; apart from the resources, so that none waits for another's command.
+    /// The resource and volume of each minor. Has its own lock, so a lookup never waits for another
+    /// resource's command.
     minors: Mutex<BTreeMap<u32, (String, u16)>>,
     resync_groups: Arc<ResyncGroups>,
     journal: Arc<Journal>,
@@ -100,7 +108,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Registry {
-    /// No resource; fronts and sockets are made below `run`.
+    /// Creates an empty registry. Frontends and sockets will be created under `run`.
     pub fn new(run: PathBuf, keeper: Keeper) -> Self {
         Self {
             run,
@@ -112,7 +120,7 @@ impl Registry {
         }
     }
 
-    /// Executes a command of the tools.
+    /// Executes a command from the control socket and waits for its result.
     pub fn command(&self, command: Command) -> Response {
         let outcome = match command {
             Command::Status { resource: None } => return Response::Status(self.status()),
@@ -183,7 +191,7 @@ impl Registry {
         }
     }
 
-    /// All mirrors, for `lockstep status`.
+    /// Describes every volume for `lockstep status`.
     pub fn report(&self) -> Vec<observe::Subject> {
         let entries: Vec<Entry> = lock(&self.resources).values().cloned().collect();
         let subjects = |entry: &Entry| {
@@ -194,7 +202,8 @@ impl Registry {
         entries.iter().flat_map(subjects).collect()
     }
 
-    /// Takes none of the configurations' locks: a command that waits for a disk holds them.
+    /// Passes the cluster's write lease to every resource. Takes no configuration lock, because a command
+    /// that is waiting for a disk may hold one.
     fn permit(&self, until_ns: Option<u64>) -> Outcome {
         for (name, entry) in lock(&self.resources).iter() {
             if entry.has_permit.swap(until_ns.is_some(), Relaxed) != until_ns.is_some() {
@@ -205,20 +214,21 @@ impl Registry {
         Ok(Vec::new())
     }
 
-    /// The state of everything, sorted by name.
+    /// The status of every resource, sorted by name.
     pub fn status(&self) -> Vec<ResourceStatus> {
         let entries: Vec<Entry> = lock(&self.resources).values().cloned().collect();
         entries
             .into_iter()
             .filter_map(|entry| {
-                // Before the roles are read, so that a minor never seems to be a plain Secondary in between.
+                // Read this before the roles, so that a recovering minor never briefly appears as an ordinary
+                // Secondary.
                 let recovering: BTreeSet<u32> = entry.recovery.waiting();
                 let mut status = entry.worker.ask(worker::Command::Status)?;
                 status
                     .devices
                     .iter_mut()
                     .for_each(|device| device.is_recovering = recovering.contains(&device.minor));
-                // A command under way holds the configuration: then the paths are left out.
+                // If a running command holds the configuration lock, leave out the backing device paths.
                 if let Ok(configured) = entry.configured.try_lock() {
                     for device in &mut status.devices {
                         device.was_degraded = configured.degraded.contains(&device.minor);
@@ -234,7 +244,8 @@ impl Registry {
             .collect()
     }
 
-    /// What is configured, sorted by name. A disk that failed, or a peer that was left after a handshake, is no more.
+    /// The configuration of one resource or all, sorted by name. Omits disks that have failed and connections
+    /// that were dropped after a failed handshake.
     fn configurations(&self, resource: Option<&str>) -> Vec<Configuration> {
         let entries = lock(&self.resources).clone();
         let named = entries.into_iter().filter(|(name, _)| resource.is_none_or(|wanted| wanted == name));
@@ -289,7 +300,7 @@ impl Registry {
         Ok(outcome)
     }
 
-    /// Whether a resource is configured.
+    /// Whether no resource is configured.
     pub fn is_empty(&self) -> bool {
         lock(&self.resources).is_empty()
     }
@@ -363,7 +374,8 @@ impl Registry {
     fn detach(&self, minor: u32, force: bool) -> Outcome {
         let (entry, volume) = self.of_minor(minor)?;
         if force {
-            // Before the lock: who holds it may wait for this very disk.
+            // Force the detach before taking the lock: the command that holds it may be waiting for this
+            // disk.
             order(&entry.worker, Order::ForceDetach { volume }, None)?;
         }
         let mut configured = lock(&entry.configured);
@@ -379,7 +391,7 @@ impl Registry {
             return Ok(Vec::new());
         };
         for taken in self.configurations(None).into_iter().filter_map(|other| other.connection) {
-            // As the kernel: each connection has its own address at both ends.
+            // As in the kernel, two connections may share neither a local nor a peer address.
             if taken.local == local || taken.peer == peer {
                 let code = if taken.local == local { code::LOCAL_ADDRESS } else { code::PEER_ADDRESS };
                 return Err(refused(code, ""));
@@ -414,11 +426,14 @@ impl Registry {
             self.journal.close();
             Ok(Vec::new())
         } else {
-            Err(refused(code::RESOURCE_IN_USE, "resources are configured: `drbdadm down all` first"))
+            Err(refused(code::RESOURCE_IN_USE, "resources are configured: run `drbdadm down all` first"))
         }
     }
 
-    /// For the end of the daemon: brings every resource down; what is in use stays, and is named.
+    /// Takes down every resource before the daemon exits.
+    ///
+    /// # Errors
+    /// The names of the resources that stay up, each with its reason.
     pub fn down_all(&self) -> Result<(), String> {
         let names: Vec<String> = lock(&self.resources).keys().cloned().collect();
         let stay: Vec<String> = names
@@ -433,7 +448,8 @@ impl Registry {
         Ok(())
     }
 
-    /// Lets everything under way end, and gives way to a new worker under the fronts.
+    /// Stops accepting application I/O and waits for requests in flight, so that a new worker can take over
+    /// the frontends.
     fn upgrade(&self) -> Outcome {
         let entries: Vec<Entry> = lock(&self.resources).values().cloned().collect();
         for entry in &entries {
@@ -457,5 +473,5 @@ fn has_disk(worker: &Handle, volume: u16) -> bool {
 fn order(worker: &Handle, order: Order, disk: Option<(u16, OpenDisk)>) -> Outcome {
     worker
         .ask(|reply| worker::Command::Order { order, disk, reply })
-        .unwrap_or_else(|| Err(refused(code::INTERRUPTED, "the resource's thread has ended")))
+        .unwrap_or_else(|| Err(refused(code::INTERRUPTED, "the resource's thread has exited")))
 }

@@ -1,4 +1,4 @@
-//! Mirrors as `lockstep status` shows them.
+//! Translates the state of DRBD volumes into the subjects that `lockstep status` shows.
 
 use std::collections::BTreeSet;
 
@@ -7,15 +7,15 @@ use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use observe::text::bytes;
 use observe::{Kind, Progress, Subject, condition, metric};
 
-/// Describes the volumes of one resource.
+/// Builds and publishes the status of one resource's volumes.
 #[derive(Default)]
 pub struct Reporter {
-    /// Minors whose last handshake ended in a split brain. DRBD's state says only `StandAlone`.
+    /// Minors whose last handshake detected a split brain. DRBD's own state shows only `StandAlone`.
     pub split_brains: BTreeSet<u32>,
 }
 
 impl Reporter {
-    /// A subject for each volume.
+    /// Returns one status subject per volume.
     pub fn subjects(&mut self, resource: &ResourceStatus) -> Vec<Subject> {
         let devices = &resource.devices;
         self.split_brains
@@ -26,7 +26,7 @@ impl Reporter {
             .collect()
     }
 
-    /// Emits events for what has changed.
+    /// Publishes the current status, which emits an event for each change.
     pub fn publish(&mut self, resource: &ResourceStatus) {
         publish(&resource.name, self.subjects(resource));
     }
@@ -75,7 +75,7 @@ fn is_paused(device: &DeviceStatus) -> bool {
         || device.sync.is_some_and(|sync| sync.is_stalled)
 }
 
-/// Whether it is connected, and no resync is running or due.
+/// Whether the device is connected, with no resync running or pending.
 fn is_established(device: &DeviceStatus) -> bool {
     matches!(device.connection, C::Connected | C::VerifyS | C::VerifyT)
 }
@@ -117,7 +117,7 @@ fn check_replication(subject: &mut Subject, resource: &ResourceStatus, device: &
 fn check_disks(subject: &mut Subject, device: &DeviceStatus) {
     let DeviceStatus { disk, peer_disk, connection, role, .. } = *device;
     let reason = format!("this node's disk is {disk}, the peer's is {peer_disk}");
-    // Every `drbdadm up` and `down` passes through this state, which must not page anybody.
+    // Every `drbdadm up` and `down` passes through this state, so it must not raise a critical alert.
     let is_unused = disk < D::Inconsistent && role != Role::Primary && !connection.is_connected();
     if disk.max(peer_disk) < D::UpToDate && !is_unused {
         subject.raise(&condition::MIRROR_NO_DATA, reason);

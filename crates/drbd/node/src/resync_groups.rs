@@ -1,4 +1,4 @@
-//! Resyncs of different resources take turns where they share a disk or a wire: `resync-after`.
+//! Applies `resync-after` across resources, so that resyncs that share a disk or a network link run in turn.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,12 +11,13 @@ use crate::worker::{Command, Handle};
 #[derive(Debug, Default)]
 struct Inner {
     order: ResyncOrder,
-    /// Who has a minor, and as which volume.
+    /// The resource thread and volume number of each minor.
     owners: BTreeMap<u32, (Handle, u16)>,
 }
 
 impl Inner {
-    /// While the order is locked, so that nobody hears an older word after a newer one.
+    /// Sends the pause and resume notices. Runs under the lock, so that a resource never receives an older
+    /// notice after a newer one.
     fn tell(&self, notices: Vec<Notice>) {
         for Notice { minor, waits } in notices {
             if let Some((worker, volume)) = self.owners.get(&minor) {
@@ -26,7 +27,7 @@ impl Inner {
     }
 }
 
-/// The order of the resyncs of all resources of this server, and the way to each.
+/// The `resync-after` dependencies of all minors on this node, shared by the resource threads.
 #[derive(Debug, Default)]
 pub struct ResyncGroups(Mutex<Inner>);
 
@@ -35,12 +36,12 @@ impl ResyncGroups {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A device is made.
+    /// Registers a new minor and the thread that serves it.
     pub fn join(&self, minor: u32, worker: &Handle, volume: u16) {
         self.lock().owners.insert(minor, (worker.clone(), volume));
     }
 
-    /// It is no more.
+    /// Unregisters a minor and resumes the resyncs that were waiting for it.
     pub fn leave(&self, minor: u32) {
         let mut inner = self.lock();
         inner.owners.remove(&minor);
@@ -48,10 +49,10 @@ impl ResyncGroups {
         inner.tell(notices);
     }
 
-    /// Its resyncs come after those of another, or after nobody's.
+    /// Sets or clears the minor whose resync must finish before that of `minor`.
     ///
     /// # Errors
-    /// See [`ResyncOrder::depend`].
+    /// If the engine rejects the dependency, for example because it would form a cycle.
     pub fn depend(&self, minor: u32, after: Option<u32>) -> Result<(), Refusal> {
         let mut inner = self.lock();
         let notices = inner.order.depend(minor, after)?;
@@ -59,7 +60,7 @@ impl ResyncGroups {
         Ok(())
     }
 
-    /// A device stands otherwise than before.
+    /// Records a minor's new resync state and pauses or resumes the minors that depend on it.
     pub fn stands(&self, minor: u32, standing: Standing) {
         let mut inner = self.lock();
         let notices = inner.order.stands(minor, standing);

@@ -1,8 +1,8 @@
-//! The one place where a resource waits: for operations at disks, and for the readiness of everything else.
+//! The single point at which a resource's thread waits for disk completions and descriptor readiness.
 //!
-//! Descriptors are watched by an epoll instance: closing a descriptor ends its watch, whereas a poll in an io_uring would keep
-//! it open. Reads, writes and flushes go through io_uring where the kernel grants it, and to threads otherwise. Zeroing and
-//! discards always go to threads.
+//! Descriptors are watched with epoll, because closing a descriptor ends its watch, whereas an io_uring poll
+//! would keep it open. Reads, writes and flushes use io_uring if the kernel permits it, and a thread pool
+//! otherwise. Zeroing and discards always use a thread pool.
 
 mod disk;
 #[cfg(test)]
@@ -28,28 +28,24 @@ pub use disk::Disk;
 use disk::Transfer;
 use uring::Uring;
 
-/// Descriptors reported in one turn at most; the others come in the next.
+/// Maximum number of ready descriptors reported by one wait. The rest are reported by the next.
 const EVENTS_PER_TURN: usize = 64;
 
-/// Key of the eventfd by which threads say that a call has ended.
+/// The epoll key of the eventfd through which the disk threads signal completions.
 const THREADS: u64 = u64::MAX;
 
-/// A longer timeout would need epoll_pwait2(2) of Linux 5.11.
+/// Longest single wait. A much longer timeout would need epoll_pwait2(2), which requires Linux 5.11.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
-/// What of a descriptor is watched.
+/// The readiness events to watch a descriptor for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Interest {
-    /// That it can be read.
     pub readable: bool,
-    /// That it can be written.
     pub writable: bool,
 }
 
 impl Interest {
-    /// Only reading.
     pub const READ: Self = Self { readable: true, writable: false };
-    /// Only writing.
     pub const WRITE: Self = Self { readable: false, writable: true };
 
     fn flags(self) -> EventFlags {
@@ -60,21 +56,21 @@ impl Interest {
     }
 }
 
-/// What a wait brought.
+/// An event returned by [`Reactor::wait`].
 #[derive(Debug)]
 pub enum Completion {
-    /// A disk has ended an operation.
+    /// A disk operation has finished.
     Disk {
-        /// Which.
         token: DiskToken,
-        /// The buffer of a read.
+        /// A successful read returns its buffer.
         outcome: Result<Option<Buffer>, IoFault>,
     },
-    /// The descriptor of this key is ready, and is reported again as long as it is.
+    /// The descriptor registered under this key is ready. Level-triggered: it is reported until it is no
+    /// longer ready.
     Ready(u64),
 }
 
-/// The index of an entry, and how many bytes its call has transferred.
+/// The index of a finished operation's entry, and the number of bytes that its system call transferred.
 type Ended = (usize, io::Result<usize>);
 
 enum Entry {
@@ -82,7 +78,7 @@ enum Entry {
     Disk { token: DiskToken, disk: Rc<Disk>, op: DiskOp, done_bytes: usize },
 }
 
-/// The way from the disks' threads to the ring.
+/// The channel through which disk threads deliver results and wake the reactor.
 #[derive(Clone)]
 struct Results {
     sender: Sender<Ended>,
@@ -91,14 +87,17 @@ struct Results {
 
 impl Results {
     fn send(&self, ended: Ended) {
-        // The ring may be gone before a call that hung ends.
+        // The reactor may have been dropped while this call was hanging.
         if self.sender.send(ended).is_ok() {
             let _ = rustix::io::write(&*self.wake, &1_u64.to_ne_bytes());
         }
     }
 }
 
-/// The ring and what is under way on it.
+/// Submits disk operations, watches descriptors, and waits for both. Belongs to one thread.
+///
+/// The reactor owns the buffer of each operation until the operation completes, and reissues partial or
+/// interrupted transfers.
 pub struct Ring {
     uring: Option<Uring>,
     epoll: OwnedFd,
@@ -106,12 +105,12 @@ pub struct Ring {
     from_threads: Receiver<Ended>,
     entries: Vec<Entry>,
     free: Option<usize>,
-    /// Room for what a wait brings, used again and again.
+    /// Scratch space that is reused by every wait.
     events: Vec<epoll::Event>,
     ended: Vec<Ended>,
 }
 
-/// What hangs in a disk outlives the ring: the kernel may still write to its bytes, or read them.
+/// Leaks the buffers of unfinished operations, because the kernel may still read or write them.
 impl Drop for Ring {
     fn drop(&mut self) {
         for entry in self.entries.drain(..) {
@@ -123,13 +122,13 @@ impl Drop for Ring {
 }
 
 impl Ring {
-    /// A ring for the calling thread.
+    /// Creates a reactor for the calling thread.
     ///
     /// # Errors
-    /// If the kernel grants no more descriptors.
+    /// If the epoll instance or the eventfd cannot be created.
     pub fn new() -> io::Result<Self> {
         let uring: Option<Uring> = Uring::new()
-            .inspect_err(|error| tracing::info!(%error, "io_uring is not available; threads do the disk I/O"))
+            .inspect_err(|error| tracing::info!(%error, "io_uring is not available; using threads for disk I/O"))
             .ok();
         let epoll: OwnedFd = epoll::create(CreateFlags::CLOEXEC)?;
         let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
@@ -170,7 +169,7 @@ impl Ring {
         entry
     }
 
-    /// Gives an operation to a disk.
+    /// Starts a disk operation. [`wait`](Self::wait) reports its completion under `token`.
     pub fn disk(&mut self, token: DiskToken, disk: Rc<Disk>, op: DiskOp) {
         let index = self.insert(Entry::Disk { token, disk, op, done_bytes: 0 });
         self.issue(index);
@@ -205,14 +204,14 @@ impl Ring {
             }
         };
         if let Err(error) = queued {
-            // A lack of threads is no fault of the disk: the holder starts a new worker process.
-            tracing::error!(%error, "no thread for disk I/O");
+            // Running out of threads is not a disk error. Abort, so that the supervisor starts a new worker.
+            tracing::error!(%error, "cannot start a thread for disk I/O; aborting the worker");
             logging::flush();
             std::process::abort();
         }
     }
 
-    /// Watches a descriptor until it is closed or `forget`.
+    /// Watches a descriptor until it is closed or passed to [`unwatch`](Self::unwatch).
     ///
     /// # Errors
     /// From epoll_ctl(2).
@@ -220,7 +219,7 @@ impl Ring {
         Ok(epoll::add(&self.epoll, fd, EventData::new_u64(key), interest.flags())?)
     }
 
-    /// Watches for something else from now on.
+    /// Changes the events that a watched descriptor is reported for.
     ///
     /// # Errors
     /// From epoll_ctl(2).
@@ -228,7 +227,7 @@ impl Ring {
         Ok(epoll::modify(&self.epoll, fd, EventData::new_u64(key), interest.flags())?)
     }
 
-    /// Watches no longer.
+    /// Stops watching a descriptor.
     ///
     /// # Errors
     /// From epoll_ctl(2).
@@ -236,10 +235,10 @@ impl Ring {
         Ok(epoll::delete(&self.epoll, fd)?)
     }
 
-    /// Submits what is queued, and waits until something ends or the time is up.
+    /// Submits the queued operations and waits for a completion, a ready descriptor or the timeout.
     ///
     /// # Errors
-    /// Of io_uring_enter(2) and epoll_wait(2), beside interruption.
+    /// From io_uring_enter(2) and epoll_wait(2), except for `EINTR`.
     pub fn wait(&mut self, timeout: Option<Duration>, out: &mut Vec<Completion>) -> io::Result<()> {
         let mut ended: Vec<Ended> = std::mem::take(&mut self.ended);
         self.events.clear();
@@ -252,7 +251,7 @@ impl Ring {
             None => self.poll(timeout.unwrap_or(TIMEOUT_MAX).min(TIMEOUT_MAX))?,
         }
         if self.events.iter().any(|event| event.data.u64() == THREADS) {
-            // Before the results are taken, so that a later one wakes the ring again.
+            // Reset the eventfd before draining the channel, so that a later result wakes the reactor again.
             let _ = rustix::io::read(&*self.results.wake, &mut [0; 8]);
             ended.extend(self.from_threads.try_iter());
         }
@@ -274,7 +273,8 @@ impl Ring {
         }
     }
 
-    /// A call has ended. None: it was interrupted or done in part, and is issued again.
+    /// Handles the result of a system call. Returns `None` if the call was interrupted or partial and has
+    /// been reissued.
     fn completed(&mut self, index: usize, result: io::Result<usize>) -> Option<Completion> {
         let Entry::Disk { op, done_bytes, .. } = &mut self.entries[index] else { return None };
         let due_bytes: usize = match op {
@@ -287,7 +287,7 @@ impl Ring {
                 Ok(false)
             }
             Err(error) => Err(error),
-            // The end of the device.
+            // The transfer reached the end of the device.
             Ok(0) if *done_bytes < due_bytes => Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(bytes) => {
                 *done_bytes += bytes;
@@ -301,7 +301,7 @@ impl Ring {
         let Entry::Disk { token, op, .. } = self.remove(index) else { return None };
         let outcome = match (is_done, op) {
             (Err(error), _) => {
-                tracing::error!(%error, "an operation at the backing device failed");
+                tracing::error!(%error, "I/O error on the backing device");
                 Err(IoFault)
             }
             (Ok(_), DiskOp::Read { buffer, .. }) => Ok(Some(buffer)),

@@ -1,9 +1,10 @@
-//! The role that each command needs, and what lower roles do not see.
+//! Access control on the control socket: the role that each command requires, and the secrets hidden from
+//! lower roles.
 
 use control::{Access, Role};
 use drbd_engine::admin::{Command, Response};
 
-/// Who may give `command`.
+/// The lowest role that may run `command`.
 pub fn access(command: &Command) -> Access {
     use Command::*;
     let role = match command {
@@ -24,7 +25,7 @@ pub fn access(command: &Command) -> Access {
         | ResumeIo { .. }
         | GiveUp { .. }
         | Permit { .. } => Role::Admin,
-        // These name paths and peers, or take away what only an administrator can bring back.
+        // These specify paths and peers, or remove what only an administrator can restore.
         NewResource { .. }
         | ResourceOptions { .. }
         | NewMinor { .. }
@@ -43,7 +44,7 @@ pub fn access(command: &Command) -> Access {
     Access { role, is_periodic: matches!(command, Permit { .. }) }
 }
 
-/// `response` as a client of `role` may see it.
+/// Hides the shared secrets in `response` from clients below the admin role.
 pub fn redacted(mut response: Response, role: Role) -> Response {
     if let (Response::Configuration(resources), true) = (&mut response, role < Role::Admin) {
         let connections = resources.iter_mut().filter_map(|resource| resource.connection.as_mut());

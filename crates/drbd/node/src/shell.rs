@@ -1,4 +1,5 @@
-//! Executes what the engine wants done, over ports: the same code serves a resource and its simulation.
+//! Executes the engine's actions through the [`Ports`] trait, so that the daemon and the simulator run the
+//! same code.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -19,7 +20,7 @@ use drbd_format::wire::{Agreed, Packet};
 
 use crate::incoming::{Incoming, Received};
 
-/// Names an operation that was given to a disk.
+/// Identifies a submitted disk operation: the engine's tag, and whether it concerns data or meta-data.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct DiskToken(pub u64);
 
@@ -35,33 +36,29 @@ impl DiskToken {
     }
 }
 
-/// Which of a volume's devices.
+/// Selects a volume's data device or meta-data device.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Area {
-    /// The data.
     Data,
-    /// The meta-data, on the same device if they are internal.
+    /// With internal meta-data, this is the same device as `Data`.
     Meta,
 }
 
-/// Part of a shared buffer.
+/// A byte range of a reference-counted buffer.
 #[derive(Clone, Debug)]
 pub struct Chunk {
-    /// The bytes.
     pub buffer: Rc<Buffer>,
-    /// First byte.
     pub offset: usize,
-    /// Number of bytes.
     pub len: usize,
 }
 
 impl Chunk {
-    /// The bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.buffer[self.offset..self.offset + self.len]
     }
 
-    /// The whole buffer, without a copy if nobody else has it.
+    /// Returns the chunk's bytes as an owned buffer. Copies them unless the chunk is the only reference to a
+    /// whole buffer.
     pub fn into_buffer(self) -> Buffer {
         match Rc::try_unwrap(self.buffer) {
             Ok(buffer) if self.offset == 0 && self.len == buffer.len() => buffer,
@@ -70,79 +67,75 @@ impl Chunk {
         }
     }
 
-    /// All of a buffer.
+    /// A chunk that covers all of `buffer`.
     pub fn whole(buffer: Buffer) -> Self {
         let len = buffer.len();
         Self { buffer: Rc::new(buffer), offset: 0, len }
     }
 }
 
-/// A change of a disk.
+/// An operation on a backing device. Offsets and lengths are in bytes.
 #[derive(Debug)]
 pub enum DiskOp {
-    /// Fill the buffer from this byte offset on.
+    /// Fills `buffer` from the device.
     Read {
-        /// Where.
         offset: u64,
-        /// As long as what is wanted.
         buffer: Buffer,
     },
-    /// Write from this byte offset on.
     Write {
-        /// Where.
         offset: u64,
-        /// What.
         data: Chunk,
-        /// Complete when stable.
+        /// Force unit access: complete only when the data is durable.
         fua: bool,
     },
-    /// Make stable what completed before.
+    /// Makes all completed writes durable.
     Flush,
-    /// Zero a range of bytes.
+    /// Makes a range read as zeroes.
     Zero {
-        /// Where.
         offset: u64,
-        /// How much.
         len: u64,
-        /// Space may be given back.
+        /// The device may deallocate the range.
         may_unmap: bool,
     },
 }
 
-/// What the shell needs of the world. Nothing here blocks; what ends later is reported to the shell.
+/// The clock, disks, network and frontends, as the [`Driver`] uses them. No method blocks; the implementation
+/// reports completions to the driver later.
 pub trait Ports {
-    /// The time.
+    /// The current monotonic time.
     fn now(&self) -> Instant;
-    /// Gives an operation to a disk; it ends with [`Shell::disk_done`].
+    /// Starts a disk operation. Its completion is reported to [`Driver::disk_done`].
     fn disk(&mut self, volume: u16, area: Area, token: DiskToken, op: DiskOp);
-    /// How large the disks of a volume are now; none without disks, or where that cannot be told.
+    /// The current sizes of a volume's devices, or `None` if it is diskless or they cannot be determined.
     fn measure(&mut self, volume: u16) -> Option<DiskSizes>;
-    /// The volume's disk is to be closed once its operations have ended.
+    /// Closes the volume's devices once their operations in flight have completed.
     fn drop_disk(&mut self, volume: u16);
-    /// Accept connections.
+    /// Starts accepting connections from `peer` on `local`.
     fn listen(&mut self, local: SocketAddr, peer: SocketAddr, sockets: SocketOptions);
-    /// No longer.
+    /// Closes the listening socket.
     fn stop_listening(&mut self);
-    /// Try to connect once: ends with [`Shell::opened`] or an [`Event::DialFailed`].
+    /// Starts one connection attempt. Success is reported to [`Driver::opened`], failure as an event for the
+    /// engine.
     fn dial(&mut self, local: SocketAddr, peer: SocketAddr, sockets: SocketOptions);
-    /// Queue bytes for a socket.
+    /// Queues an encoded packet and its payload on a socket.
     fn send(&mut self, socket: SocketId, head: Vec<u8>, data: Option<Chunk>);
-    /// Close a socket; with `drain` once its queue is sent.
+    /// Closes a socket. With `drain`, its queued data is sent first.
     fn close(&mut self, socket: SocketId, drain: bool);
-    /// Answer the front.
+    /// Completes an application request.
     fn complete(&mut self, volume: u16, request: FrontId, outcome: Result<Option<Chunk>, FrontFault>);
-    /// The device's size is known.
+    /// Reports the new size of a volume's DRBD device.
     fn resized(&mut self, volume: u16, sectors: u64);
-    /// Answer the administrator.
+    /// Returns the result of an administrative command: warnings, or a refusal.
     fn answer(&mut self, ticket: Ticket, outcome: Result<Vec<String>, Refusal>);
-    /// Others may have to wait with their resyncs, or no longer: they hear of it by an [`Event::ResyncWaits`].
+    /// Reports a minor's new resync state, which may pause or resume other minors through `resync-after`.
     fn stands(&mut self, minor: u32, standing: Standing);
-    /// Run a program; it ends with an [`Event::HandlerEnded`].
+    /// Starts a handler. Its exit status must be passed to the engine as an event.
     fn run_handler(&mut self, call: HandlerCall);
-    /// For the log.
+    /// Writes one of the engine's messages to the log.
     fn log(&mut self, level: Level, text: String);
 }
 
+/// A sequence of meta-data steps. Each step starts when all operations of the previous one have completed.
 #[derive(Debug)]
 struct Job {
     volume: u16,
@@ -151,31 +144,36 @@ struct Job {
     failed: bool,
 }
 
-/// The shell of one resource.
+/// Drives one resource's engine: passes events in and executes the resulting actions through `P`.
+///
+/// The driver owns all payload buffers, which the engine knows only by handle, and encodes and decodes
+/// packets. A volume's meta-data jobs run one at a time, in order; a failed job also fails those queued
+/// behind it.
 #[derive(Debug)]
 pub struct Shell<P> {
-    /// The decisions.
+    /// The state machine that makes all decisions.
     pub engine: Resource,
-    /// The world.
+    /// The real or simulated I/O.
     pub ports: P,
     layouts: HashMap<u16, Layout>,
     payloads: HashMap<Payload, Rc<Buffer>>,
     payloads_made: u64,
     jobs: HashMap<Tag, Job>,
-    /// A volume's jobs, the running one first: of two that write the same block the later must be the last.
+    /// Each volume's meta-data jobs, the running one first. They are serialized because two jobs may write
+    /// the same block.
     job_order: HashMap<u16, VecDeque<Tag>>,
     sockets: HashMap<SocketId, Incoming>,
-    /// Came with others in one piece, and the engine has enough to do: nothing more is read before it is taken.
+    /// A read request that was already buffered when the engine became busy. Its socket is not read until the
+    /// engine accepts it.
     waiting: Option<(SocketId, Received)>,
     agreed: Agreed,
     integrity: Integrity,
     events: VecDeque<Event>,
-    /// Room for the actions of a turn, used again and again.
+    /// Scratch space for the engine's actions, reused for every event.
     actions: Vec<Action>,
 }
 
 impl<P: Ports> Shell<P> {
-    /// Around an engine.
     pub fn new(engine: Resource, ports: P) -> Self {
         Self {
             engine,
@@ -194,12 +192,12 @@ impl<P: Ports> Shell<P> {
         }
     }
 
-    /// Where a volume's meta-data are; before its `Attach`.
+    /// Sets the position of a volume's meta-data. Must precede the `Attach` command.
     pub fn set_layout(&mut self, volume: u16, layout: Layout) {
         self.layouts.insert(volume, layout);
     }
 
-    /// Keeps bytes under a handle.
+    /// Stores a buffer and returns the handle by which the engine refers to it.
     pub fn keep(&mut self, buffer: Buffer) -> Payload {
         self.payloads_made += 1;
         let payload = Payload(Payload::FROM_SHELL | self.payloads_made);
@@ -212,17 +210,19 @@ impl<P: Ports> Shell<P> {
         self.payloads.len()
     }
 
-    /// A socket stands.
+    /// Registers a newly connected socket and notifies the engine.
     pub fn opened(&mut self, socket: SocketId, outgoing: bool) {
         self.sockets.insert(socket, Incoming::new(Agreed::NOTHING));
         self.handle(Event::Opened { socket, outgoing });
     }
 
-    /// Lets `read` put a socket's next bytes where they belong, and takes what is whole by then: how many bytes came and
-    /// whether they filled the space. None if the socket is closed or the engine has enough to do.
+    /// Calls `read` to receive a socket's next bytes, then passes all complete packets to the engine.
+    ///
+    /// Returns the byte count and whether the buffer was filled, or `None` if the socket is closed or the
+    /// engine is applying backpressure.
     ///
     /// # Errors
-    /// Those of `read`.
+    /// The error of `read`.
     pub fn receive(
         &mut self,
         socket: SocketId,
@@ -245,7 +245,7 @@ impl<P: Ports> Shell<P> {
     }
 
     fn take_packets(&mut self, socket: SocketId) {
-        // Packets are understood one at a time: each may change how the next is to be read.
+        // Decode one packet at a time, because handling it may change how the next one is decoded.
         loop {
             let Some(incoming) = self.sockets.get_mut(&socket) else { return };
             match incoming.next_packet() {
@@ -263,7 +263,7 @@ impl<P: Ports> Shell<P> {
         }
     }
 
-    /// Goes on with what came, as soon as the engine has less to do.
+    /// Delivers the deferred packet and those behind it, once the engine accepts data again.
     fn take_waiting(&mut self) {
         if self.waiting.as_ref().is_none_or(|(socket, _)| !self.wants(*socket)) {
             return;
@@ -291,7 +291,7 @@ impl<P: Ports> Shell<P> {
         self.handle(Event::Received { socket, volume, packet, payload });
     }
 
-    /// Looks how large the disks of a volume are, and tells the engine.
+    /// Queries the sizes of a volume's devices and reports them to the engine.
     pub fn measure(&mut self, volume: u16) {
         if let Some(sizes) = self.ports.measure(volume) {
             self.handle(Event::DiskMeasured { volume, sizes });
@@ -305,14 +305,14 @@ impl<P: Ports> Shell<P> {
         }
     }
 
-    /// A socket has ended.
+    /// Notifies the engine that a socket was closed by the peer or has failed.
     pub fn ended(&mut self, socket: SocketId) {
         if self.sockets.remove(&socket).is_some() {
             self.handle(Event::Closed { socket });
         }
     }
 
-    /// A disk is done with an operation; a read brings its buffer.
+    /// Handles the completion of a disk operation. A successful read supplies its buffer.
     pub fn disk_done(&mut self, token: DiskToken, outcome: Result<Option<Buffer>, IoFault>) {
         let tag = Tag(token.0 >> 1);
         if token.0 & DiskToken::META != 0 {
@@ -336,7 +336,7 @@ impl<P: Ports> Shell<P> {
         }
     }
 
-    /// Begins the next step of a meta-data job; the job ends with its last step or its first failure.
+    /// Starts the next step of a meta-data job. The job completes after its last step or its first failure.
     fn next_step(&mut self, tag: Tag) {
         let Some(job) = self.jobs.get_mut(&tag) else { return };
         let volume = job.volume;
@@ -348,7 +348,8 @@ impl<P: Ports> Shell<P> {
             let order = self.job_order.entry(volume).or_default();
             order.pop_front();
             if outcome.is_err() {
-                // What comes after relies on it: an activity log is not begun anew over bits that were not written.
+                // Later jobs depend on this one: the activity log must not be reset if bitmap bits were not
+                // written.
                 for later in order.iter() {
                     if let Some(job) = self.jobs.get_mut(later) {
                         job.failed = true;
@@ -366,7 +367,7 @@ impl<P: Ports> Shell<P> {
         };
         let token = DiskToken::meta(tag);
         match step {
-            // With external meta-data the two devices are flushed side by side.
+            // With external meta-data, the two devices are flushed in parallel.
             MetaStep::Flush => {
                 job.outstanding = 2;
                 self.ports.disk(volume, Area::Data, token, DiskOp::Flush);
@@ -387,7 +388,7 @@ impl<P: Ports> Shell<P> {
         }
     }
 
-    /// The meta-data of a disk that is let go are of no use any more; those of the next one must not wait for it.
+    /// Fails the meta-data jobs of a detached disk, so that those of the next disk do not wait behind them.
     fn give_up_jobs(&mut self, volume: u16) {
         for tag in self.job_order.remove(&volume).unwrap_or_default() {
             self.jobs.remove(&tag);
@@ -395,7 +396,7 @@ impl<P: Ports> Shell<P> {
         }
     }
 
-    /// One event and everything that follows from it at once.
+    /// Passes an event to the engine and executes all actions and events that follow immediately.
     pub fn handle(&mut self, event: Event) {
         self.events.push_back(event);
         self.run();
@@ -423,8 +424,8 @@ impl<P: Ports> Shell<P> {
         Some(Chunk { buffer, offset: slice.offset as usize, len: slice.len as usize })
     }
 
-    /// Looks at bytes for the engine: what it learns of them is bounded, and so is the time, by the requests it has under
-    /// way.
+    /// Computes or compares a digest, or tests for zeroes, on behalf of the engine. Runs inline; the work is
+    /// bounded by the engine's limit on requests in flight.
     fn inspect(&mut self, data: Option<Slice>, question: Question) -> Finding {
         let chunk = data.and_then(|slice| self.chunk(slice));
         match question {
@@ -482,7 +483,8 @@ impl<P: Ports> Shell<P> {
             Action::Send { socket, volume, packet, data } => {
                 let data = data.and_then(|slice| self.chunk(slice));
                 let bytes = data.as_ref().map_or(0, |chunk| chunk.len);
-                // The bytes are ours alone, whoever wrote them: nobody changes them between digest and wire.
+                // The buffer is a private copy, so the application cannot change it between computing the
+                // digest and sending.
                 let digest = match (self.integrity.sent, &data) {
                     (Some(alg), Some(chunk)) if packet.is_protected() => alg.of(chunk.bytes()),
                     _ => Vec::new(),
@@ -509,7 +511,7 @@ impl<P: Ports> Shell<P> {
                 self.ports.close(socket, drain);
             }
             Action::Complete { volume, request, outcome } => {
-                // A read's bytes go to the front for good, so that it can have them without a copy.
+                // The frontend takes ownership of a read's buffer, which avoids a copy.
                 let outcome = outcome.map(|slice| slice.and_then(|slice| self.take_chunk(slice)));
                 self.ports.complete(volume, request, outcome);
             }
@@ -544,7 +546,7 @@ pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     words.iter().all(|word| u128::from_ne_bytes(*word) == 0) && rest.iter().all(|&byte| byte == 0)
 }
 
-/// Where a block of meta-data goes, and its bytes.
+/// Encodes a meta-data block and returns it with its byte offset on the meta-data device.
 fn place(layout: &Layout, block: MetaBlock) -> (u64, Buffer) {
     match block {
         MetaBlock::SuperBlock(superblock) => (layout.md_offset_bytes, Buffer::copy_of(&superblock.encode())),
@@ -554,7 +556,7 @@ fn place(layout: &Layout, block: MetaBlock) -> (u64, Buffer) {
         }
         MetaBlock::BitmapPage { page, bytes } => {
             let offset = u64::from(page) * 4096;
-            assert!(offset + 4096 <= layout.bm_bytes, "page {page} is beyond the bitmap's place");
+            assert!(offset + 4096 <= layout.bm_bytes, "page {page} is outside the bitmap area");
             (layout.bm_offset_bytes + offset, Buffer::copy_of(&bytes[..]))
         }
     }

@@ -1,4 +1,4 @@
-//! The thread of one resource: front, engine, disks and peer in one loop.
+//! The thread of one resource: a single event loop for its frontends, engine, disks and peer connection.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
@@ -33,10 +33,10 @@ use crate::resync_groups::ResyncGroups;
 use crate::ring::{Completion, Disk, Interest, Ring};
 use crate::shell::{Area, Chunk, DiskOp, DiskToken, Ports, Shell};
 
-/// Bytes read from one socket in a turn, so that the other sources get theirs.
+/// Maximum bytes read from one socket per loop iteration, so that other event sources are not starved.
 const READ_BYTES_PER_TURN: usize = 4 << 20;
 
-/// Keys of descriptors in the ring.
+/// The keys under which descriptors are registered with the reactor.
 mod key {
     pub const COMMANDS: u64 = 0;
     pub const LISTENER: u64 = 1;
@@ -46,102 +46,85 @@ mod key {
     pub const KIND: u64 = 0xffff_ffff << 32;
 }
 
-/// Devices of a volume.
+/// The open backing devices of a volume.
 #[derive(Debug)]
 pub struct OpenDisk {
-    /// The data.
     pub data: OwnedFd,
-    /// The meta-data, if they are on another device.
+    /// The meta-data device, if the meta-data is external.
     pub meta: Option<OwnedFd>,
-    /// Where they are.
+    /// The position of the meta-data on its device.
     pub layout: Layout,
 }
 
-/// How an order ended.
+/// The result of an administrative command: warnings on success, or a refusal.
 pub type Outcome = Result<Vec<String>, Refusal>;
 
-/// What other threads ask of the worker.
-#[allow(clippy::large_enum_variant, reason = "a person's orders: one at a time, moved once")]
+/// A message from another thread to a resource's thread.
+#[allow(clippy::large_enum_variant, reason = "administrative commands are rare and moved only once")]
 pub enum Command {
-    /// Add a volume.
+    /// Adds a volume. Replies false if the volume or the minor already exists.
     AddVolume {
-        /// Number within the resource.
         volume: u16,
-        /// Number of the device.
         minor: u32,
-        /// Answer.
         reply: Sender<bool>,
     },
-    /// Forget a volume; answered whether it could be.
+    /// Removes a volume. Replies false if it is still in use.
     RemoveVolume {
-        /// Number within the resource.
         volume: u16,
-        /// Answer.
         reply: Sender<bool>,
     },
-    /// An order for the engine; a disk to go with an attach.
+    /// Passes an administrative command to the engine.
     Order {
-        /// What.
         order: Order,
-        /// The devices of an attach.
+        /// For an attach, the volume number and its open devices.
         disk: Option<(u16, OpenDisk)>,
-        /// Answer.
         reply: Sender<Outcome>,
     },
-    /// Serve a front from now on.
+    /// Starts serving a frontend.
     AddFront {
-        /// Of which volume.
         volume: u16,
-        /// Number by which it is taken away again.
+        /// Identifies the frontend in a later `RemoveFrontend`.
         number: u32,
-        /// The front.
         front: Box<dyn Front + Send>,
-        /// Answered when it is served.
+        /// Receives a message once the frontend is being served.
         reply: Sender<()>,
     },
-    /// The loop device of a volume takes over the size of its file, from now on when that changes.
+    /// Registers the object that updates a volume's loop device whenever the volume is resized.
     SizeLoop {
-        /// Of which volume.
         volume: u16,
-        /// How.
         sizer: LoopSizer,
     },
-    /// Serve it no longer; answered with the front once nothing of it is under way.
+    /// Stops serving a frontend. Replies with the frontend once its requests in flight have completed.
     RemoveFront {
-        /// Which.
         number: u32,
-        /// Answer.
         reply: Sender<Option<Box<dyn Front + Send>>>,
     },
-    /// A program of the administrator has ended.
+    /// A handler has exited with the code `status`.
     HandlerEnded {
-        /// Which.
         run: HandlerRun,
-        /// Its exit code.
         status: u8,
     },
-    /// Resyncs that come before a volume's run, or no longer do.
+    /// Pauses or resumes a volume's resync because of `resync-after`.
     ResyncWaits {
-        /// Number within the resource.
         volume: u16,
-        /// It has to wait.
         waits: bool,
     },
-    /// Until when the cluster lets this server write, as nanoseconds of `CLOCK_BOOTTIME`.
+    /// Sets the expiry of the cluster's write lease, in nanoseconds of `CLOCK_BOOTTIME`. `None` means that no
+    /// lease is required.
     Permit(Option<u64>),
-    /// State.
+    /// Requests the resource's status.
     Status(Sender<ResourceStatus>),
-    /// The same for `lockstep status`.
+    /// Requests the status subjects for `lockstep status`.
     Report(Sender<Vec<observe::Subject>>),
-    /// Write changes of the state there from now on.
+    /// Makes the thread append its state changes to this log.
     Tell(Arc<Journal>),
-    /// Take nothing more from the fronts; answered when nothing of theirs is under way.
+    /// Stops accepting application I/O. Replies when no request is in flight.
     Drain(Sender<()>),
-    /// End the thread; the sender is dropped when it has ended.
+    /// Stops the thread. The sender is dropped once the disks are closed.
     Stop(Sender<()>),
 }
 
-/// The way to a worker.
+/// Sends commands to a resource's thread and wakes it.
 #[derive(Clone, Debug)]
 pub struct Handle {
     commands: Sender<Command>,
@@ -149,14 +132,14 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Gives a command; false: the worker is gone.
+    /// Sends a command without waiting. Returns false if the thread has exited.
     pub fn send(&self, command: Command) -> bool {
         let sent = self.commands.send(command).is_ok();
         let _ = rustix::io::write(&*self.wake, &1_u64.to_ne_bytes());
         sent
     }
 
-    /// Ends the thread, and returns when it has ended and its disks are closed.
+    /// Stops the thread and waits until it has closed its disks.
     pub fn stop(&self) {
         let (ended, wait) = channel();
         if self.send(Command::Stop(ended)) {
@@ -164,12 +147,12 @@ impl Handle {
         }
     }
 
-    /// Takes nothing more from the fronts, and returns when nothing of theirs is under way.
+    /// Stops accepting application I/O and waits for the requests in flight.
     pub fn drain(&self) {
         let _ = self.ask(Command::Drain);
     }
 
-    /// Gives a command and waits for its answer.
+    /// Sends a command and waits for its reply. Returns `None` if the thread drops the reply channel.
     pub fn ask<R>(&self, command: impl FnOnce(Sender<R>) -> Command) -> Option<R> {
         let (reply, answer) = channel();
         if !self.send(command(reply)) {
@@ -191,7 +174,7 @@ struct Files {
     meta: Option<Rc<Disk>>,
 }
 
-/// A connection attempt under way.
+/// An outgoing connection attempt in progress.
 struct Dialling {
     socket: Socket,
     since: Clock,
@@ -204,9 +187,10 @@ impl Dialling {
     }
 }
 
-/// What the shell sees of this thread.
+/// The real implementation of [`Ports`]: the disks, sockets and frontends of one resource.
 struct World {
-    /// By the clock that goes on while the machine is suspended: what was permitted before has run out then.
+    /// The start time on `CLOCK_BOOTTIME`. That clock counts time in suspend, so a write lease expires during
+    /// a suspend.
     started_ns: u64,
     ring: Ring,
     disks: HashMap<u16, Files>,
@@ -216,19 +200,20 @@ struct World {
     listening: Option<(SocketAddr, SocketAddr, SocketOptions)>,
     dialling: Option<Dialling>,
     fronts: BTreeMap<u32, ServedFront>,
-    /// What tells the loop device of a volume its size.
+    /// For each volume, the object that updates its loop device's size.
     sizers: HashMap<u16, LoopSizer>,
     requests: HashMap<FrontId, (u32, RequestId)>,
     requests_made: u64,
     tickets: HashMap<Ticket, Sender<Outcome>>,
     tickets_made: u64,
-    /// Ended at once: reported after the turn.
+    /// Disk operations that completed without I/O. They are reported in the next loop iteration, to avoid
+    /// re-entering the driver.
     ended: VecDeque<(DiskToken, Result<(), IoFault>)>,
     dial_failed: bool,
     reporter: Reporter,
     handlers: Handlers,
     resync_groups: Arc<ResyncGroups>,
-    /// The way to this thread, for those that wait for handlers.
+    /// This thread's own handle, through which the handler threads report exit codes.
     handle: Handle,
 }
 
@@ -247,7 +232,7 @@ impl Ports for World {
             return self.ended.push_back((token, Err(IoFault)));
         };
         let file = match (area, &files.meta) {
-            // One device: its flush as data device counts for both.
+            // With internal meta-data, the flush of the data device covers both.
             (Area::Meta, None) if matches!(op, DiskOp::Flush) => {
                 return self.ended.push_back((token, Ok(())));
             }
@@ -266,7 +251,7 @@ impl Ports for World {
     }
 
     fn drop_disk(&mut self, volume: u16) {
-        // Operations under way keep the device open.
+        // Operations in flight keep the device open.
         self.disks.remove(&volume);
     }
 
@@ -287,7 +272,7 @@ impl Ports for World {
                 self.dialling = Some(Dialling { socket, since: Clock::now(), patience });
             }
             Err(error) => {
-                tracing::debug!(%local, %peer, %error, "cannot dial");
+                tracing::debug!(%local, %peer, %error, "cannot connect to the peer");
                 self.dial_failed = true;
             }
         }
@@ -327,20 +312,21 @@ impl Ports for World {
             served.front.resize(sectors * units::SECTOR_BYTES);
         }
         let Some(sizer) = self.sizers.get(&volume).cloned() else { return };
-        // It asks the file below, which this thread serves.
+        // Resizing the loop device queries the FUSE file, which this thread serves, so it needs another
+        // thread.
         let spawned = std::thread::Builder::new().name("size".to_owned()).spawn(move || {
             if let Err(error) = sizer.take_size() {
-                tracing::warn!(%error, "a device keeps its size until it is opened anew");
+                tracing::warn!(%error, "cannot resize the loop device; it keeps its old size until the next promotion");
             }
         });
         if let Err(error) = spawned {
-            tracing::error!(%error, "a device keeps its size until it is opened anew");
+            tracing::error!(%error, "cannot resize the loop device; it keeps its old size until the next promotion");
         }
     }
 
     fn answer(&mut self, ticket: Ticket, outcome: Outcome) {
         if let Some(reply) = self.tickets.remove(&ticket) {
-            // Who asked may have gone meanwhile.
+            // The requesting thread may have stopped waiting.
             let _ = reply.send(outcome);
         }
     }
@@ -368,18 +354,18 @@ impl Ports for World {
 /// The environment variable that names the highest version of DRBD's protocol to offer.
 const PROTOCOL_MAX_VARIABLE: &str = "LOCKSTEP_PROTOCOL_MAX";
 
-/// What it says; none if it is not set, or is no version that is spoken here.
+/// Reads the protocol limit from the environment. Returns `None` if it is unset or not a supported version.
 fn protocol_max() -> Option<u32> {
     let text = std::env::var(PROTOCOL_MAX_VARIABLE).ok()?;
     let version = text.parse().ok().filter(|version| (PROTOCOL_MIN..=PROTOCOL_MAX).contains(version));
     if version.is_none() {
         let name = PROTOCOL_MAX_VARIABLE;
-        tracing::warn!("{name} is {text:?}, which is not between {PROTOCOL_MIN} and {PROTOCOL_MAX}");
+        tracing::warn!("{name} is {text:?}, which is not between {PROTOCOL_MIN} and {PROTOCOL_MAX}; ignoring it");
     }
     version
 }
 
-/// A resource's loop.
+/// The event loop of one resource. Other threads reach it only through a [`ThreadHandle`].
 pub struct Worker {
     shell: Shell<World>,
     commands: Receiver<Command>,
@@ -387,7 +373,7 @@ pub struct Worker {
     draining: Vec<Sender<()>>,
     stopping: Option<Sender<()>>,
     journal: Option<Arc<Journal>>,
-    /// `Resource::state_digest` when the journal was told last.
+    /// The engine's state digest at the last entry in the event log.
     told: u64,
 }
 
@@ -395,20 +381,20 @@ impl Worker {
     /// Starts the thread of a resource.
     ///
     /// # Errors
-    /// If the kernel grants no descriptor or thread.
+    /// If a descriptor or the thread cannot be created.
     pub fn spawn(name: &str, resync_groups: Arc<ResyncGroups>) -> io::Result<Handle> {
         let (sender, commands) = channel();
         let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
         let handle = Handle { commands: sender, wake };
         let own = handle.clone();
-        let entropy = Box::new(|bytes: &mut [u8]| getrandom::fill(bytes).expect("the system has randomness"));
+        let entropy = Box::new(|bytes: &mut [u8]| getrandom::fill(bytes).expect("getrandom(2) succeeds"));
         let mut engine = Resource::new(name, entropy);
         if let Some(protocol_max) = protocol_max() {
             engine.limit_protocol(protocol_max);
         }
         let (ready, started) = channel();
         std::thread::Builder::new().name(format!("drbd-{name}")).spawn(move || {
-            // The ring belongs to the thread that submits to it.
+            // An io_uring must be created by the thread that submits to it.
             let worker = Ring::new().map(|ring| Self::new(engine, ring, commands, own, resync_groups));
             match worker {
                 Ok(worker) => {
@@ -467,7 +453,7 @@ impl Worker {
 
     fn run(mut self) {
         if let Err(error) = self.shell.ports.ring.watch(key::COMMANDS, &*self.wake, Interest::READ) {
-            tracing::error!(%error, "commands cannot be watched");
+            tracing::error!(%error, "cannot watch the command channel; stopping the resource's thread");
             return;
         }
         let mut completions = Vec::new();
@@ -479,8 +465,9 @@ impl Worker {
             self.tell_changes();
             let timeout = self.timeout();
             if let Err(error) = self.shell.ports.ring.wait(timeout, &mut completions) {
-                // Without its ring the resource can do nothing: the holder starts a new worker process.
-                tracing::error!(%error, "cannot wait for I/O");
+                // The resource cannot work without its reactor. Abort, so that the supervisor starts a new
+                // worker.
+                tracing::error!(%error, "cannot wait for I/O; aborting the worker");
                 logging::flush();
                 std::process::abort();
             }
@@ -493,7 +480,7 @@ impl Worker {
             self.tick();
         }
         let ended = self.stopping.take();
-        // Closes the disks, which others wait for.
+        // Close the disks before the waiting thread is released.
         drop(self);
         drop(ended);
     }
@@ -509,7 +496,7 @@ impl Worker {
         }
     }
 
-    /// Reports what ended at once, until nothing is left, and sends what is queued.
+    /// Delivers immediate completions and flushes the sockets until neither produces more work.
     fn settle(&mut self) {
         loop {
             if let Some((token, outcome)) = self.shell.ports.ended.pop_front() {
@@ -522,7 +509,7 @@ impl Worker {
         }
     }
 
-    /// True: a socket broke, which may have led to more.
+    /// Sends queued data. Returns true if the engine was notified of anything, since it may have queued more.
     fn flush_sockets(&mut self) -> bool {
         let (mut broken, mut news) = (Vec::new(), Vec::new());
         let corks = self.shell.engine.corks();
@@ -552,7 +539,8 @@ impl Worker {
         self.shell.ended(SocketId(id));
     }
 
-    /// Watches what is to be watched in the present state.
+    /// Opens the listener if it is wanted, and updates each socket's epoll interest to match the engine's
+    /// state.
     fn arm(&mut self) {
         let world = &mut self.shell.ports;
         if let Some((local, _, sockets)) = world.listening
@@ -564,7 +552,7 @@ impl Worker {
             });
             match listener {
                 Ok(listener) => world.listener = Some(listener),
-                Err(error) => tracing::warn!(%local, %error, "cannot listen; trying again"),
+                Err(error) => tracing::warn!(%local, %error, "cannot listen for the peer; retrying"),
             }
         }
         let wants_data = self.shell.engine.wants_data();
@@ -595,7 +583,7 @@ impl Worker {
         [engine, dial, listen].into_iter().flatten().min()
     }
 
-    /// What time brings.
+    /// Fires the timeouts of the connection attempt and of the engine.
     fn tick(&mut self) {
         let world = &mut self.shell.ports;
         if world.dialling.as_ref().is_some_and(|dialling| dialling.time_left().is_zero()) {
@@ -635,7 +623,7 @@ impl Worker {
             let Ok((socket, from)) = listener.accept() else { return };
             let from = from.as_socket();
             if from.map(|a| a.ip()) != Some(peer.ip()) {
-                tracing::warn!(?from, "a connection from an address that is not the peer's was refused");
+                tracing::warn!(?from, "refused a connection from an address that is not the peer's");
                 continue;
             }
             self.connected(socket, false);
@@ -660,10 +648,10 @@ impl Worker {
         let world = &mut self.shell.ports;
         world.sockets_made += 1;
         let id = world.sockets_made;
-        // A dialled socket was watched while it connected.
+        // An outgoing socket is still registered from its connection attempt.
         let _ = world.ring.forget(&socket);
         if let Err(error) = world.ring.watch(key::SOCKET | id, &socket, Interest::READ) {
-            tracing::error!(%error, "a connection cannot be watched");
+            tracing::error!(%error, "cannot watch the peer's socket; dropping the connection");
             if outgoing {
                 self.shell.handle(Event::DialFailed);
             }
@@ -700,7 +688,7 @@ impl Worker {
         }
         let volume = served.volume;
         if let Err(error) = served.front.poll(&mut requests) {
-            tracing::error!(%error, "a front has ended");
+            tracing::error!(%error, "a device's frontend failed and is no longer served");
             self.shell.ports.fronts.remove(&number);
             return;
         }
@@ -722,18 +710,18 @@ impl Worker {
         }
     }
 
-    /// What a turn has completed is answered at once, in as few calls as the fronts can.
+    /// Sends the replies completed in this loop iteration, batched per frontend.
     fn send_answers(&mut self) {
         for served in self.shell.ports.fronts.values_mut() {
             served.front.send_answers();
         }
     }
 
-    /// Gives back fronts that were asked for and have nothing under way.
+    /// Replies to `Drain` and `RemoveFrontend` commands whose requests have all completed.
     fn let_fronts_go(&mut self) {
         let world = &mut self.shell.ports;
         if world.requests.is_empty() {
-            // Draining goes on until the process ends; who waits is told once.
+            // Draining lasts until the process exits. The waiting thread reads only the first reply.
             for reply in &self.draining {
                 let _ = reply.send(());
             }
@@ -801,7 +789,7 @@ impl Worker {
                 self.shell.ports.sizers.insert(volume, sizer);
             }
             Command::AddFront { volume, number, mut front, reply } => {
-                // What made it has asked for the size a while ago, or a worker that is gone has.
+                // The size may have changed since the frontend was created, possibly by a previous worker.
                 let status = self.shell.engine.status();
                 let sectors =
                     status.devices.iter().find(|d| d.volume == volume).map_or(0, |d| d.size_sectors);
@@ -811,8 +799,8 @@ impl Worker {
                 if let Err(error) =
                     self.shell.ports.ring.watch(key::FRONT | u64::from(number), front.as_fd(), Interest::READ)
                 {
-                    // Without an answer the asker knows that it is not served.
-                    tracing::error!(%error, "a front cannot be watched");
+                    // Dropping `reply` shows the caller that the frontend is not served.
+                    tracing::error!(%error, "cannot watch a device's frontend; it is not served");
                     return;
                 }
                 let served = ServedFront { volume, front, under_way: 0, leaving: None };
@@ -841,7 +829,8 @@ impl Worker {
             }
             Command::Status(reply) => {
                 let status = self.shell.engine.status();
-                // Asked twice a second for /proc/drbd, which catches what time alone changes: an expired permit, a stalled resync.
+                // Status is polled twice a second for /proc/drbd, which also publishes changes caused by time
+                // alone: an expired write lease or a stalled resync.
                 self.shell.ports.reporter.publish(&status);
                 let _ = reply.send(status);
             }

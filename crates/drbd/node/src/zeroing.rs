@@ -1,7 +1,8 @@
-//! Makes a range of a backing device read as zeroes, and gives its space back where that is allowed.
+//! Makes a range of a backing device read as zeroes, and deallocates it where that is allowed.
 //!
-//! A loop device passes discards and requests for zeroes on in the same form, and the two replicas must stay equal. So a
-//! discarded range always reads as zeroes afterwards, whatever the disk makes of a discard.
+//! A loop device forwards discards and write-zeroes requests in the same form, and the two replicas must stay
+//! identical. A discarded range must therefore always read as zeroes, regardless of how the disk implements
+//! discards.
 
 use std::fs::File;
 use std::io;
@@ -17,31 +18,33 @@ use rustix::ioctl::{Opcode, Setter};
 
 use crate::shell::is_zero;
 
-/// Bytes that are read or written at once.
+/// Size of each read or write when zeroes have to be written explicitly.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// A shorter discard is always read back: these are the ones that disks tend to ignore. The engine issues no longer ones.
+/// Discards shorter than this are always verified by reading, because disks tend to ignore small ones. The
+/// engine issues no longer discards.
 const TRUSTED_BYTES: u64 = EXTENT_SECTORS * units::SECTOR_BYTES;
 
-/// Size of the block that shows whether discards leave zeroes.
+/// Size of the block used to test whether discarded blocks read as zeroes.
 const PROBE_BYTES: usize = 4096;
 
-/// What a file system gives back of a file at once.
+/// The granularity at which a file system is assumed to punch holes.
 const FILE_BLOCK_BYTES: u64 = 4096;
 
-/// linux/fs.h: `_IO(0x12, 119)`.
+/// The ioctl that discards a byte range (`_IO(0x12, 119)` in linux/fs.h).
 const BLKDISCARD: Opcode = 0x1277;
 
-/// The units in which a disk gives space back.
+/// The granularity and alignment with which a disk deallocates space.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Granules {
     bytes: u64,
-    /// Where the first one begins.
+    /// Byte offset of the first granule (`discard_alignment`).
     offset: u64,
 }
 
 impl Granules {
-    /// Those of a block device or a file; none if it takes no discards.
+    /// Determines the discard granularity of a block device or a file. Returns `None` if it does not support
+    /// discards.
     pub fn of(file: &File) -> Option<Self> {
         let found = file.metadata().ok()?;
         if !found.file_type().is_block_device() {
@@ -55,7 +58,7 @@ impl Granules {
                 .parse()
                 .ok()
         };
-        // A partition has the queue of its disk.
+        // A partition uses the queue limits of its parent disk.
         let limit =
             |name: &str| number(&format!("queue/{name}")).or_else(|| number(&format!("../queue/{name}")));
         limit("discard_max_bytes").filter(|&bytes| bytes != 0)?;
@@ -63,7 +66,7 @@ impl Granules {
         Some(Self { bytes, offset: number("discard_alignment").unwrap_or(0) % bytes })
     }
 
-    /// The size of one.
+    /// The size of one granule.
     pub fn bytes(self) -> u64 {
         self.bytes
     }
@@ -76,25 +79,25 @@ impl Granules {
     }
 }
 
-/// The calls that zeroing is made of. All of them block.
+/// The blocking disk operations that zeroing uses. Tests implement it in memory.
 pub trait Medium {
-    /// The units of `discard`; none where there is no such command.
+    /// The granularity of `discard`, or `None` if discards are not supported.
     fn granules(&self) -> Option<Granules>;
-    /// Tells the disk that whole granules are no longer needed.
+    /// Discards a range of whole granules.
     fn discard(&self, range: &Range<u64>) -> io::Result<()>;
-    /// Has the disk zero a range without being sent the bytes; `EOPNOTSUPP` if it cannot.
+    /// Has the disk zero a range without transferring data. Fails with `EOPNOTSUPP` if it cannot.
     fn offload(&self, range: &Range<u64>, may_unmap: bool) -> io::Result<()>;
-    /// Fills `into`.
+    /// Reads exactly `into.len()` bytes at `offset`.
     fn read(&self, into: &mut [u8], offset: u64) -> io::Result<()>;
-    /// Writes all of `from`.
+    /// Writes all of `from` at `offset`.
     fn write(&self, from: &[u8], offset: u64) -> io::Result<()>;
-    /// Makes earlier writes stable.
+    /// Makes earlier writes durable.
     fn flush(&self) -> io::Result<()>;
 }
 
 impl Medium for File {
     fn granules(&self) -> Option<Granules> {
-        // In a file, a hole gives the space back.
+        // A regular file needs no discard, because punching a hole deallocates the space.
         Granules::of(self).filter(|_| self.metadata().is_ok_and(|found| found.file_type().is_block_device()))
     }
 
@@ -123,11 +126,11 @@ impl Medium for File {
     }
 }
 
-/// What is known of one disk's discards.
+/// Zeroes ranges of one disk, and caches what it has learned about the disk's discards.
 #[derive(Debug, Default)]
 pub struct Zeroing {
     granules: OnceLock<Option<Granules>>,
-    /// Whether a block with data read as zeroes after a discard.
+    /// The probe's result: whether a block that held data read as zeroes after a discard.
     discards_leave_zeroes: OnceLock<bool>,
 }
 
@@ -135,7 +138,7 @@ impl Zeroing {
     /// Zeroes `range`. With `may_unmap`, its whole granules are discarded.
     ///
     /// # Errors
-    /// From the disk.
+    /// If the disk reports an I/O error.
     pub fn zero(&self, disk: &impl Medium, range: Range<u64>, may_unmap: bool) -> io::Result<()> {
         let granules: Option<Granules> = *self.granules.get_or_init(|| disk.granules());
         let Some(whole) = granules.filter(|_| may_unmap).and_then(|granules| granules.within(&range)) else {
@@ -151,11 +154,11 @@ impl Zeroing {
         }
     }
 
-    /// Discards whole granules; whether they are known to read as zeroes now.
+    /// Discards whole granules. Returns whether they are now known to read as zeroes.
     fn discard(&self, disk: &impl Medium, range: &Range<u64>) -> io::Result<bool> {
         let is_long: bool = range.end - range.start >= TRUSTED_BYTES;
         let known: Option<bool> = self.discards_leave_zeroes.get().copied();
-        // A full thin pool takes no probe, and needs the discard all the more.
+        // A full thin pool rejects the probe's write, but must still get the discard.
         let is_probe: bool = is_long && known.is_none() && put_data(disk, range.start).is_ok();
         disk.discard(range)?;
         if is_probe {
@@ -171,7 +174,7 @@ impl Zeroing {
     }
 }
 
-/// Sees to it that the block at `offset`, which is about to be discarded, holds something other than zeroes.
+/// Ensures that the block at `offset`, which is about to be discarded, holds non-zero data.
 fn put_data(disk: &impl Medium, offset: u64) -> io::Result<()> {
     let mut block = Buffer::new(PROBE_BYTES);
     disk.read(&mut block, offset)?;
@@ -201,7 +204,7 @@ fn zero_without_discard(disk: &impl Medium, range: &Range<u64>, may_unmap: bool)
     }
 }
 
-/// Writes zeroes only where something else is, so that thin storage does not fill up.
+/// Writes zeroes only over blocks that hold data, so that thin-provisioned storage does not fill up.
 fn overwrite_data(disk: &impl Medium, range: &Range<u64>) -> io::Result<()> {
     let mut buffer = Buffer::new(PIECE_BYTES as usize);
     for (offset, len) in pieces(range) {
@@ -215,7 +218,7 @@ fn overwrite_data(disk: &impl Medium, range: &Range<u64>) -> io::Result<()> {
                 };
                 found
             }
-            // A write may well repair what cannot be read.
+            // Writing may repair an unreadable block.
             Err(_) => (0, len / block::ALIGNMENT_BYTES),
         };
         let data: Range<usize> = first * block::ALIGNMENT_BYTES..len.min((last + 1) * block::ALIGNMENT_BYTES);
@@ -239,7 +242,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const GRANULES: Granules = Granules { bytes: 64 << 10, offset: 4096 };
 
-    /// A disk without a command for zeroing, as dm-thin and most SATA SSDs are.
+    /// An in-memory disk without a write-zeroes command, like dm-thin and most SATA SSDs.
     struct Memory {
         bytes: RefCell<Vec<u8>>,
         granules: Option<Granules>,

@@ -1,4 +1,4 @@
-//! drbdadm as a program of its own: what tests run.
+//! drbdadm as a standalone executable, for tests.
 
 fn main() -> std::process::ExitCode {
     drbd_tools::drbdadm(std::env::args_os().skip(1).collect())

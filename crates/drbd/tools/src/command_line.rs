@@ -1,8 +1,8 @@
-//! What drbdadm, drbdsetup and drbdmeta have in common on their command lines: options from the tables as arguments of
-//! clap's, and mistakes in the original's words.
+//! Command-line parsing shared by drbdadm, drbdsetup and drbdmeta: builds clap arguments from the option
+//! tables, and words errors as drbd-utils does.
 //!
-//! As with getopt_long(3), options may stand anywhere, take their value after `=` or as the next word, and may be cut
-//! short as long as it is clear which is meant.
+//! As with getopt_long(3), options may appear anywhere, take their value after `=` or as the next argument,
+//! and may be abbreviated if that is unambiguous.
 
 use std::io::{self, BufRead, Read};
 
@@ -15,13 +15,13 @@ use drbd_conf::options::{Kind, OptionDef};
 use crate::drbdadm::setup_option::{self, SetupOption};
 use crate::drbdsetup::verbs::{Extra, Form, Verb};
 
-/// What an option with `yes` or `no` has without either.
+/// The value that clap stores for a yes/no option given without a value.
 const BARE: &str = "";
 
-/// Our addition to `--shared-secret`.
+/// Lockstep's alternative to `--shared-secret`, which reads the secret from a file.
 const SECRET_FILE: &str = "shared-secret-file";
 
-/// A command of which the arguments are yet to be said.
+/// Creates a clap command with getopt-like settings and no arguments yet.
 pub fn command(name: &'static str) -> Command {
     Command::new(name)
         .no_binary_name(true)
@@ -33,12 +33,12 @@ pub fn command(name: &'static str) -> Command {
         .styles(Styles::plain())
 }
 
-/// An option that takes `yes`, `no` or nothing.
+/// Makes `arg` accept `=yes`, `=no` or no value.
 fn yes_no(arg: Arg) -> Arg {
     arg.num_args(0..=1).require_equals(true).default_missing_value(BARE).value_name("yes|no")
 }
 
-/// An option of drbd.conf.
+/// The command-line argument for a drbd.conf option.
 fn argument(option: &'static OptionDef) -> Arg {
     let arg = Arg::new(option.name).long(option.name).aliases(option.name_83).help(option_help::help(option));
     match option.kind {
@@ -52,10 +52,10 @@ fn argument(option: &'static OptionDef) -> Arg {
     }
 }
 
-/// `--force` of `primary` in 8.3.
+/// DRBD 8.3's names for `primary --force`.
 const FORCE_83: [&str; 2] = ["overwrite-data-of-peer", "do-what-I-say"];
 
-/// An option that only a command line has.
+/// The argument for an option that exists only on the command line, not in drbd.conf.
 pub fn extra_argument(extra: &Extra) -> Arg {
     let former = FORCE_83.into_iter().filter(|_| extra.name == "force");
     let arg = Arg::new(extra.name).long(extra.name).aliases(former).help(extra.help);
@@ -67,7 +67,7 @@ pub fn extra_argument(extra: &Extra) -> Arg {
     }
 }
 
-/// The options of drbd.conf that a command of drbdsetup's takes.
+/// The arguments for the drbd.conf options that a drbdsetup command accepts.
 pub fn option_arguments(verb: &'static Verb) -> impl Iterator<Item = Arg> {
     let from_file = |secret: &OptionDef| {
         Arg::new(SECRET_FILE).long(SECRET_FILE).value_name("FILE").value_hint(ValueHint::FilePath).conflicts_with(secret.name)
@@ -76,9 +76,9 @@ pub fn option_arguments(verb: &'static Verb) -> impl Iterator<Item = Arg> {
     verb.options().map(argument).chain(verb.options().filter(|option| option.is_secret()).map(from_file))
 }
 
-/// The first line of a file, or of standard input for `-`.
+/// Reads the first line of a file, or of standard input if `path` is `-`.
 fn read_secret(path: &str) -> io::Result<String> {
-    /// Far above the longest secret, which is checked later.
+    /// Bounds the read. The much lower limit on a secret's length is checked later.
     const LINE_BYTES_MAX: u64 = 4096;
     let source: Box<dyn Read> =
         if path == "-" { Box::new(io::stdin()) } else { Box::new(std::fs::File::open(path)?) };
@@ -87,12 +87,12 @@ fn read_secret(path: &str) -> io::Result<String> {
         .ok_or_else(|| io::Error::other("the first line is empty; it must be the secret"))
 }
 
-/// All that it takes beside its words.
+/// All options of a drbdsetup command, without its positional arguments.
 pub fn arguments(verb: &'static Verb) -> Vec<Arg> {
     verb.extras.iter().map(extra_argument).chain(option_arguments(verb)).collect()
 }
 
-/// A line for each option, as the original's help has them, with what it is for.
+/// Formats one help line per option, in the layout of drbd-utils.
 pub fn options_text(options: &[Arg]) -> String {
     let name = |arg: &Arg| {
         let takes = match (arg.get_action(), arg.is_require_equals_set()) {
@@ -107,10 +107,10 @@ pub fn options_text(options: &[Arg]) -> String {
     options.iter().map(|arg| format!("  {:width$}  {}\n", name(arg), help(arg))).collect()
 }
 
-/// The options of drbd.conf that were given to a command, in the order of the command line.
+/// The drbd.conf options given to a command, in command-line order.
 ///
 /// # Errors
-/// A value is none; what to print.
+/// If a value is invalid or the secret file cannot be read.
 pub fn settings(verb: &'static Verb, matches: &ArgMatches) -> Result<Vec<SetupOption>, String> {
     let mut found = Vec::new();
     for option in verb.options() {
@@ -128,10 +128,10 @@ pub fn settings(verb: &'static Verb, matches: &ArgMatches) -> Result<Vec<SetupOp
     Ok(found.into_iter().map(|(_, option)| option).collect())
 }
 
-/// Whether an option that takes `yes`, `no` or nothing says yes. False also if the command does not have it.
+/// Whether a yes/no option was given as `yes` or without a value. False if the command has no such option.
 ///
 /// # Errors
-/// It says something else; what to print.
+/// If the value is neither `yes` nor `no`.
 pub fn is_yes(matches: &ArgMatches, name: &str) -> Result<bool, String> {
     match matches.try_get_one::<String>(name).ok().flatten().map(String::as_str) {
         Some(BARE | "yes") => Ok(true),
@@ -140,16 +140,16 @@ pub fn is_yes(matches: &ArgMatches, name: &str) -> Result<bool, String> {
     }
 }
 
-/// Whether an option that takes nothing is there. False also if the command does not have it.
+/// Whether a flag was given. False if the command has no such flag.
 pub fn is_given(matches: &ArgMatches, name: &str) -> bool {
     matches.try_get_one::<bool>(name).ok().flatten().copied().unwrap_or(false)
 }
 
-/// What is wrong with a command line, and what was perhaps meant.
+/// Formats a clap error like getopt_long(3), adding a suggestion if there is one.
 pub fn mistake(error: &clap::Error) -> String {
     let context = |kind| error.get(kind).map(ToString::to_string);
     let option = context(ContextKind::InvalidArg).unwrap_or_default();
-    // `--name <VALUE>`: the name is enough.
+    // Keep only the name of `--name <VALUE>`.
     let name = option.split([' ', '=', '[']).next().unwrap_or_default();
     let value = context(ContextKind::InvalidValue).unwrap_or_default();
     let wrong = match error.kind() {

@@ -1,4 +1,4 @@
-//! The personality `drbdadm`.
+//! `drbdadm`: loads and checks the configuration, selects resources, and runs the command on them.
 
 pub mod cli;
 mod execute;
@@ -28,16 +28,16 @@ use execute::Executor;
 use select::{Selected, select};
 use verb::Verb;
 
-/// Exit status of a command line that cannot be understood, or names what is not configured (`E_USAGE`).
+/// Exit status for an invalid command line or an unknown resource (`E_USAGE`).
 const EXIT_USAGE: u8 = 1;
 
-/// The configuration where no other is named.
+/// The configuration file used without `--config-file`.
 const CONFIG_DEFAULT: &str = "/etc/drbd.conf";
 
-/// Exit status of a configuration with mistakes (`E_CONFIG_INVALID`).
+/// Exit status for an invalid configuration (`E_CONFIG_INVALID`).
 const EXIT_CONFIGURATION: u8 = 10;
 
-/// Runs drbdadm with the arguments after its name.
+/// Runs drbdadm. `args` excludes the program name.
 pub fn drbdadm(args: Vec<OsString>) -> ExitCode {
     let cli = match cli::parse(args) {
         Parsed::Run(cli) => cli,
@@ -53,7 +53,7 @@ pub fn drbdadm(args: Vec<OsString>) -> ExitCode {
     ExitCode::from(run(&cli).unwrap_or_else(|status| status))
 }
 
-/// The name of this machine, as `uname -n` says it.
+/// This machine's name, as printed by `uname -n`.
 fn node_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
@@ -77,7 +77,7 @@ fn run(cli: &Cli) -> Result<u8, u8> {
     }
     let mut config = loaded.map_err(|invalid| {
         eprint!("{}", invalid.render(has_colour()));
-        // As the original: what cannot be read is no configuration with mistakes.
+        // As in drbd-utils, an unreadable file is an execution error rather than an invalid configuration.
         if std::fs::File::open(&path).is_ok() { EXIT_CONFIGURATION } else { execute::EXIT_EXECUTION }
     })?;
     for warning in &config.warnings {
@@ -133,7 +133,8 @@ fn run(cli: &Cli) -> Result<u8, u8> {
     outcome
 }
 
-/// What a script runs does not fail because of a resource that was deleted and is still named (`no_tty`).
+/// Resolves the resource names in `resync-after` to minors. A missing resource is fatal only on a terminal,
+/// so that scripts survive a deleted resource (upstream: `no_tty`).
 fn name_minors(config: &mut Config, node: &str) -> Result<(), u8> {
     let missing = effective::name_minors(config, node);
     for finding in &missing {
@@ -143,7 +144,7 @@ fn name_minors(config: &mut Config, node: &str) -> Result<(), u8> {
     if missing.is_empty() || is_script { Ok(()) } else { Err(EXIT_CONFIGURATION) }
 }
 
-/// No configuration has a proxy section here, so all resources are somebody else's.
+/// Fails `proxy-up` and `proxy-down` as drbd-utils does without a proxy section. DRBD Proxy is not supported.
 fn refuse_proxy(cli: &Cli, selected: &[Selected<'_>], node: &str) -> u8 {
     if cli.resources == ["all"] {
         eprintln!("WARN: no normal resources defined for this host ({node})!?");
@@ -154,14 +155,14 @@ fn refuse_proxy(cli: &Cli, selected: &[Selected<'_>], node: &str) -> u8 {
     EXIT_USAGE
 }
 
-/// Prints what a verb for scripts says about one resource; false if this is no such verb.
+/// Prints the output of an `sh-*` command for one resource. Returns false for any other command.
 fn print_about(cli: &Cli, plan: &plan::Plan<'_>, selected: Selected<'_>) -> bool {
     let text = shell::about_one(cli.verb, plan, selected);
     print!("{}", text.as_deref().unwrap_or_default());
     text.is_some()
 }
 
-/// A command about everything in the configuration.
+/// Runs a command that applies to the whole configuration and ignores resource names.
 fn about_all(cli: &Cli, config: &Config, node: &str) -> Result<u8, u8> {
     if !cli.resources.is_empty() {
         eprintln!("This command will ignore resource names!");
@@ -178,8 +179,8 @@ fn about_all(cli: &Cli, config: &Config, node: &str) -> Result<u8, u8> {
     }
 }
 
-/// Two primaries that lose each other both go on writing, unless one is kept from it: the next connection finds a split
-/// brain, and one of them loses what it wrote.
+/// Warns about `allow-two-primaries` without fencing. Two disconnected primaries both keep writing, which
+/// ends in a split brain and the loss of one node's writes.
 fn warn_of_two_primaries(resource: &Resource, node: &str) {
     let last = |settings: &[Setting], name: &str| {
         settings.iter().rfind(|setting| setting.option.name == name).map(|setting| setting.value.clone())
@@ -191,13 +192,13 @@ fn warn_of_two_primaries(resource: &Resource, node: &str) {
         |volume: &Volume| last(&volume.disk_options, "fencing").is_none_or(|policy| policy == "dont-care");
     if resource.host(node).is_some_and(|host| host.volumes.iter().any(unfenced)) {
         let name = &resource.name.text;
-        eprintln!("WARNING: {name} allows two primaries, and neither is fenced when they lose each other:");
-        eprintln!("WARNING: both go on writing then, and what one of them wrote will be thrown away.");
+        eprintln!("WARNING: {name} allows two primaries, but has no fencing for when they disconnect:");
+        eprintln!("WARNING: both would keep writing, and one node's writes would have to be discarded.");
         eprintln!("  = help: `fencing resource-and-stonith;` in the disk section, and a fence-peer handler");
     }
 }
 
-/// What contradicts itself is done by no command.
+/// Prints the configuration's inconsistencies. Fails if any is an error, whatever the command.
 fn check_consistency(config: &Config, node: &str) -> Result<(), u8> {
     let findings = consistency::findings(config, node);
     for finding in &findings {
@@ -206,7 +207,8 @@ fn check_consistency(config: &Config, node: &str) -> Result<(), u8> {
     if findings.iter().all(Diagnostic::is_warning) { Ok(()) } else { Err(EXIT_CONFIGURATION) }
 }
 
-/// A secret that others may read is none: the files of the configuration that hold one are looked at.
+/// Warns about world-readable configuration files that contain a shared secret, or fails if `is_required` is
+/// set.
 fn check_privacy(config: &Config, is_required: bool) -> Result<(), u8> {
     let nets = config.resources.iter().map(|r| &r.sections.net).chain(config.common.iter().map(|c| &c.net));
     let mut said = Vec::new();
@@ -218,7 +220,7 @@ fn check_privacy(config: &Config, is_required: bool) -> Result<(), u8> {
         }
         said.push(path);
         let level = if is_required { "error" } else { "warning" };
-        eprintln!("{level}: {} holds a shared-secret, and everybody may read it", path.display());
+        eprintln!("{level}: {} holds a shared-secret, and is world-readable", path.display());
         eprintln!("  = help: chmod o-rwx {}", path.display());
     }
     if is_required && !said.is_empty() { Err(EXIT_CONFIGURATION) } else { Ok(()) }
@@ -236,7 +238,8 @@ fn has_colour() -> bool {
     std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none()
 }
 
-/// An address of ours that this machine does not have would make us wait for the peer for ever.
+/// Checks that this machine has each resource's local address. Otherwise the resource would wait for its peer
+/// forever.
 fn verify_addresses(config: &Config, selected: &[Selected<'_>], node: &str) -> Result<(), u8> {
     let mut is_valid = true;
     for resource in selected.iter().map(|selected| selected.resource) {
@@ -291,7 +294,8 @@ mod tests {
     use super::{select, shell};
     use drbd_conf::{effective, load};
 
-    /// What drbdadm 9.22 for 8.4 printed with `-d` for each verb on `node` (tests/conf/README.md).
+    /// Compares each command's dry run on `node` with the recorded output of drbdadm 9.22 for DRBD 8.4
+    /// (tests/conf/README.md).
     fn check_dry_runs(name: &str, calls: &str, option: Option<&str>, node: &str) {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conf");
         let golden = std::fs::read_to_string(directory.join(format!("{calls}.dry-run"))).unwrap();
@@ -317,13 +321,13 @@ mod tests {
         assert_eq!(checked, 31);
     }
 
-    /// Configurations that were drawn at random, before the original where it is installed.
+    /// Compares dry runs of randomly generated configurations with drbd-utils, if it is installed.
     #[test]
     fn generated_configurations_mean_the_originals_calls() {
         const ORIGINAL: &str = "/lib/drbd/drbdadm-84";
         if !Path::new(ORIGINAL).exists() {
             eprintln!(
-                "skip generated_configurations_mean_the_originals_calls: needs {ORIGINAL} (package drbd-utils)"
+                "skip generated_configurations_match_drbd_utils: needs {ORIGINAL} (package drbd-utils)"
             );
             return;
         }
@@ -349,7 +353,7 @@ mod tests {
         }
     }
 
-    /// The original prints them.
+    /// Replaces shared secrets, which drbd-utils prints and Lockstep hides.
     fn without_secrets(text: &str) -> String {
         const OPTION: &str = "--shared-secret=";
         let hidden = |word: &str| match word.strip_prefix(OPTION) {
@@ -360,7 +364,7 @@ mod tests {
         lines.map(|line| line.split(' ').map(hidden).collect::<Vec<_>>().join(" ")).collect()
     }
 
-    /// What drbdadm printed for each `sh-` verb, not as a dry run.
+    /// Compares the output of each `sh-*` command with the recorded output of drbd-utils.
     #[test]
     fn scripts_are_told_what_the_original_tells_them() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conf");

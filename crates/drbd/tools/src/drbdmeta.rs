@@ -1,4 +1,5 @@
-//! The personality `drbdmeta`: meta-data of a device that nobody uses, by device instead of by resource.
+//! `drbdmeta`: inspects and changes the meta-data of a detached device, addressed by path rather than by
+//! resource.
 
 use std::ffi::OsString;
 use std::io::{self, BufWriter};
@@ -15,7 +16,7 @@ use crate::meta_disk::{self, EXIT_DEVICE, Failed, MetaDisk, NewMetaData, generat
 use crate::session::Session;
 
 /// Inspect and change the metadata of a detached DRBD device
-// The operands are optional here because `run` reports missing ones in the original's words.
+// The operands are optional here because `run` reports missing ones in the wording of drbd-utils.
 #[derive(Parser)]
 #[command(name = "drbdmeta", no_binary_name = true, args_override_self = true, allow_negative_numbers = true)]
 #[command(override_usage = "drbdmeta [OPTIONS] <MINOR> <FORMAT> <DEVICE> <INDEX> <COMMAND> [ARGUMENTS]...")]
@@ -28,7 +29,7 @@ struct CommandLine {
     device: Option<String>,
     /// internal, flex-external, or the number of a 128 MiB slot
     index: Option<String>,
-    /// What to do
+    /// The operation to perform
     #[arg(value_parser = Keywords::of(COMMANDS))]
     command: Option<String>,
     /// The command's arguments
@@ -37,15 +38,15 @@ struct CommandLine {
     options: Options,
 }
 
-/// The definition of the command line.
+/// The clap definition of drbdmeta, for the manual page and completions.
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// Exit status of a command line that cannot be understood.
+/// Exit status for an invalid command line.
 const EXIT_USAGE: u8 = 20;
 
-/// Runs drbdmeta with the arguments after its name.
+/// Runs drbdmeta. `args` excludes the program name.
 pub fn drbdmeta(args: Vec<OsString>) -> ExitCode {
     let misused = |wrong: &str| {
         eprintln!("drbdmeta: {wrong}\ntry 'drbdmeta --help'");
@@ -88,7 +89,7 @@ struct Options {
 }
 
 impl Options {
-    /// The activity log's size that is asked for; none: not said.
+    /// The requested activity log geometry, or `None` if neither option was given.
     fn al(self) -> Option<AlSize> {
         let stripe_size_4k = self.al_stripe_size_kib.map_or(AlSize::DEFAULT.stripe_size_4k, |kib| kib / 4);
         let stripes = self.al_stripes.unwrap_or(AlSize::DEFAULT.stripes);
@@ -97,7 +98,7 @@ impl Options {
     }
 }
 
-/// drbdmeta's own limit: what its buffer holds.
+/// The largest activity log, in 4 KiB blocks, that upstream's drbdmeta accepts (the size of its buffer).
 const AL_BLOCKS_MAX: u64 = 1024;
 
 fn check_al(options: &Options, command: &str) -> Result<(), Failed> {
@@ -146,7 +147,7 @@ fn run(words: &[&str], options: &Options) -> Result<(), Failed> {
         return Err(refuse(&format!("Unknown command '{command}'.")));
     };
     check_al(options, command)?;
-    // `create-md` of version 9 has a number of peers, which version 8 ignores, as the original does.
+    // DRBD 9's `create-md` takes a number of peers, which is ignored for format v08, as in drbd-utils.
     if arguments.len() > usize::from(row.takes_value()) {
         eprintln!("Ignoring additional arguments");
     }
@@ -160,7 +161,7 @@ fn run(words: &[&str], options: &Options) -> Result<(), Failed> {
     (row.action)(&disk, &Call { line: format!("drbdmeta {}", words.join(" ")), arguments, options })
 }
 
-/// What a command is given.
+/// The arguments and options of one drbdmeta command.
 struct Call<'w> {
     line: String,
     arguments: &'w [&'w str],
@@ -175,7 +176,7 @@ impl Call<'_> {
         })
     }
 
-    /// The file that is named, or stdin.
+    /// Opens the file named by the first argument, or stdin if there is none.
     fn source(&self) -> Result<Box<dyn io::Read>, Failed> {
         let Some(path) = self.arguments.first() else { return Ok(Box::new(io::stdin().lock())) };
         let file = std::fs::File::open(path).map_err(|error| {
@@ -230,9 +231,9 @@ const COMMANDS: &[Row] = &[
     }),
 ];
 
-/// Meta-data of a device in use are the daemon's.
+/// Fails if the minor is attached, because the daemon then owns its meta-data.
 fn refuse_if_attached(word: &str) -> Result<(), Failed> {
-    // `-` stands for no device of DRBD's.
+    // `-` means that the disk belongs to no DRBD device.
     let Some(minor) = crate::minor_of(word) else { return Ok(()) };
     let found = Session::open().and_then(|session| session.map_or(Ok(None), |mut s| s.minor(minor)));
     match found {

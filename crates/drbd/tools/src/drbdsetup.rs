@@ -1,4 +1,4 @@
-//! The personality `drbdsetup`: one call to the daemon, in the words of 8.4.
+//! `drbdsetup`: sends one command to the daemon, with the syntax and output of DRBD 8.4.
 
 mod events;
 mod events2;
@@ -19,13 +19,13 @@ use crate::drbdadm::cli::sector;
 use crate::status_text::Color;
 use verbs::{Form, VERBS, Verb};
 
-/// Exit status of a command line that cannot be understood, and of a daemon that does not answer.
+/// Exit status for an invalid command line or an unreachable daemon.
 const EXIT_OTHER: u8 = 20;
 
-/// What the words behind a command's options are called among clap's arguments.
+/// The clap id of the positional arguments.
 const WORDS: &str = "WORDS";
 
-/// A command line that was understood.
+/// A parsed drbdsetup command line.
 struct Call {
     verb: &'static Verb,
     arguments: Vec<String>,
@@ -45,12 +45,12 @@ impl Call {
     }
 }
 
-/// What is wrong with a command line.
+/// An invalid command line.
 #[derive(Debug, Eq, PartialEq)]
 enum Mistake {
-    /// There is too little: the usage says what is missing.
+    /// A required argument is missing. The command's usage is printed after the message.
     Missing(String),
-    /// What there is.
+    /// An option or argument is invalid.
     Wrong(String),
 }
 
@@ -60,10 +60,10 @@ impl From<String> for Mistake {
     }
 }
 
-/// Runs drbdsetup with the arguments after its name.
+/// Runs drbdsetup. `args` excludes the program name.
 pub fn drbdsetup(args: Vec<OsString>) -> ExitCode {
     let mut words: Vec<String> = args.into_iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
-    // Once the object stood before the command; and help may stand behind it.
+    // Old versions put the device before the command, and `--help` may follow the command.
     let is_help = |word: &String| word == "-h" || word == "--help";
     let is_verb = |at: usize| words.get(at).is_some_and(|word| verbs::find(word).is_some());
     let is_swapped = !is_verb(0) && is_verb(1);
@@ -104,7 +104,7 @@ pub fn drbdsetup(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Runs one command in this process, for drbdadm; its exit status.
+/// Runs one drbdsetup command in this process for drbdadm, and returns its exit status.
 pub(crate) fn call(verb: &str, words: &[String]) -> Result<u8, crate::session::SessionError> {
     match parse(verbs::find(verb).expect("drbdadm names a command of drbdsetup"), words) {
         Ok(call) => run::run(&call),
@@ -115,7 +115,7 @@ pub(crate) fn call(verb: &str, words: &[String]) -> Result<u8, crate::session::S
     }
 }
 
-/// Says that there is no such command.
+/// Reports an unknown command, suggesting a similar one.
 fn unknown(word: &str) -> ExitCode {
     if word.is_empty() {
         eprint!("{}", usage());
@@ -135,7 +135,7 @@ fn help(name: &str) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The original's usage, and what each option is for.
+/// A command's usage in the format of drbd-utils, followed by a description of each option.
 fn help_text(verb: &'static Verb) -> String {
     let options = command_line::arguments(verb);
     let heading = if options.is_empty() { "" } else { "\nOPTIONS:\n" };
@@ -191,7 +191,7 @@ fn parse(verb: &'static Verb, words: &[String]) -> Result<Call, Mistake> {
     Ok(call)
 }
 
-/// All commands in short.
+/// The list of all commands that `drbdsetup help` prints.
 fn usage() -> String {
     let mut text = String::from(
         "\nUSAGE: drbdsetup command device arguments options\n\nDevice is usually /dev/drbdX or /dev/drbd/X.\n\n\
@@ -204,13 +204,13 @@ fn usage() -> String {
     text + "\nTo get more details about a command issue 'drbdsetup help cmd'.\n\n"
 }
 
-/// Describes an operand, which is spelt as in the original's usage.
+/// The description of an operand, looked up by its placeholder in the usage.
 fn operand_help(word: &str) -> Option<&'static str> {
     Some(match word {
         "{minor}" => "The device, or its minor number",
         "{resource}" => "The resource's name",
         "{volume}" => "The volume's number within the resource",
-        "{resource|all}" | "{resource|minor|all}" => "What to report on",
+        "{resource|all}" | "{resource|minor|all}" => "The resource or device to report on, or all",
         "{lower_dev}" => "The backing device",
         "{meta_data_dev}" => "The device that holds the metadata",
         "{meta_data_index}" => "internal, flexible, or the number of a 128 MiB slot",
@@ -220,7 +220,7 @@ fn operand_help(word: &str) -> Option<&'static str> {
     })
 }
 
-/// The whole command line, for the manual page and completions.
+/// The complete clap definition, for the manual page and completions.
 pub fn command_line() -> clap::Command {
     let subcommands = VERBS.iter().map(|verb| {
         let name = |word: &'static str| word.trim_matches(['{', '}']);
@@ -278,7 +278,7 @@ mod tests {
             ("status --now", "status: unrecognized option '--now'"),
             ("events2 --now=yes", "events2: option '--now' doesn't allow an argument"),
             ("attach 0 a b internal --al-extents", "attach: option '--al-extents' requires an argument"),
-            ("verify 0 --start=here", "`here` is no number of sectors"),
+            ("verify 0 --start=here", "`here` is not a number of sectors"),
             (
                 "attach 0 a b internal --on-io-error=detatch",
                 "attach: Option --on-io-error: invalid argument 'detatch'; it is one of detach, pass_on, \

@@ -1,4 +1,10 @@
-//! What a person types about DRBD: drbdadm and its configuration.
+//! The DRBD command-line tools: drbdadm, drbdsetup, drbdmeta, the OCF resource agent and the /proc/drbd
+//! viewer.
+//!
+//! Each tool is a function from its arguments to an exit code, which the `lockstep` executable selects by its
+//! name. The tools reach the daemon through a [`session`], and access meta-data directly ([`meta_disk`]) only
+//! on detached disks. Their output and exit statuses match drbd-utils for DRBD 8.4, because scripts parse
+//! them.
 
 mod command_line;
 mod drbdadm;
@@ -23,14 +29,14 @@ pub use drbdsetup::{command_line as drbdsetup_command_line, drbdsetup};
 pub use ocf::{META_DATA as OCF_METADATA, ocf};
 pub use proc_drbd::{command_line as proc_command_line, proc_drbd};
 
-/// What `--version` prints.
+/// The output of `drbdadm --version`.
 fn drbdadm_version() -> String {
     format!("LOCKSTEP_VERSION={}\n{}", env!("CARGO_PKG_VERSION"), drbdadm::cli::VERSION)
 }
 
-/// The minor that a word means: a number, `minor-N`, or the path of a device.
+/// Parses a minor number given as `N`, `minor-N` or the path of a DRBD device.
 fn minor_of(word: &str) -> Option<u32> {
-    // Links below /dev/drbd, and /dev/drbd_NAME, lead to the device.
+    // Resolve symlinks under /dev/drbd and /dev/drbd_NAME to the device node.
     let link = word.strip_prefix("/dev/drbd").and_then(|_| std::fs::read_link(word).ok());
     let target =
         link.as_deref().and_then(|link| link.file_name()).map(|name| name.to_string_lossy().into_owned());
@@ -42,7 +48,7 @@ fn minor_of(word: &str) -> Option<u32> {
     number.parse().ok()
 }
 
-/// Whether texts are those of the tutorial's year: `LOCKSTEP_ERA=2013`.
+/// Whether `LOCKSTEP_ERA=2013` asks for the output of the DRBD release used in the 2013 tutorial.
 fn is_era_2013() -> bool {
     std::env::var_os("LOCKSTEP_ERA").is_some_and(|era| era == "2013")
 }

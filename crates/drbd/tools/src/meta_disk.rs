@@ -1,4 +1,4 @@
-//! Meta-data of a device that nobody uses: what `drbdmeta` does offline.
+//! Offline access to the meta-data of a detached device: the implementation of drbdmeta's commands.
 
 mod apply_al;
 mod check_resize;
@@ -25,40 +25,41 @@ pub use create::{NewMetaData, create_md};
 pub use dump::{dstate, dump_md};
 pub use restore::{Dump, restore_md, verify_dump};
 
-/// Exit status of drbdmeta if the device cannot be had.
+/// drbdmeta's exit status if the device cannot be opened or is in use.
 pub const EXIT_DEVICE: u8 = 20;
 
-/// A meta-data operation that did not succeed. What a person should know was printed.
+/// A failed meta-data operation. The reason has already been printed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Failed {
-    /// Exit status.
+    /// The exit status that drbdmeta uses for this failure.
     pub status: u8,
 }
 
-/// An open device with meta-data, or place for them. Nobody else has it open for itself.
+/// An open device that holds, or is to hold, DRBD meta-data. It is opened exclusively unless it has indexed
+/// slots.
 #[derive(Debug)]
 pub struct MetaDisk {
     file: File,
     path: PathBuf,
     bytes: u64,
     placement: Placement,
-    /// The device of DRBD's whose meta-data these are, if that was told.
+    /// The DRBD minor that the meta-data belongs to, if known.
     minor: Option<u32>,
-    /// Size of the data device, where the meta-data are on another one.
+    /// Size of the data device, which differs from `bytes` only with external meta-data.
     data_bytes: u64,
 }
 
 impl MetaDisk {
-    /// Opens the device of the meta-data. `data` is the device of the data if that is another one.
+    /// Opens the meta-data device. `data` is the data device if the meta-data is external.
     ///
     /// # Errors
-    /// If it cannot be opened or is in use; status 20.
+    /// If a device cannot be opened or is in use (status 20), or is too small (status 10).
     pub fn open(path: &Path, placement: Placement, data: Option<&Path>) -> Result<Self, Failed> {
         let failed = |step: &str, path: &Path, error: io::Error| {
             eprintln!("{step}({}) failed: {}", path.display(), system_text(&error));
             Failed { status: EXIT_DEVICE }
         };
-        // Slots of one device belong to several resources: no one may claim it for itself.
+        // Several resources share a device with indexed slots, so none may claim it exclusively.
         let exclusive = if matches!(placement, Placement::Indexed(_)) { 0 } else { libc::O_EXCL };
         let mut file = OpenOptions::new()
             .read(true)
@@ -77,17 +78,17 @@ impl MetaDisk {
         Ok(Self { file, path: path.into(), bytes, placement, minor: None, data_bytes })
     }
 
-    /// The same of a device of DRBD's: where they were last is written down for it.
+    /// Associates the disk with a minor, so that the position of its meta-data is recorded in [`LastKnown`].
     pub fn of_minor(self, minor: Option<u32>) -> Self {
         Self { minor, ..self }
     }
 
-    /// The superblock and its layout, if there are valid ones.
+    /// The superblock and layout, or `None` if the disk has no valid meta-data.
     fn existing(&self) -> Option<(SuperBlock, Layout)> {
         self.recorded(DiskSizes { data_bytes: self.data_bytes, meta_bytes: self.bytes }).ok()
     }
 
-    /// The superblock and its layout where they would be on disks of these sizes, or what is wrong with them.
+    /// Reads the superblock and layout from the position that they would have on disks of the given sizes.
     fn recorded(&self, sizes: DiskSizes) -> Result<(SuperBlock, Layout), String> {
         let offset =
             self.placement.super_block_offset_bytes(sizes.meta_bytes).map_err(|small| small.to_string())?;
@@ -99,7 +100,7 @@ impl MetaDisk {
         Ok((block, layout))
     }
 
-    /// The same, or the word that there are none.
+    /// The superblock and layout. If there is no valid meta-data, prints the reason and fails.
     fn valid(&self) -> Result<(SuperBlock, Layout), Failed> {
         let sizes = DiskSizes { data_bytes: self.data_bytes, meta_bytes: self.bytes };
         self.recorded(sizes).map_err(|why| {
@@ -109,7 +110,7 @@ impl MetaDisk {
         })
     }
 
-    /// Writes a superblock, durably: with it all that was written before counts.
+    /// Writes the superblock and syncs. This commits everything written before.
     fn write_super_block(&self, block: &SuperBlock, layout: &Layout) -> Result<(), Failed> {
         self.write_at(&block.encode(), layout.md_offset_bytes)?;
         self.sync()?;
@@ -117,7 +118,7 @@ impl MetaDisk {
         Ok(())
     }
 
-    /// Writes down where the meta-data are, unless that is known.
+    /// Records the position of internal meta-data in the minor's last-known file, if it has changed.
     fn note_last_known(&self, block: &SuperBlock) {
         let Some(minor) = self.minor else { return };
         if self.placement != Placement::Internal {
@@ -149,9 +150,9 @@ impl MetaDisk {
     }
 }
 
-/// Whether there can be a superblock where it belongs, in drbdmeta's words.
+/// Checks that the device is large enough to hold a superblock at its position.
 fn check_size(path: &Path, placement: Placement, bytes: u64) -> Result<(), Failed> {
-    /// What is looked at for existing data.
+    /// The amount read from the start of the device to detect existing data.
     const BYTES_MIN: u64 = 68 << 10;
     const SLOT_BYTES: u64 = 128 << 20;
     let path = path.display();
@@ -170,18 +171,18 @@ fn check_size(path: &Path, placement: Placement, bytes: u64) -> Result<(), Faile
     Ok(())
 }
 
-/// Bytes of the bitmap of a device of so many sectors, as drbdmeta counts them: whole blocks of 4 KiB.
+/// The size of the bitmap for a device of `sectors`, rounded up to 4 KiB as drbdmeta does.
 fn bitmap_bytes(sectors: u64) -> u64 {
     sectors.div_ceil(8).div_ceil(64).saturating_mul(8).next_multiple_of(4096)
 }
 
-/// The system's text without Rust's "(os error N)".
+/// The text of an OS error without Rust's "(os error N)" suffix.
 fn system_text(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_owned()
 }
 
-/// A size as drbdmeta shows it; `size` is in KiB.
+/// Formats a size given in KiB as drbdmeta does.
 fn size_text(mut size: u64) -> String {
     let units = ['K', 'M', 'G', 'T', 'P', 'E'];
     let mut unit = 0;
@@ -192,7 +193,7 @@ fn size_text(mut size: u64) -> String {
     format!("{size} {}B", units[unit])
 }
 
-/// Asks a person to type `yes`; `force` types it for them. Without a terminal nobody answers.
+/// Asks the user to type `yes`. `force` confirms without asking; without a terminal the answer is no.
 fn is_confirmed(question: &str, force: bool) -> bool {
     eprintln!("\n{question}");
     if force {

@@ -1,4 +1,4 @@
-//! `ocf:lockstep:drbd`: a mirrored device as a promotable resource, by the OCF Resource Agent API 1.1, for any cluster manager.
+//! `ocf:lockstep:drbd`: a resource agent (OCF API 1.1) that manages a DRBD resource as a promotable clone.
 
 use std::process::{self, ExitCode, Stdio};
 use std::time::{Duration, Instant};
@@ -16,20 +16,21 @@ const UNIMPLEMENTED: u8 = 3;
 const NOT_RUNNING: u8 = 7;
 const RUNNING_PROMOTED: u8 = 8;
 
-/// After a start the peer is waited for so long: who is alone is a worse choice.
+/// How long `start` waits for the peer, because a disconnected node gets a lower promotion score.
 const PEER_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Between two tries.
+/// Interval between status checks while waiting.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// How much the data is worth: as ocf:linbit:drbd's `adjust_master_score`.
+/// Promotion scores for UpToDate data with an unknown and a known peer state, as in ocf:linbit:drbd's
+/// `adjust_master_score`.
 const SCORE_ALONE: i32 = 1000;
 const SCORE_FOR_SURE: i32 = 10_000;
 
-/// The agent's answer to `meta-data`.
+/// The XML that the agent prints for the `meta-data` action.
 pub const META_DATA: &str = include_str!("ocf.xml");
 
-/// What a cluster manager wants: `start`, `stop`, `promote`, `demote`, `monitor`, `notify`, `validate-all` or `meta-data`.
+/// Runs one action: `start`, `stop`, `promote`, `demote`, `monitor`, `notify`, `validate-all` or `meta-data`.
 pub fn ocf(action: &str) -> ExitCode {
     if action == "meta-data" {
         print!("{META_DATA}");
@@ -55,7 +56,7 @@ pub fn ocf(action: &str) -> ExitCode {
     ExitCode::from(status)
 }
 
-/// Runs drbdadm; what it says goes where this program's words go.
+/// Runs drbdadm, passing its stderr through. Fails with `OCF_ERR_GENERIC`.
 fn adm(words: &[&str]) -> Result<(), u8> {
     let mut command = process::Command::new("/proc/self/exe");
     command.arg("drbdadm").args(words).stdin(Stdio::null()).stdout(Stdio::null());
@@ -69,7 +70,7 @@ fn adm(words: &[&str]) -> Result<(), u8> {
     }
 }
 
-/// None: it is not up.
+/// The resource's status, or `None` if it is not up or the daemon cannot be reached.
 fn status(resource: &str) -> Option<ResourceStatus> {
     let found = Session::open().and_then(|session| match session {
         Some(mut session) => session.status(Some(resource)),
@@ -94,12 +95,13 @@ fn monitor(resource: &str) -> u8 {
     }
 }
 
-/// The daemon's worker was replaced. The devices are still in use, and the resource will be Primary again or fail in time.
+/// Whether the worker was just restarted. The devices are still in use, and the resource will soon be Primary
+/// again or fail.
 fn is_recovering(status: &ResourceStatus) -> bool {
     status.devices.iter().any(|device| device.is_recovering)
 }
 
-/// What all volumes have in common is what the resource is worth.
+/// The resource's promotion score: the lowest of its volumes. `None` if any volume lacks UpToDate data.
 fn score(status: &ResourceStatus) -> Option<i32> {
     let of = |device: &DeviceStatus| match (device.disk, device.role, device.peer_disk) {
         _ if device.is_recovering => Some(SCORE_FOR_SURE),
@@ -111,7 +113,7 @@ fn score(status: &ResourceStatus) -> Option<i32> {
     status.devices.iter().map(of).min().flatten()
 }
 
-/// `crm_master` is the cluster manager's, ours or Pacemaker's.
+/// Sets or deletes the promotion score with `crm_master`, which Lockstep and Pacemaker both provide.
 fn tell_score(score: Option<i32>) {
     let mut command = process::Command::new("crm_master");
     command.args(["-Q", "-l", "reboot"]);
@@ -119,7 +121,7 @@ fn tell_score(score: Option<i32>) {
         Some(score) => command.args(["-v", &score.to_string()]),
         None => command.arg("-D"),
     };
-    // By hand there is no cluster manager.
+    // When the agent is run by hand, there may be no cluster manager.
     let _ = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
 }
 
@@ -160,7 +162,7 @@ fn own_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// The other servers that drbd.conf gives the resource to.
+/// The names of the resource's other hosts in drbd.conf.
 fn peers(resource: &str) -> Vec<String> {
     let config = drbd_conf::load_default(None).ok();
     let hosts = config.as_ref().and_then(|config| Some(&config.resource(resource)?.hosts));
@@ -168,7 +170,8 @@ fn peers(resource: &str) -> Vec<String> {
     names.filter(|name| *name != own_name()).collect()
 }
 
-/// The cluster manager says that no peer is there, which it knows for sure: whoever is not there is off, or may not write.
+/// Whether the cluster manager reports no active peer. That is reliable, because an absent node is fenced or
+/// has no write lease.
 fn is_alone(resource: &str) -> bool {
     let active = std::env::var("OCF_RESKEY_CRM_meta_notify_active_uname").unwrap_or_default();
     let is_there = |peer: &String| active.split_whitespace().any(|node| node == peer);
@@ -178,7 +181,7 @@ fn is_alone(resource: &str) -> bool {
 fn promote(resource: &str) -> u8 {
     let connected = |status: ResourceStatus| status.connection >= ConnectionState::Connected;
     let is_left = is_alone(resource) && status(resource).is_some_and(connected);
-    // The mirror would wait for its own ping.
+    // Otherwise DRBD would wait for its ping timeout to notice that the peer is gone.
     if is_left {
         let _ = adm(&["disconnect", "--force", resource]);
     }
@@ -196,13 +199,13 @@ fn notify(resource: &str) -> u8 {
     };
     let is_about_peer = |operation: &str| peers(resource).iter().any(|peer| is_about(operation, peer));
     let what = (told("type"), told("operation"));
-    // Two primaries that met have parted for good; the other one is a Secondary now.
+    // Two primaries that connected have gone StandAlone. The restarted peer is now Secondary, so reconnect.
     let has_parted =
         || status(resource).is_some_and(|status| status.connection == ConnectionState::StandAlone);
     if what == ("post".into(), "start".into()) && is_about_peer("start") && has_parted() {
         let _ = adm(&["connect", resource]);
     }
-    // A Primary whose peer is gone waits for it until its own ping says so.
+    // A Primary whose peer has stopped would wait for its ping timeout.
     let is_waiting = || {
         status(resource).is_some_and(|status| {
             status.role == Role::Primary && status.connection >= ConnectionState::Connected
@@ -212,7 +215,7 @@ fn notify(resource: &str) -> u8 {
         let _ = adm(&["disconnect", "--force", resource]);
         let _ = adm(&["connect", resource]);
     }
-    // Whoever uses the device must be able to end, also if it waits for its peer.
+    // The device's users must be able to stop, even if its I/O is waiting for the peer.
     if what == ("pre".into(), "demote".into()) && is_about("demote", &own_name()) {
         let minor = status(resource).and_then(|status| Some(status.devices.first()?.minor));
         let given = minor.zip(Session::open().ok().flatten());

@@ -1,4 +1,4 @@
-//! The personality `proc drbd`: /proc/drbd's text.
+//! `lockstep proc drbd`: prints the text that the kernel would show in /proc/drbd.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -7,13 +7,13 @@ use drbd_engine::proc_drbd::render;
 
 use crate::session::Session;
 
-/// The definition of the command line.
+/// The clap definition of `lockstep proc`, for generated documentation and completions.
 pub fn command_line() -> clap::Command {
     let file = clap::Arg::new("FILE").value_parser(["drbd"]).help("The file below /proc");
     clap::Command::new("lockstep proc").about("Print the equivalent of /proc/drbd").arg(file)
 }
 
-/// Prints the text of /proc/drbd; the version lines alone if no daemon runs.
+/// Prints the text of /proc/drbd. If no daemon runs, that is only the version lines.
 pub fn proc_drbd(args: Vec<OsString>) -> ExitCode {
     cli::matches(command_line(), args, 2);
     let resources = Session::open()

@@ -1,35 +1,35 @@
-//! DRBD's error numbers: number, text and exit status in one table.
+//! DRBD's error codes with their texts and exit statuses.
 //!
-//! Upstream: `enum drbd_state_rv` and `enum drbd_ret_code` of linux/drbd.h; what drbdsetup 8.4 prints for them and
-//! exits with.
+//! Upstream: `enum drbd_state_rv` and `enum drbd_ret_code` of linux/drbd.h, and what drbdsetup 8.4 prints and
+//! exits with for each.
 
 use drbd_engine::admin::Refusal;
 
-/// Exit status of drbdsetup for a configuration error (numbers above 100).
+/// drbdsetup's exit status for a configuration error (codes above 100).
 const EXIT_CONFIGURATION: u8 = 10;
 
-/// Exit status of drbdsetup for a state change that was refused.
+/// drbdsetup's exit status for a refused state change.
 const EXIT_STATE: u8 = 11;
 
-/// `SS_NO_UP_TO_DATE_DISK`.
+/// The node has no access to UpToDate data (`SS_NO_UP_TO_DATE_DISK`).
 const NO_UP_TO_DATE_DISK: i32 = -2;
 
-/// `SS_NO_LOCAL_DISK`.
+/// A resync needs a local disk (`SS_NO_LOCAL_DISK`).
 const NO_LOCAL_DISK: i32 = -4;
 
-/// `SS_LOWER_THAN_OUTDATED`.
+/// The disk state is already below Outdated (`SS_LOWER_THAN_OUTDATED`).
 const LOWER_THAN_OUTDATED: i32 = -16;
 
-/// `ERR_MINOR_INVALID`.
+/// The minor does not exist (`ERR_MINOR_INVALID`).
 pub const MINOR_INVALID: i32 = 127;
 
-/// `ERR_INVALID_REQUEST`.
+/// The request is invalid for a reason given in its detail text (`ERR_INVALID_REQUEST`).
 pub const INVALID_REQUEST: i32 = 162;
 
-/// `ERR_RES_NOT_KNOWN`.
+/// The resource does not exist (`ERR_RES_NOT_KNOWN`).
 pub const RESOURCE_NOT_KNOWN: i32 = 158;
 
-/// `enum drbd_state_rv` and `drbd_state_sw_errors`.
+/// The codes of refused state changes (`enum drbd_state_rv`) and their texts (`drbd_state_sw_errors`).
 const STATE_ERRORS: &[(i32, &str)] = &[
     (-1, "Multiple primaries not allowed by config"),
     (NO_UP_TO_DATE_DISK, "Need access to UpToDate data"),
@@ -53,7 +53,7 @@ const STATE_ERRORS: &[(i32, &str)] = &[
     (-21, "Need a connection for a graceful disconnect/outdate peer"),
 ];
 
-/// `enum drbd_ret_code` and its texts.
+/// The codes of refused configuration commands (`enum drbd_ret_code`) and their texts.
 const CONFIGURATION_ERRORS: &[(i32, &str)] = &[
     (102, "Local address(port) already in use."),
     (103, "Remote address(port) already in use."),
@@ -149,8 +149,8 @@ fn find(table: &'static [(i32, &'static str)], code: i32) -> Option<&'static str
     table.iter().find(|&&(number, _)| number == code).map(|&(_, text)| text)
 }
 
-/// What drbdsetup prints about a refusal that concerns `object` (a resource's name or a minor), and its exit status.
-/// Positive numbers up to 100 are successes and give no text.
+/// The text and exit status with which drbdsetup reports a refusal for `object`, a resource name or a minor.
+/// Codes 1 to 101 mean success and have no text.
 pub fn explain(object: &str, refusal: &Refusal) -> (String, u8) {
     let code = refusal.code;
     let (mut text, status) = if let Some(text) = find(CONFIGURATION_ERRORS, code) {

@@ -1,21 +1,22 @@
-//! systemd starts the daemon where it is the first process: a child of a login session would end with that session.
+//! Starts the daemon through systemd where possible. As a child of a login session, it would be killed with
+//! that session.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// The daemon's unit.
+/// The daemon's systemd unit.
 pub const UNIT: &str = "lockstep-drbd.service";
 
-/// Exit status of `systemctl start` for a unit that is not there (systemctl(1)).
+/// Exit status of `systemctl start` for a unit that does not exist (systemctl(1)).
 const UNIT_NOT_THERE: i32 = 5;
 
-/// Starts the daemon's unit and waits until it serves. False if systemd does not run here, has no such unit, or the
-/// daemon's files are elsewhere (`LOCKSTEP_RUN`).
+/// Starts the daemon's unit and waits until it is ready. Returns false if systemd is not running, lacks the
+/// unit, or `LOCKSTEP_RUN` selects another runtime directory.
 ///
 /// # Errors
-/// If the unit does not start: systemctl's words.
+/// If the unit fails to start.
 pub fn start() -> Result<bool, String> {
-    // sd_booted(3).
+    // The test of sd_booted(3).
     if !Path::new("/run/systemd/system").is_dir() || std::env::var_os("LOCKSTEP_RUN").is_some() {
         return Ok(false);
     }
@@ -25,7 +26,7 @@ pub fn start() -> Result<bool, String> {
         Some(0) => Ok(true),
         Some(UNIT_NOT_THERE) => Ok(false),
         _ => Err(format!(
-            "`systemctl start {UNIT}` ended with {}: {}",
+            "`systemctl start {UNIT}` failed with {}: {}",
             output.status,
             String::from_utf8_lossy(&output.stderr).trim_end()
         )),

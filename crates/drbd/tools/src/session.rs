@@ -1,4 +1,4 @@
-//! The way to the daemon.
+//! The tools' connection to the daemon's control socket.
 
 use std::fs::File;
 use std::io;
@@ -14,33 +14,33 @@ use drbd_engine::status::{DeviceStatus, ResourceStatus};
 
 use crate::service_manager;
 
-/// Time for a daemon to take a connection.
+/// How long to wait for the daemon to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time for a daemon to start.
+/// How long to wait for a newly started daemon.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Pause between looks at a daemon that is starting.
+/// Interval between connection attempts while the daemon starts.
 const START_POLL: Duration = Duration::from_millis(20);
 
-/// How long the daemon may take over one command; drbdsetup's own bound.
+/// How long the daemon may take for one command. Upstream's drbdsetup uses the same limit.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(121);
 
-/// Why a command did not get its answer.
+/// Why a command got no reply from the daemon.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
-    /// The control path failed.
+    /// Communication over the control socket failed.
     #[error(transparent)]
     Control(#[from] ControlError),
     /// The daemon could not be started.
     #[error("cannot start the daemon: {0}")]
     Start(String),
-    /// The daemon answers something else than was asked.
-    #[error("the daemon answers out of turn: {0}")]
+    /// The daemon's reply is of the wrong kind for the command.
+    #[error("unexpected reply from the daemon: {0}")]
     Confused(&'static str),
 }
 
-/// The daemon's control socket.
+/// The path of the daemon's control socket.
 pub fn socket_path() -> PathBuf {
     run_directory().join(SOCKET)
 }
@@ -52,10 +52,10 @@ pub struct Session {
 }
 
 impl Session {
-    /// Connects to a running daemon; none if none runs.
+    /// Connects to the daemon. Returns `None` if none is running.
     ///
     /// # Errors
-    /// If one runs and does not take us.
+    /// If a running daemon does not accept the connection.
     pub fn open() -> Result<Option<Self>, SessionError> {
         match Client::connect(&socket_path(), CONNECT_TIMEOUT) {
             Ok(mut client) => {
@@ -69,17 +69,17 @@ impl Session {
         }
     }
 
-    /// Connects to the daemon, and starts it if none runs.
+    /// Connects to the daemon, starting it first if necessary.
     ///
     /// # Errors
-    /// If it does not start or does not take us.
+    /// If it fails to start or does not accept the connection.
     pub fn open_or_start() -> Result<Self, SessionError> {
         if let Some(session) = Self::open()? {
             return Ok(session);
         }
         if service_manager::start().map_err(SessionError::Start)? {
             return Self::open()?.ok_or_else(|| {
-                SessionError::Start(format!("{} has started and does not answer", service_manager::UNIT))
+                SessionError::Start(format!("{} has started but does not answer", service_manager::UNIT))
             });
         }
         let error_path = run_directory().join("drbd/daemon.stderr");
@@ -89,26 +89,26 @@ impl Session {
             if let Some(session) = Self::open()? {
                 return Ok(session);
             }
-            // One that ended may have lost against another that was started at the same time.
+            // Our daemon may have exited because another one was started at the same time.
             let ended = daemon.try_wait().map_err(|error| SessionError::Start(error.to_string()))?;
             if let Some(status) = ended
                 && let None = Self::open()?
             {
                 let words = std::fs::read_to_string(&error_path).unwrap_or_default();
-                return Err(SessionError::Start(format!("it ended with {status}\n{}", words.trim_end())));
+                return Err(SessionError::Start(format!("the process ended with {status}\n{}", words.trim_end())));
             }
             if Instant::now() > deadline {
                 let socket = socket_path();
-                return Err(SessionError::Start(format!("it does not answer on {}", socket.display())));
+                return Err(SessionError::Start(format!("no answer on {}", socket.display())));
             }
             thread::sleep(START_POLL);
         }
     }
 
-    /// Gives a command; the answer is its warnings, or why it is refused.
+    /// Sends a command and returns its warnings, or the daemon's refusal.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If the daemon does not reply.
     pub fn command(&mut self, command: &Command) -> Result<Result<Vec<String>, Refusal>, SessionError> {
         match self.client.call(command)? {
             Response::Done { warnings } => Ok(Ok(warnings)),
@@ -117,23 +117,23 @@ impl Session {
         }
     }
 
-    /// The state of one resource, or of all.
+    /// The status of one resource or all. Empty if the resource is unknown.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If the daemon does not reply.
     pub fn status(&mut self, resource: Option<&str>) -> Result<Vec<ResourceStatus>, SessionError> {
         match self.client.call(&Command::Status { resource: resource.map(str::to_owned) })? {
             Response::Status(resources) => Ok(resources),
-            // Asked for one that it does not know.
+            // The daemon refuses a request for an unknown resource.
             Response::Refused(_) => Ok(Vec::new()),
             other => Err(SessionError::Confused(kind(&other))),
         }
     }
 
-    /// The device of that number, and its resource.
+    /// The status of a minor and of its resource, or `None` if the minor does not exist.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If the daemon does not reply.
     pub fn minor(&mut self, minor: u32) -> Result<Option<(ResourceStatus, DeviceStatus)>, SessionError> {
         Ok(self.status(None)?.into_iter().find_map(|resource| {
             let device = resource.devices.iter().find(|device| device.minor == minor)?.clone();
@@ -141,11 +141,11 @@ impl Session {
         }))
     }
 
-    /// How many changes of a state there have been, and those after the first `seen` of them, which are waited for; see
-    /// [`Command::Follow`].
+    /// Waits for state changes after the first `seen`, and returns the total count with those changes (see
+    /// [`Command::Follow`]).
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If the daemon does not reply.
     pub fn follow(&mut self, seen: Option<u64>) -> Result<(u64, Option<Vec<StateChange>>), SessionError> {
         match self.client.call(&Command::Follow { seen })? {
             Response::Changes { count, changes } => Ok((count, changes)),
@@ -153,10 +153,10 @@ impl Session {
         }
     }
 
-    /// What one resource is configured with, or all.
+    /// The running configuration of one resource or all.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If the daemon does not reply.
     pub fn configurations(&mut self, resource: Option<&str>) -> Result<Vec<Configuration>, SessionError> {
         match self.client.call(&Command::Show { resource: resource.map(str::to_owned) })? {
             Response::Configuration(found) => Ok(found),
@@ -165,7 +165,7 @@ impl Session {
     }
 }
 
-/// What an answer is, without what it says: there may be a secret in it.
+/// Names the kind of a response without its contents, which may include a secret.
 fn kind(response: &Response) -> &'static str {
     match response {
         Response::Done { .. } => "done",
@@ -176,7 +176,7 @@ fn kind(response: &Response) -> &'static str {
     }
 }
 
-/// A call about one device that has nothing to add, as the daemon takes it.
+/// The daemon command for a drbdsetup command that takes only a minor.
 pub fn sync_command(verb: &str, minor: u32) -> Command {
     match verb {
         "pause-sync" => Command::PauseSync { minor },
@@ -189,13 +189,14 @@ pub fn sync_command(verb: &str, minor: u32) -> Command {
     }
 }
 
-/// Starts `lockstep drbd daemon` in a session of its own, so that it outlives the terminal; where there is no service
-/// manager.
+/// Starts `lockstep drbd daemon` in its own session, so that it outlives the terminal. Used when systemd is
+/// not available.
 fn spawn(error_path: &std::path::Path) -> io::Result<Child> {
     if let Some(directory) = error_path.parent() {
         control::create_socket_directory(directory)?;
     }
-    // An agent of a cluster daemon that has outlived an upgrade runs a replaced file: start the installed one.
+    // An agent started by a cluster daemon from before an upgrade runs a deleted executable. Start the
+    // installed one.
     let own = std::env::current_exe()?;
     let replaced = own.to_str().and_then(|path| path.strip_suffix(" (deleted)"));
     let mut command = std::process::Command::new(replaced.map_or(own.as_os_str(), AsRef::as_ref));

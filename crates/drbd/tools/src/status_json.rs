@@ -1,4 +1,4 @@
-//! `status --json`: the form of DRBD 9's drbdsetup.
+//! `status --json`, in the format of DRBD 9's drbdsetup.
 
 use drbd_engine::status::{DeviceFlags, DeviceStatus, ResourceStatus};
 use drbd_format::names::DiskState;

@@ -1,9 +1,10 @@
-//! `sh-status`: the state as variables of a shell.
+//! `sh-status`: the state of devices as shell variables.
 
 use drbd_engine::status::{DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState, DiskState, Role};
 
-/// The state of one device as variables of a shell, with the word that they are complete.
+/// Formats one device's state as shell variables, followed by the `_sh_status_process` call that marks their
+/// end.
 pub fn shell(resource: &ResourceStatus, device: &DeviceStatus) -> String {
     let is_unused = device.connection == ConnectionState::StandAlone
         && device.disk == DiskState::Diskless
@@ -38,7 +39,7 @@ const SHELL_UNCONFIGURED: &str = "_cstate=Unconfigured\n_role=\n_peer=\n_disk=\n
                                   _flags_aftr_isp=\n_flags_peer_isp=\n_flags_user_isp=\n_resynced_percent=\n\n\
                                   _sh_status_process\n\n\n";
 
-/// The same for a minor that is not there.
+/// Formats the shell variables for a minor that does not exist.
 pub fn shell_unconfigured(minor: u32) -> String {
     format!(
         "_minor={minor}\n_volume=-1\n_known=NA # not available or not yet created\n\n{SHELL_UNCONFIGURED}"

@@ -1,52 +1,50 @@
-//! `status`, `role`, `cstate` and `dstate`: what drbdsetup 8.4 prints.
+//! The output of `status`, `role`, `cstate` and `dstate`, in the format of drbdsetup 8.4.
 //!
-//! Upstream: `status_cmd`, `role_scmd`, `cstate_scmd`, `dstate_scmd` of drbdsetup 8.4, and its colours.
+//! Upstream: `status_cmd`, `role_scmd`, `cstate_scmd` and `dstate_scmd`, including their colours.
 
 use drbd_engine::status::{DeviceFlags, DeviceStatus, ResourceStatus, WriteOrdering};
 use drbd_format::names::{ConnectionState, DiskState, Role};
 
 use crate::wrapped::Wrapped;
 
-/// Columns of a line where there is no terminal.
+/// Line width when stdout is not a terminal.
 const COLUMNS: usize = 80;
 
-/// What is shown of a status, and how.
+/// The options that control the output of `status`.
 #[derive(Clone, Copy, Debug)]
 pub struct Style {
-    /// `--verbose`: also what is as it should be.
+    /// `--verbose`: also show fields that have their normal value.
     pub is_verbose: bool,
-    /// `--statistics`.
+    /// `--statistics`: also show counters.
     pub has_statistics: bool,
-    /// Whether states have colours.
+    /// Whether states are coloured.
     pub has_color: bool,
-    /// Where lines are broken.
+    /// The width at which lines wrap.
     pub columns: usize,
 }
 
 impl Style {
-    /// Without options.
+    /// The style of `status` without options, adapted to the terminal.
     pub fn plain() -> Self {
         let has_color = Color::Auto.is_wanted();
         Self { is_verbose: false, has_statistics: false, has_color, columns: columns() }
     }
 }
 
-/// `--color`.
+/// The values of `--color`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Color {
-    /// At a terminal.
+    /// Colour only if stdout is a terminal.
     Auto,
-    /// Also elsewhere.
     Always,
-    /// Not even there.
     Never,
 }
 
 impl Color {
-    /// The word for it.
+    /// Parses the value of `--color`.
     ///
     /// # Errors
-    /// It is none.
+    /// If it is not `auto`, `always` or `never`.
     pub fn from_word(word: &str) -> Result<Self, String> {
         match word {
             "auto" => Ok(Self::Auto),
@@ -56,13 +54,13 @@ impl Color {
         }
     }
 
-    /// Whether what goes to stdout is to have colours.
+    /// Whether output to stdout should be coloured.
     pub fn is_wanted(self) -> bool {
         self == Self::Always || self == Self::Auto && std::io::IsTerminal::is_terminal(&std::io::stdout())
     }
 }
 
-/// Columns of the terminal at stdout.
+/// The width of the terminal on stdout, or 80.
 pub fn columns() -> usize {
     match rustix::termios::tcgetwinsize(std::io::stdout()) {
         Ok(size) if size.ws_col > 0 => size.ws_col.into(),
@@ -70,7 +68,7 @@ pub fn columns() -> usize {
     }
 }
 
-/// Whether a device has neither disk nor connection.
+/// Whether a device has neither a disk nor a connection, which drbdsetup calls Unconfigured.
 pub fn is_unused(device: &DeviceStatus) -> bool {
     device.connection == ConnectionState::StandAlone && device.disk == DiskState::Diskless
 }
@@ -79,22 +77,22 @@ fn or_unconfigured(device: &DeviceStatus, state: String) -> String {
     if is_unused(device) { "Unconfigured".to_owned() } else { state }
 }
 
-/// `Primary/Secondary`.
+/// The local and the peer's role, such as `Primary/Secondary`, or `Unconfigured`.
 pub fn role(device: &DeviceStatus) -> String {
     or_unconfigured(device, format!("{}/{}", device.role, device.peer_role))
 }
 
-/// `Connected`.
+/// The connection state, such as `Connected`, or `Unconfigured`.
 pub fn cstate(device: &DeviceStatus) -> String {
     or_unconfigured(device, device.connection.to_string())
 }
 
-/// `UpToDate/Inconsistent`.
+/// The local and the peer's disk state, such as `UpToDate/Inconsistent`, or `Unconfigured`.
 pub fn dstate(device: &DeviceStatus) -> String {
     or_unconfigured(device, format!("{}/{}", device.disk, device.peer_disk))
 }
 
-/// The names that DRBD 9's tools give to states of the connection.
+/// Maps a DRBD 8.4 connection state to DRBD 9's connection state.
 pub fn connection_9(state: ConnectionState) -> String {
     match state {
         ConnectionState::WFConnection => "Connecting".into(),
@@ -103,7 +101,7 @@ pub fn connection_9(state: ConnectionState) -> String {
     }
 }
 
-/// The same for states of the replication.
+/// Maps a DRBD 8.4 connection state to DRBD 9's replication state.
 pub fn replication_9(state: ConnectionState) -> String {
     match state {
         ConnectionState::Connected => "Established".into(),
@@ -112,7 +110,7 @@ pub fn replication_9(state: ConnectionState) -> String {
     }
 }
 
-/// The word for how the order of writes is kept.
+/// The name of the method that enforces write ordering: `flush`, `drain` or `none`.
 pub fn write_ordering(resource: &ResourceStatus) -> &'static str {
     let ordering = resource.devices.first().map_or(WriteOrdering::Flush, |d| d.counters.write_ordering);
     match ordering {
@@ -122,7 +120,7 @@ pub fn write_ordering(resource: &ResourceStatus) -> &'static str {
     }
 }
 
-/// Why IO is suspended, or `no`.
+/// The comma-separated reasons why I/O is suspended, or `no`.
 pub fn suspended(resource: &ResourceStatus) -> String {
     let any = |holds: fn(&DeviceFlags) -> bool| resource.devices.iter().any(|device| holds(&device.flags));
     let reasons = [
@@ -132,14 +130,14 @@ pub fn suspended(resource: &ResourceStatus) -> String {
     ];
     let set: Vec<_> = reasons.iter().filter(|(is_set, _)| *is_set).map(|&(_, name)| name).collect();
     match &set[..] {
-        // The cluster's permit is out: 8.4 has no word for it.
+        // The cluster's write lease has expired, for which DRBD 8.4 has no name.
         [] if any(|f| f.io_suspended) => "user".to_owned(),
         [] => "no".to_owned(),
         set => set.join(","),
     }
 }
 
-/// Why a resync does not run, with commas; none if nothing holds it.
+/// The comma-separated reasons why the resync is paused, or `None` if it is not.
 pub fn resync_suspended(device: &DeviceStatus) -> Option<String> {
     let flags = device.flags;
     let reasons = [
@@ -151,7 +149,7 @@ pub fn resync_suspended(device: &DeviceStatus) -> Option<String> {
     (!set.is_empty()).then(|| set.join(","))
 }
 
-/// How much of a device both nodes have, of a hundred.
+/// The percentage of the device that is in sync.
 pub fn percent_in_sync(device: &DeviceStatus) -> f64 {
     let size_kib = device.size_sectors / 2;
     if size_kib == 0 {
@@ -164,7 +162,7 @@ pub(crate) fn yes_no(is_set: bool) -> &'static str {
     if is_set { "yes" } else { "no" }
 }
 
-/// The text of one resource, with an empty line after it.
+/// Formats the status of one resource, followed by an empty line.
 pub fn status(resource: &ResourceStatus, style: Style) -> String {
     let mut out = Wrapped::new(style.columns);
     write_resource(&mut out, resource, style);
@@ -172,7 +170,7 @@ pub fn status(resource: &ResourceStatus, style: Style) -> String {
     for device in &resource.devices {
         write_device(&mut out, device, style, is_only_volume_0);
     }
-    // Without a network configuration the original has no connection to tell of.
+    // drbd-utils shows no connection for a resource without a network configuration.
     if resource.connection != ConnectionState::StandAlone {
         write_connection(&mut out, resource, style, is_only_volume_0);
     }
@@ -217,12 +215,12 @@ fn write_device(out: &mut Wrapped, device: &DeviceStatus, style: Style, is_only_
     out.put(indent, "\n");
 }
 
-/// Who may not write: `upper` is the front.
+/// The value of the `blocked` field: `upper` if application I/O is suspended, otherwise `no`.
 pub fn blocked(device: &DeviceStatus) -> &'static str {
     if device.flags.io_suspended { "upper" } else { "no" }
 }
 
-/// `print_device_statistics`, without what is blocked.
+/// A device's counters as (name, value), without `blocked`. Upstream: `print_device_statistics`.
 pub fn device_statistics(device: &DeviceStatus, is_verbose: bool) -> Vec<(&'static str, String)> {
     let counters = &device.counters;
     let size = ("size", device.size_sectors / 2);
@@ -242,7 +240,7 @@ pub fn device_statistics(device: &DeviceStatus, is_verbose: bool) -> Vec<(&'stat
     all
 }
 
-/// `print_peer_device_statistics`.
+/// A peer device's counters as (name, value). Upstream: `print_peer_device_statistics`.
 pub fn peer_device_statistics(device: &DeviceStatus, is_verbose: bool) -> Vec<(&'static str, String)> {
     let counters = &device.counters;
     let mut all = vec![("received", counters.received_kib), ("sent", counters.sent_kib)];
@@ -295,7 +293,7 @@ fn write_peer_device(out: &mut Wrapped, device: &DeviceStatus, style: Style, is_
         let color = disk_color(device.peer_disk, false);
         out.put(indent, &format!(" peer-disk:{}", style.colored(color, device.peer_disk)));
         indent = 8;
-        // A verify is one, too, in the original.
+        // As in drbd-utils, this range includes the verify states.
         if (ConnectionState::SyncSource..=ConnectionState::PausedSyncT).contains(&device.connection) {
             out.put(indent, &format!(" done:{:.2}", percent_in_sync(device)));
         }
@@ -313,10 +311,10 @@ fn write_peer_device(out: &mut Wrapped, device: &DeviceStatus, style: Style, is_
     out.put(0, "\n");
 }
 
-/// The colours of drbdsetup; what is ours is bold.
+/// The colour classes of drbdsetup. Local states are shown in bold.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Shade {
-    /// It will not stay so.
+    /// A temporary state.
     Transitional,
     Normal,
     Primary,

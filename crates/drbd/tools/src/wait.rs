@@ -1,6 +1,6 @@
-//! Waiting until peers have appeared or resyncs have ended: `wait-connect`, `wait-sync`, `wait-con-int`.
+//! Waiting for a connection or the end of a resync: `wait-connect`, `wait-sync` and `wait-con-int`.
 //!
-//! Upstream: drbdsetup 8.4, which of three timeouts counts, and that a device that stands alone is waited for only with
+//! As in drbdsetup 8.4, one of three timeouts applies, and a StandAlone device is waited for only with
 //! `wait-after-sb`.
 
 use std::thread;
@@ -13,39 +13,39 @@ use drbd_format::names::{ConnectionState, DiskState};
 
 use crate::session::{Session, SessionError};
 
-/// Exit status if the time is up.
+/// Exit status if the wait times out.
 pub const EXIT_TIME_IS_UP: u8 = 5;
 
-/// Exit status if there is nothing to wait for.
+/// Exit status if the minor does not exist.
 const EXIT_NOT_THERE: u8 = 20;
 
-/// Pause between looks at the state.
+/// Interval between status checks.
 pub const POLL: Duration = Duration::from_millis(200);
 
-/// What is waited for.
+/// The condition to wait for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Awaited {
-    /// The handshake with the peer.
+    /// The handshake with the peer has completed.
     Connected,
-    /// The end of a resync, too.
+    /// The device is connected and no resync is running.
     Synced,
 }
 
-/// The startup section, as far as it is about waiting; 0: for ever.
+/// The wait options of the `startup` section. A timeout of 0 means forever.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct WaitOptions {
-    /// `wfc-timeout`, seconds: the peer was there when this node went down.
+    /// `wfc-timeout`: applies if the peer was connected when this node went down.
     pub wfc_timeout_s: u32,
-    /// `degr-wfc-timeout`, seconds: this node was Primary alone then.
+    /// `degr-wfc-timeout`: applies if this node was Primary without a peer when it went down.
     pub degr_wfc_timeout_s: u32,
-    /// `outdated-wfc-timeout`, seconds: the peer's data are known to be outdated.
+    /// `outdated-wfc-timeout`: applies if the peer's data is known to be Outdated.
     pub outdated_wfc_timeout_s: u32,
-    /// `wait-after-sb`: wait also for one that stands alone.
+    /// `wait-after-sb`: keep waiting even if the device goes StandAlone.
     pub after_split_brain: bool,
 }
 
 impl WaitOptions {
-    /// From a startup section; the last word of each counts.
+    /// Reads the options from a `startup` section. The last occurrence of each wins.
     pub fn from_settings(settings: &[Setting]) -> Self {
         let mut options = Self::default();
         for setting in settings {
@@ -65,8 +65,10 @@ impl WaitOptions {
         options
     }
 
-    /// How long to wait for a device that was and is like this at the beginning; none: for ever. A shorter reason to wait
-    /// may not last longer than a longer one; what is changed for that is said in the second value.
+    /// Selects the timeout for a device's initial state; `None` means forever.
+    ///
+    /// `degr-wfc-timeout` is capped at `wfc-timeout`, and `outdated-wfc-timeout` at `degr-wfc-timeout`. The
+    /// returned text has a warning for each cap applied.
     pub fn timeout(mut self, peer_disk: DiskState, was_degraded: bool) -> (Option<Duration>, String) {
         let mut said = String::new();
         let is_longer = |shorter: u32, longer: u32| longer > 0 && (longer < shorter || shorter == 0);
@@ -96,7 +98,7 @@ impl WaitOptions {
         ((seconds > 0).then(|| Duration::from_secs(seconds.into())), said)
     }
 
-    /// Whether the waiting is over for a device in this state.
+    /// Whether to stop waiting for a device in this connection state.
     pub fn is_over(&self, awaited: Awaited, connection: ConnectionState) -> bool {
         let is_reached = match awaited {
             Awaited::Connected => connection.is_connected(),
@@ -106,16 +108,16 @@ impl WaitOptions {
     }
 }
 
-/// Says that a minor cannot be waited for; the exit status.
+/// Reports that the minor to wait for does not exist, and returns the exit status.
 pub fn no_minor() -> u8 {
     eprintln!("error determining which timeout to use: minor not available");
     EXIT_NOT_THERE
 }
 
-/// Waits for one minor; the exit status.
+/// Waits for one minor and returns the exit status.
 ///
 /// # Errors
-/// If the daemon does not answer.
+/// If the daemon does not reply.
 pub fn wait(
     session: &mut Session,
     minor: u32,
@@ -129,7 +131,7 @@ pub fn wait(
     eprint!("{said}");
     let deadline = timeout.map(|timeout| Instant::now() + timeout);
     loop {
-        // A device that is gone meanwhile is not waited for.
+        // Stop waiting for a device that has been removed.
         let found = session.minor(minor)?;
         if found.is_none_or(|(_, device)| options.is_over(awaited, device.connection)) {
             return Ok(0);
@@ -161,7 +163,7 @@ mod tests {
             (options(30, 20, 10), DiskState::DUnknown, false, 30, 0),
             (options(30, 20, 10), DiskState::DUnknown, true, 20, 0),
             (options(30, 20, 10), DiskState::Outdated, true, 10, 0),
-            // Not longer than the one before it, and 0 is the longest.
+            // Each timeout is capped at the previous one, and 0 counts as infinite.
             (options(30, 40, 10), DiskState::DUnknown, true, 30, 2),
             (options(30, 0, 0), DiskState::Outdated, false, 30, 4),
             (options(0, 0, 0), DiskState::DUnknown, true, 0, 0),

@@ -1,24 +1,24 @@
-//! Words in lines of a terminal's width.
+//! Word wrapping for status output.
 //!
-//! Upstream: `wrap_printf` of drbd-utils; the columns of an indent do not count in the line that it begins.
+//! Upstream: `wrap_printf` of drbd-utils. As there, a line's indentation does not count towards its width.
 
-/// The text so far.
+/// A text buffer that wraps words at a given width.
 #[derive(Debug)]
 pub struct Wrapped {
     text: String,
     columns: usize,
-    /// None: at the beginning of a line.
+    /// The current column, or `None` at the start of a line.
     column: Option<usize>,
 }
 
 impl Wrapped {
-    /// Nothing yet, in lines of so many columns.
+    /// Creates an empty buffer that wraps at `columns`.
     pub fn new(columns: usize) -> Self {
         Self { text: String::new(), columns, column: None }
     }
 
-    /// Appends a word with the blank before it, in the next line if it does not fit; lines begin with so many blanks.
-    /// A line break at the beginning of the word breaks the line.
+    /// Appends a word with its leading space, wrapping first if it does not fit. A new line is indented by
+    /// `indent`. Newlines at the start of `word` force line breaks.
     pub fn put(&mut self, indent: usize, word: &str) {
         let rest = word.trim_start_matches('\n');
         for _ in rest.len()..word.len() {
@@ -46,7 +46,6 @@ impl Wrapped {
         });
     }
 
-    /// All of it.
     pub fn into_text(self) -> String {
         self.text
     }

@@ -1,5 +1,5 @@
-//! What a person is told about mistakes: for each `tests/conf/errors/NAME.conf` the text in `NAME.txt`. With the
-//! environment variable `UPDATE_GOLDENS` set, the texts are written instead of compared.
+//! Compares the diagnostics for each `tests/conf/errors/NAME.conf` with `NAME.txt`. If `UPDATE_GOLDENS` is
+//! set, the files are rewritten instead.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! `dump` against what drbdadm 9.22 for 8.4 printed for the same files on a host called drbd0 (tests/conf/README.md).
+//! Compares `dump` with the recorded output of drbdadm 9.22 for DRBD 8.4 on a host named drbd0
+//! (tests/conf/README.md).
 
 use std::path::Path;
 
@@ -29,17 +30,17 @@ fn as_xml(name: &str) -> String {
 
 const ORIGINAL: &str = "/lib/drbd/drbdadm-84";
 
-/// The same files before the original, where it is installed: what it prints now is what the goldens say.
+/// Compares `dump` with the live output of drbd-utils, if it is installed.
 #[test]
 fn the_original_prints_the_same() {
     if !Path::new(ORIGINAL).exists() {
-        eprintln!("skip the_original_prints_the_same: {ORIGINAL} is not installed (package drbd-utils)");
+        eprintln!("skip dumps_match_installed_drbd_utils: {ORIGINAL} is not installed (package drbd-utils)");
         return;
     }
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conf");
     let original = |name: &str, words: &[&str]| {
         let file = directory.join(format!("{name}.conf"));
-        // It takes the name of the machine from there.
+        // `__DRBD_NODE__` overrides the host name.
         let mut program = std::process::Command::new(ORIGINAL);
         program.env("__DRBD_NODE__", "drbd0").arg("-c").arg(file).args(words);
         let output = program.stdin(std::process::Stdio::null()).output().unwrap();
@@ -52,12 +53,13 @@ fn the_original_prints_the_same() {
         let name = name.as_str();
         assert_eq!((dumped(name, false), Some(0)), original(name, &["dump"]), "{name}");
         assert_eq!((dumped(name, true), Some(0)), original(name, &["-v", "dump"]), "{name} -v");
-        // That of 9.22 ends by a signal at a stacked resource whose lower one is not of this host.
+        // drbdadm 9.22 crashes on a stacked resource whose lower resource is not on this host.
         if name != "example" {
             assert_eq!((as_xml(name), Some(0)), original(name, &["dump-xml"]), "{name} as XML");
         }
     }
-    // What is a mistake here is one there, but for a file that includes itself and one that is stacked on nothing.
+    // drbd-utils rejects the same files, except for an include cycle and a resource stacked on an undefined
+    // one.
     for entry in std::fs::read_dir(directory.join("errors")).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
@@ -69,7 +71,7 @@ fn the_original_prints_the_same() {
     }
 }
 
-/// The goldens are without blanks at ends of lines, of which the original has one.
+/// Compares with the golden files, which omit the trailing space that drbd-utils prints on one line.
 fn check(name: &str) {
     let golden = |suffix: &str| {
         let path = format!("{}/tests/conf/{name}.{suffix}", env!("CARGO_MANIFEST_DIR"));

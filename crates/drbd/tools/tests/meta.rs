@@ -1,5 +1,7 @@
-//! Offline meta-data against drbdmeta: dumps it made of captured meta-data (tests/meta, each `.raw` is the end of the
-//! disk; `applied` is what its apply-al left), and the bytes that its create-md writes.
+//! Compares the offline meta-data commands with drbdmeta: its dumps of captured meta-data, and the bytes that
+//! its `create-md` writes.
+//!
+//! Each tests/meta/*.raw file is the end of a disk; `applied` is the result of drbdmeta's `apply-al`.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -33,7 +35,7 @@ fn dumped(path: &Path, force: bool) -> Result<String, Failed> {
     Ok(String::from_utf8(text).unwrap())
 }
 
-/// Without the lines that tell time and command, and without what went to stderr.
+/// A dump without its header of time and command, and without the lines that went to stderr.
 fn body(text: &str) -> String {
     let lines = text.lines().skip(3).filter(|line| !line.starts_with("Found meta data is"));
     lines.map(|line| format!("{line}\n")).collect()
@@ -94,13 +96,13 @@ fn a_file_system_or_former_meta_data_are_not_overwritten_unasked() {
     let directory = tempfile::tempdir().unwrap();
     let path = sparse(directory.path(), "disk", 64 << 20);
     create_md(&open(&path), false, false).unwrap();
-    // Tests have no terminal: nobody says yes.
+    // Tests have no terminal, so the confirmation is declined.
     assert_eq!(create_md(&open(&path), false, false).unwrap_err().status, 1);
     create_md(&open(&path), true, true).unwrap();
     let file = File::options().write(true).open(&path).unwrap();
     file.write_all_at(b"data", 0).unwrap();
     assert_eq!(create_md(&open(&path), false, false).unwrap_err().status, 1);
-    // An ext file system over the whole disk, with no room for meta-data: not even by force.
+    // An ext file system that fills the disk leaves no space for meta-data, so even `--force` is refused.
     file.write_all_at(&65536_u32.to_le_bytes(), 0x404).unwrap();
     file.write_all_at(&[0x53, 0xef], 0x438).unwrap();
     assert_eq!(create_md(&open(&path), true, false).unwrap_err().status, 40);
@@ -114,11 +116,11 @@ fn the_bytes_are_those_of_drbdmeta() {
         create_md(&open(&ours), true, false).unwrap();
         let theirs = sparse(directory.path(), &format!("{name}.theirs"), bytes);
         let Some(theirs) = created_by_drbdmeta(&theirs) else {
-            println!("skip the_bytes_are_those_of_drbdmeta: needs root, loop devices and drbdmeta");
+            println!("skip created_meta_data_matches_drbdmeta: needs root, loop devices and drbdmeta");
             return;
         };
         let (mut ours, mut theirs) = (std::fs::read(ours).unwrap(), std::fs::read(theirs).unwrap());
-        // The device's UUID is random here; drbdmeta leaves it to drbdadm.
+        // Lockstep generates the device UUID here, whereas upstream leaves that to drbdadm.
         let uuid = (bytes as usize & !4095) - 4096 + 40;
         ours[uuid..uuid + 8].fill(0);
         theirs[uuid..uuid + 8].fill(0);
@@ -136,7 +138,7 @@ fn created_by_drbdmeta(image: &Path) -> Option<PathBuf> {
         return None;
     }
     let device = String::from_utf8(attached.stdout).ok()?.trim().to_owned();
-    // "-" is no DRBD device: drbdmeta does not look for a kernel that has it configured.
+    // With "-" as the minor, drbdmeta does not check whether the kernel has the device configured.
     let created =
         Command::new("drbdmeta").args(["--force", "-", "v08", &device, "internal", "create-md"]).output();
     let _ = Command::new("losetup").args(["-d", &device]).status();

@@ -1,5 +1,5 @@
-//! What drbdmeta does with meta-data that move, are restored, or are damaged; its own bytes are the judge where it is
-//! installed.
+//! Tests moving, restoring and converting meta-data, and the handling of damaged meta-data. Results are
+//! compared byte for byte with drbdmeta if it is installed.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -21,7 +21,7 @@ fn raw(name: &str) -> Vec<u8> {
     std::fs::read(format!("{}/tests/meta/{name}.raw", env!("CARGO_MANIFEST_DIR"))).unwrap()
 }
 
-/// A disk whose end is captured meta-data.
+/// Creates a disk image that ends with captured meta-data.
 fn captured(directory: &Path, name: &str, capture: &str) -> PathBuf {
     let path = directory.join(name);
     let file = File::create(&path).unwrap();
@@ -41,7 +41,7 @@ fn dumped(path: &Path) -> String {
     String::from_utf8(text).unwrap()
 }
 
-/// Runs drbdmeta on a loop device; none without root, loop devices or drbdmeta.
+/// Runs drbdmeta on a loop device. Returns `None` without root, loop devices or drbdmeta.
 fn drbdmeta(image: &Path, minor: &str, words: &[&str]) -> Option<Output> {
     let attached = Command::new("losetup").args(["-f", "--show"]).arg(image).output().ok()?;
     if !attached.status.success() {
@@ -60,7 +60,7 @@ fn first_difference(a: &Path, b: &Path) -> Option<usize> {
 
 fn first_differing_byte(a: &[u8], b: &[u8]) -> Option<usize> {
     assert_eq!(a.len(), b.len());
-    // memcmp first: unoptimised, the search takes seconds.
+    // Compare with memcmp first, because the search takes seconds in a debug build.
     if a == b { None } else { a.iter().zip(b).position(|(a, b)| a != b) }
 }
 
@@ -75,7 +75,7 @@ fn a_dump_comes_back_as_the_same_bytes() {
     let theirs = directory.path().join("theirs");
     std::fs::copy(&ours, &theirs).unwrap();
     verify_dump(&open(&ours), &mut text.as_bytes()).unwrap();
-    // Nobody says yes here.
+    // Without a terminal, the confirmation is declined.
     assert_eq!(restore_md(&open(&ours), &mut text.as_bytes(), None, false).unwrap_err().status, 1);
     restore_md(&open(&ours), &mut text.as_bytes(), None, true).unwrap();
     let file = directory.path().join("dump");
@@ -134,7 +134,7 @@ fn meta_data_follow_the_end_of_a_disk_that_has_grown() {
     let path = captured(directory.path(), "ours", "md-03d-drbd0-applied");
     let disk = || open(&path).of_minor(Some(OURS));
     LastKnown::forget(OURS);
-    // Found where they belong: that is written down.
+    // Finding the meta-data at its expected position records the disk's size.
     check_resize(&disk(), false).unwrap();
     let known = LastKnown::load(OURS).unwrap();
     assert_eq!(known.bytes, DISK_BYTES);
@@ -158,11 +158,11 @@ fn meta_data_follow_the_end_of_a_disk_that_has_grown() {
     };
     assert!(String::from_utf8_lossy(&said.stdout).contains("successfully moved"));
     assert_eq!(first_difference(&path, &theirs), None);
-    // Without the word where they were nobody finds them.
+    // Without the last-known file, the meta-data cannot be found.
     File::options().write(true).open(&path).unwrap().set_len(GROWN_BYTES + (1 << 20)).unwrap();
     assert_eq!(check_resize(&disk(), false).unwrap_err().status, 1);
     assert_eq!(apply_al(&disk()).unwrap_err().status, 1);
-    // `up` begins with this one.
+    // `up` starts with `apply-al`, which must move the meta-data too.
     LastKnown { bytes: GROWN_BYTES, path: None, device_uuid: 0 }.save(OURS);
     let moved = apply_al(&disk());
     LastKnown::forget(OURS);
@@ -194,7 +194,7 @@ fn damaged_meta_data_are_refused_and_left_as_they_are() {
         (BYTES_PER_BIT, &[0, 0, 0x20, 0]),
         (AL_STRIPES, &[0, 0, 0, 0]),
         (AL_STRIPES, &[0xff, 0xff, 0xff, 0xff]),
-        // More than the bitmap covers.
+        // A size larger than the bitmap covers.
         (LA_SIZE, &[0, 0, 1, 0, 0, 0, 0, 0]),
     ] {
         let path = captured(directory.path(), "disk", "md-01-drbd0");
@@ -207,7 +207,7 @@ fn damaged_meta_data_are_refused_and_left_as_they_are() {
         assert!(drbd_tools::meta_disk::apply_al(&disk).is_err());
         assert!(out.is_empty() && std::fs::read(&path).unwrap() == before, "{at}: {bytes:x?}");
     }
-    // A log that is damaged in two places does not tell what was hot.
+    // With several damaged transactions, the hot extents cannot be determined.
     let path = captured(directory.path(), "disk", "md-03d-drbd0-after-crash");
     let log = DISK_BYTES - 4096 - 32768;
     let file = File::options().write(true).open(&path).unwrap();
@@ -216,10 +216,10 @@ fn damaged_meta_data_are_refused_and_left_as_they_are() {
     }
     let before = std::fs::read(&path).unwrap();
     assert_eq!(drbd_tools::meta_disk::apply_al(&open(&path)).unwrap_err().status, 2);
-    assert!(std::fs::read(&path).unwrap() == before, "nothing is marked, nothing is forgotten");
+    assert!(std::fs::read(&path).unwrap() == before, "the meta-data was changed");
 }
 
-/// What drbdmeta writes for other versions of DRBD, converted by it and by us.
+/// Converts meta-data of other DRBD versions with both drbdmeta and Lockstep, and compares the results.
 #[test]
 fn meta_data_of_other_versions_are_converted_as_drbdmeta_does() {
     const BYTES: u64 = 200 << 20;
@@ -255,10 +255,10 @@ fn meta_data_of_other_versions_are_converted_as_drbdmeta_does() {
         };
         assert!(run(&theirs, &["v08", index, "create-md"]).unwrap().status.success());
         let disk = MetaDisk::open(&ours, placement, None).unwrap();
-        // Nobody says yes here.
+        // Without a terminal, the confirmation is declined.
         assert_eq!(create_md(&disk, false, false).unwrap_err().status, 1, "{version} {index}");
         create_md(&disk, true, false).unwrap();
-        // Upstream leaves a device without its UUID.
+        // Upstream does not generate a device UUID.
         let [mut ours, mut theirs] = [ours, theirs].map(|path| std::fs::read(path).unwrap());
         let uuid = offset as usize + DEVICE_UUID.start..offset as usize + DEVICE_UUID.end;
         ours[uuid.clone()].fill(0);

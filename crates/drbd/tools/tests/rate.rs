@@ -1,10 +1,10 @@
-//! What a resync's rate means depends on where it stands.
+//! The resync rate means different things in the `syncer` and `disk` sections.
 
 use std::io::Write;
 
 use drbd_conf::{effective, load};
 
-/// KiB/s and tenths of a second of `resync-rate` and `c-plan-ahead`.
+/// The effective `resync-rate` in KiB/s and `c-plan-ahead` in tenths of a second.
 fn rate_and_plan(sections: &str) -> (u32, u32) {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     let host = |name: &str, number: u8| {

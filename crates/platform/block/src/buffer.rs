@@ -1,30 +1,33 @@
-//! Page-aligned memory that a request's bytes live in from the front to the disk and the peer.
+//! Page-aligned buffers that carry a request's data from the frontend to the disk and the network without
+//! copying.
 //!
-//! Buffers are recycled by the thread that drops them: first-touch page faults cost three times the copy.
+//! The thread that drops a buffer keeps it for reuse, because the page faults of fresh memory cost three
+//! times as much as a copy.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 
-/// Alignment of a buffer's first byte, enough for direct IO on every disk.
+/// Alignment of a buffer's first byte, sufficient for direct I/O on any disk.
 pub const ALIGNMENT_BYTES: usize = 4096;
 
-/// Bytes before the payload that belong to the buffer too: a protocol header read together with the payload
-/// ends where the payload begins, so that the payload is aligned without a copy.
+/// Space reserved in front of the payload. A protocol header can be read into it together with the payload,
+/// which then is aligned without a copy.
 pub const HEADROOM_BYTES: usize = 4096;
 
-/// Sizes of the recycled classes; larger buffers come from the allocator each time.
+/// The size classes that are recycled. Larger buffers are allocated each time.
 const CLASS_BYTES: [usize; 4] = [4 << 10, 32 << 10, 256 << 10, 1 << 20];
 
-/// At most so many buffers of one class wait for reuse in one thread.
+/// Maximum number of free buffers that a thread keeps in each size class.
 const CLASS_KEPT_MAX: [usize; 4] = [1024, 256, 64, 96];
 
 thread_local! {
     static FREE: RefCell<[Vec<NonNull<u8>>; 4]> = const { RefCell::new([Vec::new(), Vec::new(), Vec::new(), Vec::new()]) };
 }
 
-/// An owned, page-aligned run of bytes with headroom before it. Its content is what an earlier use left.
+/// An owned, page-aligned byte buffer with headroom in front. A new buffer may contain data from an earlier
+/// use.
 pub struct Buffer {
     base: NonNull<u8>,
     capacity: usize,
@@ -74,7 +77,7 @@ impl Buffer {
         buffer
     }
 
-    /// Bytes that `set_len` may reach.
+    /// The largest length that `set_len` accepts.
     pub fn capacity(&self) -> usize {
         self.capacity
     }
@@ -88,7 +91,7 @@ impl Buffer {
         self.len = len;
     }
 
-    /// The last `headroom` bytes before the payload together with the whole capacity.
+    /// The last `headroom` bytes in front of the payload, followed by the whole capacity.
     ///
     /// # Panics
     /// If `headroom` exceeds `HEADROOM_BYTES`.
@@ -101,7 +104,8 @@ impl Buffer {
         }
     }
 
-    /// As `with_headroom`, for a read that brings a header of known size and its payload at once.
+    /// The mutable form of [`with_headroom`](Self::with_headroom), for reading a fixed-size header and its
+    /// payload in one call.
     ///
     /// # Panics
     /// If `headroom` exceeds `HEADROOM_BYTES`.
@@ -150,7 +154,7 @@ impl Drop for Buffer {
             .unwrap_or(false)
         });
         if !kept {
-            // SAFETY: allocated in `new` with this very layout; nobody else refers to it.
+            // SAFETY: allocated in `new` with this layout, and no other reference to it exists.
             unsafe { dealloc(self.base.as_ptr(), layout(self.capacity)) }
         }
     }

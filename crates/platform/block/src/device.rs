@@ -1,4 +1,4 @@
-//! A disk as a file system sees it: bytes at offsets, and a way to make them last.
+//! The blocking interface through which a file system reads, writes and flushes a disk.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -13,78 +13,80 @@ use rustix::fs::{Advice, FallocateFlags, Mode, OFlags};
 use crate::buffer::{ALIGNMENT_BYTES, Buffer};
 use crate::topology::{self, Topology};
 
-/// A disk. Reads and writes may come from several threads; those that overlap have no order.
+/// A disk with blocking, byte-addressed I/O. It may be used from several threads; overlapping requests are
+/// not ordered.
 pub trait Device: Send + Sync {
-    /// Its size when that was last looked at.
+    /// The size as of the last [`measure`](Self::measure).
     fn size_bytes(&self) -> u64;
 
-    /// Looks at its size: a disk may have grown.
+    /// Queries the current size, which may have grown, and updates [`size_bytes`](Self::size_bytes).
     ///
     /// # Errors
-    /// From the disk.
+    /// If the disk cannot be queried.
     fn measure(&self) -> io::Result<u64> {
         Ok(self.size_bytes())
     }
 
-    /// Fills `into` with what is at `offset`.
+    /// Reads exactly `into.len()` bytes at `offset`.
     ///
     /// # Errors
-    /// From the disk; `UnexpectedEof` beyond its end.
+    /// On an I/O error; `UnexpectedEof` beyond the end of the disk.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()>;
 
-    /// Writes all of `from` at `offset`. It lasts after the next `flush`.
+    /// Writes all of `from` at `offset`. The data is durable after the next `flush`.
     ///
     /// # Errors
-    /// From the disk.
+    /// On an I/O error.
     fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Returns when all writes that have returned before are stable.
+    /// Makes all completed writes durable.
     ///
     /// # Errors
-    /// From the disk: some of them may be lost.
+    /// On an I/O error, after which some of those writes may be lost.
     fn flush(&self) -> io::Result<()>;
 
-    /// The bytes from `offset` on are no longer needed; what is read there afterwards is anything.
+    /// Declares a byte range unused. Its contents are undefined afterwards.
     ///
     /// # Errors
-    /// From the disk; nobody has to care.
+    /// If the disk fails or does not support discards. Callers may ignore this.
     fn discard(&self, offset: u64, len: u64) -> io::Result<()>;
 
-    /// `read_at` will be called for this range soon.
+    /// Hints that this range will be read soon.
     fn will_read(&self, offset: u64, len: u64) {
         let _ = (offset, len);
     }
 }
 
-/// A file or a block device, through the page cache.
+/// A regular file or block device, accessed through the page cache unless it is [`shared`](Self::shared).
 #[derive(Debug)]
 pub struct FileDevice {
     file: File,
-    /// The same past the page cache, for large transfers; none where that is not possible.
+    /// A second descriptor with `O_DIRECT` for large transfers, if the device supports it.
     direct: Option<File>,
     size_bytes: AtomicU64,
     is_block_device: bool,
-    /// Its logical sector size, if other servers write to it too: all transfers then bypass the page cache.
+    /// The logical sector size, set if other nodes also write to the disk. All transfers then bypass the page
+    /// cache.
     shared_sector_bytes: Option<usize>,
 }
 
-/// From so many bytes on a copy costs more than waiting for the disk.
+/// Transfers of at least this size use direct I/O, because copying them costs more than waiting for the disk.
 const DIRECT_BYTES_MIN: usize = 256 << 10;
 
 impl FileDevice {
-    /// Opens it, for reading alone or for both.
+    /// Opens a file or block device for reading and, if `writable`, for writing.
     ///
     /// # Errors
-    /// From open(2), and where it is neither a file nor a block device.
+    /// From open(2), or if `path` is neither a regular file nor a block device.
     pub fn open(path: &Path, writable: bool) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(writable).open(path)?;
         Self::of(file)
     }
 
-    /// An open one.
+    /// Wraps an open file or block device.
     ///
     /// # Errors
-    /// Where it is neither a file nor a block device.
+    /// If it is neither a regular file nor a block device.
     pub fn of(file: File) -> io::Result<Self> {
         let kind = rustix::fs::FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode);
         if !matches!(kind, rustix::fs::FileType::RegularFile | rustix::fs::FileType::BlockDevice) {
@@ -98,20 +100,23 @@ impl FileDevice {
         Ok(device)
     }
 
-    /// The same past the page cache, for a disk that other servers write to. A write touches only the logical sectors
-    /// that it covers; a sector that it covers in part is read and written back, so the caller must own all of that sector.
+    /// Switches to direct I/O only, for a disk that other nodes also write to.
+    ///
+    /// A write touches only the logical sectors that it covers. A partly covered sector is read and written
+    /// back, so the caller must own that whole sector.
     ///
     /// # Errors
-    /// Where that is not possible.
+    /// If the device does not support direct I/O.
     pub fn shared(self) -> io::Result<Self> {
         let sector_bytes: Option<u64> = self.topology()?.map(|topology| topology.logical_sector_bytes);
         match sector_bytes.filter(|bytes| *bytes > 0 && self.direct.is_some()) {
             Some(bytes) => Ok(Self { shared_sector_bytes: Some(bytes as usize), ..self }),
-            None => Err(io::Error::new(io::ErrorKind::Unsupported, "it cannot be used past the page cache")),
+            None => Err(io::Error::new(io::ErrorKind::Unsupported, "the device does not support direct I/O")),
         }
     }
 
-    /// An aligned buffer for the sectors that hold these bytes, its offset on the disk, and where the bytes are in it.
+    /// Allocates an aligned buffer for the sectors that cover a byte range. Returns it with its disk offset
+    /// and the range's offset within it.
     fn around(&self, offset: u64, len: usize, sector_bytes: usize) -> io::Result<(Buffer, u64, usize)> {
         let within = (offset % sector_bytes as u64) as usize;
         let start: u64 = offset - within as u64;
@@ -123,7 +128,8 @@ impl FileDevice {
         Ok((Buffer::new(all), start, within))
     }
 
-    /// Where a transfer of these bytes goes. The kernel keeps both ways in step.
+    /// Selects the direct descriptor for large aligned transfers and the buffered one otherwise. The kernel
+    /// keeps the two coherent.
     fn way(&self, bytes: &[u8], offset: u64) -> &File {
         let is_aligned = |value: usize| value.is_multiple_of(ALIGNMENT_BYTES);
         let is_direct = bytes.len() >= DIRECT_BYTES_MIN
@@ -133,21 +139,22 @@ impl FileDevice {
         self.direct.as_ref().filter(|_| is_direct).unwrap_or(&self.file)
     }
 
-    /// Opens it for both where nobody else uses it: what is mounted, or otherwise taken with `O_EXCL`, is busy.
+    /// Opens a device for reading and writing with `O_EXCL`.
     ///
     /// # Errors
-    /// As `open`.
+    /// `EBUSY` if it is mounted or otherwise claimed; otherwise as for [`open`](Self::open).
     pub fn open_exclusively(path: &Path) -> io::Result<Self> {
         let flags = OFlags::EXCL.bits().cast_signed();
         Self::of(OpenOptions::new().read(true).write(true).custom_flags(flags).open(path)?)
     }
 
-    /// Whether it is a block device, and no file.
+    /// Whether this is a block device rather than a regular file.
     pub fn is_block_device(&self) -> bool {
         self.is_block_device
     }
 
-    /// Whether it refuses to be written to, although it could be opened for that.
+    /// Whether the block device's read-only flag is set. Such a device can be opened for writing but refuses
+    /// writes.
     ///
     /// # Errors
     /// From ioctl(2).
@@ -155,7 +162,8 @@ impl FileDevice {
         if self.is_block_device { topology::is_read_only(&self.file) } else { Ok(false) }
     }
 
-    /// From here on what is read is what the disk has: a disk that another server writes to, too, does not tell the kernel.
+    /// Writes back and drops a block device's page cache, so that later reads see what other nodes have
+    /// written.
     ///
     /// # Errors
     /// From ioctl(2).
@@ -163,7 +171,7 @@ impl FileDevice {
         if self.is_block_device { topology::empty_cache(&self.file) } else { Ok(()) }
     }
 
-    /// How it likes to be used; none for a file.
+    /// The block device's sector sizes and I/O hints, or `None` for a regular file.
     ///
     /// # Errors
     /// From ioctl(2).
@@ -172,7 +180,7 @@ impl FileDevice {
     }
 }
 
-/// The same file, opened once more.
+/// Reopens `file` with `O_DIRECT`, if that is supported.
 fn past_the_cache(file: &File) -> Option<File> {
     let mode = rustix::fs::fcntl_getfl(file).ok()? & OFlags::RWMODE;
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
@@ -185,7 +193,7 @@ impl Device for FileDevice {
     }
 
     fn measure(&self) -> io::Result<u64> {
-        // Works for both, where a block device's metadata say 0.
+        // Seeking also works for a block device, whose `st_size` is 0.
         let size_bytes = rustix::fs::seek(&self.file, rustix::fs::SeekFrom::End(0))?;
         self.size_bytes.store(size_bytes, Relaxed);
         Ok(size_bytes)
@@ -229,7 +237,7 @@ impl Device for FileDevice {
         if self.shared_sector_bytes.is_some() {
             return;
         }
-        // Only a hint.
+        // This is only a hint, so errors are ignored.
         let _ = rustix::fs::fadvise(&self.file, offset, std::num::NonZeroU64::new(len), Advice::WillNeed);
     }
 }

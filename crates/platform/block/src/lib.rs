@@ -1,4 +1,5 @@
-//! Block ports: aligned buffers and disks, and where their file systems are mounted.
+//! Building blocks for block I/O: page-aligned [`Buffer`]s, the blocking [`Device`] interface with an
+//! implementation for files and block devices, and a parser for [`mountinfo`].
 
 mod buffer;
 mod device;

@@ -1,40 +1,40 @@
-//! `/proc/PID/mountinfo`.
+//! A parser for `/proc/PID/mountinfo`.
 
 use std::fs;
 use std::io;
 
-/// A mount, as one line of mountinfo has it.
+/// One line of mountinfo.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Mount {
     /// Major and minor number of the file system's `st_dev`.
     pub device: (u32, u32),
-    /// What of the file system is mounted; `/` is all of it.
+    /// The directory of the file system that is mounted; `/` unless it is a bind mount of a subtree.
     pub root: String,
     /// Mount point, escapes resolved.
     pub point: String,
     /// File system type.
     pub kind: String,
-    /// What is mounted, as mount(8) was told.
+    /// The mount source, such as a device path.
     pub source: String,
 }
 
-/// The mounts that a process sees, in mount order.
+/// The mounts that process `pid` sees, in mount order.
 ///
 /// # Errors
-/// The process is gone.
+/// If the process no longer exists.
 pub fn of(pid: i32) -> io::Result<Vec<Mount>> {
     Ok(fs::read_to_string(format!("/proc/{pid}/mountinfo"))?.lines().filter_map(parse).collect())
 }
 
-/// The mounts that this process sees.
+/// The mounts that this process sees, in mount order.
 ///
 /// # Errors
-/// There is no /proc.
+/// If /proc is not mounted.
 pub fn own() -> io::Result<Vec<Mount>> {
     Ok(fs::read_to_string("/proc/self/mountinfo")?.lines().filter_map(parse).collect())
 }
 
-/// `36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext3 /dev/root rw,errors=continue`
+/// Parses a line such as `36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext3 /dev/root rw,errors=continue`.
 fn parse(line: &str) -> Option<Mount> {
     let (mount, file_system) = line.split_once(" - ")?;
     let mut fields = mount.split(' ').skip(2);
@@ -50,7 +50,7 @@ fn parse(line: &str) -> Option<Mount> {
     })
 }
 
-/// Blank, tab, newline and backslash appear as three octal digits.
+/// Decodes the octal escapes that the kernel uses for space, tab, newline and backslash.
 pub fn unescape(field: &str) -> String {
     let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
     escapes.iter().fold(field.to_owned(), |text, (escape, plain)| text.replace(escape, plain))

@@ -1,43 +1,37 @@
-//! How a block device likes to be used.
+//! Block device ioctls: sector sizes and I/O hints, the read-only flag, discards and cache invalidation.
 
 use std::io;
 use std::os::fd::AsFd;
 
 use rustix::ioctl::{Getter, NoArg, Opcode, Setter, opcode};
 
-/// `BLKROGET`.
 const READ_ONLY: Opcode = opcode::none(0x12, 94);
-/// `BLKFLSBUF`.
 const FLUSH_CACHE: Opcode = opcode::none(0x12, 97);
-/// `BLKDISCARD`.
 const DISCARD: Opcode = opcode::none(0x12, 119);
-/// `BLKIOMIN`.
 const MINIMUM: Opcode = opcode::none(0x12, 120);
-/// `BLKIOOPT`.
 const OPTIMAL: Opcode = opcode::none(0x12, 121);
-/// `BLKALIGNOFF`.
 const ALIGNMENT: Opcode = opcode::none(0x12, 122);
 
-/// What the kernel says of a block device; 0 where it does not know.
+/// A block device's sector sizes and I/O hints. A value of 0 means unknown.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Topology {
-    /// From the device's beginning to the next boundary of the disk below.
+    /// Offset from the start of the device to the first natural boundary of the underlying disk.
     pub alignment_offset_bytes: u64,
-    /// What can be addressed.
+    /// The smallest addressable unit.
     pub logical_sector_bytes: u64,
-    /// What is read and written without more; a striped disk's unit.
+    /// The smallest request without a performance penalty; the chunk size of a RAID.
     pub minimum_io_bytes: u64,
-    /// What is read and written best; a striped disk's width.
+    /// The preferred request size; the stripe width of a RAID.
     pub optimal_io_bytes: u64,
-    /// What is written as a whole.
+    /// The smallest unit that the disk writes without a read-modify-write cycle.
     pub physical_sector_bytes: u64,
 }
 
 impl Topology {
-    /// Asks about an open block device.
+    /// Queries an open block device.
     ///
     /// # Errors
-    /// It is none.
+    /// If the descriptor is not a block device.
     pub fn of(device: impl AsFd) -> io::Result<Self> {
         // SAFETY: each of the three writes one 32-bit number.
         let (alignment, minimum, optimal) = unsafe {
@@ -48,7 +42,7 @@ impl Topology {
             )
         };
         Ok(Self {
-            // -1: no boundary of the disk is one of the device.
+            // The kernel reports -1 if the device cannot be aligned with the disk.
             alignment_offset_bytes: u64::try_from(alignment).unwrap_or_default(),
             logical_sector_bytes: rustix::fs::ioctl_blksszget(&device)?.into(),
             minimum_io_bytes: minimum.into(),
@@ -58,20 +52,20 @@ impl Topology {
     }
 }
 
-/// Whether a block device refuses to be written to.
+/// Whether a block device's read-only flag is set.
 pub(crate) fn is_read_only(device: impl AsFd) -> io::Result<bool> {
-    // SAFETY: it writes one 32-bit number.
+    // SAFETY: BLKROGET writes one 32-bit number.
     Ok(unsafe { rustix::ioctl::ioctl(device, Getter::<READ_ONLY, i32>::new()) }? != 0)
 }
 
-/// A block device may forget these bytes.
+/// Discards a byte range of a block device.
 pub(crate) fn discard(device: impl AsFd, offset: u64, len: u64) -> io::Result<()> {
-    // SAFETY: it reads two 64-bit numbers.
+    // SAFETY: BLKDISCARD reads two 64-bit numbers.
     Ok(unsafe { rustix::ioctl::ioctl(device, Setter::<DISCARD, [u64; 2]>::new([offset, len])) }?)
 }
 
-/// Writes what the kernel's cache of a block device has to write, and empties it.
+/// Writes back and invalidates a block device's page cache.
 pub(crate) fn empty_cache(device: impl AsFd) -> io::Result<()> {
-    // SAFETY: it has no argument.
+    // SAFETY: BLKFLSBUF takes no argument.
     Ok(unsafe { rustix::ioctl::ioctl(device, NoArg::<FLUSH_CACHE>::new()) }?)
 }

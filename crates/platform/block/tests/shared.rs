@@ -1,4 +1,4 @@
-//! A disk that two servers write to, each through a block device of its own.
+//! Tests a disk that two nodes write to, each through its own block device.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -36,7 +36,7 @@ fn disk(test: &str) -> Option<tempfile::NamedTempFile> {
         return None;
     }
     let file = tempfile::NamedTempFile::new().expect("a file");
-    file.as_file().set_len(DISK_BYTES).expect("room");
+    file.as_file().set_len(DISK_BYTES).expect("the file can be extended");
     Some(file)
 }
 
@@ -64,7 +64,7 @@ fn a_write_touches_only_its_own_sectors() {
         ];
         for (byte, (offset, len, sectors)) in (1..).zip(writes) {
             let (before, bytes) = (written(&one), vec![byte; len + 1]);
-            // Not aligned in memory either.
+            // The source buffer is unaligned too.
             writer.write_at(&bytes[1..], offset as u64).expect("written");
             assert_eq!((written(&one) - before) * 512, sectors * sector, "{len} bytes at {offset}");
             expected[offset..offset + len].fill(byte);

@@ -9,50 +9,49 @@ use std::ffi::{OsStr, OsString};
 use clap::builder::{PossibleValue, TypedValueParser};
 use clap::{Arg, ArgMatches, Command, Parser};
 
-/// A word of a command line, with its documentation and its implementation.
+/// A command-line keyword with its documentation and its implementation.
 pub struct Keyword<A> {
     /// The name and what follows it, as in `commit=SECONDS` or `restore-md [FILE]`.
     pub syntax: &'static str,
     /// One line of help.
     pub help: &'static str,
-    /// What the parser does with it; usually a function.
+    /// What the parser does for this keyword; usually a function.
     pub action: A,
 }
 
 impl<A> Keyword<A> {
-    /// A row of a table.
     pub const fn new(syntax: &'static str, help: &'static str, action: A) -> Self {
         Self { syntax, help, action }
     }
 
-    /// The word itself.
+    /// The keyword's name, without the syntax of its value.
     pub fn name(&self) -> &'static str {
         name_of(self.syntax)
     }
 
-    /// Whether anything may follow the name.
+    /// Whether a value or argument may follow the name.
     pub fn takes_value(&self) -> bool {
         self.name() != self.syntax
     }
 }
 
-/// The word that a [`Keyword::syntax`] begins with.
+/// The name at the start of a [`Keyword::syntax`].
 pub fn name_of(syntax: &str) -> &str {
     syntax.split(['=', ' ', '[']).next().unwrap_or(syntax)
 }
 
-/// The row of `table` with this name.
+/// Looks up a keyword in `table` by name.
 pub fn find<'t, A>(table: &'t [Keyword<A>], name: &str) -> Option<&'t Keyword<A>> {
     table.iter().find(|keyword| keyword.name() == name)
 }
 
-/// A value parser that documents a table and accepts any `String`, so that the tool can report mistakes in the
-/// original's words.
+/// A value parser that documents a keyword table but accepts any `String`, so that the tool can report errors
+/// in upstream's wording.
 #[derive(Clone)]
 pub struct Keywords(Vec<PossibleValue>);
 
 impl Keywords {
-    /// Documents every row of `table`.
+    /// Creates a parser whose help lists every keyword of `table`.
     pub fn of<A>(table: &[Keyword<A>]) -> Self {
         Self(table.iter().map(|keyword| PossibleValue::new(keyword.syntax).help(keyword.help)).collect())
     }
@@ -76,10 +75,10 @@ impl TypedValueParser for Keywords {
     }
 }
 
-/// Parses the arguments after the program's name.
+/// Parses the arguments that follow the program name.
 ///
-/// Exits the process with 0 after `--help` or `--version`, and with `usage_status` after a mistake: the original
-/// tools differ in that status.
+/// Exits the process with 0 after `--help` or `--version`, and with `usage_status` after a usage error,
+/// because the upstream tools differ in that status.
 pub fn matches(
     command: Command,
     args: impl IntoIterator<Item = impl Into<OsString> + Clone>,
@@ -93,7 +92,7 @@ pub fn matches(
     })
 }
 
-/// [`matches()`] for a derived parser.
+/// Like [`matches()`], for a type that derives [`Parser`].
 pub fn parse<P: Parser>(args: Vec<OsString>, usage_status: u8) -> P {
     P::from_arg_matches(&matches(P::command(), args, usage_status)).unwrap_or_else(|error| error.exit())
 }

@@ -1,4 +1,4 @@
-//! Diagnostics that point.
+//! Error and warning messages that point to a position in a configuration file.
 
 use std::fmt;
 
@@ -6,11 +6,10 @@ use miette::{GraphicalReportHandler, GraphicalTheme, LabeledSpan, NamedSource, S
 
 use crate::sources::{Sources, Span};
 
-/// One finding about a configuration: a message, the place, other places that have to do with it, and what would be
-/// right.
+/// An error or warning about a configuration: a message, its position, related positions and advice.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Diagnostic {
-    /// Boxed: a diagnostic travels as the error of functions that succeed most of the time.
+    /// Boxed to keep `Result`s small.
     content: Box<Content>,
 }
 
@@ -24,12 +23,12 @@ struct Content {
 }
 
 impl Diagnostic {
-    /// A mistake at `span`; `label` is written below the marked text and may be empty.
+    /// An error at `span`. `label` is printed below the highlighted text and may be empty.
     pub fn error(message: impl Into<String>, span: Span, label: impl Into<String>) -> Self {
         Self::new(message.into(), Some((span, label.into())))
     }
 
-    /// A mistake that no place of a file shows, such as a file that is missing.
+    /// An error that has no position, such as a missing file.
     pub fn error_without_place(message: impl Into<String>) -> Self {
         Self::new(message.into(), None)
     }
@@ -39,48 +38,48 @@ impl Diagnostic {
         Self { content: Box::new(content) }
     }
 
-    /// The same as a warning: what is written works, but perhaps not as meant.
+    /// Turns the error into a warning.
     #[must_use]
     pub fn into_warning(mut self) -> Self {
         self.content.is_warning = true;
         self
     }
 
-    /// Adds another place, such as where something was first used.
+    /// Adds a related position, such as the first use of a duplicate name.
     #[must_use]
     pub fn also(mut self, span: Span, label: impl Into<String>) -> Self {
         self.content.others.push((span, label.into()));
         self
     }
 
-    /// Adds what would be right.
+    /// Adds advice on how to fix the problem.
     #[must_use]
     pub fn help(mut self, help: impl Into<String>) -> Self {
         self.content.help = Some(help.into());
         self
     }
 
-    /// What is wrong.
+    /// The main message, without position or advice.
     pub fn message(&self) -> &str {
         &self.content.message
     }
 
-    /// What would be right, if that is known.
+    /// The advice on how to fix the problem, if any.
     pub fn advice(&self) -> Option<&str> {
         self.content.help.as_deref()
     }
 
-    /// Where, if a place of a file shows it.
+    /// The primary position, if the diagnostic has one.
     pub fn span(&self) -> Option<Span> {
         self.content.place.as_ref().map(|&(span, _)| span)
     }
 
-    /// Whether it is a warning only.
+    /// Whether this is a warning rather than an error.
     pub fn is_warning(&self) -> bool {
         self.content.is_warning
     }
 
-    /// The text for a person: message, `file:line:column`, the line with the place marked, other places, help.
+    /// Renders the message, `file:line:column`, the highlighted source lines and the advice.
     pub fn render(&self, sources: &Sources, colour: bool) -> String {
         let theme = if colour { GraphicalTheme::unicode() } else { GraphicalTheme::unicode_nocolor() };
         let handler = GraphicalReportHandler::new_themed(theme)
@@ -88,7 +87,7 @@ impl Diagnostic {
             .with_wrap_lines(false)
             .with_context_lines(1);
         let mut text = String::new();
-        handler.render_report(&mut text, &self.report(sources)).expect("a String takes every text");
+        handler.render_report(&mut text, &self.report(sources)).expect("writing to a String cannot fail");
         let mut trimmed: String = text.lines().map(|line| format!("{}\n", line.trim_end())).collect();
         // The renderer begins with an empty line.
         if trimmed.starts_with('\n') {
@@ -135,7 +134,7 @@ impl Diagnostic {
     }
 }
 
-/// A [`Diagnostic`] together with its texts, as the renderer wants it.
+/// A [`Diagnostic`] bundled with its source text, as miette requires.
 #[derive(Debug)]
 struct Report {
     message: String,

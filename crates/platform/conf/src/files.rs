@@ -1,29 +1,29 @@
-//! Where the files of a configuration are.
+//! An abstraction of the file system from which a configuration is read.
 
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// What a configuration needs of the place where its files are.
+/// Read-only access to configuration files, either on this machine or in a captured copy.
 pub trait Files {
-    /// A file's bytes, at most so many.
+    /// Reads at most `bytes_max` bytes of a file.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the file cannot be read.
     fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>>;
-    /// Whether something has this name.
+    /// Whether `path` exists, even as a dangling symlink.
     fn exists(&self, path: &Path) -> bool;
-    /// The names in a directory; none if it is none.
+    /// The entries of a directory; empty if it does not exist or is not a directory.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the directory cannot be read.
     fn names(&self, directory: &Path) -> io::Result<Vec<OsString>>;
-    /// What tells a file from others, whatever path leads to it.
+    /// A canonical path that is the same for all paths to one file.
     fn identity(&self, path: &Path) -> PathBuf;
 }
 
-/// The system's files.
+/// The local file system.
 #[derive(Clone, Copy, Debug)]
 pub struct FileSystem;
 

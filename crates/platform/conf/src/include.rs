@@ -1,8 +1,8 @@
-//! Which files an include statement means.
+//! Expands the pattern of an include statement to files.
 //!
-//! As drbdadm: a pattern of the shell (`*`, `?`, `[a-z]`, none of them for a leading dot or a slash), relative to
-//! the directory of the file that includes; matches in the order of their names; a pattern without wildcards must
-//! exist, one with wildcards may match nothing.
+//! As in drbdadm, the pattern is a shell glob (`*`, `?`, `[a-z]`, none of which match a leading dot or a
+//! slash), relative to the including file's directory. Matches are sorted by name. A pattern with wildcards
+//! may match nothing; one without must exist.
 
 use std::ffi::OsString;
 use std::io;
@@ -10,19 +10,19 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::Files;
 
-/// Whether the pattern may match nothing without that being a mistake.
+/// Whether the pattern contains a wildcard, in which case it may match nothing.
 pub fn has_wildcard(pattern: &str) -> bool {
     pattern.contains(['*', '?', '['])
 }
 
-/// Paths that `pattern` matches, as seen from the directory of `including`.
+/// The paths that `pattern` matches, relative to the directory of `including`.
 ///
 /// # Errors
-/// If a directory on the way cannot be read for another reason than not being there.
+/// If an existing directory cannot be read.
 pub fn matches(files: &dyn Files, including: &Path, pattern: &str) -> io::Result<Vec<PathBuf>> {
     let base = including.parent().unwrap_or(Path::new(""));
     let pattern = Path::new(pattern);
-    // The base is a name, not a pattern, whatever characters it has.
+    // The base directory is literal, even if its name contains wildcard characters.
     let mut found = vec![if pattern.is_absolute() { PathBuf::new() } else { base.to_path_buf() }];
     for component in pattern.components() {
         match component {
@@ -59,7 +59,8 @@ fn entries_matching(files: &dyn Files, directory: &Path, pattern: &str) -> io::R
     Ok(names.into_iter().map(|name| directory.join(name)).collect())
 }
 
-/// Whether a name matches a pattern of the shell. Linear in both: on a mismatch only the last `*` is stretched.
+/// Whether a name matches a shell glob. On a mismatch, only the most recent `*` is extended, so matching
+/// never takes exponential time.
 pub fn name_matches(pattern: &[char], name: &[char]) -> bool {
     let (mut p, mut n) = (0, 0);
     let mut stretch: Option<(usize, usize)> = None;
@@ -87,7 +88,8 @@ pub fn name_matches(pattern: &[char], name: &[char]) -> bool {
     pattern[p..].iter().all(|&c| c == '*')
 }
 
-/// Length of the `[…]` that `pattern` begins with if it has `c`. One without an end is a plain bracket.
+/// If the `[…]` set at the start of `pattern` matches `c`, returns the set's length. An unclosed `[` is a
+/// literal bracket.
 fn set_matches(pattern: &[char], c: char) -> Option<usize> {
     let negated = matches!(pattern.get(1), Some('!' | '^'));
     let first = if negated { 2 } else { 1 };

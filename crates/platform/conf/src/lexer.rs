@@ -1,25 +1,25 @@
-//! Cuts a file into words, strings and punctuation.
+//! Splits a file into words, strings and punctuation.
 //!
-//! Words are runs of letters, digits, `.`, `/`, `_` and `-`; strings stand in double quotes, on one line, with `\`
-//! before a character that is to be taken as it is; `#` begins a comment. Punctuation is `{ } ; [ ] :`.
+//! A word consists of letters, digits, `.`, `/`, `_` and `-`. A string is enclosed in double quotes on one
+//! line, and `\` escapes the next character. `#` starts a comment. Punctuation is `{ } ; [ ] :`.
 
 use std::borrow::Cow;
 
 use crate::NOT_UTF8;
 use crate::sources::{FileId, Sources, Span};
 
-/// Longest word, as drbdadm's scanner has it.
+/// Maximum length of a word, as in drbdadm's scanner.
 pub const WORD_BYTES_MAX: usize = 128;
 
-/// Longest string between its quotes, as drbdadm's scanner has it.
+/// Maximum length of a string without its quotes, as in drbdadm's scanner.
 pub const STRING_BYTES_MAX: usize = 255;
 
-/// What a token is.
+/// The type of a token, including the kinds of invalid input.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum TokenKind {
-    /// A word.
+    /// An unquoted word.
     Word,
-    /// A string with its quotes.
+    /// A quoted string. Its span includes the quotes.
     String,
     /// One of `{ } ; [ ] :`.
     Punctuation(char),
@@ -27,30 +27,28 @@ pub enum TokenKind {
     End,
     /// A string whose closing quote is not on its line.
     UnterminatedString,
-    /// A string beyond [`STRING_BYTES_MAX`].
+    /// A string longer than [`STRING_BYTES_MAX`].
     StringTooLong,
-    /// A word beyond [`WORD_BYTES_MAX`].
+    /// A word longer than [`WORD_BYTES_MAX`].
     WordTooLong,
-    /// A character that begins nothing, or a string with [`NOT_UTF8`] in it.
+    /// A character that cannot start a token, or a string that contains [`NOT_UTF8`].
     Stray(char),
 }
 
-/// A token and where it stands.
+/// A token and its position.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Token {
-    /// What.
     pub kind: TokenKind,
-    /// Where.
     pub span: Span,
 }
 
 impl Token {
-    /// Whether it is this punctuation.
+    /// Whether the token is the given punctuation character.
     pub fn is(self, punctuation: char) -> bool {
         self.kind == TokenKind::Punctuation(punctuation)
     }
 
-    /// The value of a word or string: without quotes, escapes resolved. None for everything else.
+    /// The text of a word, or of a string without its quotes and escapes. `None` for other tokens.
     pub fn value(self, sources: &Sources) -> Option<Cow<'_, str>> {
         let text = sources.slice(self.span);
         match self.kind {
@@ -73,7 +71,7 @@ fn unescape(text: &str) -> String {
     plain
 }
 
-/// Where in a file the next token begins. After [`TokenKind::End`] comes the same again.
+/// A cursor that reads tokens from one file. At the end of the file it keeps returning [`TokenKind::End`].
 #[derive(Clone, Copy, Debug)]
 pub struct Lexer {
     file: FileId,
@@ -81,12 +79,12 @@ pub struct Lexer {
 }
 
 impl Lexer {
-    /// At the beginning of a file.
+    /// Creates a lexer at the start of `file`.
     pub fn new(file: FileId) -> Self {
         Self { file, offset: 0 }
     }
 
-    /// The next token; never fails and always ends.
+    /// Consumes the next token. Invalid input yields an error token rather than a failure.
     pub fn next(&mut self, sources: &Sources) -> Token {
         let text = sources.text(self.file);
         let rest = skip_blanks(&text[self.offset..]);
@@ -96,13 +94,13 @@ impl Lexer {
         Token { kind, span: Span { file: self.file, start, end: self.offset } }
     }
 
-    /// The next token, which stays the next.
+    /// Returns the next token without consuming it.
     pub fn peek(&self, sources: &Sources) -> Token {
         let mut ahead = *self;
         ahead.next(sources)
     }
 
-    /// Takes everything up to but without `delimiter` or the end of the line, whatever characters it is made of.
+    /// Consumes raw text up to, but not including, `delimiter` or the end of the line.
     pub fn take_raw(&mut self, sources: &Sources, delimiter: char) -> Span {
         let text = sources.text(self.file);
         let start = self.offset;
@@ -125,7 +123,7 @@ fn is_word_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '.' | '/' | '_' | '-')
 }
 
-/// Kind and length in bytes of the token that `text` begins with.
+/// The kind and byte length of the token at the start of `text`.
 fn scan(text: &str) -> (TokenKind, usize) {
     match text.chars().next() {
         None => (TokenKind::End, 0),

@@ -1,8 +1,8 @@
-//! Configuration tokens with spans, and diagnostics that point.
+//! Shared parts of the configuration parsers: source files, tokens, includes and diagnostics.
 //!
-//! A configuration is several files: [`Sources`] keeps their text, a [`Span`] names a place in one of them, [`Lexer`]
-//! cuts a file into tokens, [`include`] finds the files an include statement means, and a [`Diagnostic`] shows a
-//! person the place, what is wrong with it and what would be right.
+//! [`Sources`] holds the text of a configuration's files, and a [`Span`] is a position in one of them.
+//! [`Lexer`] splits a file into tokens, and [`include`] expands include patterns. A [`Diagnostic`] shows the
+//! user the offending text, the problem and how to fix it.
 
 mod diagnostic;
 mod files;

@@ -1,6 +1,6 @@
-//! Which word was meant.
+//! Suggestions for misspelled words.
 
-/// The candidate that is fewest typing errors away from `word`, if that is few enough to be worth saying.
+/// The candidate with the smallest edit distance from `word`, if it is close enough to be a plausible typo.
 pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let allowed = (word.chars().count() / 3).clamp(1, 3);
     candidates
@@ -11,7 +11,8 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .map(|(_, candidate)| candidate)
 }
 
-/// Letters to insert, drop, replace, or exchange with their neighbour (restricted Damerau-Levenshtein distance).
+/// The number of insertions, deletions, substitutions and adjacent transpositions between two words
+/// (restricted Damerau-Levenshtein distance).
 pub fn errors_between(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     let mut before: Vec<usize> = Vec::new();

@@ -1,24 +1,23 @@
-//! The files of a configuration.
+//! The text of a configuration's files, and positions within them.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::Files;
 
-/// Upper bound of one file. A configuration of a thousand resources is a tenth of it.
+/// Maximum size of one file: about ten times that of a configuration with a thousand resources.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Upper bound of the number of files.
+/// Maximum number of files in one configuration.
 pub const FILES_MAX: usize = 4096;
 
-/// Names a file of a [`Sources`].
+/// Identifies a file within a [`Sources`].
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct FileId(u32);
 
-/// A run of bytes of one file. The default is the empty run at the beginning: of what stands in no file.
+/// A byte range in one file. The default, an empty range, is used for values that come from no file.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Span {
-    /// The file.
     pub file: FileId,
     /// Offset of the first byte.
     pub start: usize,
@@ -27,38 +26,33 @@ pub struct Span {
 }
 
 impl Span {
-    /// From the beginning of `self` to the end of `other`, which is later in the same file.
+    /// The span from the start of `self` to the end of `other`, which is later in the same file.
     pub fn to(self, other: Self) -> Self {
         Self { end: other.end.max(self.start), ..self }
     }
 }
 
-/// Why a file is not part of a configuration.
+/// Why a file could not be added to a configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadFault {
-    /// The system's refusal.
+    /// Reading the file failed.
     #[error("cannot read {}: {source}", path.display())]
     System {
-        /// The file.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
-    /// Longer than [`FILE_BYTES_MAX`].
+    /// The file is longer than [`FILE_BYTES_MAX`].
     #[error("{} is longer than {FILE_BYTES_MAX} bytes: not a configuration", path.display())]
     TooLong {
-        /// The file.
         path: PathBuf,
     },
-    /// It has a NUL byte.
+    /// The file contains a NUL byte.
     #[error("{} is not text: byte {offset} is NUL", path.display())]
     NotText {
-        /// The file.
         path: PathBuf,
-        /// Where.
         offset: usize,
     },
-    /// More than [`FILES_MAX`].
+    /// The configuration has more than [`FILES_MAX`] files.
     #[error("more than {FILES_MAX} files")]
     TooManyFiles,
 }
@@ -79,15 +73,14 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// No files yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Reads a file; `path` is also the name shown in diagnostics.
+    /// Reads a file and adds it. Diagnostics show `path` as its name.
     ///
     /// # Errors
-    /// If it cannot be read, or is not text of a bearable length.
+    /// If the file is unreadable, too long or not text.
     pub fn read(&mut self, files: &dyn Files, path: &Path) -> Result<FileId, ReadFault> {
         let system = |source| ReadFault::System { path: path.into(), source };
         let bytes = files.read(path, FILE_BYTES_MAX + 1).map_err(system)?;
@@ -101,12 +94,12 @@ impl Sources {
         self.add(path, text)
     }
 
-    /// From now on, what stands behind this word is not shown.
+    /// Masks the value after every occurrence of `word` in rendered diagnostics.
     pub fn hide_values_of(&mut self, word: &'static str) {
         self.hidden = Some(word);
     }
 
-    /// A file's text as a person may see it: as long as it is, with `*` for what is hidden.
+    /// A file's text with hidden values replaced by `*`. Byte offsets are unchanged.
     pub fn shown(&self, file: FileId) -> String {
         let mut rest = self.text(file);
         let Some(word) = self.hidden else { return rest.to_owned() };
@@ -123,10 +116,10 @@ impl Sources {
         shown + rest
     }
 
-    /// Takes a text that is there already.
+    /// Adds a file whose text is already in memory.
     ///
     /// # Errors
-    /// [`ReadFault::TooManyFiles`].
+    /// [`ReadError::TooManyFiles`].
     pub fn add(&mut self, path: &Path, text: String) -> Result<FileId, ReadFault> {
         if self.files.len() >= FILES_MAX {
             return Err(ReadFault::TooManyFiles);
@@ -137,22 +130,22 @@ impl Sources {
         Ok(id)
     }
 
-    /// Name of a file.
+    /// The path under which a file was added.
     pub fn path(&self, file: FileId) -> &Path {
         &self.files[file.0 as usize].path
     }
 
-    /// Text of a file.
+    /// A file's unmasked text.
     pub fn text(&self, file: FileId) -> &str {
         &self.files[file.0 as usize].text
     }
 
-    /// The bytes a span means.
+    /// The source text that a span covers.
     pub fn slice(&self, span: Span) -> &str {
         self.text(span.file).get(span.start..span.end).unwrap_or("")
     }
 
-    /// Line and column of the span's beginning, both from 1; columns count characters.
+    /// The 1-based line and column of the span's start. Columns count characters.
     pub fn line_column(&self, span: Span) -> (usize, usize) {
         let Source { text, line_starts, .. } = &self.files[span.file.0 as usize];
         let before = text.get(..span.start).unwrap_or("");
@@ -162,7 +155,8 @@ impl Sources {
     }
 }
 
-/// Length of the word or string at the beginning of a text; a string without an end takes its line.
+/// The byte length of the word or string at the start of `text`. An unterminated string extends to the end of
+/// its line.
 fn value_bytes(text: &str) -> usize {
     let mut is_escaped = false;
     let is_string = text.starts_with('"');

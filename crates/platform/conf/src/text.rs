@@ -1,6 +1,7 @@
-//! Text files as people save them.
+//! Decodes text files with byte order marks, CRLF line ends or legacy encodings.
 
-/// Stands for bytes that are not UTF-8. A reader accepts it in a comment and refuses it in a name or a value.
+/// The replacement for bytes that are not UTF-8. Parsers accept it in a comment and refuse it in a name or a
+/// value.
 pub const NOT_UTF8: char = char::REPLACEMENT_CHARACTER;
 
 /// A file's text without a byte order mark, and with LF for CRLF. Line numbers are those of the file.

@@ -1,4 +1,5 @@
-//! The log of privileged and refused requests. It has their names only: arguments may be secrets.
+//! The audit log of privileged and refused requests. It records only their names, because arguments may be
+//! secrets.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,28 +13,27 @@ const WINDOW: Duration = Duration::from_secs(60);
 
 const NAME_CHARS_MAX: usize = 40;
 
-/// The variant of a request: the first string of its JSON.
+/// The name of a request's enum variant, which is the first string in its JSON.
 pub fn request_name(json: &[u8]) -> String {
     let name = json.split(|&byte| byte == b'"').nth(1).unwrap_or_default();
     name[..name.len().min(NAME_CHARS_MAX)].escape_ascii().to_string()
 }
 
-/// Logs a request that is about to be carried out.
+/// Logs a privileged request that is about to be executed.
 pub fn granted(peer: Peer, request: &str) {
     tracing::info!(request, uid = peer.uid, pid = peer.pid, role = %peer.role, "control request");
 }
 
-/// Logs refusals at a limited rate: the start of the current window, and the refusals in it.
+/// A rate-limited log of refusals. Holds the start of the current window and the number of refusals in it.
 #[derive(Debug)]
 pub struct Refusals(Mutex<(Instant, u64)>);
 
 impl Refusals {
-    /// None so far.
     pub fn new() -> Self {
         Self(Mutex::new((Instant::now(), 0)))
     }
 
-    /// Logs one, unless there have been too many.
+    /// Logs a refusal, unless this window's limit has been reached.
     pub fn log(&self, uid: u32, pid: u32, request: &str, needed: Role) {
         let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if window.0.elapsed() > WINDOW {

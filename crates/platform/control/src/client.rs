@@ -1,4 +1,4 @@
-//! The tool's end.
+//! The client side of a control socket.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -15,24 +15,24 @@ use crate::frame;
 use crate::hello::{self, SERVER_HELLO_BYTES, Versions};
 use crate::role::Role;
 
-/// How the server wraps its answer.
+/// The envelope around the server's answer to a request.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer<R> {
-    /// What the handler said.
+    /// The handler's response.
     Reply(R),
-    /// The request did not decode; why.
+    /// The request could not be decoded, for the given reason.
     NotUnderstood(String),
-    /// The client's role is too low. Never sent to root, so tools from before roles do not meet it.
+    /// The client's role is too low. Never sent to root, so tools that predate roles do not receive it.
     RoleRequired {
-        /// What the request needs.
+        /// The role that the request requires.
         needed: Role,
-        /// What the client has.
+        /// The client's role.
         held: Role,
     },
 }
 
-/// A connection to a daemon. Calls block.
+/// A blocking connection to a daemon.
 #[derive(Debug)]
 pub struct Client {
     stream: UnixStream,
@@ -40,11 +40,11 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects and greets; `timeout` bounds each step of that. Answers may take as long as they need until
-    /// [`Client::set_answer_timeout`] says otherwise.
+    /// Connects and exchanges greetings, allowing `timeout` for each step. Answers have no timeout until
+    /// [`Client::set_answer_timeout`] sets one.
     ///
     /// # Errors
-    /// [`ControlError::NotRunning`] if nobody listens, else what became of the greeting.
+    /// [`ControlError::NotRunning`] if no daemon listens; otherwise the reason why the greeting failed.
     pub fn connect(path: &Path, timeout: Duration) -> Result<Self, ControlError> {
         Self::connect_speaking(path, timeout, Versions::OURS)
     }
@@ -63,7 +63,8 @@ impl Client {
             _ => system("connect to")(source),
         })?;
         stream.set_read_timeout(Some(timeout)).map_err(system("set timeout of"))?;
-        // A server that has no place for us says so and closes without reading: its word counts, not our EPIPE.
+        // A server that refuses us sends its verdict and closes without reading. Report that verdict rather
+        // than our EPIPE.
         let sent = stream.write_all(&hello::client_hello(versions));
         let mut greeting = [0; SERVER_HELLO_BYTES];
         stream
@@ -75,17 +76,18 @@ impl Client {
         Ok(Self { stream, answer_timeout: None })
     }
 
-    /// Bounds how long a call waits for the next bytes of its answer; none: for ever.
+    /// Sets how long a call waits for the next bytes of its answer. `None` means forever.
     ///
     /// # Errors
-    /// The system's refusal, such as for a timeout of zero.
+    /// If the kernel rejects the timeout, for example because it is zero.
     pub fn set_answer_timeout(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.stream.set_read_timeout(timeout)?;
         self.answer_timeout = timeout;
         Ok(())
     }
 
-    /// The connection to a server that [talks](crate::Server::talk): both ends send frames when they like.
+    /// Returns the stream for use with a [streaming server](crate::Server::serve_streams), on which either
+    /// side may send frames at any time.
     pub fn into_stream(self) -> UnixStream {
         self.stream
     }
@@ -93,8 +95,8 @@ impl Client {
     /// Sends a request and waits for its answer.
     ///
     /// # Errors
-    /// Whatever breaks the exchange. After one other than [`ControlError::NotUnderstood`], [`ControlError::RoleRequired`] or
-    /// [`ControlError::Decode`] the connection is of no more use.
+    /// If the exchange fails. The connection remains usable only after [`ControlError::NotUnderstood`],
+    /// [`ControlError::RoleRequired`] and [`ControlError::Decode`].
     pub fn call<Q: Serialize, R: DeserializeOwned>(&mut self, request: &Q) -> Result<R, ControlError> {
         frame::send(&mut self.stream, "request", None, request)?;
         let bytes = frame::receive(&mut self.stream, "answer", self.answer_timeout)?;
@@ -106,7 +108,8 @@ impl Client {
     }
 }
 
-/// Connects with a bound on the wait for a full backlog: `SO_SNDTIMEO` rules that of a unix socket.
+/// Connects, waiting at most `timeout` if the backlog is full. For a Unix socket, `SO_SNDTIMEO` governs that
+/// wait.
 fn open(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
     let socket =
         rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;

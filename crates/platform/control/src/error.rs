@@ -1,4 +1,4 @@
-//! What can go wrong, and whose fault it is.
+//! Errors of the control protocol and its transport.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,72 +7,66 @@ use std::time::Duration;
 use crate::hello::Versions;
 use crate::role::Role;
 
-/// How the messages about roles begin.
+/// The prefix of every error message about a missing role.
 pub const PERMISSION_DENIED: &str = "permission denied";
 
-/// A failure of the control path itself. What the daemon refuses is part of its answers, not of this.
+/// A failure of the control connection itself. A daemon's refusal of a command is part of its response
+/// instead.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ControlError {
-    /// The socket is not there, or nobody listens on it.
+    /// The socket does not exist, or no process listens on it.
     #[error("no daemon answers on {}: it is not running", path.display())]
     NotRunning {
-        /// The socket.
         path: PathBuf,
     },
-    /// A daemon listens on the socket already; a second one must not.
+    /// Another daemon already listens on the socket.
     #[error("{} is in use: another daemon listens on it", path.display())]
     AlreadyServed {
-        /// The socket.
         path: PathBuf,
     },
-    /// An inherited descriptor is not what a server needs.
+    /// An inherited descriptor is not a listening Unix stream socket.
     #[error("inherited descriptor is not a listening unix stream socket")]
     NotAListener,
-    /// The system refused a step of ours.
+    /// A system call on the socket or its path failed.
     #[error("{} {}: {source}", step, path.display())]
     System {
-        /// What was tried.
+        /// The failed operation, as a verb phrase.
         step: &'static str,
-        /// The socket.
         path: PathBuf,
-        /// The system's word.
         source: io::Error,
     },
-    /// The peer let us wait.
+    /// The peer did not send or accept a message in time.
     #[error("peer did not finish its {awaited} within {} ms", timeout.as_millis())]
     Timeout {
-        /// What we waited for.
+        /// The message or step that was awaited, such as "greeting".
         awaited: &'static str,
-        /// How long.
         timeout: Duration,
     },
-    /// The peer went away in the middle.
+    /// The peer closed the connection before a message was complete.
     #[error("peer closed the connection before its {awaited} was complete")]
     Closed {
-        /// What we waited for.
+        /// The message that was awaited, such as "answer".
         awaited: &'static str,
     },
-    /// Transfer failed for another reason.
+    /// A read or write failed for a reason other than a timeout or a closed connection.
     #[error("transfer of the {what} failed: {source}")]
     Transfer {
-        /// What was on its way.
+        /// The message in transfer, such as "request".
         what: &'static str,
-        /// The system's word.
         source: io::Error,
     },
-    /// The peer greets with another magic: not a control socket of ours.
+    /// The peer's greeting has the wrong magic, so it does not speak Lockstep's control protocol.
     #[error("peer does not speak the control protocol (it greets with {magic:02x?})")]
     ForeignPeer {
-        /// What it said.
+        /// The first eight bytes that the peer sent.
         magic: [u8; 8],
     },
-    /// No version in common.
+    /// The two sides have no protocol version in common.
     #[error("peer speaks control protocol {theirs}, this program {ours}: update the older of the two")]
     Version {
-        /// The peer's.
+        /// The versions that the peer supports.
         theirs: Versions,
-        /// Ours.
         ours: Versions,
     },
     /// This user has no role.
@@ -81,41 +75,37 @@ pub enum ControlError {
     /// This user's role is too low for the request.
     #[error("{PERMISSION_DENIED}: this needs the {needed} role and you have {held}; {}", needed.advice())]
     RoleRequired {
-        /// What the request needs.
+        /// The role that the request requires.
         needed: Role,
-        /// What the user has.
+        /// The user's role.
         held: Role,
     },
-    /// The daemon serves as many clients as it can.
-    #[error("daemon serves its maximum of clients; try again")]
+    /// The daemon has reached its limit of clients for this role.
+    #[error("the daemon has too many clients; try again")]
     TooManyClients,
-    /// A frame beyond the bound.
-    #[error("{what} of {length_bytes} bytes is beyond the bound of {limit_bytes}")]
+    /// A frame exceeds the size limit.
+    #[error("{what} of {length_bytes} bytes exceeds the limit of {limit_bytes}")]
     TooLarge {
-        /// Request or answer.
+        /// The kind of message, such as "request" or "answer".
         what: &'static str,
-        /// Its length.
         length_bytes: u64,
-        /// The bound.
         limit_bytes: u32,
     },
-    /// Our own value does not go into JSON: a fault of this program.
-    #[error("own {what} cannot be encoded: {source}")]
+    /// A message could not be serialized, which is a bug in this program.
+    #[error("cannot encode the {what}: {source}")]
     Encode {
-        /// Request or answer.
+        /// The kind of message, such as "request" or "answer".
         what: &'static str,
-        /// Why.
         source: serde_json::Error,
     },
-    /// The peer's JSON does not fit the type: a fault of the peer, or a release apart.
+    /// The peer's JSON does not match the expected type, because of a bug or a version difference.
     #[error("peer's {what} is not understood: {source}")]
     Decode {
-        /// Request or answer.
+        /// The kind of message, such as "request" or "answer".
         what: &'static str,
-        /// Why.
         source: serde_json::Error,
     },
-    /// The daemon did not understand the request.
+    /// The daemon could not decode the request.
     #[error("daemon does not understand the request: {0}")]
     NotUnderstood(String),
 }
@@ -130,7 +120,7 @@ impl ControlError {
         }
     }
 
-    /// Sorts the outcome of a read or write into the peer's faults and the system's.
+    /// Classifies a read or write error as a timeout, a closed connection or another failure.
     pub(crate) fn transfer(what: &'static str, timeout: Option<Duration>, source: io::Error) -> Self {
         match (source.kind(), timeout) {
             (io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut, Some(timeout)) => {

@@ -1,4 +1,4 @@
-//! Frames: length, then JSON.
+//! Message framing: a big-endian `u32` length followed by JSON.
 
 use std::io::{Read, Write};
 use std::time::Duration;
@@ -8,10 +8,11 @@ use serde::de::DeserializeOwned;
 
 use crate::error::ControlError;
 
-/// Upper bound of a frame's JSON.
+/// Maximum size of a frame's JSON.
 pub const FRAME_BYTES_MAX: u32 = 16 << 20;
 
-/// Bytes that a peer's length alone makes us set aside; the rest grows with what arrives.
+/// The most that is preallocated on the basis of a frame's claimed length. Beyond that, the buffer grows as
+/// data arrives.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// Encodes `value` and sends it as one frame.
@@ -24,7 +25,7 @@ pub fn send<T: Serialize>(
     to.write_all(&encode(what, value)?).map_err(|source| ControlError::transfer(what, timeout, source))
 }
 
-/// `value` as one frame.
+/// Encodes `value` as a frame, including its length prefix.
 pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, ControlError> {
     let mut bytes = vec![0; 4];
     serde_json::to_writer(&mut bytes, value).map_err(|source| ControlError::Encode { what, source })?;
@@ -37,7 +38,7 @@ pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, Co
     Ok(bytes)
 }
 
-/// Receives one frame's bytes.
+/// Receives one frame and returns its JSON bytes.
 pub fn receive(
     from: &mut impl Read,
     what: &'static str,
@@ -68,7 +69,7 @@ pub(crate) fn receive_at_most(
     Ok(bytes)
 }
 
-/// Decodes what [`receive`] brought.
+/// Deserializes the bytes returned by [`receive`].
 pub fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, ControlError> {
     serde_json::from_slice(bytes).map_err(|source| ControlError::Decode { what, source })
 }

@@ -1,4 +1,4 @@
-//! The greeting.
+//! The greeting with which client and server negotiate a protocol version.
 
 use std::fmt;
 
@@ -6,26 +6,24 @@ use crate::error::ControlError;
 
 const MAGIC: [u8; 8] = *b"LKSTPctl";
 
-/// Bytes of the client's greeting.
+/// Length of the client's greeting.
 pub const CLIENT_HELLO_BYTES: usize = 12;
 
-/// Bytes of the server's greeting.
+/// Length of the server's greeting.
 pub const SERVER_HELLO_BYTES: usize = 16;
 
-/// The versions of the control protocol that a program speaks, both ends included.
+/// The inclusive range of control protocol versions that a program supports.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Versions {
-    /// The lowest.
     pub oldest: u16,
-    /// The highest.
     pub newest: u16,
 }
 
 impl Versions {
-    /// What this release speaks. A release keeps the newest version of the one before it.
+    /// The versions of this release. Each release must still support the newest version of the previous one.
     pub const OURS: Self = Self { oldest: 1, newest: 1 };
 
-    /// The highest version that both speak.
+    /// The highest version in both ranges, if they overlap.
     pub fn common(self, other: Self) -> Option<u16> {
         let newest = self.newest.min(other.newest);
         (newest >= self.oldest.max(other.oldest)).then_some(newest)
@@ -59,26 +57,26 @@ impl fmt::Display for Versions {
     }
 }
 
-/// What the server thinks of a client.
+/// The server's decision on whether to serve a client.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u32)]
 pub enum Verdict {
-    /// Requests may follow.
+    /// The client may send requests.
     Welcome = 0,
-    /// No version in common.
+    /// There is no common protocol version.
     Version = 1,
-    /// The client's user may not command.
+    /// The client's user has no sufficient role.
     NotPermitted = 2,
-    /// The bound on clients is reached.
+    /// The limit of clients has been reached.
     TooManyClients = 3,
 }
 
-/// The client's greeting.
+/// Encodes the client's greeting.
 pub fn client_hello(versions: Versions) -> [u8; CLIENT_HELLO_BYTES] {
     versions.encode()
 }
 
-/// The server's greeting.
+/// Encodes the server's greeting.
 pub fn server_hello(versions: Versions, verdict: Verdict) -> [u8; SERVER_HELLO_BYTES] {
     let mut bytes = [0; SERVER_HELLO_BYTES];
     bytes[..CLIENT_HELLO_BYTES].copy_from_slice(&versions.encode());
@@ -86,13 +84,13 @@ pub fn server_hello(versions: Versions, verdict: Verdict) -> [u8; SERVER_HELLO_B
     bytes
 }
 
-/// The server's view of a client's greeting.
+/// Decodes a client's greeting and decides whether its versions are acceptable.
 pub fn judge_client(ours: Versions, bytes: &[u8; CLIENT_HELLO_BYTES]) -> Result<Verdict, ControlError> {
     let theirs = Versions::decode(bytes)?;
     Ok(if ours.common(theirs).is_some() { Verdict::Welcome } else { Verdict::Version })
 }
 
-/// The client's view of the server's greeting.
+/// Decodes the server's greeting, and fails unless the server accepts this client.
 pub fn judge_server(ours: Versions, bytes: &[u8; SERVER_HELLO_BYTES]) -> Result<(), ControlError> {
     let (greeting, verdict) = bytes.split_first_chunk().expect("the greeting is the front of the array");
     let theirs = Versions::decode(greeting)?;

@@ -1,17 +1,19 @@
-//! Control sockets: how a tool commands a daemon on the same machine.
+//! Control sockets, through which a tool sends commands to a daemon on the same machine.
 //!
-//! A stream socket of the unix domain. Both ends greet with a magic and the versions they speak
-//! ([`hello`](self#greeting)), then the client sends requests and the server answers each in turn. A request and an
-//! answer are one frame each: length as big-endian `u32`, then that many bytes of JSON.
+//! A daemon calls [`Server::serve`] with a handler, and a tool calls [`Client::call`]. The transport is a
+//! Unix stream socket. After a [greeting](self#greeting), the client sends requests and the server answers
+//! each in turn. Each request and each answer is one frame: a big-endian `u32` length, then that many bytes
+//! of JSON.
 //!
 //! # Greeting
-//! Client: 8 bytes magic, `u16` oldest and `u16` newest version spoken, all big-endian. Server: the same, then
-//! `u32` verdict (0 welcome, 1 no version in common, 2 not permitted, 3 too many clients). The highest version in
-//! common is spoken.
+//! The client sends 8 bytes of magic, then the oldest and the newest version that it supports as big-endian
+//! `u16`. The server replies in the same format, followed by a `u32` verdict (0 welcome, 1 no common version,
+//! 2 not permitted, 3 too many clients). Both then use the highest common version.
 //!
-//! Invariants: a request reaches the handler only if the peer's credentials give it the [`Role`] for it; no length a peer
-//! names is allocated before its bytes are there; a client that stalls holds one of its own role's
-//! [slots](Role::clients_max).
+//! # Invariants
+//! - A request reaches the handler only if the client's credentials grant the required [`Role`].
+//! - Memory for a frame is allocated as its bytes arrive, not for the length that the peer claims.
+//! - A stalled client occupies only one of its own role's [slots](Role::clients_max).
 
 mod audit;
 mod client;
@@ -35,7 +37,8 @@ pub use server::{Server, Stopper};
 
 use std::path::PathBuf;
 
-/// Where daemons have their sockets: `/run/lockstep`, or what the environment variable `LOCKSTEP_RUN` names.
+/// The directory of the daemons' sockets: `/run/lockstep`, unless the environment variable `LOCKSTEP_RUN`
+/// overrides it.
 pub fn run_directory() -> PathBuf {
     std::env::var_os("LOCKSTEP_RUN").map_or_else(|| PathBuf::from("/run/lockstep"), PathBuf::from)
 }

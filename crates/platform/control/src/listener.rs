@@ -1,4 +1,4 @@
-//! Socket files: their modes, their directories, and what a dead daemon has left.
+//! Creates listening sockets and their directories with safe modes, and replaces stale sockets.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -29,10 +29,10 @@ pub fn create_socket_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Listens on a new socket file that has mode 0600 from its first moment. For any protocol.
+/// Listens on a new socket file that has mode 0600 from the moment it exists. Usable for any protocol.
 ///
 /// # Errors
-/// As bind(2).
+/// From bind(2).
 pub fn bind_private(path: &Path) -> io::Result<UnixListener> {
     let socket =
         rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
@@ -43,11 +43,11 @@ pub fn bind_private(path: &Path) -> io::Result<UnixListener> {
     Ok(socket.into())
 }
 
-/// [`bind_private`], in place of a socket on which nobody listens.
+/// Like [`bind_private`], but first removes a stale socket. Fails if another daemon is listening.
 pub fn bind_exclusive(path: &Path) -> Result<UnixListener, ControlError> {
     let system = |step| move |source| ControlError::System { step, path: path.into(), source };
-    // Makes probing, removing and binding one step among daemons that start together. A lock on the directory would do
-    // that too, but any user could hold it.
+    // The lock makes probing, removing and binding atomic among daemons that start together. Locking the
+    // directory would also work, but any user could hold that lock.
     let lock_path = path.with_extension("lock");
     let _lock = lock(&lock_path).map_err(system("lock"))?;
     let bound = remove_stale(path).and_then(|()| bind_private(path).map_err(system("bind")));
@@ -55,7 +55,8 @@ pub fn bind_exclusive(path: &Path) -> Result<UnixListener, ControlError> {
     bound
 }
 
-/// Locks a file that each holder removes before it unlocks.
+/// Takes a lock on a file that each holder removes before unlocking, retrying if the file was removed
+/// meanwhile.
 fn lock(path: &Path) -> io::Result<File> {
     loop {
         let file = File::options().append(true).create(true).mode(0o600).open(path)?;
@@ -66,15 +67,15 @@ fn lock(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Removes a socket on which nobody listens.
+/// Removes the socket at `path` if no process listens on it.
 fn remove_stale(path: &Path) -> Result<(), ControlError> {
     let system = |step, source| ControlError::System { step, path: PathBuf::from(path), source };
     match UnixStream::connect(path) {
         Ok(_) => Err(ControlError::AlreadyServed { path: path.into() }),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => {
-            let metadata = fs::symlink_metadata(path).map_err(|e| system("look at", e))?;
-            // A file that is no socket refuses as well; it is not ours to remove.
+            let metadata = fs::symlink_metadata(path).map_err(|e| system("stat", e))?;
+            // Connecting to a file that is not a socket is refused too, but such a file must not be removed.
             if !std::os::unix::fs::FileTypeExt::is_socket(&metadata.file_type()) {
                 return Err(system("replace", io::Error::other("exists and is not a socket")));
             }

@@ -6,32 +6,33 @@ use std::os::unix::net::UnixStream;
 
 use crate::role::Role;
 
-/// Read directly: a name service that hangs must not keep root from a storage daemon.
+/// Read directly, because a hung name service must not lock root out of a storage daemon.
 const GROUP_FILE: &str = "/etc/group";
 
-/// A client that has a role.
+/// A client that has been granted a role.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Peer {
-    /// Process; 0 if it lives in a process namespace that we do not see.
+    /// The process id, or 0 if the client is in a PID namespace that the daemon cannot see.
     pub pid: u32,
-    /// Effective user.
+    /// The effective user id.
     pub uid: u32,
-    /// What it may ask for.
+    /// The role that determines which requests the client may make.
     pub role: Role,
 }
 
-/// Any process that has connected.
+/// The identity of a connected process, which may have no role.
 pub struct Credentials {
-    /// As [`Peer::pid`].
+    /// The process id, or 0 if it is in another PID namespace.
     pub pid: u32,
-    /// As [`Peer::uid`].
+    /// The effective user id.
     pub uid: u32,
-    /// None: it may ask for nothing.
+    /// `None` if the user may make no requests.
     pub role: Option<Role>,
 }
 
 impl Credentials {
-    /// By `SO_PEERCRED` and `SO_PEERGROUPS`. Root and the daemon's own user are administrators.
+    /// Reads the credentials with `SO_PEERCRED` and `SO_PEERGROUPS`. Root and the daemon's own user are
+    /// administrators.
     pub fn of(stream: &UnixStream) -> io::Result<Self> {
         // `struct ucred`.
         let [pid, uid, gid] = socket_option(stream, libc::SO_PEERCRED)?[..] else {
@@ -52,7 +53,7 @@ pub fn is_own_user(uid: u32) -> bool {
     uid == 0 || uid == rustix::process::geteuid().as_raw()
 }
 
-/// A `SOL_SOCKET` option whose value is an array of 32-bit integers.
+/// Reads a `SOL_SOCKET` option whose value is an array of 32-bit integers.
 fn socket_option(stream: &UnixStream, option: libc::c_int) -> io::Result<Vec<u32>> {
     let mut values = vec![0_u32; 16];
     loop {

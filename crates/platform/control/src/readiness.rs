@@ -1,4 +1,4 @@
-//! Words to the service manager that started us (sd_notify(3)).
+//! Notifications to the service manager (sd_notify(3)).
 
 use std::ffi::OsStr;
 use std::io;
@@ -6,12 +6,12 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Tells the service manager `state` (`READY=1`, `STATUS=…`); nothing where none asked for it.
+/// Sends `state` (`READY=1`, `STATUS=…`) to the service manager. Does nothing unless `NOTIFY_SOCKET` is set.
 pub fn tell(state: &str) {
     if let Some(address) = std::env::var_os("NOTIFY_SOCKET")
         && let Err(error) = send(&address, state)
     {
-        tracing::warn!(%error, "the service manager is not told `{state}`");
+        tracing::warn!(%error, "cannot send `{state}` to the service manager");
     }
 }
 

@@ -1,16 +1,17 @@
-//! Roles, and how a local user gets one.
+//! Access roles, and the groups that grant them to local users.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What a client may ask for. Each role includes the ones before it.
+/// A level of access to a daemon. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// Read state and configuration, without secrets.
     View,
-    /// Start, stop and move what is configured; nothing that names a path or a program, or discards data.
+    /// Start, stop and move configured services, but nothing that names a path or a program, or discards
+    /// data.
     Operate,
     /// Everything. Equivalent to root.
     Admin,
@@ -24,7 +25,7 @@ impl Role {
         format!("lockstep-{self}")
     }
 
-    /// Clients of this role that one socket serves at a time. Roles do not share their slots.
+    /// Number of clients of this role that one socket serves at a time. Each role has its own slots.
     pub const fn clients_max(self) -> usize {
         match self {
             Self::View => 32,
@@ -67,12 +68,12 @@ impl fmt::Display for Role {
     }
 }
 
-/// How the server treats one request. A [`Role`] converts to this.
+/// The access rule for one request. A [`Role`] converts to this.
 #[derive(Clone, Copy, Debug)]
 pub struct Access {
     /// The lowest role that may make the request.
     pub role: Role,
-    /// Daemons repeat the request all the time, so it is logged only when refused.
+    /// Other daemons send this request periodically, so it is logged only when refused.
     pub is_periodic: bool,
 }
 

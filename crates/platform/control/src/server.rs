@@ -1,4 +1,4 @@
-//! The daemon's end.
+//! The server side of a control socket.
 
 use std::fs::Permissions;
 use std::io::{self, Read, Write};
@@ -24,22 +24,22 @@ use crate::listener::bind_exclusive;
 use crate::peer::{Credentials, Peer};
 use crate::role::{Access, Role};
 
-/// Time for a greeting, for a frame once begun, and for a client to take its answer.
+/// Time allowed for a greeting, for a frame once it has begun, and for a client to read its answer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Ends a [`Server::serve`] from any thread, the handler's own included: its answer still goes out.
+/// Stops a running [`Server`] from any thread. If called from a handler, that handler's answer is still sent.
 #[derive(Clone, Debug)]
 pub struct Stopper(Arc<OwnedFd>);
 
 impl Stopper {
-    /// Lets `serve` return once the requests now in the handler are answered.
+    /// Makes `serve` return once the requests being handled have been answered.
     pub fn stop(&self) {
-        // The counter is only ever added to, so that every thread that polls it sees it; it cannot overflow.
+        // The eventfd is never read, so every thread that polls it sees the stop. It cannot overflow.
         let _ = rustix::io::write(&*self.0, &1_u64.to_ne_bytes());
     }
 }
 
-/// A listening control socket.
+/// A listening control socket that serves each client on its own thread.
 #[derive(Debug)]
 pub struct Server {
     listener: UnixListener,
@@ -48,15 +48,15 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens on `path`, mode 0600. A socket that a dead daemon left there is replaced.
+    /// Listens on `path` with mode 0600, replacing a socket left by a dead daemon.
     ///
     /// # Errors
-    /// [`ControlError::AlreadyServed`] if somebody listens there, else the system's refusal.
+    /// [`ControlError::AlreadyServed`] if another daemon listens there; otherwise a system call's error.
     pub fn bind(path: &Path) -> Result<Self, ControlError> {
         Self::over(bind_exclusive(path)?, path)
     }
 
-    /// Serves a listening socket that was inherited, from a predecessor or from socket activation.
+    /// Wraps a listening socket inherited from a previous worker or from socket activation.
     ///
     /// # Errors
     /// [`ControlError::NotAListener`] if the descriptor is anything else.
@@ -74,20 +74,20 @@ impl Server {
         let system = |step| move |source: io::Error| ControlError::System { step, path: path.into(), source };
         listener.set_nonblocking(true).map_err(system("set mode of"))?;
         let stop = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
-            .map_err(|errno| system("make event for")(errno.into()))?;
+            .map_err(|errno| system("create an eventfd for")(errno.into()))?;
         Ok(Self { listener, stop: Arc::new(stop), refusals: Refusals::new() })
     }
 
-    /// What ends [`Server::serve`].
+    /// Returns a handle that makes [`Server::serve`] return.
     pub fn stopper(&self) -> Stopper {
         Stopper(Arc::clone(&self.stop))
     }
 
-    /// Serves administrators, a thread each, until stopped; returns when the last of them has its answer. A client's fault
-    /// ends that client's connection only.
+    /// Serves administrators, each on its own thread, until stopped and all have been answered. A client's
+    /// error closes only its own connection.
     ///
     /// # Errors
-    /// Only what ends the socket as a whole.
+    /// Only if the listening socket fails.
     pub fn serve<Q, R, H>(&self, handler: H) -> io::Result<()>
     where
         Q: DeserializeOwned,
@@ -95,15 +95,15 @@ impl Server {
         H: Fn(Peer, Q) -> R + Send + Sync,
     {
         let access = |_: &Q| Role::Admin.into();
-        // What the client did wrong was told to it, or it is gone.
+        // The client has either been notified of its error or is gone.
         self.each_client(Role::Admin, |stream, peer| drop(self.serve_client(stream, peer, &access, &handler)))
     }
 
-    /// Like [`Server::serve`], for every user who has a [`Role`]: the socket gets mode 0666, and a request reaches `handler`
-    /// only if the client has the role that `access` names for it.
+    /// Like [`Server::serve`], but for every user who has a [`Role`]. The socket gets mode 0666, and a
+    /// request reaches `handler` only if the client has the role that `access` returns for it.
     ///
     /// # Errors
-    /// Only what ends the socket as a whole.
+    /// Only if the listening socket fails.
     pub fn serve_with_roles<Q: DeserializeOwned, R: Serialize, A: Into<Access>>(
         &self,
         access: impl Fn(&Q) -> A + Send + Sync,
@@ -112,17 +112,17 @@ impl Server {
         if let Some(path) = self.listener.local_addr()?.as_pathname()
             && let Err(error) = std::fs::set_permissions(path, Permissions::from_mode(0o666))
         {
-            tracing::warn!(path = %path.display(), %error, "only root can use this socket");
+            tracing::warn!(path = %path.display(), %error, "cannot change the socket's mode; only root can use it");
         }
         let access = |request: &Q| access(request).into();
         self.each_client(Role::View, |stream, peer| drop(self.serve_client(stream, peer, &access, &handler)))
     }
 
-    /// Gives every administrator that has been greeted to `handler`, in a thread of its own, until stopped. From then on both ends send
-    /// [frames](frame) when they like. Returns when all handlers have.
+    /// Passes each administrator's connection to `handler` on its own thread, after the greeting. Either side
+    /// may then send [frames](frame) at any time. Returns once stopped and all handlers have returned.
     ///
     /// # Errors
-    /// Only what ends the socket as a whole.
+    /// Only if the listening socket fails.
     pub fn talk(&self, handler: impl Fn(Peer, UnixStream) + Send + Sync) -> io::Result<()> {
         self.each_client(Role::Admin, |stream, peer| {
             let is_patient = |stream: &UnixStream| {
@@ -205,7 +205,8 @@ impl Server {
         Ok(())
     }
 
-    /// Decides on a request and logs the decision. The error is the role that the client lacks.
+    /// Checks the client's role for a request and logs the decision. The error is the role that the client
+    /// lacks.
     fn authorize(&self, peer: Peer, access: Access, json: &[u8]) -> Result<(), Role> {
         if peer.role < access.role {
             self.refusals.log(peer.uid, peer.pid, &audit::request_name(json), access.role);
@@ -217,7 +218,7 @@ impl Server {
         Ok(())
     }
 
-    /// Lets a moment pass when descriptors or threads ran out, so that the wait for them is not a busy one.
+    /// Sleeps briefly after running out of descriptors or threads, to avoid a busy loop.
     fn pause_for_resources(&self) -> io::Result<()> {
         let pause = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
         match poll(&mut [PollFd::new(&*self.stop, PollFlags::IN)], Some(&pause)) {
@@ -226,7 +227,7 @@ impl Server {
         }
     }
 
-    /// Waits until `fd` is readable or the server is stopped; true if stopped.
+    /// Waits until `fd` is readable or the server is stopped. Returns true if it was stopped.
     fn stopped_before_readable(&self, fd: BorrowedFd<'_>) -> io::Result<bool> {
         loop {
             let mut fds =
@@ -243,13 +244,13 @@ impl Server {
 }
 
 impl AsFd for Server {
-    /// The listening socket, for handing it over.
+    /// The listening socket, to be stored with a supervisor.
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.listener.as_fd()
     }
 }
 
-/// One of the [`Role::clients_max`] places; given back when dropped, also by a handler that panics.
+/// One of a role's [`Role::clients_max`] slots. Released on drop, even if the handler panics.
 struct Place<'a>(&'a AtomicUsize);
 
 impl<'a> Place<'a> {
@@ -265,8 +266,8 @@ impl Drop for Place<'_> {
     }
 }
 
-/// One greeting or frame, with [`TRANSFER_TIMEOUT`] for all of it: a client that trickles bytes cannot keep the daemon
-/// from stopping.
+/// Applies [`TRANSFER_TIMEOUT`] to a whole greeting or frame, so that a client that trickles bytes cannot
+/// keep the daemon from stopping.
 struct Transfer<'a> {
     stream: &'a UnixStream,
     deadline: Instant,
@@ -303,7 +304,7 @@ impl Write for Transfer<'_> {
     }
 }
 
-/// Whether the client is welcome.
+/// Exchanges greetings and returns whether the client was accepted.
 fn greet(stream: &UnixStream) -> Result<bool, ControlError> {
     let timeout = Some(TRANSFER_TIMEOUT);
     let fault = |source| ControlError::transfer("greeting", timeout, source);
@@ -316,12 +317,12 @@ fn greet(stream: &UnixStream) -> Result<bool, ControlError> {
     Ok(verdict == Verdict::Welcome)
 }
 
-/// Tells a client that it is not served. Sixteen bytes fit into any socket's buffer: this does not block.
+/// Sends a refusing verdict. This cannot block, because 16 bytes fit into any socket buffer.
 fn dismiss(mut stream: UnixStream, verdict: Verdict) {
     let _ = stream.write_all(&hello::server_hello(Versions::OURS, verdict));
 }
 
-/// Whether an error of `accept` concerns one connection or one moment only.
+/// Whether an `accept` error is transient or affects only one connection.
 fn is_passing(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -329,7 +330,7 @@ fn is_passing(error: &io::Error) -> bool {
     )
 }
 
-/// Whether an error of `accept` may pass when others give descriptors or memory back.
+/// Whether an `accept` error is a shortage of descriptors or memory, which may clear up.
 fn is_exhaustion(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM | libc::ENOBUFS))
 }

@@ -40,7 +40,7 @@ fn with_server(test: impl FnOnce(&Path)) {
     };
     thread::scope(|scope| {
         let serving = scope.spawn(|| server.serve(answer));
-        // Stops the server also if the test panics: the scope would wait for ever otherwise.
+        // Stop the server even if the test panics, or the scope would wait forever.
         struct Guard(control::Stopper);
         impl Drop for Guard {
             fn drop(&mut self) {
@@ -210,11 +210,11 @@ fn a_daemon_that_does_not_answer_is_given_up_in_time() {
 #[test]
 fn another_user_is_refused() {
     if !rustix::process::geteuid().is_root() {
-        println!("skip another_user_is_refused: needs root to become somebody else");
+        println!("skip another_user_is_refused: needs root to switch users");
         return;
     }
     with_server(|path| {
-        // Mode 0600 is the first guard; the credentials are the second and must hold alone.
+        // Mode 0600 is the first line of defence. Remove it to check that the credentials alone suffice.
         for (file, mode) in [(path, 0o666), (path.parent().unwrap(), 0o755)] {
             std::fs::set_permissions(file, std::fs::Permissions::from_mode(mode)).unwrap();
         }

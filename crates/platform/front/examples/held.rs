@@ -1,5 +1,5 @@
-//! A file served as a block device by a worker under a holder: `held hold DIRECTORY NODE FILE MIB` until SIGTERM. The
-//! worker may be killed at any moment; its process id is in NODE.pid.
+//! Serves a file as a block device from a supervised worker until SIGTERM: `held hold DIRECTORY NODE FILE
+//! MIB`. The worker may be killed at any time; its process id is in NODE.pid.
 
 #[path = "../tests/clients/store.rs"]
 mod store;
@@ -34,7 +34,7 @@ fn work(words: &[String]) -> Result<(), Box<dyn Error>> {
     let size_bytes = mib.parse::<u64>()? << 20;
     let stop = until::stop_on_signals()?;
     rustix::mm::mlockall(rustix::mm::MlockAllFlags::CURRENT | rustix::mm::MlockAllFlags::FUTURE)?;
-    let mut holder = Holder::from_env()?.ok_or("no holder")?;
+    let mut holder = Holder::from_env()?.ok_or("no supervisor")?;
     let mut kept = holder.restore()?;
     let backing = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(backing)?;
     backing.set_len(size_bytes)?;

@@ -1,5 +1,5 @@
-//! Serves memory or a file as a block device, to measure and profile the fronts:
-//! `serve loop DIRECTORY NODE MIB [FILE]` or `serve nbd SOCKET MIB [FILE]`, until SIGTERM or SIGINT.
+//! Serves memory or a file as a block device until SIGTERM or SIGINT, to benchmark and profile the frontends:
+//! `serve loop DIRECTORY NODE MIB [FILE]` or `serve nbd SOCKET MIB [FILE]`.
 
 #[path = "../tests/clients/store.rs"]
 mod store;
@@ -15,7 +15,7 @@ use store::Store;
 fn open(mib: usize, file: Option<&String>) -> io::Result<Box<dyn Store + Send>> {
     match file {
         None =>
-        // Touched once here, not in the middle of a measurement.
+        // Fault the pages in now rather than during a measurement.
         {
             Ok(Box::new(vec![0x5a_u8; mib << 20]))
         }

@@ -1,26 +1,25 @@
-//! What a client may name: whole sectors inside the device.
+//! Validation of client requests, which must cover whole sectors within the device.
 
 use units::{SECTOR_BYTES, SectorRange};
 
 /// Whether clients may write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Access {
-    /// Every change is refused.
+    /// Writes, discards and zeroing are refused.
     ReadOnly,
-    /// Reads and changes.
     ReadWrite,
 }
 
-/// Why a client's offset and length are no range of the device.
+/// Why a client's offset and length are not a valid range of the device.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum BadExtent {
-    /// Not whole sectors, or nothing at all.
+    /// The range is empty or not aligned to sectors.
     Misaligned,
-    /// Not inside the device.
+    /// The range extends beyond the end of the device.
     OutOfRange,
 }
 
-/// The sectors of `length` bytes at `offset` on a device of `size_bytes`.
+/// Converts a byte offset and length to a sector range, checking it against the device's `size_bytes`.
 pub(crate) fn sectors(offset: u64, length: u64, size_bytes: u64) -> Result<SectorRange, BadExtent> {
     if length == 0 || !offset.is_multiple_of(SECTOR_BYTES) || !length.is_multiple_of(SECTOR_BYTES) {
         return Err(BadExtent::Misaligned);

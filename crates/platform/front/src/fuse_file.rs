@@ -1,4 +1,4 @@
-//! A device as the only file of a FUSE file system, made for a loop device with direct IO on top.
+//! Presents a device as the only file of a FUSE file system, to be used by a loop device with direct I/O.
 
 mod kept;
 
@@ -21,18 +21,19 @@ use crate::request::{Fault, Front, Op, Request, RequestId};
 
 const FILE_ID: u64 = 2;
 
-/// Names never change while mounted, attributes only by `resize`, which says so.
+/// How long the kernel may cache entries and attributes. Names never change, and `resize` invalidates the
+/// attributes explicitly.
 const VALID_SECONDS: u64 = 3600;
 
-/// Requests that one `poll` takes at most, so that completions get their turn.
+/// Maximum number of requests read by one `poll`, so that completions are not starved.
 const TURN_REQUESTS_MAX: usize = 64;
 
 const MAX_WRITE_BYTES: u32 = 1 << 20;
 
 const BLOCK_BYTES: u32 = 4096;
 
-/// ASYNC_DIO and KILLPRIV_V2 decide the speed of a loop device above. Nothing is cached that could be stale: the
-/// loop device reads and writes directly.
+/// The FUSE features to request. `ASYNC_DIO` and `HANDLE_KILLPRIV_V2` determine the loop device's speed. No
+/// cached data can go stale, because the loop device uses direct I/O.
 const WISHES: Wishes = Wishes {
     flags: InitFlags::ASYNC_READ
         .or(InitFlags::ASYNC_DIO)
@@ -47,7 +48,7 @@ const WISHES: Wishes = Wishes {
     congestion_threshold: 192,
 };
 
-/// What an answer needs to know of its request.
+/// What is needed to build the FUSE reply to a request in flight.
 #[derive(Clone, Copy, Debug)]
 enum Asked {
     Read {
@@ -56,15 +57,16 @@ enum Asked {
     Write {
         bytes: u32,
     },
-    /// Answered without a body.
+    /// The reply has no body.
     Plain,
 }
 
-/// A mounted file system whose only file is the device.
+/// A mounted FUSE file system whose only file is the device.
 ///
-/// The thread that polls it must not touch the file or the loop device above, not even open, close or stat them: it
-/// would wait for itself. Memory that takes part should be locked (mlockall(2)): a process killed while the kernel
-/// copies into a page that is not there fails the request instead of leaving it to its successor.
+/// The thread that polls it must not access the file or the loop device on top, not even to open, close or
+/// stat them: it would wait for itself. The process should lock its memory (mlockall(2)). If it is killed
+/// while the kernel copies a request into a non-resident page, that request fails instead of being resent to
+/// the next worker.
 #[derive(Debug)]
 pub struct FuseFile {
     session: Session,
@@ -73,23 +75,23 @@ pub struct FuseFile {
     size_bytes: u64,
     access: Access,
     in_flight: InFlight<(Unique, Asked)>,
-    /// Shared with each [`HiddenHoles`].
+    /// Cloned into each [`DiscardBlocker`]; the reference count shows whether one exists.
     hiders: Arc<()>,
 }
 
-/// While this exists, a loop device that is bound to the file offers no discards.
+/// While this guard exists, a loop device that is bound to the file does not offer discards.
 #[derive(Debug)]
 pub struct HiddenHoles {
     _hider: Arc<()>,
 }
 
 impl FuseFile {
-    /// Mounts on `directory` (absolute) a file system with the one file `name`. What a server that is gone left mounted
-    /// there is taken away first.
+    /// Mounts a file system with the single file `name` on the absolute path `directory`. First detaches any
+    /// mount left there by a dead server.
     ///
     /// # Errors
-    /// `InvalidInput` where the size is not a positive number of sectors or the name is no file name; otherwise from
-    /// mount(2) and INIT.
+    /// `InvalidInput` if the size is not a positive multiple of the sector size or `name` is not a file name;
+    /// otherwise from mount(2) and the FUSE `INIT` exchange.
     pub fn mount(directory: &Path, name: &str, size_bytes: u64, access: Access) -> io::Result<Self> {
         if size_bytes == 0 || !size_bytes.is_multiple_of(SECTOR_BYTES) {
             let what =
@@ -130,14 +132,15 @@ impl FuseFile {
         })
     }
 
-    /// Goes on with a mount whose server is gone, from its kept descriptor and `kept` bytes. What that server had
-    /// taken and not answered comes again.
+    /// Resumes the mount of a dead server from its descriptor and its
+    /// [`handover_record`](Self::handover_record). The kernel resends the requests that were read but not
+    /// answered.
     ///
-    /// A kernel before 6.9 cannot repeat requests. There they fail once the old descriptor is closed everywhere, so the caller
-    /// must keep the new `descriptor` in its place.
+    /// Kernels before 6.9 cannot resend requests. They fail them once every copy of the old descriptor is
+    /// closed, so the caller must replace its stored copy with the new [`descriptor`](Self::descriptor).
     ///
     /// # Errors
-    /// `InvalidData` where the bytes are none of `kept`'s; from /dev/fuse.
+    /// `InvalidData` if the record is malformed; otherwise from /dev/fuse.
     pub fn resume(fd: OwnedFd, kept: &[u8]) -> io::Result<Self> {
         let mut file = kept::decode(fd, kept)?;
         if file.session.agreed().flags.contains(InitFlags::HAS_RESEND) {
@@ -149,35 +152,37 @@ impl FuseFile {
         Ok(file)
     }
 
-    /// Lets statfs(2) fail for a while. The loop driver asks it for the size of a hole, and offers no discards without one.
+    /// Makes statfs(2) fail until the guard is dropped. The loop driver takes its discard granularity from
+    /// statfs, and offers no discards without it.
     pub fn hide_holes(&self) -> HiddenHoles {
         HiddenHoles { _hider: Arc::clone(&self.hiders) }
     }
 
-    /// The descriptor that keeps the mount alive.
+    /// The /dev/fuse descriptor, which keeps the mount alive while any copy is open.
     pub fn descriptor(&self) -> BorrowedFd<'_> {
         self.session.as_fd()
     }
 
-    /// What `resume` needs beside the descriptor; good for the mount's whole life.
+    /// The record that [`resume`](Self::resume) needs in addition to the descriptor. Valid for the lifetime
+    /// of the mount.
     pub fn kept(&self) -> Vec<u8> {
         kept::encode(self)
     }
 
-    /// The file.
+    /// The path of the device file inside the mount.
     pub fn path(&self) -> PathBuf {
         self.directory.join(&self.name)
     }
 
-    /// Size of the file in bytes.
     pub fn size_bytes(&self) -> u64 {
         self.size_bytes
     }
 
-    /// Unmounts, without needing a poll. The descriptor, and what others keep of it, is of no more use then.
+    /// Unmounts the file system, which works without polling. Afterwards all copies of the descriptor are
+    /// useless.
     ///
     /// # Errors
-    /// `ResourceBusy` while anything has the file open (a loop device above); from umount2(2).
+    /// `ResourceBusy` while the file is open, for example by a loop device; otherwise from umount2(2).
     pub fn unmount(&mut self) -> io::Result<()> {
         fuse::unmount(&self.directory)
     }
@@ -230,7 +235,8 @@ impl FuseFile {
         }
     }
 
-    /// The request that a READ is; None where it begins at or after the end of the file.
+    /// Converts a FUSE `READ` to a device request. Returns `None` if it starts at or beyond the end of the
+    /// file.
     fn read(&self, read: &ReadIn) -> Result<Option<(Asked, Op)>, Errno> {
         if read.size > MAX_WRITE_BYTES {
             return Err(Errno::INVAL);
@@ -243,8 +249,8 @@ impl FuseFile {
         Ok(Some((Asked::Read { bytes: length as usize }, Op::Read(range))))
     }
 
-    /// A hole reads as zeroes afterwards. The loop device punches one for a discard and for zeroes that may be
-    /// unmapped alike, so a hole can never be taken as a mere discard.
+    /// Converts `FALLOCATE` to a write-zeroes request. The loop driver punches a hole both for a discard and
+    /// for zeroes that may be unmapped, so a hole must always read as zeroes.
     fn fallocate(&self, allocate: &FallocateIn) -> Result<(Asked, Op), Errno> {
         const KEEP_SIZE: u32 = libc::FALLOC_FL_KEEP_SIZE as u32;
         const PUNCH_HOLE: u32 = libc::FALLOC_FL_PUNCH_HOLE as u32 | KEEP_SIZE;
@@ -264,12 +270,12 @@ impl FuseFile {
         if self.access == Access::ReadWrite { Ok(()) } else { Err(Errno::ROFS) }
     }
 
-    /// Turns one message into a request or its answer.
+    /// Handles one FUSE message: returns a device request, or replies directly.
     fn take(&mut self, message: Message) -> io::Result<Option<Request>> {
         let request = match message.request() {
             Ok(request) => request,
             Err(why) => {
-                tracing::error!(file = %self.path().display(), %why, "the kernel sent no FUSE request");
+                tracing::error!(file = %self.path().display(), %why, "malformed FUSE request from the kernel");
                 return match message.unique() {
                     Some(unique) => self.session.reply_error(unique, Errno::IO).map(|()| None),
                     None => Ok(None),
@@ -297,7 +303,7 @@ impl FuseFile {
         }
     }
 
-    /// Answers what is not for the device.
+    /// Replies to an operation that is not device I/O.
     fn answer(&self, unique: Unique, node: u64, operation: &Operation<'_>) -> io::Result<()> {
         let session = &self.session;
         match operation {
@@ -324,8 +330,8 @@ impl FuseFile {
                 session.reply_error(unique, Errno::PERM)
             }
             Operation::Unlink(_) | Operation::Rmdir(_) => session.reply_error(unique, Errno::PERM),
-            // ENOSYS is remembered by the kernel: it never asks again. Without OPEN there is no handle that a successor
-            // would have to know; without GETXATTR each direct write is one request instead of two.
+            // After `ENOSYS` the kernel never sends the operation again. Without `OPEN` there are no file
+            // handles to hand over; without `GETXATTR` each direct write takes one request instead of two.
             _ => session.reply_error(unique, Errno::NOSYS),
         }
     }
@@ -356,15 +362,16 @@ impl AsFd for FuseFile {
 }
 
 impl Front for FuseFile {
-    /// The kernel asks again for the file's size; a loop device above takes it over by `LoopDevice::take_size`.
+    /// Invalidates the kernel's cached size. A loop device on top picks up the new size through
+    /// `LoopResizer::update_size`.
     fn resize(&mut self, size_bytes: u64) {
         self.size_bytes = size_bytes;
         if let Err(why) = self.session.notifier().invalidate_inode(FILE_ID, -1, 0) {
-            tracing::error!(file = %self.path().display(), %why, "the kernel does not learn of the new size");
+            tracing::error!(file = %self.path().display(), %why, "cannot notify the kernel of the device's new size");
         }
     }
 
-    /// `NotConnected` when the file system is unmounted or its connection aborted.
+    /// Fails with `NotConnected` once the file system is unmounted or its connection aborted.
     fn poll(&mut self, requests: &mut Vec<Request>) -> io::Result<()> {
         for _ in 0..TURN_REQUESTS_MAX {
             match self.session.receive()? {
@@ -381,7 +388,7 @@ impl Front for FuseFile {
 
     fn complete(&mut self, id: RequestId, outcome: Result<Option<block::Buffer>, Fault>) {
         let Some((unique, asked)) = self.in_flight.remove(id) else {
-            tracing::error!(?id, "a request was completed that is not on its way");
+            tracing::error!(?id, "completion for a request that is not in flight");
             return;
         };
         let sent = match (outcome, asked) {
@@ -396,7 +403,7 @@ impl Front for FuseFile {
             (Ok(_), Asked::Read { .. }) => self.session.reply_error(unique, Errno::IO),
         };
         if let Err(why) = sent {
-            tracing::error!(file = %self.path().display(), %why, "an answer did not reach the kernel");
+            tracing::error!(file = %self.path().display(), %why, "cannot send a FUSE reply to the kernel");
         }
     }
 }

@@ -1,7 +1,11 @@
-//! A process that outlives its worker and keeps the descriptors that must not be closed with it.
+//! A supervisor process that restarts its worker and keeps descriptors open in between.
 //!
-//! [`supervise`] is the keeper's whole program; [`Holder`] is what the worker sees of it. The keeper opens nothing,
-//! locks no memory and knows nothing of what it keeps.
+//! [`supervise`] is the supervisor's main loop; [`Supervisor`] is the worker's connection to it. The worker
+//! stores named records, each with opaque data and descriptors, and its successor fetches them. The
+//! supervisor opens nothing, locks no memory and does not interpret the records.
+//!
+//! An upgrade replaces only the worker, so a new worker must stay compatible with the supervisors of earlier
+//! releases.
 
 mod message;
 pub mod mount;
@@ -18,17 +22,18 @@ use message::{Kind, Message};
 pub use supervise::{Ended, Lost, Stuck, supervise};
 pub use table::{Slot, Table};
 
-/// Tells the worker the number of its descriptor to the holder.
+/// The environment variable that holds the number of the worker's socket to the supervisor.
 const ENVIRONMENT: &str = "LOCKSTEP_HOLDER";
 
-/// The holder only copies a few bytes: one that does not answer for so long is stopped or gone.
+/// How long to wait for the supervisor's reply. It only copies a few bytes, so a longer silence means that it
+/// is stopped or dead.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// For the last answer of a process that makes way.
+/// Time that a worker gets to send its last reply before it exits for an upgrade.
 const PARTING: Duration = Duration::from_millis(100);
 
-/// Ends this process in a moment, when answers are on their way: the holder starts the program anew, from the file that is there
-/// then.
+/// Kills this process after a short delay that lets pending replies go out. The supervisor then starts the
+/// executable that is installed at that time.
 pub fn make_way() {
     std::thread::spawn(|| {
         std::thread::sleep(PARTING);
@@ -41,59 +46,60 @@ pub fn make_way() {
 /// The exit status of [`restart`] (`EX_TEMPFAIL`).
 const EXIT_RESTART: i32 = 75;
 
-/// Ends this process now. The holder starts the program anew without delay, and does not count that as a death.
+/// Exits immediately. The supervisor restarts the worker without delay and does not count this as a crash.
 pub fn restart() -> ! {
     observe::stop();
     std::process::exit(EXIT_RESTART)
 }
 
-/// One kept thing.
+/// One named record that the supervisor keeps for the next worker.
 #[derive(Debug)]
 pub struct Kept {
-    /// Under what it was stored.
     pub name: String,
-    /// What its owner must know of it.
+    /// Opaque data that the worker needs to use the descriptors.
     pub data: Vec<u8>,
-    /// Its descriptors, in the order they were stored.
+    /// The descriptors, in the order in which they were stored.
     pub fds: Vec<OwnedFd>,
 }
 
-/// The worker's connection to its holder.
+/// The worker's connection to its supervisor.
 #[derive(Debug)]
 pub struct Holder {
     socket: OwnedFd,
 }
 
 impl Holder {
-    /// The holder that started this process; None where none did. To be asked once, early: the descriptor is taken over.
+    /// Connects to the supervisor that started this process, or returns `None` if there is none. Call it
+    /// once, early, because it takes ownership of the inherited descriptor.
     ///
     /// # Errors
-    /// `InvalidInput` where the environment names a descriptor that is no connection to the parent process.
+    /// `InvalidInput` if the environment names a descriptor that is not a socket to the parent process.
     pub fn from_env() -> io::Result<Option<Self>> {
         let Ok(value) = std::env::var(ENVIRONMENT) else { return Ok(None) };
         let bad = |why: &str| {
             io::Error::new(io::ErrorKind::InvalidInput, format!("environment `{ENVIRONMENT}={value}`: {why}"))
         };
-        let number: RawFd = value.parse().map_err(|_| bad("not a descriptor's number"))?;
+        let number: RawFd = value.parse().map_err(|_| bad("not a descriptor number"))?;
         if number <= libc::STDERR_FILENO {
-            return Err(bad("not a descriptor of its own"));
+            return Err(bad("names a standard stream"));
         }
-        // SAFETY: F_GETFD looks only at the number; whether such a descriptor is open is what is asked.
+        // SAFETY: F_GETFD takes no pointer; it only tests whether the descriptor is open.
         if unsafe { libc::fcntl(number, libc::F_GETFD) } < 0 {
-            return Err(bad("not open"));
+            return Err(bad("the descriptor is not open"));
         }
-        // SAFETY: the descriptor is open (just asked) and, by the holder's contract, for this process to own: nothing
-        // else in it knows the number.
+        // SAFETY: the descriptor is open (checked above), and the supervisor passed it for this process to
+        // own. Nothing else in the process knows its number.
         let socket = unsafe { OwnedFd::from_raw_fd(number) };
         match Self::of_parent(&socket) {
             Ok(true) => {
                 sockopt::set_socket_timeout(&socket, Timeout::Recv, Some(ANSWER_TIMEOUT))?;
                 Ok(Some(Self { socket }))
             }
-            // An environment inherited from further up: the descriptor is somebody else's.
+            // The variable was inherited from a more distant ancestor, so the descriptor is not ours to
+            // close.
             Ok(false) | Err(_) => {
                 std::mem::forget(socket);
-                Err(bad("no connection to the parent process"))
+                Err(bad("not a connection to the parent process"))
             }
         }
     }
@@ -111,43 +117,44 @@ impl Holder {
         Ok((bytes, fds))
     }
 
-    /// The answer must say that it was done.
+    /// Sends a request and checks that the reply is `DONE`.
     fn order(&mut self, message: &Message<'_>, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
         let (bytes, _) = self.ask(message, fds)?;
         let answer = Message::decode(&bytes)?;
         if answer.kind == Kind::DONE { Ok(()) } else { Err(answer.refusal()) }
     }
 
-    /// Keeps copies of `fds` with `data` under `name`, in place of what was there. When this returns they survive the
-    /// worker.
+    /// Stores `data` and copies of `fds` under `name`, replacing any earlier record. Once this returns, they
+    /// outlive the worker.
     ///
     /// # Errors
-    /// `InvalidInput` beyond the limits (name 255 bytes, data 64 KiB, 16 descriptors, 1024 names); from the socket where
-    /// the holder is gone.
+    /// `InvalidInput` if a limit is exceeded (255 bytes of name, 64 KiB of data, 16 descriptors, 1024
+    /// records); a socket error if the supervisor is gone.
     pub fn store(&mut self, name: &str, data: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
         self.order(&Message { kind: Kind::STORE, index: 0, name, data }, fds)
     }
 
-    /// Closes what is kept under `name`, if anything.
+    /// Removes the record `name`, if it exists, and closes its descriptors.
     ///
     /// # Errors
-    /// From the socket.
+    /// If the supervisor cannot be reached.
     pub fn forget(&mut self, name: &str) -> io::Result<()> {
         self.order(&Message { kind: Kind::FORGET, index: 0, name, data: &[] }, &[])
     }
 
-    /// This process was told to stop and goes on, because what it serves is in use: should it die, it has a successor.
+    /// Reports that the worker keeps running despite a stop signal, because its device or mount is in use.
+    /// The supervisor then restarts it again if it crashes.
     ///
     /// # Errors
-    /// From the socket.
+    /// If the supervisor cannot be reached.
     pub fn stay(&mut self) -> io::Result<()> {
         self.order(&Message { kind: Kind::STAY, index: 0, name: "", data: &[] }, &[])
     }
 
-    /// Everything kept, in the order of the names; the holder goes on keeping it.
+    /// Fetches copies of all records, sorted by name. The supervisor keeps its own.
     ///
     /// # Errors
-    /// From the socket.
+    /// If the supervisor cannot be reached.
     pub fn restore(&mut self) -> io::Result<Vec<Kept>> {
         let mut all = Vec::new();
         for index in 0.. {

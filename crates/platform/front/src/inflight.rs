@@ -1,8 +1,9 @@
-//! Requests handed out and not completed, named by small numbers that are not soon used again.
+//! The table of requests in flight. Ids combine a slot index with a generation, so a stale id never matches a
+//! new request.
 
 use crate::request::RequestId;
 
-/// A table from `RequestId` to what the answer needs.
+/// Maps each [`RequestId`] in flight to the data needed for its reply.
 #[derive(Debug)]
 pub(crate) struct InFlight<T> {
     slots: Vec<(u32, Option<T>)>,
@@ -17,14 +18,14 @@ impl<T> InFlight<T> {
     pub(crate) fn insert(&mut self, value: T) -> RequestId {
         let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push((0, None));
-            u32::try_from(self.slots.len() - 1).expect("fronts bound their requests far below 2^32")
+            u32::try_from(self.slots.len() - 1).expect("frontends limit their requests in flight to far below 2^32")
         });
         let (generation, slot) = &mut self.slots[index as usize];
         *slot = Some(value);
         RequestId(u64::from(*generation) << 32 | u64::from(index))
     }
 
-    /// None for an id that was completed before or never given.
+    /// Removes and returns an entry. Returns `None` if the id is unknown or was already removed.
     pub(crate) fn remove(&mut self, id: RequestId) -> Option<T> {
         let (index, of_generation) = (id.0 as u32, (id.0 >> 32) as u32);
         let (generation, slot) = self.slots.get_mut(index as usize)?;

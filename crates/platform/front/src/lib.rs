@@ -1,7 +1,8 @@
-//! Front ends of a block device: a FUSE file under a loop device, and NBD.
+//! Frontends that present a user-space block device to applications: a loop device on a FUSE file, and an NBD
+//! server.
 //!
-//! A front turns what a client asks into [`Request`]s and what became of them into the client's answer. It owns no
-//! thread: whoever serves the device polls it when its descriptor is readable.
+//! A [`Frontend`] turns client I/O into validated [`Request`]s and sends their results back. It owns no
+//! thread: the caller polls it when its descriptor is readable, and completes each request exactly once.
 
 mod extent;
 mod fuse_file;

@@ -1,4 +1,4 @@
-//! A loop device on a file, with direct IO, under a name of its own.
+//! A loop device with direct I/O on a backing file, available under a device node of the caller's choice.
 
 mod abi;
 mod kept;
@@ -18,53 +18,47 @@ use abi::{LO_FLAGS_AUTOCLEAR, LO_FLAGS_DIRECT_IO, LO_FLAGS_READ_ONLY, LoopConfig
 use node::Staged;
 pub use node::{is_reserved_node, reserve_node};
 
-/// Loop devices tried until one is free: others may take each one between finding and binding it.
+/// How many loop devices to try. Another process may take a free device before we bind it.
 const ATTEMPTS_MAX: usize = 64;
 
-/// The largest request that the FUSE file below takes whole.
+/// The largest request that the backing FUSE file handles without splitting.
 const MAX_REQUEST_KIB: u32 = 1024;
 
-/// `LOOP_MAJOR`.
+/// The major number of loop devices.
 const LOOP_MAJOR: u32 = 7;
 
-/// Why a loop device is not bound or not released.
+/// Why binding, resuming or releasing a loop device failed.
 #[derive(Debug, Error)]
 pub enum LoopError {
-    /// Something else has it open or mounted; nothing has changed.
+    /// The device is open or mounted elsewhere. Nothing was changed.
     #[error("`{node}` is held open or mounted")]
     Busy {
-        /// The device node.
         node: PathBuf,
     },
-    /// The kernel gave up direct IO on the file.
-    #[error("the kernel does no direct IO on `{backing}`")]
+    /// The kernel bound the file without direct I/O.
+    #[error("the kernel does not support direct I/O on `{backing}`")]
     NoDirectIo {
-        /// The file below.
         backing: PathBuf,
     },
-    /// The kept descriptor's loop device is bound no more.
+    /// The loop device behind an inherited descriptor is no longer bound.
     #[error("`{node}`: its loop device is no longer bound")]
     Unbound {
-        /// The device node.
         node: PathBuf,
     },
-    /// The path is taken by something that is no block device.
-    #[error("`{node}` exists and is no block device")]
+    /// The node's path is occupied by something other than a block device.
+    #[error("`{node}` exists and is not a block device")]
     Taken {
-        /// The device node.
         node: PathBuf,
     },
-    /// No loop device stayed free long enough.
+    /// Every free loop device was taken by another process first.
     #[error("no free loop device in {ATTEMPTS_MAX} attempts")]
     NoneFree,
     /// A system call failed.
-    #[error("{action} `{path}`")]
+    #[error("cannot {action} `{path}`: {source}")]
     Io {
-        /// What was tried.
+        /// The failed operation, as a verb phrase.
         action: &'static str,
-        /// On what.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
@@ -74,38 +68,37 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LoopEr
     move |source| LoopError::Io { action, path: path.to_owned(), source }
 }
 
-/// A release that was refused gives the device back.
+/// The error of a failed release, which returns the device to the caller.
 #[derive(Debug, Error)]
 #[error("{why}")]
 pub struct NotReleased {
-    /// Bound and usable as before.
+    /// The device, still bound and usable.
     pub device: LoopDevice,
-    /// Why.
     #[source]
     pub why: LoopError,
 }
 
-/// A bound loop device, kept bound by its open descriptor: when all copies of that and all users are gone, the kernel
-/// unbinds it (AUTOCLEAR).
+/// A bound loop device. The kernel unbinds it (`LO_FLAGS_AUTOCLEAR`) when every copy of this descriptor and
+/// every user has closed it.
 ///
-/// Where the file below is served by this process, every function here must be called from a thread other than the
-/// serving one: binding reads the file, closing and releasing write it.
+/// If this process serves the backing file, no method may be called from the serving thread: binding reads
+/// the file, and closing and releasing write to it.
 #[derive(Debug)]
 pub struct LoopDevice {
     device: File,
     number: u32,
     node: PathBuf,
-    /// What cannot be written out does not keep it from being released.
+    /// A failed flush does not prevent the release.
     is_given_up: bool,
 }
 
 impl LoopDevice {
-    /// Binds a free loop device to the file `backing` and puts its node at `node`, replacing a block device's node that
-    /// an earlier run left there. The name appears when the device is usable, not before. `block_bytes` is the logical
-    /// block size: 512, or a power of two up to 4096.
+    /// Binds a free loop device to the file `backing` and creates its device node at `node`, replacing any
+    /// block device node there. The node appears only once the device is usable. `block_bytes` is the logical
+    /// block size: a power of two from 512 to 4096.
     ///
     /// # Errors
-    /// See `LoopError`; on any of them nothing is bound and `node` is as it was.
+    /// After any error, nothing is bound and `node` is unchanged.
     pub fn bind(backing: &Path, node: &Path, block_bytes: u32, access: Access) -> Result<Self, LoopError> {
         let staged = Staged::beside(node)?;
         let write = access == Access::ReadWrite;
@@ -116,7 +109,7 @@ impl LoopDevice {
             OpenOptions::new().read(true).write(true).open(control).map_err(failed("open", control))?;
         for _ in 0..ATTEMPTS_MAX {
             let number =
-                abi::free_device(&control_fd).map_err(failed("find a free loop device by", control))?;
+                abi::free_device(&control_fd).map_err(failed("find a free loop device through", control))?;
             match Self::bind_number(number, &file, &staged, block_bytes, access) {
                 Ok(device) => {
                     let device = Self { device, number, node: node.to_owned(), is_given_up: false };
@@ -142,8 +135,8 @@ impl LoopDevice {
         let path = staged.path();
         staged.make(device_number(number))?;
         let device = open_device(path, access).map_err(failed("open the loop device", path))?;
-        // A predecessor killed amid a release may have left it read-only.
-        abi::set_read_only(&device, false).map_err(failed("make writable", path))?;
+        // A process that was killed during a release may have left the device read-only.
+        abi::set_read_only(&device, false).map_err(failed("clear the read-only flag of", path))?;
         let read_only = if access == Access::ReadOnly { LO_FLAGS_READ_ONLY } else { 0 };
         let flags = LO_FLAGS_AUTOCLEAR | LO_FLAGS_DIRECT_IO | read_only;
         let config = LoopConfig::new(file.as_fd().as_raw_fd(), block_bytes, flags);
@@ -159,31 +152,33 @@ impl LoopDevice {
         Ok(())
     }
 
-    /// The kernel's default would split large requests unevenly. Where /sys is not writable they stay as they are.
+    /// Raises the queue limits, whose defaults would split large requests unevenly. Has no effect if /sys is
+    /// not writable.
     fn limit_queue(&self) {
         let queue = PathBuf::from(format!("/sys/block/loop{}/queue", self.number));
         for (limit, value) in [("max_sectors_kb", MAX_REQUEST_KIB), ("read_ahead_kb", MAX_REQUEST_KIB)] {
             if let Err(why) = std::fs::write(queue.join(limit), value.to_string()) {
-                tracing::debug!(node = %self.node.display(), limit, %why, "a queue limit stays at its default");
+                tracing::debug!(node = %self.node.display(), limit, %why, "cannot set a queue limit; keeping the default");
             }
         }
     }
 
-    /// Stops offering discards on a kernel before 5.17, which [`FuseFile::hide_holes`](crate::FuseFile::hide_holes) does not
-    /// keep from it. Only there: on later kernels the limit would outlast the binding.
+    /// Disables discards on kernels before 5.17, where
+    /// [`FuseFile::block_discards`](crate::FuseFile::block_discards) has no effect. Does nothing if they are
+    /// already disabled, because on later kernels the limit would outlast the binding.
     pub fn withdraw_discard(&self) {
         let limit = PathBuf::from(format!("/sys/block/loop{}/queue/discard_max_bytes", self.number));
         if std::fs::read_to_string(&limit).is_ok_and(|bytes| bytes.trim() != "0")
             && let Err(why) = std::fs::write(&limit, "0")
         {
-            tracing::debug!(node = %self.node.display(), %why, "discards stay on offer");
+            tracing::debug!(node = %self.node.display(), %why, "cannot disable discards");
         }
     }
 
-    /// Takes over a device from its kept descriptor and `kept` bytes.
+    /// Resumes a device from its inherited descriptor and its [`handover_record`](Self::handover_record).
     ///
     /// # Errors
-    /// `Io` with `InvalidData` where the bytes are none of `kept`'s; `Unbound`.
+    /// `Io` with `InvalidData` if the record is malformed; `Unbound` if the device is no longer bound.
     pub fn resume(fd: OwnedFd, kept: &[u8]) -> Result<Self, LoopError> {
         let (number, node) = kept::decode(kept).map_err(failed("take over", Path::new("loop device")))?;
         let device = Self { device: File::from(fd), number, node, is_given_up: false };
@@ -196,7 +191,7 @@ impl LoopDevice {
         }
     }
 
-    /// What gives the device the size of the file `backing` later, from any thread but the one that serves the file.
+    /// Returns an object that can later update the device's size to that of the file `backing`.
     pub fn sizer(&self, backing: PathBuf) -> LoopSizer {
         LoopSizer { node: self.node.clone(), backing }
     }
@@ -206,35 +201,39 @@ impl LoopDevice {
         self.device.as_fd()
     }
 
-    /// What `resume` needs beside the descriptor; good for the device's whole life.
+    /// The record that [`resume`](Self::resume) needs in addition to the descriptor. Valid for the lifetime
+    /// of the binding.
     pub fn kept(&self) -> Vec<u8> {
         kept::encode(self.number, &self.node)
     }
 
-    /// The device node.
+    /// The path of the device node given to [`bind`](Self::bind).
     pub fn node(&self) -> &Path {
         &self.node
     }
 
-    /// The number N of loopN.
+    /// The N in /dev/loopN.
     pub fn number(&self) -> u32 {
         self.number
     }
 
-    /// Writes out what is cached, unbinds the device and removes its node: afterwards the file below is free, once
-    /// every copy of the descriptor elsewhere (a holder's) is closed too.
-    /// Closing the last copy is what unbinds; with a holder that is its `forget`, which waits for the file below as well.
+    /// Flushes the device, unbinds it and removes its node.
+    ///
+    /// The backing file is released only when every other copy of the descriptor is closed too. Removing the
+    /// supervisor's copy therefore also waits for the backing file.
     ///
     /// # Errors
-    /// `Busy` while anyone else has it open or mounted, `Io` where the write-out fails; the device is as before then.
+    /// `Busy` if the device is open or mounted elsewhere, `Io` if the flush fails. The device is then
+    /// unchanged.
     pub fn release(self) -> Result<(), Box<NotReleased>> {
         self.release_then(|node| drop(std::fs::remove_file(node)))
     }
 
-    /// As `release`, but the name stays, as a node that cannot be opened ([`reserve_node`]).
+    /// Like [`release`](Self::release), but leaves a placeholder node that cannot be opened (see
+    /// [`reserve_node`]).
     ///
     /// # Errors
-    /// As `release`.
+    /// As for `release`.
     pub fn release_and_reserve(self) -> Result<(), Box<NotReleased>> {
         self.release_then(|node| {
             if matches!(reserve_node(node), Err(LoopError::Io { .. })) {
@@ -246,7 +245,8 @@ impl LoopDevice {
     fn release_then(self, withdraw: impl FnOnce(&Path)) -> Result<(), Box<NotReleased>> {
         match self.unbind() {
             Ok(()) => {
-                // The last copy to be closed unbinds; the node must be gone before the number is another's.
+                // Closing the last descriptor unbinds the device. Remove the node first, before the number
+                // can be reused.
                 withdraw(&self.node);
                 Ok(())
             }
@@ -254,14 +254,15 @@ impl LoopDevice {
         }
     }
 
-    /// The file below fails from now on, and is meant to: what is cached is not missed.
+    /// Declares that the backing file now fails on purpose, so that a failed flush no longer prevents a
+    /// release.
     pub fn give_up(&mut self) {
         self.is_given_up = true;
     }
 
     fn write_out(&self) -> Result<(), LoopError> {
         match self.device.sync_all() {
-            Err(why) if !self.is_given_up => Err(failed("write out", &self.node)(why)),
+            Err(why) if !self.is_given_up => Err(failed("flush", &self.node)(why)),
             _ => Ok(()),
         }
     }
@@ -269,15 +270,16 @@ impl LoopDevice {
     fn unbind(&self) -> Result<(), LoopError> {
         self.refuse_claimed()?;
         self.write_out()?;
-        // From here until the device is unbound or found busy a write to it is refused. Without this, what a quick
-        // writer left in the page cache after the write-out would be lost: an unbinding device takes no writes.
+        // Refuse writes until the device is unbound or found busy. Otherwise data written to the page cache
+        // after the flush would be lost, because an unbinding device accepts no writes.
         let was_read_only =
             abi::is_read_only(&self.device).map_err(failed("read the state of", &self.node))?;
-        abi::set_read_only(&self.device, true).map_err(failed("make read-only", &self.node))?;
+        abi::set_read_only(&self.device, true).map_err(failed("set the read-only flag of", &self.node))?;
         let unbound = self.unbind_read_only();
         if !was_read_only {
-            // The flag is the device's, not the binding's: left set, the next binding would be read-only.
-            abi::set_read_only(&self.device, false).map_err(failed("make writable", &self.node))?;
+            // The flag belongs to the device, not the binding. If it stayed set, the next binding would be
+            // read-only.
+            abi::set_read_only(&self.device, false).map_err(failed("clear the read-only flag of", &self.node))?;
         }
         unbound
     }
@@ -285,7 +287,7 @@ impl LoopDevice {
     fn unbind_read_only(&self) -> Result<(), LoopError> {
         self.write_out()?;
         abi::clear(&self.device).map_err(failed("unbind", &self.node))?;
-        // With other openers the kernel only marks the device to be unbound after the last of them, as ours is anyway.
+        // If the device is open elsewhere, the kernel only marks it for autoclear, which is already set.
         match abi::status(&self.device) {
             Ok(_) => Err(LoopError::Busy { node: self.node.clone() }),
             Err(e) if Errno::from_io_error(&e) == Some(Errno::NXIO) => Ok(()),
@@ -293,20 +295,20 @@ impl LoopDevice {
         }
     }
 
-    /// A mounted file system (or a volume manager) has claimed the device: found first, so that it does not see it
-    /// read-only for a moment.
+    /// Fails if a mounted file system or a volume manager has claimed the device. Checked first, so that such
+    /// a user never sees it briefly read-only.
     fn refuse_claimed(&self) -> Result<(), LoopError> {
         match OpenOptions::new().read(true).custom_flags(libc::O_EXCL).open(&self.node) {
             Err(e) if Errno::from_io_error(&e) == Some(Errno::BUSY) => {
                 Err(LoopError::Busy { node: self.node.clone() })
             }
-            // A node that someone removed does not keep the device from being released.
+            // A missing node does not prevent the release.
             _ => Ok(()),
         }
     }
 }
 
-/// Gives a loop device the size that its file has now.
+/// Updates a loop device's size to the current size of its backing file.
 #[derive(Clone, Debug)]
 pub struct LoopSizer {
     node: PathBuf,
@@ -314,13 +316,14 @@ pub struct LoopSizer {
 }
 
 impl LoopSizer {
-    /// Does so; not from the thread that serves the file.
+    /// Makes the loop device adopt the backing file's size. Must not be called from the thread that serves
+    /// the file.
     ///
     /// # Errors
-    /// The file cannot be asked, or the device is not there or takes no size.
+    /// If the file or the device cannot be accessed.
     pub fn take_size(&self) -> Result<(), LoopError> {
-        // The driver reads the size that the kernel has: it must have asked for the new one.
-        std::fs::metadata(&self.backing).map_err(failed("look at", &self.backing))?;
+        // The loop driver uses the kernel's cached file size, so refresh that first.
+        std::fs::metadata(&self.backing).map_err(failed("stat", &self.backing))?;
         let device = File::open(&self.node).map_err(failed("open the loop device", &self.node))?;
         abi::take_capacity(&device).map_err(failed("set the size of", &self.node))
     }
@@ -334,7 +337,8 @@ fn open_device(path: &Path, access: Access) -> io::Result<File> {
     OpenOptions::new().read(true).write(access == Access::ReadWrite).open(path)
 }
 
-/// Major and minor of loop device `number`: minors are spread where the module was loaded with `max_part`.
+/// The `dev_t` of loop device `number`. Read from /sys, because minors are spaced out if the module was
+/// loaded with `max_part`.
 fn device_number(number: u32) -> u64 {
     let told = std::fs::read_to_string(format!("/sys/block/loop{number}/dev")).ok().and_then(|dev| {
         let (major, minor) = dev.trim().split_once(':')?;

@@ -1,4 +1,5 @@
-//! NBD on a unix socket: a server with fixed newstyle and structured replies, and a client that takes its export as a disk.
+//! NBD over a Unix socket: a server with fixed newstyle negotiation and structured replies, and a client that
+//! uses an export as a disk.
 
 mod client;
 mod connection;
@@ -25,30 +26,29 @@ pub use client::NbdDisk;
 use connection::{Command, Connection, Cookie, Interest};
 use proto::NbdError;
 
-/// The longest READ or WRITE that is carried out, and the maximum block size that clients are told.
+/// The longest READ or WRITE that is accepted, advertised to clients as the maximum block size.
 const PAYLOAD_BYTES_MAX: u32 = 1 << 20;
 
-/// Clients at once; more are turned away.
+/// Maximum number of simultaneous clients. Further connections are closed.
 const CONNECTIONS_MAX: usize = 64;
 
 const NAME_BYTES_MAX: usize = 4096;
 
-/// Epoll keys of what is no connection.
+/// The epoll keys of the listener and the wake-up eventfd. Connections use higher keys.
 const LISTENER: u64 = 0;
 const WAKE: u64 = 1;
 
-/// What the server offers.
+/// The device that an NBD server offers.
 #[derive(Clone, Debug)]
 pub struct Export {
-    /// Its name, at most 4096 bytes; clients may also ask for the empty name.
+    /// The export name, at most 4096 bytes. Clients may also use the empty name.
     pub name: String,
     /// Size in bytes, a positive multiple of 512.
     pub size_bytes: u64,
-    /// Where their requests may begin and end, in bytes: 512, or a power of two up to 4096.
+    /// The request alignment advertised to clients: a power of two from 512 to 4096.
     pub block_bytes: u32,
-    /// Whether clients may write.
     pub access: Access,
-    /// Whether clients that may write may also trim.
+    /// Whether TRIM is offered on a writable export.
     pub discards: bool,
 }
 
@@ -58,17 +58,17 @@ impl Export {
     }
 }
 
-/// What an answer needs to know of its request.
+/// What is needed to build the reply to a request in flight.
 #[derive(Debug)]
 struct Asked {
     connection: u64,
     cookie: Cookie,
     op: Op,
-    /// A flush must come before the answer.
+    /// The device must be flushed before the reply is sent.
     flush_after: bool,
 }
 
-/// One export on one listening socket, with any number of clients up to a limit.
+/// Serves one export on one listening socket to a limited number of clients, without blocking.
 #[derive(Debug)]
 pub struct NbdServer {
     epoll: OwnedFd,
@@ -77,23 +77,23 @@ pub struct NbdServer {
     connections: BTreeMap<u64, (Connection, Interest)>,
     next_connection: u64,
     in_flight: InFlight<Asked>,
-    /// Requests of clients that are gone. Until they are done nobody is let in: who comes after a client that died goes on from
-    /// what that one has written, and not from what it is still writing.
+    /// Requests still in flight for disconnected clients. No client is accepted until they complete, so that
+    /// a crashed client's successor sees all of its writes and is not overtaken by one.
     left: usize,
-    /// Connections with answers that are not sent.
+    /// Connections that have unsent replies.
     answered: BTreeSet<u64>,
-    /// Flushes that follow a completed request, for the next turn.
+    /// Flushes that implement FUA for completed requests, to be returned by the next `poll`.
     follow_ups: Vec<Request>,
-    /// Connections whose limits kept what was read ahead waiting, and do so no longer.
+    /// Connections that have buffered commands and have dropped below their limits again.
     resumed: Vec<u64>,
-    /// Readable while there is something in the two lists above.
+    /// An eventfd that is readable while `follow_ups` or `resumed` is not empty.
     wake: OwnedFd,
 }
 
-/// A socket at `path` that listens, in place of one that a server which is gone left there. Only the owner may connect.
+/// Creates a listening socket at `path` that only its owner may connect to, replacing a stale socket.
 ///
 /// # Errors
-/// `AlreadyExists` where something else is at the path or a server answers there; from bind(2).
+/// `AlreadyExists` if the path is not a socket or a server is listening on it; otherwise from bind(2).
 pub fn listen(path: &Path) -> io::Result<OwnedFd> {
     if let Ok(found) = path.symlink_metadata() {
         if !found.file_type().is_socket() || UnixStream::connect(path).is_ok() {
@@ -105,13 +105,15 @@ pub fn listen(path: &Path) -> io::Result<OwnedFd> {
     control::bind_private(path).map(OwnedFd::from)
 }
 
-/// Where a device is served as NBD that is also the `file` of a `FuseFile`: beside the directory on which that is mounted.
+/// The path of the NBD socket of the device that a `FuseFile` serves as `file`. It lies next to the mount
+/// point.
 pub fn socket_beside(file: &Path) -> PathBuf {
     let socket = file.with_extension("nbd");
     file.parent().unwrap_or(file).with_file_name(socket.file_name().unwrap_or_default())
 }
 
-/// Where a block device is served as NBD, too: it is a loop device on a file of ours.
+/// Finds the NBD socket of a block device. Returns `None` unless it is a loop device on one of Lockstep's
+/// FUSE files.
 pub fn socket_of(device: &Path) -> Option<PathBuf> {
     let number = device.metadata().ok()?.rdev();
     let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
@@ -121,10 +123,10 @@ pub fn socket_of(device: &Path) -> Option<PathBuf> {
 }
 
 impl NbdServer {
-    /// Serves `export` on a listening stream socket.
+    /// Creates a server for `export` on a listening stream socket.
     ///
     /// # Errors
-    /// `InvalidInput` where the export's name or size is out of its limits; from epoll_create(2) and eventfd(2).
+    /// `InvalidInput` if the export's name or size is invalid; otherwise from epoll_create(2) and eventfd(2).
     pub fn new(listener: OwnedFd, export: Export) -> io::Result<Self> {
         if export.name.len() > NAME_BYTES_MAX
             || export.size_bytes == 0
@@ -154,7 +156,7 @@ impl NbdServer {
         })
     }
 
-    /// The listening socket, for a holder to keep.
+    /// The listening socket, to be stored with the supervisor.
     pub fn listener(&self) -> BorrowedFd<'_> {
         self.listener.as_fd()
     }
@@ -164,16 +166,16 @@ impl NbdServer {
             let socket = match self.listener.accept() {
                 Ok((socket, _)) => socket,
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                // A client that went away at once, or no descriptor free just now: the next turn tries again.
+                // The client has already gone, or no descriptor is free. The next poll tries again.
                 Err(e) => {
-                    tracing::warn!(export = self.export.name, why = %e, "an NBD client was not accepted");
+                    tracing::warn!(export = self.export.name, why = %e, "cannot accept an NBD client");
                     return Ok(());
                 }
             };
             if self.connections.len() >= CONNECTIONS_MAX {
                 tracing::warn!(
                     export = self.export.name,
-                    "an NBD client was turned away: {CONNECTIONS_MAX} are served"
+                    "refused an NBD client: the limit of {CONNECTIONS_MAX} connections is reached"
                 );
                 continue;
             }
@@ -197,35 +199,36 @@ impl NbdServer {
         self.settle(key, advanced);
     }
 
-    /// After anything was done with a connection: drops it where it is over, or waits for what it needs next.
+    /// After an operation on a connection, drops it if it failed or is finished, and otherwise updates its
+    /// epoll interest.
     fn settle(&mut self, key: u64, done: io::Result<()>) {
         let Some((connection, waited_for)) = self.connections.get_mut(&key) else { return };
         if let Err(why) = &done {
-            tracing::debug!(export = self.export.name, %why, "an NBD client is gone");
+            tracing::debug!(export = self.export.name, %why, "an NBD client disconnected");
         }
         let interest = connection.interest();
         let over = done.is_err() || connection.is_over();
         if !over && (interest == *waited_for || self.wait_for(key, interest)) {
             return;
         }
-        // Requests on their way stay there; their answers find no connection.
+        // Its requests stay in flight; their replies will be discarded.
         let gone = self.connections.remove(&key);
         self.left += gone.map_or(0, |(connection, _)| connection.commands());
         self.listen();
     }
 
-    /// Whether somebody may come in depends on who has left.
+    /// Enables the listener only while no disconnected client has requests in flight.
     fn listen(&self) {
         let wanted = if self.left == 0 { EventFlags::IN } else { EventFlags::empty() };
         if let Err(why) = epoll::modify(&self.epoll, &self.listener, EventData::new_u64(LISTENER), wanted) {
-            tracing::error!(export = self.export.name, %why, "an NBD server's listener stays as it was");
+            tracing::error!(export = self.export.name, %why, "cannot enable or disable the NBD server's listener");
         }
     }
 
-    /// The next `poll` has something to do though no client says so.
+    /// Makes the server's descriptor readable, so that `poll` is called without client activity.
     fn wake(&self) {
         if let Err(why) = rustix::io::write(&self.wake, &1_u64.to_ne_bytes()) {
-            tracing::error!(%why, "an NBD server's own work was not announced");
+            tracing::error!(%why, "cannot wake the NBD server; requests may be delayed");
         }
     }
 
@@ -236,7 +239,7 @@ impl NbdServer {
     }
 }
 
-/// A hang-up is always reported, so a client without interest costs no turns unless it is gone.
+/// Converts an interest to epoll flags. Hang-ups are reported even with no flags set.
 fn flags(interest: Interest) -> EventFlags {
     let mut flags = EventFlags::empty();
     flags.set(EventFlags::IN, interest.readable);
@@ -260,7 +263,7 @@ impl AsFd for NbdServer {
 }
 
 impl Front for NbdServer {
-    /// Clients that come from now on see it; the protocol tells those that are there nothing.
+    /// Only new clients see the new size, because NBD cannot notify connected ones.
     fn resize(&mut self, size_bytes: u64) {
         self.export.size_bytes = size_bytes;
     }
@@ -291,7 +294,8 @@ impl Front for NbdServer {
                         .get(&key)
                         .is_some_and(|(connection, _)| connection.interest().readable);
                     if hung_up && !readable {
-                        // Nothing it could still want to say is listened to, and nobody is there to be answered.
+                        // The client has gone while throttled: its remaining commands are not read, and it
+                        // can receive no replies.
                         self.settle(key, Err(io::ErrorKind::ConnectionReset.into()));
                     } else {
                         self.advance(key, requests);
@@ -304,7 +308,7 @@ impl Front for NbdServer {
 
     fn complete(&mut self, id: RequestId, outcome: Result<Option<block::Buffer>, Fault>) {
         let Some(asked) = self.in_flight.remove(id) else {
-            tracing::error!(?id, "a request was completed that is not on its way");
+            tracing::error!(?id, "completion for a request that is not in flight");
             return;
         };
         if asked.flush_after && outcome.is_ok() {

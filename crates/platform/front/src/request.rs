@@ -1,4 +1,4 @@
-//! What every front speaks.
+//! The interface between a frontend and the device that it presents.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -6,74 +6,72 @@ use std::os::fd::AsFd;
 use block::Buffer;
 use units::SectorRange;
 
-/// Names a request within its front until it is completed.
+/// Identifies a request within its frontend until it is completed.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct RequestId(pub u64);
 
-/// What a client asks of the device. Ranges are inside the device and not empty: the front has checked.
+/// A block operation. The frontend has checked that its range is not empty and lies within the device.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Op {
-    /// Read the range.
     Read(SectorRange),
-    /// Write the payload; with `fua`, complete only when it is on stable storage.
+    /// Writes the request's payload.
     Write {
-        /// Where.
         range: SectorRange,
-        /// Forced unit access.
+        /// Force unit access: complete only when the data is on stable storage.
         fua: bool,
     },
-    /// Complete when every write completed so far is on stable storage.
+    /// Completes when every write that has completed so far is on stable storage.
     Flush,
-    /// The range's content may be forgotten.
+    /// Declares that the range's contents are no longer needed.
     Discard(SectorRange),
-    /// The range reads as zeroes from now on.
+    /// Makes the range read as zeroes.
     WriteZeroes {
-        /// Where.
         range: SectorRange,
-        /// The space below may be given back.
+        /// The device may deallocate the range.
         may_unmap: bool,
     },
 }
 
-/// One request of a client.
+/// One block request from a client.
 #[derive(Debug)]
 pub struct Request {
-    /// To be named at completion.
+    /// The id to pass to [`Frontend::complete`].
     pub id: RequestId,
-    /// What is asked.
     pub op: Op,
-    /// The bytes of a write, exactly as long as its range; empty for everything else.
+    /// The data of a write, exactly as long as its range. `None` for other operations.
     pub payload: Option<Buffer>,
 }
 
-/// Why a request failed, in the words of the block layer.
+/// Why a request failed. Each frontend maps this to its protocol's error number.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
-    /// EIO.
+    /// An I/O error (`EIO`).
     Io,
-    /// ENOSPC.
+    /// The device has no space left (`ENOSPC`).
     NoSpace,
-    /// EOPNOTSUPP.
+    /// The device does not support the operation (`EOPNOTSUPP`).
     NotSupported,
-    /// EROFS or EPERM: the device may not be written now.
+    /// The device may not be written now (`EROFS` or `EPERM`).
     ReadOnly,
 }
 
-/// One front end of one device. `as_fd` is readable when `poll` has something to do.
+/// A source of block requests for one device. Its descriptor is readable whenever [`poll`](Self::poll) has
+/// work.
 pub trait Front: AsFd {
-    /// Takes what clients have asked, without blocking, and appends it to `requests`.
+    /// Appends the clients' pending requests to `requests`, without blocking.
     ///
     /// # Errors
-    /// Only what ends the front as a whole; a client's fault is answered to that client.
+    /// Only if the whole frontend has failed. An invalid request is answered with an error to its client.
     fn poll(&mut self, requests: &mut Vec<Request>) -> io::Result<()>;
 
-    /// Answers a request: for a read the buffer holds the whole range.
+    /// Completes a request. For a successful read, the buffer must hold the whole range.
     fn complete(&mut self, id: RequestId, outcome: Result<Option<Buffer>, Fault>);
 
-    /// Sends the answers that `complete` has not sent by itself: to be called before waiting, once for many.
+    /// Sends the replies that [`complete`](Self::complete) has queued. Call it once per batch, before
+    /// waiting.
     fn send_answers(&mut self) {}
 
-    /// The device has another size from now on. Who has it open already learns of it as far as the front's protocol
-    /// allows.
+    /// Changes the device's size. Clients that have it open are notified if the frontend's protocol allows
+    /// that.
     fn resize(&mut self, size_bytes: u64);
 }

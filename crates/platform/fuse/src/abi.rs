@@ -12,28 +12,28 @@ pub use inode_flags::{FS_IOC_FSGETXATTR, FS_IOC_FSSETXATTR, FS_IOC_GETFLAGS, FS_
 pub use layout::*;
 pub use trim::{FITRIM, TrimRange};
 
-/// `FUSE_KERNEL_VERSION`.
+/// The major version of the protocol (`FUSE_KERNEL_VERSION`).
 pub const MAJOR: u32 = 7;
-/// Oldest minor that is spoken: every layout below has its present size from there on.
+/// The oldest supported minor version. From this version on, every structure here has its current size.
 pub const MINOR_MIN: u32 = 31;
-/// Newest minor that is spoken.
+/// The newest supported minor version.
 pub const MINOR_MAX: u32 = 45;
-/// `FUSE_ROOT_ID`.
+/// The node id of the root directory (`FUSE_ROOT_ID`).
 pub const ROOT_ID: u64 = 1;
-/// `FUSE_MIN_READ_BUFFER`: no read of the device may offer less.
+/// The smallest buffer that a read of /dev/fuse may offer (`FUSE_MIN_READ_BUFFER`).
 pub const MIN_READ_BUFFER_BYTES: usize = 8192;
-/// `FUSE_UNIQUE_RESEND`: this bit of `unique` marks a request that was handed out before.
+/// The bit of `unique` that marks a resent request (`FUSE_UNIQUE_RESEND`).
 pub const UNIQUE_RESEND: u64 = 1 << 63;
-/// `FUSE_DEV_IOC_CLONE`.
+/// The ioctl that attaches a new /dev/fuse descriptor to an existing session (`FUSE_DEV_IOC_CLONE`).
 pub const DEV_IOC_CLONE: u32 = 0x8004_e500;
 
 macro_rules! opcodes {
     ($($name:ident = $value:literal,)*) => {
-        /// `enum fuse_opcode`: the values that become an `Operation`.
+        /// The values of `enum fuse_opcode` that are decoded into an `Operation`.
         pub mod opcode {
             $(pub const $name: u32 = $value;)*
 
-            /// Its name, for people.
+            /// The name of an opcode, for log messages.
             pub const fn name(opcode: u32) -> &'static str {
                 match opcode {
                     $($value => stringify!($name),)*
@@ -95,7 +95,7 @@ opcodes! {
     COPY_FILE_RANGE_64 = 53,
 }
 
-/// `enum fuse_notify_code`: the values that are sent.
+/// The values of `enum fuse_notify_code` that this crate sends.
 pub(crate) mod notify {
     pub const INVAL_INODE: i32 = 2;
     pub const INVAL_ENTRY: i32 = 3;

@@ -1,4 +1,4 @@
-//! What a request is answered with.
+//! Typed replies to FUSE requests.
 
 use std::io::IoSlice;
 use std::time::Duration;
@@ -10,47 +10,49 @@ use crate::abi::{
     LseekOut, OpenOut, PollOut, StatfsOut, StatxOut, WriteOut,
 };
 
-/// An answer that is no error. Each variant names the operations that it is for; another one fails the request with EIO.
+/// A successful reply. Each variant lists the operations that it is valid for; a mismatch fails the request
+/// with EIO.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// ACCESS, DESTROY, FALLOCATE, FLUSH, FSYNC, FSYNCDIR, RELEASE, RELEASEDIR, REMOVEXATTR, RENAME, RMDIR, SETLK,
-    /// SETLKW, SETXATTR, SYNCFS, UNLINK.
+    /// The empty reply to ACCESS, DESTROY, FALLOCATE, FLUSH, FSYNC, FSYNCDIR, RELEASE, RELEASEDIR,
+    /// REMOVEXATTR, RENAME, RMDIR, SETLK, SETLKW, SETXATTR, SYNCFS and UNLINK.
     Done,
-    /// LINK, LOOKUP, MKDIR, MKNOD, SYMLINK. Counts as a lookup that FORGET takes back, if there is an inode.
+    /// The reply to LINK, LOOKUP, MKDIR, MKNOD and SYMLINK. Unless it is negative, it increments the inode's
+    /// lookup count.
     Entry(EntryOut),
-    /// GETATTR, SETATTR.
+    /// The reply to GETATTR and SETATTR.
     Attr(AttrOut),
-    /// STATX.
+    /// The reply to STATX.
     Statx(StatxOut),
-    /// CREATE, TMPFILE. Counts as a lookup, too.
+    /// The reply to CREATE and TMPFILE. Increments the inode's lookup count.
     Created(CreateOut),
-    /// OPEN, OPENDIR.
+    /// The reply to OPEN and OPENDIR.
     Opened(OpenOut),
-    /// READ, READDIR, READDIRPLUS, READLINK, and GETXATTR and LISTXATTR that did not ask for the size. At most as much
-    /// as was asked for.
+    /// The data for READ, READDIR, READDIRPLUS and READLINK, and for GETXATTR and LISTXATTR with a non-zero
+    /// size. Must not exceed the requested size.
     Bytes(Vec<u8>),
-    /// GETXATTR and LISTXATTR that asked for the size.
+    /// The reply to a GETXATTR or LISTXATTR that asked only for the size.
     XattrSize(u32),
-    /// WRITE, COPY_FILE_RANGE: bytes taken.
+    /// The number of bytes accepted by WRITE or COPY_FILE_RANGE.
     Written(u32),
-    /// COPY_FILE_RANGE_64: bytes copied.
+    /// The number of bytes copied by COPY_FILE_RANGE_64.
     Copied(u64),
-    /// STATFS.
+    /// The reply to STATFS.
     Statfs(StatfsOut),
-    /// GETLK: a lock in the way, or `F_UNLCK`.
+    /// The reply to GETLK: a conflicting lock, or `F_UNLCK`.
     Lock(FileLock),
-    /// LSEEK.
+    /// The resulting offset of LSEEK.
     Offset(u64),
-    /// BMAP: the block of the device; 0 is a hole.
+    /// The reply to BMAP: the block number on the device, or 0 for a hole.
     Block(u64),
-    /// IOCTL: what ioctl(2) returns, and the bytes that it gives, `out_size` at most.
+    /// The reply to IOCTL: the return value of ioctl(2), and at most `out_size` bytes of output.
     Ioctl(i32, Vec<u8>),
-    /// POLL: the events of poll(2) that are ready.
+    /// The reply to POLL: the poll(2) events that are ready.
     Ready(u32),
 }
 
 impl Answer {
-    /// Calls `with` with the body.
+    /// Passes the encoded body of the reply to `with`.
     pub(crate) fn with_body<R>(&self, with: impl FnOnce(&[IoSlice<'_>]) -> R) -> R {
         match self {
             Self::Done => with(&[]),
@@ -81,8 +83,8 @@ fn one<R>(with: impl FnOnce(&[IoSlice<'_>]) -> R, body: &[u8]) -> R {
 }
 
 impl EntryOut {
-    /// An inode found, known by its number `attr.ino`. `generation` tells it from earlier ones of that number. Name and
-    /// attributes may be cached for `valid`.
+    /// A positive entry for the inode `attr.ino`. `generation` distinguishes it from earlier inodes with that
+    /// number. The name and the attributes may be cached for `valid`.
     pub fn found(attr: Attr, generation: u64, valid: Duration) -> Self {
         Self {
             nodeid: attr.ino,
@@ -94,13 +96,14 @@ impl EntryOut {
         }
     }
 
-    /// The same, but the name is looked up again each time.
+    /// Disables caching of the name, so that the kernel looks it up on every use.
     #[must_use]
     pub fn looked_up_each_time(self) -> Self {
         Self { entry_valid: 0, entry_valid_nsec: 0, ..self }
     }
 
-    /// That there is no such name, which may be cached for `valid`. ENOENT says it for this once.
+    /// A negative entry, which the kernel may cache for `valid`. ENOENT has the same meaning but is not
+    /// cached.
     pub fn absent(valid: Duration) -> Self {
         Self { entry_valid: valid.as_secs(), entry_valid_nsec: valid.subsec_nanos(), ..Self::default() }
     }

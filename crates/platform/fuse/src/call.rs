@@ -1,4 +1,4 @@
-//! A request together with the way back for its answer.
+//! A request bundled with the channel for its reply.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -13,44 +13,44 @@ use crate::request::{Malformed, Operation, Request};
 use crate::ring::Slot;
 use crate::session::{Message, answer};
 
-/// A request that has to be answered: at once, or later, or by another thread, for it may go anywhere. Dropped without
-/// an answer it fails with EIO.
+/// A request that awaits its reply. It may be answered later and from any thread. If it is dropped
+/// unanswered, it fails with EIO.
 ///
-/// FORGET and BATCH_FORGET get no answer, whatever is said; INTERRUPT gets one only if something is said.
+/// Answers to FORGET and BATCH_FORGET are discarded. INTERRUPT gets a reply only if one is given explicitly.
 #[derive(Debug)]
 pub struct Call {
-    /// None when it has been answered.
+    /// `None` once the request has been answered.
     message: Option<Message>,
     way: Way,
     answered: Answered,
 }
 
-/// Where the answer goes.
+/// Where the reply is sent.
 #[derive(Debug)]
 pub(crate) enum Way {
-    /// To the descriptor that the request came through.
+    /// To the /dev/fuse descriptor that delivered the request.
     Device(Arc<Device>),
-    /// To the thread that took the request, with the memory that it came in.
+    /// To the io_uring thread that received the request, together with the request's buffer.
     Ring(Arc<Slot>),
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Answered {
     NotYet,
-    /// Nobody waits for it, but it may be answered.
+    /// A reply is optional.
     NeedNot,
     Yes,
 }
 
 impl Call {
-    /// Takes over `message`, whose answer goes this `way`.
+    /// Wraps `message`, whose reply will go to `channel`.
     ///
     /// # Errors
-    /// `Malformed`; the request has failed then.
+    /// If the message is malformed. It has then been failed with EIO.
     pub(crate) fn new(message: Message, way: Way) -> Result<Self, Malformed> {
         let mut call = Self { message: Some(message), way, answered: Answered::NotYet };
         call.answered = match (call.message().request()?.operation, &call.way) {
-            // The memory has to come back.
+            // Every io_uring request needs a reply, to return its buffer.
             (_, Way::Ring(_)) => Answered::NotYet,
             (Operation::Forget(_) | Operation::BatchForget(_), _) => Answered::Yes,
             (Operation::Interrupt(_), _) => Answered::NeedNot,
@@ -59,16 +59,16 @@ impl Call {
         Ok(call)
     }
 
-    /// What is asked.
+    /// The decoded request.
     pub fn request(&self) -> Request<'_> {
-        self.message().request().expect("understood when it was taken, and not changed since")
+        self.message().request().expect("the message was validated in `new`")
     }
 
     fn message(&self) -> &Message {
-        self.message.as_ref().expect("whoever answers gives the call away")
+        self.message.as_ref().expect("answering consumes the call")
     }
 
-    /// Answers.
+    /// Sends the reply or the error.
     pub fn answer(mut self, outcome: Result<Answer, Errno>) {
         match outcome {
             Ok(answer) => answer.with_body(|parts| self.send(Ok(parts))),
@@ -76,16 +76,16 @@ impl Call {
         }
     }
 
-    /// Answers with bytes from where they are: at most as many as were asked for, in at most 1000 parts.
+    /// Replies with borrowed data, in at most 1000 parts. The total must not exceed the requested size.
     pub fn answer_bytes(mut self, parts: &[IoSlice<'_>]) {
         self.send(Ok(parts));
     }
 
-    /// Answers a READ of `size` bytes with what `read` puts into page-aligned memory, and how much that is.
+    /// Replies to a READ of `size` bytes. `read` fills a page-aligned buffer and returns the number of bytes.
     pub fn answer_read(mut self, size: u32, read: impl FnOnce(&mut [u8]) -> Result<usize, Errno>) {
         match &self.way {
             Way::Device(_) => {
-                // This memory is used again and again: new memory costs more than what is read into it.
+                // `Buffer` recycles its memory, because fresh pages cost more than the read itself.
                 let mut bytes = Buffer::new(size as usize);
                 match read(&mut bytes) {
                     Ok(len) => self.send(Ok(&[IoSlice::new(&bytes[..len])])),
@@ -93,7 +93,7 @@ impl Call {
                 }
             }
             Way::Ring(slot) => {
-                // It stays where it is until then: a `read` that panics fails the request.
+                // Keep the message until `read` returns, so that a panic in it fails the request.
                 let outcome =
                     read(self.message.as_mut().expect("not answered yet").payload_mut(size as usize));
                 self.answered = Answered::Yes;
@@ -113,7 +113,7 @@ impl Call {
                 let Some(unique) = message.unique() else { return };
                 if let Err(why) = answer(device, unique, outcome) {
                     let opcode = message.request().map_or(0, |request| request.opcode);
-                    tracing::error!(operation = opcode::name(opcode), %why, "the kernel did not take an answer");
+                    tracing::error!(operation = opcode::name(opcode), %why, "cannot send a FUSE reply to the kernel");
                 }
             }
             Way::Ring(slot) => slot.copy(message.into_payload(), outcome),

@@ -1,4 +1,4 @@
-//! How requests come in and answers go out.
+//! The transport of FUSE messages: /dev/fuse, or a substitute in tests.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
@@ -8,18 +8,18 @@ use rustix::fs::{Mode, OFlags};
 
 use crate::abi::DEV_IOC_CLONE;
 
-/// A way to the kernel's side of a session. Readable (`as_fd`) when a request waits.
+/// A connection to the kernel's side of a session. Its descriptor is readable while a request is pending.
 pub trait Transport: AsFd {
-    /// Brings exactly one request, scattered over `into`, and its length in bytes.
+    /// Reads exactly one request into `into` and returns its length.
     ///
     /// # Errors
-    /// As read(2) of /dev/fuse: `WouldBlock` when nothing waits, ENODEV when the file system is unmounted.
+    /// As for read(2) of /dev/fuse: `WouldBlock` if no request is pending, ENODEV after an unmount.
     fn receive(&self, into: &mut [IoSliceMut<'_>]) -> io::Result<usize>;
 
-    /// Sends exactly one answer or notification.
+    /// Sends exactly one reply or notification.
     ///
     /// # Errors
-    /// As write(2) of /dev/fuse: ENOENT when nobody waits for this answer any more.
+    /// As for write(2) of /dev/fuse: ENOENT if the request no longer waits for a reply.
     fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<()>;
 }
 
@@ -43,18 +43,19 @@ impl<T: Transport> Transport for Arc<T> {
     }
 }
 
-/// An open /dev/fuse, under a high number.
+/// An open /dev/fuse, moved to a high descriptor number.
 ///
-/// A process that dies lets go of its descriptors from the highest number down. The session must end before a block
-/// device that is made of it is closed: the last close of a block device writes out what is cached, and would wait for
-/// ever for a session that the same dying process still holds.
+/// A dying process releases its descriptors from the highest number down. The session must end before a block
+/// device built on it is closed: the last close of a block device flushes its cache, and would wait forever
+/// for a session that the same dying process still holds.
 #[derive(Debug)]
 pub struct Device(OwnedFd);
 
-/// Numbers from here on are "high", or from half of the limit on where that is less.
+/// The lowest "high" descriptor number, unless half of `RLIMIT_NOFILE` is lower.
 const HIGH: u64 = 4096;
 
-/// The same open file under a high number, see `Device`; as it is where the limit leaves no room.
+/// Moves a descriptor to a high number, so that it is released early at exit (see [`Device`]). Returns it
+/// unchanged if the limit leaves no space.
 pub fn raise(fd: OwnedFd) -> OwnedFd {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
     let floor = (limit / 2).min(HIGH) as RawFd;
@@ -67,22 +68,22 @@ impl Device {
         Ok(raise(fd))
     }
 
-    /// A new descriptor without a file system; mount(2) attaches one.
+    /// Opens /dev/fuse without a file system; mount(2) attaches one.
     ///
     /// # Errors
-    /// From open(2): the kernel has no FUSE, or the device may not be opened.
+    /// If the kernel has no FUSE support or the device may not be opened.
     pub(crate) fn unattached() -> io::Result<Self> {
         Self::open().map(Self)
     }
 
-    /// The device behind a descriptor that belonged to a session before.
+    /// Wraps a descriptor inherited from an earlier server of the session.
     pub fn from_kept(fd: OwnedFd) -> Self {
         Self(raise(fd))
     }
 
-    /// Another descriptor of the same session with a queue of its own for requests handed out
-    /// (`FUSE_DEV_IOC_CLONE`): answers go out where their requests came in, and a resend covers all descriptors.
-    /// The blocking mode is not inherited.
+    /// Opens another descriptor for the same session (`FUSE_DEV_IOC_CLONE`). A reply must go to the
+    /// descriptor that delivered its request; a resend covers all descriptors. The blocking mode is not
+    /// inherited.
     ///
     /// # Errors
     /// From open(2) and ioctl(2).
@@ -94,7 +95,7 @@ impl Device {
         Ok(Self(fd))
     }
 
-    /// Chooses between waiting for a request and `WouldBlock`. A new device waits.
+    /// Sets whether reads return `WouldBlock` instead of waiting for a request. A new device blocks.
     ///
     /// # Errors
     /// From fcntl(2).
@@ -117,7 +118,7 @@ impl Transport for Device {
     }
 
     fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        // The kernel takes an answer whole or not at all.
+        // The kernel accepts a reply completely or not at all.
         rustix::io::writev(&self.0, parts)?;
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The body of READDIR's and READDIRPLUS's answers.
+//! Builds the replies to READDIR and READDIRPLUS.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -7,36 +7,35 @@ use zerocopy::IntoBytes;
 
 use crate::abi::{Dirent, EntryOut};
 
-/// One name of a directory.
+/// One directory entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     /// Inode number.
     pub ino: u64,
-    /// Where reading goes on after this entry: the `offset` of the next READDIR.
+    /// The `offset` that a READDIR must pass to continue after this entry.
     pub next_offset: u64,
-    /// `DT_*` of readdir(3).
+    /// The file type: `DT_*` of readdir(3).
     pub kind: u32,
-    /// The name.
     pub name: &'a OsStr,
 }
 
-/// Collects entries up to the size that the kernel asked for.
+/// A reply buffer that accepts entries up to the size that the kernel requested.
 #[derive(Debug)]
 pub struct Directory {
     bytes: Vec<u8>,
     size_max: usize,
 }
 
-/// `FUSE_REC_ALIGN`.
+/// The alignment of each entry (`FUSE_REC_ALIGN`).
 const ALIGNMENT_BYTES: usize = 8;
 
 impl Directory {
-    /// For a request of `size_max` bytes (`read_in.size`).
+    /// Creates an empty reply for a request of `size_max` bytes (`read_in.size`).
     pub fn new(size_max: u32) -> Self {
         Self { bytes: Vec::new(), size_max: size_max as usize }
     }
 
-    /// Adds an entry for READDIR. False if it does not fit: the answer is full.
+    /// Appends an entry for READDIR. Returns false if the reply is full.
     #[must_use]
     pub fn push(&mut self, entry: &Entry<'_>) -> bool {
         self.append(&[], entry)
@@ -65,12 +64,12 @@ impl Directory {
         true
     }
 
-    /// The answer's body.
+    /// The encoded entries, for [`Answer::Bytes`](crate::Answer::Bytes).
     pub fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
 
-    /// The answer's body.
+    /// The entries encoded so far.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }

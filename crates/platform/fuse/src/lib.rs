@@ -1,14 +1,14 @@
-//! The FUSE session: the kernel's ABI, and nothing more.
+//! A thin layer over the kernel's FUSE protocol.
 //!
-//! [`Mount`] attaches a file system and gives its [`Device`]. A [`Server`] answers INIT and gives every request to a
-//! handler, as a [`Call`]: the [`Request`] is a typed view on the kernel's bytes, the [`Answer`] a typed value. A call may
+//! [`Mount`] mounts a file system and returns its [`Device`]. A [`Server`] answers INIT and passes every request to a
+//! handler as a [`Call`]: the [`Request`] is a typed view on the kernel's bytes, the [`Answer`] a typed value. A call may
 //! be answered later and by any thread.
 //!
 //! ```no_run
 //! use std::time::Duration;
 //!
 //! use fuse::abi::{Attr, AttrOut, EntryOut, InitFlags, ROOT_ID};
-//! use fuse::{Answer, Call, Directory, Entry, Errno, Mount, MountFlags, Operation, Server, Wishes};
+//! use fuse::{Answer, Call, Directory, Entry, Errno, InitOptions, Mount, MountFlags, Operation, Server};
 //!
 //! const VALID: Duration = Duration::from_secs(3600);
 //!
@@ -38,7 +38,7 @@
 //!             let rest = b"hello\n".get(read.offset as usize..).unwrap_or_default();
 //!             Ok(Answer::Bytes(rest.iter().copied().take(read.size as usize).collect()))
 //!         }
-//!         // The kernel does not ask again.
+//!         // The kernel will not send this operation again.
 //!         _ => Err(Errno::NOSYS),
 //!     };
 //!     call.answer(outcome);
@@ -57,23 +57,23 @@
 //!         default_permissions: true,
 //!         max_read_bytes: None,
 //!     };
-//!     let wishes = Wishes {
+//!     let options = InitOptions {
 //!         flags: InitFlags::PARALLEL_DIROPS.or(InitFlags::NO_OPEN_SUPPORT).or(InitFlags::NO_OPENDIR_SUPPORT),
 //!         max_write_bytes: 1 << 20,
 //!         max_readahead_bytes: 1 << 20,
 //!         max_background: 64,
 //!         congestion_threshold: 48,
 //!     };
-//!     // Ends when the file system is unmounted.
-//!     Server::start(mount.attach("/mnt".as_ref())?, &wishes)?.run(serve)
+//!     // Returns when the file system is unmounted.
+//!     Server::start(mount.attach("/mnt".as_ref())?, &options)?.run(serve)
 //! }
 //! ```
 //!
-//! Who has a loop of their own uses a [`Session`], over the device or any other [`Transport`]: one [`Message`] after the
-//! other, each answered by its [`Unique`]. Either goes on from kept descriptors after its process died, and gets what was
-//! not answered once more.
+//! A caller with its own event loop uses a [`Session`] over the device or another [`Transport`]. It receives one
+//! [`Message`] at a time and replies by [`Unique`]. After a crash, both a server and a session can be resumed from
+//! inherited descriptors, and the kernel then resends the unanswered requests.
 //!
-//! *Absent on purpose:* a tree of inodes, caches, and a file-system trait: a handler is one `match`.
+//! There is deliberately no inode table, cache or file system trait: a handler is a single `match`.
 
 pub mod abi;
 mod answer;

@@ -10,21 +10,23 @@ use rustix::mount::{MountFlags, UnmountFlags};
 
 use crate::device::Device;
 
-/// What mount(2) is told.
+/// The parameters of a FUSE mount.
 ///
-/// The type that mount tables show is `fuse.` or `fuseblk.` and the subtype. The kernel puts its part before the dot
-/// whatever it is told, and `findmnt -t` and `df -t` want the whole of it.
+/// Mount tables show the type as `fuse.` or `fuseblk.` followed by the subtype. The kernel always adds that
+/// prefix, and `findmnt -t` and `df -t` need the full name.
 #[derive(Clone, Debug)]
 pub struct Mount<'a> {
-    /// What mount tables show as the source; where there are `block_bytes`, the block device.
+    /// The source shown in mount tables. With `block_bytes`, the path of the block device.
     pub source: &'a str,
-    /// What mount tables show after the dot of the type.
+    /// The part of the file system type after the dot.
     pub subtype: &'a str,
-    /// For a file system on a block device (`fuseblk`), the size of its blocks. The kernel then opens the device for itself
-    /// alone, so that nobody else mounts or formats it; syncfs(2) sends SYNCFS (6.18); and unmounting waits for the answer to
-    /// DESTROY, which other mounts do not get.
+    /// The block size, for a file system on a block device (`fuseblk`).
+    ///
+    /// The kernel then claims the device exclusively, so it cannot be mounted again or formatted. Also,
+    /// syncfs(2) sends SYNCFS (Linux 6.18), and unmounting waits for the reply to DESTROY, which other mounts
+    /// do not receive.
     pub block_bytes: Option<u32>,
-    /// `NOSUID`, `NODEV`, `RDONLY` and others that the kernel itself sees to.
+    /// `NOSUID`, `NODEV`, `RDONLY` and the other flags that the kernel enforces itself.
     pub flags: MountFlags,
     /// Type and permissions of the root inode, as `st_mode`.
     pub root_mode: u32,
@@ -32,11 +34,11 @@ pub struct Mount<'a> {
     pub user: u32,
     /// The group that the file system belongs to (`group_id=`).
     pub group: u32,
-    /// Whether others than `user` may enter (`allow_other`).
+    /// Whether users other than `user` may access the mount (`allow_other`).
     pub allow_other: bool,
     /// Whether the kernel checks permissions by mode, owner and group (`default_permissions`).
     pub default_permissions: bool,
-    /// Limit of one READ in bytes (`max_read=`); without it the kernel's own (`max_pages`).
+    /// Maximum size of one READ (`max_read=`). By default the kernel's `max_pages` applies.
     pub max_read_bytes: Option<u32>,
 }
 
@@ -85,10 +87,11 @@ impl Mount<'_> {
     }
 }
 
-/// Gives a mounted file system other `flags`, all of them. The server is not told, and nothing else can be changed.
+/// Replaces all flags of a mounted file system. The server is not notified, and no other option can be
+/// changed.
 ///
 /// # Errors
-/// From mount(2): EBUSY where it becomes read-only while files are open for writing.
+/// From mount(2): EBUSY if it is to become read-only while files are open for writing.
 pub fn remount(target: &Path, flags: MountFlags) -> io::Result<()> {
     Ok(rustix::mount::mount_remount(target, flags, c"")?)
 }
@@ -101,7 +104,7 @@ pub fn unmount(target: &Path) -> io::Result<()> {
     Ok(rustix::mount::unmount(target, UnmountFlags::NOFOLLOW)?)
 }
 
-/// Takes the mount out of the tree at once and ends it when the last user is gone (`MNT_DETACH`).
+/// Unmounts lazily (`MNT_DETACH`): the mount disappears at once and ends when its last user is gone.
 ///
 /// # Errors
 /// From umount2(2).
@@ -109,19 +112,22 @@ pub fn detach(target: &Path) -> io::Result<()> {
     Ok(rustix::mount::unmount(target, UnmountFlags::NOFOLLOW | UnmountFlags::DETACH)?)
 }
 
-/// Ends the connection of the file system on a block device, whoever has it: all requests fail, and there are no more. For one whose server is dead and
-/// does not end, as it waits in the kernel for an answer that only it could give. The kernel's list of connections is mounted if it is not.
+/// Aborts the FUSE connection of the file system with this device number, so that all its requests fail.
+///
+/// This frees a dead server that is stuck in the kernel waiting for its own reply. Mounts the `fusectl` file
+/// system if necessary.
 ///
 /// # Errors
-/// `NotFound` where there is no such file system.
+/// `NotFound` if there is no such file system.
 pub fn abort((major, minor): (u32, u32)) -> io::Result<()> {
     const CONNECTIONS: &str = "/sys/fs/fuse/connections";
-    // Where it cannot be mounted it may be there already.
+    // This fails if it is already mounted.
     let _ = rustix::mount::mount("none", CONNECTIONS, "fusectl", MountFlags::empty(), None);
     std::fs::write(format!("{CONNECTIONS}/{}/abort", major << 20 | minor), "1")
 }
 
-/// Options of mount(8) that the kernel itself sees to, with the flag and whether the word sets it.
+/// The mount(8) options that the kernel handles itself: each keyword, its flag, and whether the keyword sets
+/// or clears it.
 pub const FLAGS: &[(&str, MountFlags, bool)] = &[
     ("ro", MountFlags::RDONLY, true),
     ("rw", MountFlags::RDONLY, false),

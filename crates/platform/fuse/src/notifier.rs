@@ -1,4 +1,4 @@
-//! What the kernel is told without having asked.
+//! Notifications from the server to the kernel.
 
 use std::ffi::OsStr;
 use std::io::{self, IoSlice};
@@ -14,13 +14,14 @@ use crate::abi::{
 use crate::device::Transport;
 use crate::session::send;
 
-/// Corrects what the kernel has cached, from any thread but not from within a request on the same inode or directory:
-/// the kernel may hold the lock that it needs. What the kernel does not know is no error.
+/// Invalidates the kernel's caches. Usable from any thread, but not while handling a request on the same
+/// inode or directory, because the kernel may hold a lock that the notification needs. Invalidating an
+/// uncached object is not an error.
 #[derive(Clone, Debug)]
 pub struct Notifier<T: Transport>(T);
 
 impl<T: Transport> Notifier<T> {
-    /// Over any descriptor of the session.
+    /// Creates a notifier on any descriptor of the session.
     pub fn new(transport: T) -> Self {
         Self(transport)
     }
@@ -42,7 +43,7 @@ impl<T: Transport> Notifier<T> {
         self.tell(notify::INVAL_INODE, [out.as_bytes(), &[], &[]])
     }
 
-    /// Raises the cached size of `node` to `size` bytes, by storing no bytes there.
+    /// Raises the cached size of `node` to `size` by storing zero bytes of data at that offset.
     ///
     /// # Errors
     /// From the transport.
@@ -76,8 +77,8 @@ impl<T: Transport> Notifier<T> {
         self.entry(parent, name, 0)
     }
 
-    /// Has the entry `name` of the directory `parent` looked up again before it is used; nothing is dropped or
-    /// unmounted if it is still the same. Needs `InitFlags::HAS_EXPIRE_ONLY`.
+    /// Makes the kernel revalidate the entry `name` of the directory `parent` before its next use. If it is
+    /// unchanged, nothing is dropped or unmounted. Requires `InitFlags::HAS_EXPIRE_ONLY`.
     ///
     /// # Errors
     /// From the transport.
@@ -85,38 +86,40 @@ impl<T: Transport> Notifier<T> {
         self.entry(parent, name, EXPIRE_ONLY)
     }
 
-    /// Says that `name` of the directory `parent`, which was `child`, has been removed: unlike after
-    /// `invalidate_entry`, who watches the directory is told, and a process that works there finds it deleted.
+    /// Reports that the entry `name` of the directory `parent`, which referred to `child`, was removed.
+    /// Unlike `invalidate_entry`, this notifies inotify watchers and marks a working directory as deleted.
     ///
     /// # Errors
-    /// From the transport: ENOTEMPTY and EBUSY where the kernel knows better.
+    /// From the transport: ENOTEMPTY or EBUSY if the kernel still has children or a mount there.
     pub fn delete_entry(&self, parent: u64, child: u64, name: &OsStr) -> io::Result<()> {
         let out = NotifyDeleteOut { parent, child, namelen: length(name)?, padding: 0 };
         self.tell(notify::DELETE, [out.as_bytes(), name.as_bytes(), &[0]])
     }
 
-    /// Has every entry looked up again before it is used (7.44).
+    /// Makes the kernel revalidate every entry before its next use (FUSE 7.44).
     ///
     /// # Errors
-    /// From the transport: EINVAL from an earlier kernel.
+    /// From the transport: EINVAL on an older kernel.
     pub fn expire_all(&self) -> io::Result<()> {
         self.tell(notify::INC_EPOCH, [&[], &[], &[]])
     }
 
-    /// Asks to forget `nodes` as far as nobody uses them; FORGET follows for those that went (7.45).
+    /// Asks the kernel to drop those of `nodes` that are unused. It sends FORGET for each one dropped (FUSE
+    /// 7.45).
     ///
     /// # Errors
-    /// From the transport: EINVAL from an earlier kernel.
+    /// From the transport: EINVAL on an older kernel.
     pub fn prune(&self, nodes: &[u64]) -> io::Result<()> {
         let count = u32::try_from(nodes.len()).map_err(|_| io::Error::from(Errno::MSGSIZE))?;
         let out = NotifyPruneOut { count, ..NotifyPruneOut::default() };
         self.tell(notify::PRUNE, [out.as_bytes(), nodes.as_bytes(), &[]])
     }
 
-    /// Asks for every request that was handed out and not answered once more, marked `Unique::is_resent`.
+    /// Asks the kernel to resend every request that was read but not answered, marked with
+    /// `Unique::is_resent`.
     ///
     /// # Errors
-    /// From the transport: EINVAL where the kernel cannot (before 7.40; see `InitFlags::HAS_RESEND`).
+    /// From the transport: EINVAL before FUSE 7.40 (see `InitFlags::HAS_RESEND`).
     pub fn resend(&self) -> io::Result<()> {
         self.tell(notify::RESEND, [&[], &[], &[]])
     }

@@ -1,4 +1,4 @@
-//! What the kernel asks, as typed views on the bytes it handed out.
+//! FUSE requests, as typed views of the bytes read from the kernel.
 
 mod arguments;
 mod extensions;
@@ -17,82 +17,79 @@ use crate::abi::{
     ReleaseIn, SetattrIn, StatxIn, UNIQUE_RESEND, WriteIn,
 };
 
-/// Names a request until it is answered (`unique`); the answer carries it as it came, marks and all.
+/// The id of a request (`unique`). The reply must carry it unchanged, including the resend bit.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Unique(pub u64);
 
 impl Unique {
-    /// Whether the request was handed out before and is repeated after `FUSE_NOTIFY_RESEND`: the server that had
-    /// it may have carried it out.
+    /// Whether the request was resent after `FUSE_NOTIFY_RESEND`. The previous server may already have
+    /// executed it.
     pub const fn is_resent(self) -> bool {
         self.0 & UNIQUE_RESEND != 0
     }
 
-    /// The same for a request and for its repetition, and never used again on this mount.
+    /// The id without the resend bit. It is equal for a request and its resends, and never reused on this
+    /// mount.
     pub const fn number(self) -> u64 {
         self.0 & !UNIQUE_RESEND
     }
 }
 
-/// Bytes that are no FUSE request. From a kernel that keeps its ABI this does not happen.
+/// Why bytes could not be decoded as a FUSE request. A kernel that follows its ABI never causes this.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum Malformed {
-    /// Shorter than the header or the structure of its opcode.
+    /// The request is shorter than its header or its opcode's structure.
     #[error("FUSE opcode {opcode}: {have} bytes of {need}")]
     Short {
-        /// The opcode, or 0 where not even that was there.
+        /// The opcode, or 0 if the header is incomplete.
         opcode: u32,
-        /// Bytes that are there.
+        /// Number of bytes available.
         have: usize,
-        /// Bytes that the layout needs.
+        /// Number of bytes required.
         need: usize,
     },
     /// The header's length is not the number of bytes read.
     #[error("FUSE opcode {opcode}: the header says {len} bytes, {have} were read")]
     Length {
-        /// The opcode.
         opcode: u32,
-        /// `in_header.len`.
+        /// The length given in the header.
         len: u32,
-        /// Bytes read.
+        /// Number of bytes read.
         have: usize,
     },
     /// A name is empty or does not end with NUL.
-    #[error("FUSE opcode {opcode}: a name without its end")]
+    #[error("FUSE opcode {opcode}: empty or unterminated name")]
     Name {
-        /// The opcode.
         opcode: u32,
     },
-    /// An extension whose parts do not fit into it.
-    #[error("FUSE opcode {opcode}: an extension that contradicts itself")]
+    /// An extension's contents exceed its length.
+    #[error("FUSE opcode {opcode}: malformed extension")]
     Extension {
-        /// The opcode.
         opcode: u32,
     },
 }
 
-/// One request.
+/// A decoded request that borrows from its [`Message`](crate::Message).
 #[derive(Debug)]
 pub struct Request<'a> {
-    /// To be named in the answer.
+    /// The id that the reply must carry.
     pub unique: Unique,
-    /// Of `abi::opcode`; `operation` says the same.
+    /// The raw opcode (see `abi::opcode`) from which `operation` was decoded.
     pub opcode: u32,
-    /// The inode it is about.
+    /// The node id of the inode that the request applies to.
     pub node: u64,
     /// File-system uid of the caller.
     pub uid: u32,
     /// File-system gid of the caller.
     pub gid: u32,
-    /// Thread id of the caller; 0 where the kernel itself asks.
+    /// The caller's thread id, or 0 if the kernel itself made the request.
     pub pid: u32,
-    /// What is asked.
     pub operation: Operation<'a>,
-    /// What INIT agreed to have sent along.
+    /// Additional data that was negotiated in INIT, such as security labels.
     pub extensions: Extensions<'a>,
 }
 
-/// What INIT offers.
+/// The kernel's version and capabilities, as sent in INIT.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Offer {
     /// The kernel's ABI major.
@@ -101,14 +98,14 @@ pub struct Offer {
     pub minor: u32,
     /// Read-ahead limit in bytes.
     pub max_readahead: u32,
-    /// What the kernel can do.
+    /// The features that the kernel supports.
     pub flags: InitFlags,
 }
 
-/// The operation of a request, with upstream's structure of arguments.
+/// The operation of a request, with its arguments in the kernel's structures.
 ///
-/// ENOSYS as the answer tells the kernel not to ask again; it then does what suits a file system without the operation
-/// (no locks of its own, always readable, copying by READ and WRITE, …).
+/// After an ENOSYS reply, the kernel stops sending the operation and falls back to a default: local locks,
+/// always readable, copying by READ and WRITE, and so on.
 #[derive(Clone, Copy, Debug)]
 pub enum Operation<'a> {
     Access(&'a AccessIn),
@@ -122,7 +119,7 @@ pub enum Operation<'a> {
     Destroy,
     Fallocate(&'a FallocateIn),
     Flush(&'a FlushIn),
-    /// Number of lookups to forget; gets no answer, as `BatchForget`.
+    /// The number of lookups to forget. Like `BatchForget`, it gets no reply.
     Forget(u64),
     Fsync(&'a FsyncIn),
     Fsyncdir(&'a FsyncIn),
@@ -130,12 +127,12 @@ pub enum Operation<'a> {
     Getlk(&'a LkIn),
     Getxattr(&'a GetxattrIn, &'a OsStr),
     Init(Offer),
-    /// The request that its caller no longer waits for. An answer is optional: ENOSYS ends interrupts for good,
-    /// EAGAIN asks for it again.
+    /// The caller of the given request was interrupted. A reply is optional: ENOSYS disables interrupts, and
+    /// EAGAIN makes the kernel resend this one.
     Interrupt(Unique),
-    /// `in_size` bytes come with it.
+    /// The arguments and `in_size` bytes of input.
     Ioctl(&'a IoctlIn, &'a [u8]),
-    /// A further name, in the directory `Request::node`, for the inode `old_node`.
+    /// Creates a hard link to `old_node` in the directory `Request::node`.
     Link {
         old_node: u64,
         name: &'a OsStr,
@@ -165,7 +162,7 @@ pub enum Operation<'a> {
     Rmdir(&'a OsStr),
     Setattr(&'a SetattrIn),
     Setlk(&'a LkIn),
-    /// May wait for as long as it takes: an INTERRUPT ends it, with EINTR.
+    /// A blocking lock request. It may wait indefinitely; an INTERRUPT must end it with EINTR.
     Setlkw(&'a LkIn),
     /// `flags` are those of setxattr(2), `setxattr_flags` are `SETXATTR_*`, 0 without `InitFlags::SETXATTR_EXT`.
     Setxattr {
@@ -180,23 +177,23 @@ pub enum Operation<'a> {
         name: &'a OsStr,
         target: &'a OsStr,
     },
-    /// syncfs(2), and the end of a `fuseblk` mount.
+    /// Sent for syncfs(2), and when a `fuseblk` mount is unmounted.
     Syncfs,
-    /// A file without a name, in the directory `Request::node`.
+    /// Creates an unnamed file in the directory `Request::node`.
     Tmpfile(&'a CreateIn),
     Unlink(&'a OsStr),
-    /// An opcode that this crate has no view for, to be answered ENOSYS.
+    /// An opcode that this crate does not decode. Reply with ENOSYS.
     Unknown(u32),
-    /// With its bytes, `size` of them. `Message::into_payload` takes them out.
+    /// The arguments and the `size` bytes of data, which `Message::into_payload` can take without a copy.
     Write(&'a WriteIn, &'a [u8]),
 }
 
 impl<'a> Request<'a> {
-    /// The request in `bytes`, which hold exactly one, where INIT agreed on `flags`. They must be aligned to 8 bytes, as
-    /// everything that `Session` receives is.
+    /// Decodes exactly one request from `bytes`, according to the negotiated `flags`. The bytes must be
+    /// 8-byte aligned, as those received by a `Session` are.
     ///
     /// # Errors
-    /// `Malformed` where lengths or names do not add up.
+    /// If lengths or names are inconsistent.
     pub fn parse(bytes: &'a [u8], flags: InitFlags) -> Result<Self, Malformed> {
         let mut arguments = Arguments::whole(bytes);
         let header = arguments.structure::<InHeader>()?;
@@ -215,7 +212,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The bytes of a request's header, for an answer to what could not be parsed further.
+/// Decodes only the header, so that an otherwise malformed request can be answered.
 pub(crate) fn header(bytes: &[u8]) -> Option<InHeader> {
     InHeader::read_from_prefix(bytes).ok().map(|(header, _)| header)
 }

@@ -1,7 +1,8 @@
-//! Requests through io_uring (`FUSE_OVER_IO_URING`, Documentation/filesystems/fuse/fuse-io-uring.rst): every processor has a queue
-//! of its own, and who asks is answered on the processor he is on. Elsewhere another one has to wake up first.
+//! FUSE over io_uring (`FUSE_OVER_IO_URING`, Documentation/filesystems/fuse/fuse-io-uring.rst). Each CPU has
+//! its own queue, so a request is served on the caller's CPU without waking another.
 //!
-//! What a process has taken and not answered when it dies is lost to its callers: no kernel repeats it.
+//! If the server dies, the requests that it has fetched but not answered are lost: the kernel cannot resend
+//! them.
 
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd};
@@ -19,7 +20,7 @@ use crate::call::{Call, Way};
 use crate::device::Device;
 use crate::session::{Agreed, Message};
 
-/// `struct fuse_uring_ent_in_out`.
+/// The id and payload length of a queue entry (`struct fuse_uring_ent_in_out`).
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct EntryInOut {
@@ -30,18 +31,18 @@ struct EntryInOut {
     reserved: u64,
 }
 
-/// `struct fuse_uring_req_header`.
+/// The headers of a queue entry, shared with the kernel (`struct fuse_uring_req_header`).
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct Headers {
-    /// `fuse_in_header`, then `fuse_out_header`.
+    /// Holds the request's `fuse_in_header`, and later the reply's `fuse_out_header`.
     in_out: [u8; 128],
-    /// The structure of the opcode, if it has one.
+    /// The opcode's argument structure, if it has one.
     arguments: [u8; 128],
     entry: EntryInOut,
 }
 
-/// `struct fuse_uring_cmd_req`.
+/// The command data of a submission queue entry (`struct fuse_uring_cmd_req`).
 #[derive(Clone, Copy, Debug, Immutable, IntoBytes)]
 #[repr(C)]
 struct Command {
@@ -51,29 +52,29 @@ struct Command {
     padding: [u8; 6],
 }
 
-/// `enum fuse_uring_cmd`.
+/// The commands of `enum fuse_uring_cmd`.
 const REGISTER: u32 = 1;
 const COMMIT_AND_FETCH: u32 = 2;
 
-/// Where `io_uring_sqe` has `len`, which is the number of parts that REGISTER's `addr` leads to.
+/// Offset of `len` in `io_uring_sqe`. For REGISTER it is the number of iovecs at `addr`.
 const SQE_LEN_AT: usize = 24;
 
-/// Whether this process may use io_uring: an administrator can forbid it (`kernel.io_uring_disabled`), and a kernel that was promised
-/// queues waits for them for ever.
+/// Whether this process may use io_uring (see `kernel.io_uring_disabled`). Must be checked before INIT,
+/// because the kernel waits forever for queues that were negotiated.
 pub fn is_allowed() -> bool {
     IoUring::<squeue::Entry128>::builder().build(2).is_ok()
 }
 
-/// The processors that there may ever be: the kernel wants a queue for each before it asks anything.
+/// The number of possible CPUs. The kernel sends no request until each has a registered queue.
 ///
 /// # Errors
-/// From /sys.
+/// If /sys cannot be read.
 pub fn queues() -> io::Result<u16> {
     let possible = std::fs::read_to_string("/sys/devices/system/cpu/possible")?;
     processors(&possible).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, possible))
 }
 
-/// How many a list such as `0-3,8` has.
+/// Counts the CPUs in a list such as `0-3,8`.
 fn processors(list: &str) -> Option<u16> {
     list.trim().split(',').try_fold(0_u16, |before, range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
@@ -82,24 +83,25 @@ fn processors(list: &str) -> Option<u16> {
     })
 }
 
-/// How the answer to a request comes back to the thread that took it.
+/// Passes the reply to a request back to the queue thread that fetched it.
 #[derive(Debug, Default)]
 pub struct Slot {
     answer: Mutex<Option<Reply>>,
     given: Condvar,
 }
 
-/// An answer, its body in the memory that the request came in.
+/// A reply whose body is in the buffer that held the request.
 #[derive(Debug)]
 struct Reply {
     payload: Buffer,
     body_bytes: usize,
-    /// Negative, as the kernel has it.
+    /// A negated errno, or 0.
     error: i32,
 }
 
 impl Slot {
-    /// Answers with what `payload`, which the request came in, has at its beginning.
+    /// Replies with the first bytes of `payload`, the request's own buffer. `outcome` is their number or an
+    /// error.
     pub fn give(&self, payload: Buffer, outcome: Result<usize, Errno>) {
         let (body_bytes, error) = match outcome {
             Ok(len) if len <= payload.capacity() => (len, 0),
@@ -111,7 +113,7 @@ impl Slot {
         self.given.notify_one();
     }
 
-    /// The same with a body from elsewhere.
+    /// Copies a reply body into the request's buffer `payload` and replies with it.
     pub fn copy(&self, mut payload: Buffer, outcome: Result<&[IoSlice<'_>], Errno>) {
         let copied = outcome.and_then(|parts| {
             let mut rest = payload.with_headroom_mut(0);
@@ -137,7 +139,7 @@ impl Slot {
     }
 }
 
-/// Serves one request of a queue after the other until the file system is unmounted, on the queue's processor.
+/// Serves one entry of a queue, pinned to that queue's CPU, until the file system is unmounted.
 ///
 /// # Errors
 /// From io_uring.
@@ -149,12 +151,12 @@ pub fn serve(
 ) -> io::Result<()> {
     let mut processor = CpuSet::new();
     processor.set(usize::from(queue));
-    // One that is switched off asks nothing.
+    // Pinning fails for an offline CPU, whose queue gets no requests.
     let _ = sched_setaffinity(None, &processor);
 
     let mut payload = Buffer::new(agreed.max_write_bytes as usize);
     let address = payload.as_ptr();
-    // The kernel writes here whenever it likes to, so nobody borrows it.
+    // The kernel may write here at any time, so it is accessed only through a raw pointer.
     let headers = Box::into_raw(Box::new(Headers::new_zeroed()));
     let parts = [
         libc::iovec { iov_base: headers.cast(), iov_len: size_of::<Headers>() },
@@ -175,7 +177,7 @@ pub fn serve(
             let unique = message.unique().map_or(0, |unique| unique.0);
             match Call::new(message, Way::Ring(slot.clone())) {
                 Ok(call) => handler(call),
-                Err(why) => tracing::error!(%why, "the kernel sent no FUSE request"),
+                Err(why) => tracing::error!(%why, "malformed FUSE request from the kernel"),
             }
             let reply = slot.wait();
             payload = reply.payload;
@@ -217,10 +219,10 @@ fn sqe(device: &Device, code: u32, command: &Command, parts: Option<&[libc::iove
     entry
 }
 
-/// Whether the kernel has a request; it has none any more when the file system is unmounted.
+/// Submits a command and waits for the next request. Returns false once the file system is unmounted.
 ///
 /// # Safety
-/// What the command leads to must stay where it is until the ring is gone.
+/// The memory that the command points to must stay valid until the ring is dropped.
 unsafe fn exchange(ring: &mut IoUring<squeue::Entry128>, command: &squeue::Entry128) -> io::Result<bool> {
     // SAFETY: by this function's own contract.
     unsafe { ring.submission().push(command) }.map_err(io::Error::other)?;
@@ -242,7 +244,7 @@ unsafe fn exchange(ring: &mut IoUring<squeue::Entry128>, command: &squeue::Entry
     }
 }
 
-/// A request as /dev/fuse would have it: header, structure and the rest, one after the other.
+/// Reassembles a request in the layout of /dev/fuse: header, argument structure, payload.
 fn message(taken: &Headers, mut payload: Buffer, agreed: Agreed) -> Message {
     const HEADER_BYTES: usize = size_of::<InHeader>();
     let len = InHeader::read_from_prefix(&taken.in_out).map_or(0, |(header, _)| header.len as usize);

@@ -1,4 +1,4 @@
-//! Threads that serve a file system.
+//! A multi-threaded FUSE server.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -15,25 +15,26 @@ use crate::notifier::Notifier;
 use crate::ring;
 use crate::session::{Agreed, Message, Received, Session, Wishes};
 
-/// One thread for each processor, within these bounds: a request may wait for a disk, and others should not wait with it. It may wait for another
-/// one, too, so there are more as soon as all are busy.
+/// Bounds on the number of permanent threads, otherwise one per CPU. A request may block on a disk or on
+/// another request, so extra threads are started whenever all are busy.
 const THREADS: std::ops::RangeInclusive<usize> = 8..=16;
 
-/// The same for each processor, where it has a queue of its own.
+/// Bounds on the number of threads per CPU queue with io_uring.
 const QUEUE_THREADS: std::ops::RangeInclusive<usize> = 2..=8;
 
-/// A session with the threads that serve it.
+/// A FUSE session with one descriptor for each thread that will serve it.
 #[derive(Debug)]
 pub struct Server {
-    /// One for each thread, never none.
+    /// One session per thread. Never empty.
     sessions: Vec<Session<Arc<Device>>>,
 }
 
 impl Server {
-    /// Answers INIT on a new mount. `OVER_IO_URING` may be wished for: then nobody can `resume` it.
+    /// Answers INIT on a new mount. If `OVER_IO_URING` is negotiated, the mount cannot be
+    /// [resumed](Self::resume).
     ///
     /// # Errors
-    /// As `Session::start` and `Device::another`.
+    /// As for `Session::start` and `Device::try_clone`.
     pub fn start(device: Device, wishes: &Wishes) -> io::Result<Self> {
         let mut wishes = *wishes;
         if wishes.flags.contains(InitFlags::OVER_IO_URING) && !ring::is_allowed() {
@@ -41,7 +42,7 @@ impl Server {
         }
         let first = Session::negotiate(Arc::new(device), &wishes)?;
         let threads = if first.agreed().flags.contains(InitFlags::OVER_IO_URING) {
-            // FORGET and INTERRUPT come as ever.
+            // FORGET and INTERRUPT still arrive through /dev/fuse.
             1
         } else {
             thread::available_parallelism().map_or(1, usize::from).clamp(*THREADS.start(), *THREADS.end())
@@ -54,11 +55,11 @@ impl Server {
         Ok(Self { sessions })
     }
 
-    /// Goes on with a mount whose server is gone, from all of its `descriptors`. What it had taken and not answered comes
-    /// again, marked `Unique::is_resent`.
+    /// Resumes the mount of a dead server from all of its `descriptors`. The kernel resends the unanswered
+    /// requests, marked with `Unique::is_resent`.
     ///
     /// # Errors
-    /// `InvalidInput` without a descriptor; from the device: EINVAL where the kernel cannot repeat requests (see
+    /// `InvalidInput` if there is no descriptor; EINVAL if the kernel cannot resend requests (see
     /// `InitFlags::HAS_RESEND`).
     pub fn resume(descriptors: Vec<OwnedFd>, agreed: Agreed) -> io::Result<Self> {
         let sessions: Vec<_> = descriptors
@@ -72,31 +73,33 @@ impl Server {
         Ok(Self { sessions })
     }
 
-    /// What INIT agreed on.
+    /// The parameters negotiated in INIT.
     pub fn agreed(&self) -> Agreed {
         self.sessions[0].agreed()
     }
 
-    /// What somebody must keep open so that a successor can `resume`. Requests that came through a descriptor fail when its
-    /// last copy is closed, so all of them are needed.
+    /// The descriptors that a supervisor must keep open for [`resume`](Self::resume). All are needed, because
+    /// closing the last copy of one fails the requests that it delivered.
     pub fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.sessions.iter().map(AsFd::as_fd)
     }
 
-    /// Tells the kernel things that it did not ask for; outlives `run`.
+    /// A notifier for this mount, which stays usable during and after `run`.
     pub fn notifier(&self) -> Notifier<Arc<Device>> {
         Notifier::new(self.sessions[0].transport().clone())
     }
 
-    /// For an event loop in the place of `run`: the first of `descriptors` is readable when `try_next` has a request.
+    /// Prepares for an event loop instead of `run`. The first of `descriptors` is then readable when
+    /// `try_next` has a request.
     ///
     /// # Errors
-    /// From the device.
+    /// From fcntl(2).
     pub fn stop_blocking(&self) -> io::Result<()> {
         self.sessions[0].transport().set_nonblocking(true)
     }
 
-    /// The next request after `stop_blocking`; none when the file system is unmounted.
+    /// Polls for the next request after `stop_blocking`. `Ready(None)` means that the file system was
+    /// unmounted.
     ///
     /// # Errors
     /// From the device.
@@ -143,10 +146,11 @@ impl Server {
 
 fn call(session: &Session<Arc<Device>>, message: Message) -> Option<Call> {
     let call = Call::new(message, Way::Device(session.transport().clone()));
-    call.inspect_err(|why| tracing::error!(%why, "the kernel sent no FUSE request")).ok()
+    call.inspect_err(|why| tracing::error!(%why, "malformed FUSE request from the kernel")).ok()
 }
 
-/// `idle` counts the threads that wait for a request. One that `is_extra` ends when there are enough of them.
+/// The loop of one serving thread. `idle` counts the threads waiting for a request; an extra thread exits
+/// once enough are idle.
 fn serve<'scope>(
     scope: &'scope Scope<'scope, '_>,
     mut session: Session<Arc<Device>>,
@@ -167,7 +171,7 @@ fn serve<'scope>(
                 if was_last {
                     let another = Session::resume(session.transport().clone(), session.agreed());
                     let thread = thread::Builder::new().name("fuse/more".to_owned());
-                    // Without it, requests wait until one of the others is done.
+                    // If no thread can be started, requests wait until a running one is free.
                     let _ = thread.spawn_scoped(scope, move || serve(scope, another, idle, handler, true));
                 }
                 if let Some(call) = call(&session, message) {

@@ -1,4 +1,4 @@
-//! One conversation with the kernel, from INIT to the end of the mount.
+//! A FUSE session, from INIT until the file system is unmounted.
 
 mod agreed;
 mod message;
@@ -22,49 +22,52 @@ use crate::device::{Device, Transport};
 use crate::notifier::Notifier;
 use crate::request::{Operation, Unique};
 
-/// Bytes before a WRITE's payload: `in_header` and `write_in`. Read right before a page, they align the payload.
+/// The length of `in_header` plus `write_in`. Reading them just before a page boundary aligns a WRITE's
+/// payload.
 pub const WRITE_HEADROOM_BYTES: usize = 80;
 
-/// Requests up to this payload live in a small buffer of their own; a longer one moves its first bytes from there
-/// to a buffer of `max_write`. Both lie in one readv(2), because the length is only known after it.
+/// Size of the small receive buffer. The length of a request is unknown until it is read, so one readv(2)
+/// covers both this buffer and a `max_write` buffer. The start of a long request is then copied to the large
+/// one.
 const SMALL_BYTES: usize = 32 << 10;
 
-/// How long INIT may take to appear; the kernel queues it inside mount(2).
+/// How long to wait for INIT, which the kernel queues during mount(2).
 const INIT_TIMEOUT: Timespec = Timespec { tv_sec: 10, tv_nsec: 0 };
 
-/// What one look at the transport brought.
+/// The result of one read from the transport.
 #[derive(Debug)]
 pub enum Received {
-    /// A request.
+    /// A request was received.
     Message(Message),
-    /// Nothing waits now.
+    /// No request is pending on a non-blocking transport.
     Nothing,
     /// The file system is unmounted or its connection aborted: there will be no more requests.
     Ended,
 }
 
-/// A session over one transport. Several threads each have their own, over descriptors cloned from one another.
+/// Receives requests and sends replies over one transport. Each thread needs its own session, on a cloned
+/// descriptor.
 #[derive(Debug)]
 pub struct Session<T: Transport = Device> {
     transport: T,
     agreed: Agreed,
-    /// Next to be filled; see `SMALL_BYTES`.
+    /// The buffers for the next read (see [`SMALL_BYTES`]).
     small: Option<Buffer>,
     large: Option<Buffer>,
 }
 
 impl<T: Transport> Session<T> {
-    /// Answers INIT, waiting for it if need be.
+    /// Waits for INIT and answers it.
     ///
     /// # Errors
-    /// From the transport; `Unsupported` for a kernel before 7.31; `InvalidData` where the first request is not
-    /// INIT; `TimedOut`.
+    /// `Unsupported` for a kernel older than FUSE 7.31; `InvalidData` if the first request is not INIT;
+    /// `TimedOut` if none arrives; otherwise from the transport.
     pub fn start(transport: T, wishes: &Wishes) -> io::Result<Self> {
         let flags = wishes.flags.without(InitFlags::OVER_IO_URING);
         Self::negotiate(transport, &Wishes { flags, ..*wishes })
     }
 
-    /// As `start`, but io_uring may be wished for: the kernel then waits for its queues.
+    /// Like `start`, but may negotiate io_uring. The kernel then waits for the queues to be registered.
     pub(crate) fn negotiate(transport: T, wishes: &Wishes) -> io::Result<Self> {
         let mut waiting = [PollFd::new(&transport, PollFlags::IN)];
         if rustix::io::retry_on_intr(|| rustix::event::poll(&mut waiting, Some(&INIT_TIMEOUT)))? == 0 {
@@ -87,7 +90,7 @@ impl<T: Transport> Session<T> {
             Ok(agreed) => {
                 session.reply_structure(request.unique, &agreed.answer(&offer, wishes))?;
                 session.agreed = agreed;
-                // Its size may have been a wish beyond the limit.
+                // The buffer was sized for the requested `max_write`, which may have been reduced.
                 session.large = None;
                 Ok(session)
             }
@@ -98,36 +101,35 @@ impl<T: Transport> Session<T> {
         }
     }
 
-    /// Goes on with a session that INIT was answered for before, by whoever held the descriptor.
+    /// Continues a session whose INIT has already been answered, possibly by another process.
     pub fn resume(transport: T, agreed: Agreed) -> Self {
         Self { transport, agreed, small: None, large: None }
     }
 
-    /// What INIT agreed on.
+    /// The parameters negotiated in INIT.
     pub fn agreed(&self) -> Agreed {
         self.agreed
     }
 
-    /// The transport.
     pub fn transport(&self) -> &T {
         &self.transport
     }
 
-    /// Tells the kernel things that it did not ask for.
+    /// A notifier that borrows this session's transport.
     pub fn notifier(&self) -> Notifier<&T> {
         Notifier::new(&self.transport)
     }
 
-    /// Takes one request.
+    /// Receives one request.
     ///
     /// # Errors
-    /// From the transport, except what `Received` says.
+    /// From the transport, except for the conditions that [`Received`] represents.
     pub fn receive(&mut self) -> io::Result<Received> {
         loop {
             match self.receive_once() {
                 Ok(len) => return Ok(Received::Message(self.message(len))),
                 Err(e) => match Errno::from_io_error(&e) {
-                    // ENOENT: the caller gave up while its request was being handed out.
+                    // ENOENT: the caller was interrupted while its request was being read.
                     Some(Errno::INTR | Errno::NOENT) => {}
                     Some(Errno::AGAIN) => return Ok(Received::Nothing),
                     Some(Errno::NODEV | Errno::CONNABORTED) => return Ok(Received::Ended),
@@ -150,7 +152,7 @@ impl<T: Transport> Session<T> {
         self.transport.receive(&mut parts)
     }
 
-    /// The `len` bytes that `receive_once` brought, in one buffer.
+    /// Combines the `len` bytes read by `receive_once` into one buffer.
     fn message(&mut self, len: usize) -> Message {
         let in_small = WRITE_HEADROOM_BYTES + SMALL_BYTES;
         if len <= in_small {
@@ -165,10 +167,10 @@ impl<T: Transport> Session<T> {
         Message::new(buffer, WRITE_HEADROOM_BYTES, len, self.agreed.flags)
     }
 
-    /// Answers with a body, which may be empty.
+    /// Replies with a body, which may be empty.
     ///
     /// # Errors
-    /// From the transport: EINVAL where the body does not have the request's size.
+    /// From the transport: EINVAL if the body has the wrong size for the request.
     pub fn reply(&self, unique: Unique, body: &[u8]) -> io::Result<()> {
         answer(&self.transport, unique, Ok(&[IoSlice::new(body)]))
     }
@@ -191,10 +193,10 @@ impl<T: Transport> Session<T> {
 }
 
 impl Session<Device> {
-    /// A session for another thread, over a cloned descriptor.
+    /// Creates a session for another thread, on a cloned descriptor.
     ///
     /// # Errors
-    /// As `Device::another`.
+    /// As for `Device::try_clone`.
     pub fn another(&self) -> io::Result<Self> {
         Ok(Self::resume(self.transport.another()?, self.agreed))
     }

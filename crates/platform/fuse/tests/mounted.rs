@@ -115,7 +115,7 @@ impl Memory {
         loop {
             match session.receive().unwrap() {
                 Received::Message(message) => self.serve(&session, message),
-                Received::Nothing => panic!("a blocking device has nothing to say"),
+                Received::Nothing => panic!("a blocking device returned no request"),
                 Received::Ended => return,
             }
         }
@@ -146,7 +146,7 @@ fn a_directory_and_a_file() {
     assert_eq!(path.metadata().unwrap().ino(), FILE_ID);
     assert!(!directory.path().join("other").exists());
 
-    // One of each way into a message: small, up to the edge of the small buffer, beyond it, max_write.
+    // Cover each receive path: small, exactly filling the small buffer, just beyond it, and max_write.
     let mut file = OpenOptions::new().read(true).write(true).open(&path).unwrap();
     for (i, len) in [512, 32 << 10, (32 << 10) + 512, 1 << 20, 3 << 20].into_iter().enumerate() {
         let bytes: Vec<u8> = (0..len).map(|at| (at / 512 * 7 + at + i) as u8).collect();
@@ -161,7 +161,8 @@ fn a_directory_and_a_file() {
     finish(directory.path(), server);
 }
 
-/// A server that took a request and died: its successor gets the request again, marked, and answers it.
+/// A server reads a request and dies. Its successor receives the request again, marked as resent, and answers
+/// it.
 #[test]
 fn resend_to_a_successor() {
     if !can_mount("resend_to_a_successor") {
@@ -195,7 +196,7 @@ fn resend_to_a_successor() {
     finish(directory.path(), server);
 }
 
-/// Two descriptors of one session, each served by its own thread, and notifications from a third party.
+/// Serves two descriptors of one session on separate threads, and sends notifications through a third.
 #[test]
 fn cloned_descriptors_and_notifications() {
     if !can_mount("cloned_descriptors_and_notifications") {

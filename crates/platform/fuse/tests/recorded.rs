@@ -1,4 +1,4 @@
-//! Requests of a real kernel (Linux 6.18, FUSE 7.45), and bytes that no kernel sends.
+//! Decodes requests recorded from a real kernel (Linux 6.18, FUSE 7.45), and corrupted ones.
 
 use std::collections::VecDeque;
 use std::ffi::OsStr;
@@ -11,7 +11,7 @@ use fuse::abi::InitFlags;
 use fuse::{Extensions, Malformed, Message, Operation, Received, Request, Session, Transport, Wishes};
 use proptest::prelude::*;
 
-/// Pairs of lines: the bytes, and how they are understood.
+/// Pairs of lines: a request in hexadecimal, and its expected decoding.
 const RECORDED: &str = include_str!("recorded/linux-6.18.txt");
 
 fn recorded() -> impl Iterator<Item = (Vec<u8>, &'static str)> {
@@ -24,7 +24,7 @@ fn recorded() -> impl Iterator<Item = (Vec<u8>, &'static str)> {
     })
 }
 
-/// Hands out bytes and keeps answers; always readable.
+/// A transport that replays requests and records the replies. Always readable.
 struct Tape {
     readable: OwnedFd,
     requests: Mutex<VecDeque<Vec<u8>>>,
@@ -54,13 +54,13 @@ impl Transport for Tape {
             part[..now.len()].copy_from_slice(now);
             rest = later;
         }
-        assert!(rest.is_empty(), "the session offers too little room");
+        assert!(rest.is_empty(), "the session's buffers are too small");
         Ok(request.len())
     }
 
     fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<()> {
         let answer: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
-        assert_eq!(answer[..4], (answer.len() as u32).to_ne_bytes(), "an answer says its length");
+        assert_eq!(answer[..4], (answer.len() as u32).to_ne_bytes(), "a reply's header gives its length");
         self.answers.lock().unwrap().push(answer);
         Ok(())
     }
@@ -163,7 +163,7 @@ fn answers_and_notifications_have_the_abis_bytes() {
     assert_eq!(*session.transport().answers.lock().unwrap(), expected);
 }
 
-/// SETXATTR is shorter, and what is created has nothing behind its name, where INIT did not agree to more.
+/// Without the negotiated extensions, SETXATTR is shorter and nothing follows the name in a create request.
 #[test]
 fn layouts_follow_what_was_agreed() {
     let of = |opcode: u8| recorded().filter(move |(bytes, _)| bytes[4] == opcode).map(|(bytes, _)| bytes);
@@ -184,7 +184,7 @@ fn layouts_follow_what_was_agreed() {
     assert_eq!(groups(InitFlags::SECURITY_CTX), []);
 }
 
-/// No security module is at work where the other requests were recorded.
+/// The labels are synthesized, because the recording was made without a security module.
 #[test]
 fn security_labels() {
     let label = |name: &str, value: &str| {
@@ -208,7 +208,7 @@ fn security_labels() {
     assert_eq!(seen, expected.map(|(name, value)| (OsStr::new(name), value.as_bytes())));
 }
 
-/// A WRITE of any size arrives whole and page-aligned, whichever buffers it passed.
+/// A WRITE of any size arrives complete and page-aligned, whichever buffers it passes through.
 #[test]
 fn a_writes_payload_is_aligned() {
     let write = |size: usize| {
@@ -233,9 +233,9 @@ fn a_writes_payload_is_aligned() {
 }
 
 proptest! {
-    /// Cut or bent anywhere, a request is understood or refused.
+    /// A request that is truncated or corrupted anywhere is decoded or refused, without a panic.
     #[test]
-    fn bent_requests_do_not_panic(which in 0_usize..64, cut in 0_usize..600, at in 0_usize..600, bits in 1_u8..) {
+    fn corrupted_requests_do_not_panic(which in 0_usize..64, cut in 0_usize..600, at in 0_usize..600, bits in 1_u8..) {
         let all: Vec<_> = recorded().map(|(bytes, _)| bytes).collect();
         let mut bytes = all[which % all.len()].clone();
         let end = cut % (bytes.len() + 1);

@@ -33,7 +33,7 @@ fn attributes(ino: u64) -> Attr {
     Attr { ino, mode, nlink: 1, size: 10, blksize: 4096, ..Attr::default() }
 }
 
-/// A file of every name, all one inode.
+/// A handler that resolves every name to the same file.
 fn plain(call: Call) {
     let request = call.request();
     let outcome = match request.operation {
@@ -49,7 +49,7 @@ fn finish(directory: &Path, server: JoinHandle<std::io::Result<()>>) {
     server.join().unwrap().unwrap();
 }
 
-/// One lock for all: who has to wait for it is kept as a call until it is free or the caller gives up.
+/// A single lock. Waiting requests are kept as calls until it is free or they are interrupted.
 #[derive(Default)]
 struct Locks {
     owner: Option<u64>,
@@ -104,7 +104,7 @@ fn an_answer_can_wait() {
             std::thread::sleep(Duration::from_millis(1));
         }
     };
-    // Locks of fcntl(2) are the process's, those of F_OFD_SETLKW the open file's.
+    // Use open file description locks, because classic fcntl(2) locks belong to the whole process.
     let lock = |file: &File, kind| {
         let lock = libc::flock { l_type: kind as i16, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
         // SAFETY: F_OFD_SETLKW reads the structure, which lives until the call returns.
@@ -120,7 +120,7 @@ fn an_answer_can_wait() {
         lock(&first, libc::F_UNLCK).unwrap();
         blocked.join().unwrap().unwrap();
     });
-    // A signal while it waits: the kernel interrupts its request.
+    // A signal during the wait makes the kernel interrupt the request.
     // SAFETY: the handler does nothing, so it may run at any time.
     unsafe {
         let mut nothing: libc::sigaction = std::mem::zeroed();
@@ -134,7 +134,7 @@ fn an_answer_can_wait() {
             lock(&open(), libc::F_WRLCK)
         });
         waiting(1);
-        // SAFETY: no memory takes part.
+        // SAFETY: no pointers are involved.
         unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), told.recv().unwrap(), libc::SIGUSR1) };
         let interrupted = blocked.join().unwrap().unwrap_err();
         assert_eq!(interrupted.kind(), std::io::ErrorKind::Interrupted);

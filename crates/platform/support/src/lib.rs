@@ -1,29 +1,32 @@
-//! The three classes of a setting in a foreign format.
+//! Classifies the settings of upstream configuration formats as implemented, without effect, or unsupported.
 //!
-//! Each format has one table that gives every key a [`Support`]. Its reader turns each unsupported setting that is in
-//! use into an [`Unsupported`]. Commands refuse to add one; daemons report a stored one and act on its [`Risk`].
+//! Each format has one table that gives every key a [`Support`]. Its reader turns each unsupported setting
+//! that is in use into an [`Unsupported`]. Commands refuse to add such a setting; daemons report a stored one
+//! and act on its [`Risk`].
 
 #![forbid(unsafe_code)]
 
 use std::fmt;
 
-/// What Lockstep does with a setting.
+/// How far Lockstep supports a setting.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Support {
-    /// It has the effect that the original documents.
+    /// The setting has the effect that upstream documents.
     Implemented,
-    /// It is accepted, and needs no effect for the given reason.
+    /// The setting is accepted but needs no effect, for the given reason.
     NoEffect(&'static str),
-    /// It is refused. The text says what Lockstep lacks.
+    /// The setting is refused. The text names the missing feature.
     Unsupported(Risk, &'static str),
 }
 
-/// What ignoring an unsupported setting could do. It decides how a daemon treats one that is already stored.
+/// The consequence of ignoring an unsupported setting, which decides how a daemon treats one that is already
+/// stored.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Risk {
-    /// A feature is missing, and data is safe: keep serving.
+    /// A feature is missing but data is safe, so the daemon keeps serving.
     Degraded,
-    /// Data could be corrupted or access control weakened: hold what the setting affects as it is.
+    /// Data could be corrupted or access control weakened, so the daemon leaves the affected objects
+    /// untouched.
     Unsafe,
 }
 
@@ -32,14 +35,14 @@ pub enum Risk {
 pub struct Unsupported {
     /// The setting as the administrator would search for it, such as `features.quota=on`. Never a secret.
     pub setting: String,
-    /// What Lockstep lacks.
+    /// The feature that Lockstep lacks.
     pub reason: String,
-    /// What ignoring the setting could do.
+    /// The consequence of ignoring the setting.
     pub risk: Risk,
 }
 
 impl Support {
-    /// The finding for a use of `setting`, if this class is the unsupported one.
+    /// Returns the finding for a use of `setting` if it is unsupported, and `None` otherwise.
     pub fn check(self, setting: impl fmt::Display) -> Option<Unsupported> {
         match self {
             Self::Implemented | Self::NoEffect(_) => None,

@@ -1,4 +1,4 @@
-//! Quantities that several floors share: sectors, ranges of sectors, instants.
+//! Quantities shared by several layers: sectors, sector ranges and points in time.
 
 mod time;
 
@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 pub use time::Instant;
 
-/// A sector is 512 bytes, always, whatever the disk below says.
+/// The size of a sector in all interfaces, regardless of a disk's logical block size.
 pub const SECTOR_BYTES: u64 = 512;
 
-/// A run of sectors on one device.
+/// A contiguous range of sectors on one device.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct SectorRange {
     /// First sector.
@@ -19,12 +19,12 @@ pub struct SectorRange {
 }
 
 impl SectorRange {
-    /// The range of `count` sectors from `start` on.
+    /// The range of `count` sectors that begins at `start`.
     pub const fn new(start: u64, count: u64) -> Self {
         Self { start, count }
     }
 
-    /// The sector after the last one.
+    /// The first sector after the range.
     pub const fn end(self) -> u64 {
         self.start + self.count
     }
@@ -34,12 +34,12 @@ impl SectorRange {
         self.count * SECTOR_BYTES
     }
 
-    /// Offset of the first byte.
+    /// The byte offset of the range's start.
     pub const fn byte_offset(self) -> u64 {
         self.start * SECTOR_BYTES
     }
 
-    /// Whether the two have a sector in common.
+    /// Whether the two ranges share at least one sector.
     pub const fn overlaps(self, other: Self) -> bool {
         self.start < other.end() && other.start < self.end()
     }

@@ -1,14 +1,14 @@
-//! Time as engines see it: handed in with every event, never asked for.
+//! Time for the I/O-free engines, which receive it with every event instead of reading a clock.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// Nanoseconds since a beginning that the shell chose (its start; zero in a simulation).
+/// A point in time, in nanoseconds since an epoch chosen by the engine's driver.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Instant(pub u64);
 
 impl Instant {
-    /// Time passed since `earlier`, zero if that is later.
+    /// The time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

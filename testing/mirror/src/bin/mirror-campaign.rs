@@ -1,4 +1,4 @@
-//! Losses again and again on the real kernel: `cargo xtask campaign`.
+//! Long fault-injection runs on the real kernel: `cargo xtask campaign`.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -11,30 +11,30 @@ use mirror::power_cuts::{self, PowerCuts};
 use mirror::random::{SplitMix64, seed};
 use mirror::volume_faults::{self, FAULTS};
 
-/// Loses servers or daemons of a mirror under load, and checks every acknowledged write.
+/// Inject faults into servers under load, and check every acknowledged write
 #[derive(Parser)]
 #[command(name = "mirror-campaign")]
 struct Arguments {
-    /// What is lost.
+    /// The kind of fault
     what: What,
-    /// So often.
+    /// Number of rounds
     #[arg(long, default_value_t = 6)]
     count: usize,
-    /// Start of the random sequence; from the clock if not given.
+    /// Seed of the random sequence; taken from the clock by default
     #[arg(long)]
     seed: Option<u64>,
-    /// With volume-faults: GlusterFS's own servers, to compare.
+    /// With volume-faults: use upstream GlusterFS servers, for comparison
     #[arg(long)]
     originals: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum What {
-    /// The power of one server or both, whose volumes forget what was not flushed.
+    /// Cut the power of one DRBD server or both; their disks lose unflushed writes
     PowerCuts,
-    /// The daemon, under a mounted file system.
+    /// Kill the DRBD worker under a mounted file system
     Kills,
-    /// Processes, power, cables and disks of the servers of a GlusterFS volume.
+    /// Fail the processes, power, network and disks of a GlusterFS volume's servers
     VolumeFaults,
 }
 
@@ -43,7 +43,8 @@ fn main() -> ExitCode {
     if !testing_lab::can_run("mirror-campaign") {
         return ExitCode::FAILURE;
     }
-    // What runs in the servers ends by the signal; then a step fails, and the lab is taken down.
+    // The signal kills the commands running in the servers. The current step then fails, and the lab is torn
+    // down.
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
         if let Err(error) = signal_hook::flag::register(signal, Arc::new(AtomicBool::new(false))) {
             eprintln!("mirror-campaign: {error}");
@@ -52,7 +53,7 @@ fn main() -> ExitCode {
     }
     let seed = given.unwrap_or_else(|| seed("mirror-campaign"));
     let Some(mirror_load) = std::env::current_exe().ok().map(|own| own.with_file_name("mirror-load")) else {
-        eprintln!("mirror-campaign: where is mirror-load?");
+        eprintln!("mirror-campaign: cannot determine the path of mirror-load");
         return ExitCode::FAILURE;
     };
     let mirror_load = mirror_load.display().to_string();

@@ -1,5 +1,5 @@
-//! What writes in a server. Each line on stdout is a promise that it was given, told before it goes on; it ends
-//! when stdin does, or with status 1 at the first error.
+//! The writer that runs inside a lab server. It prints a line for each acknowledged write before continuing.
+//! It exits when stdin is closed, or with status 1 at the first error.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -22,19 +22,19 @@ Usage: mirror-load stamps DEVICE SEED FIRST-STAMP [BLOCKS]
   append  appends numbered records to a file, each with fsync
   files   makes numbered files, each written, renamed and entered into a log, all of it with fsync";
 
-/// Writers of `stamps`; a slot belongs to one of them.
+/// Number of writer threads of `stamps`. Each slot belongs to one thread.
 const THREADS: u64 = 4;
 
-/// A slot is the largest write.
+/// Size of a slot, which is also the largest write.
 const SLOT_BLOCKS: u64 = 16;
 
-/// One write in so many is followed by a flush.
+/// On average, one write in this many is followed by a flush.
 const WRITES_PER_FLUSH: u64 = 8;
 
-/// `files` begins a directory after so many.
+/// `files` starts a new directory after this many files.
 const FILES_PER_DIRECTORY: u64 = 16;
 
-/// Set when stdin has ended.
+/// Set when stdin has been closed.
 static ENDING: AtomicBool = AtomicBool::new(false);
 
 fn main() -> ExitCode {
@@ -93,11 +93,11 @@ fn stamps(device: &str, seed: u64, first: u64, blocks_max: u64) -> io::Result<()
                 scope.spawn(move || stamp_slots(file, blocks, thread, SplitMix64(seed ^ thread << 56), next))
             })
             .collect();
-        writers.into_iter().try_for_each(|writer| writer.join().expect("it does not panic"))
+        writers.into_iter().try_for_each(|writer| writer.join().expect("the writer does not panic"))
     })
 }
 
-/// Writes to slots of one thread until told to end.
+/// Writes to random slots of one thread until stdin is closed.
 fn stamp_slots(
     file: &File,
     blocks: u64,
@@ -105,7 +105,7 @@ fn stamp_slots(
     mut random: SplitMix64,
     next: &AtomicU64,
 ) -> io::Result<()> {
-    // Memory that O_DIRECT takes: aligned to a block.
+    // O_DIRECT requires block-aligned memory.
     let slot_bytes = SLOT_BLOCKS as usize * BLOCK_BYTES;
     let mut memory = vec![0_u8; slot_bytes + BLOCK_BYTES];
     let aligned = memory.as_ptr().align_offset(BLOCK_BYTES);
@@ -143,7 +143,7 @@ fn append(path: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// What a program does that wants a file whole or not at all.
+/// Creates numbered files atomically (write, fsync, rename, fsync) and appends each number to a log.
 fn files(directory: &Path, first: u64) -> io::Result<()> {
     let mut log = OpenOptions::new().create(true).append(true).open(directory.join("log"))?;
     for number in first.. {

@@ -1,4 +1,4 @@
-//! A front that answers every request with an I/O error.
+//! A frontend wrapper that fails every request with an I/O error.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -6,13 +6,12 @@ use std::os::fd::{AsFd, BorrowedFd};
 use block::Buffer;
 use front::{Fault, Front, Request, RequestId};
 
-/// Keeps a front's requests from the engine.
+/// Fails the requests of the wrapped frontend instead of passing them to the engine.
 pub struct Failing<F> {
     front: F,
 }
 
 impl<F> Failing<F> {
-    /// Around `front`.
     pub fn new(front: F) -> Self {
         Self { front }
     }

@@ -1,4 +1,4 @@
-//! How resources and their minors come to be: `new-resource` and `new-minor`.
+//! The `new-resource` and `new-minor` commands.
 
 use std::sync::{Arc, Mutex};
 
@@ -11,7 +11,7 @@ use crate::worker::{self, Handle, Outcome, Worker};
 
 impl Registry {
     pub(super) fn new_resource(&self, name: &str, options: ResourceOptions) -> Outcome {
-        // `drbd_check_resource_name`; and it becomes part of a path.
+        // Upstream: `drbd_check_resource_name`. The name also becomes a path component.
         if name.is_empty() || name.contains('/') || [".", ".."].contains(&name) {
             return Err(refused(code::INVALID_REQUEST, "invalid resource name"));
         }
@@ -27,7 +27,7 @@ impl Registry {
         Ok(Vec::new())
     }
 
-    /// Starts the thread of a resource.
+    /// Starts the thread of a resource and applies its resource options.
     pub(super) fn start(&self, kept: KeptResource) -> Result<Entry, Refusal> {
         let worker: Handle = Worker::spawn(&kept.name, Arc::clone(&self.resync_groups)).map_err(|error| {
             refused(code::NO_MEMORY, format_args!("cannot start the resource's thread: {error}"))
@@ -68,7 +68,7 @@ impl Registry {
         Ok(configured.kept.names(minor).reserve())
     }
 
-    /// Tells the engine and the other resources of a minor.
+    /// Registers a minor with the engine, the minor table and the `resync-after` scheduler.
     pub(super) fn add_volume(
         &self,
         entry: &Entry,

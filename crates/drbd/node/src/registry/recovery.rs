@@ -1,4 +1,5 @@
-//! Which minors of a resource were Primary under the previous worker, and are not Primary again.
+//! Tracks the minors of a resource that were Primary under the previous worker and have not been promoted
+//! again.
 
 use std::collections::BTreeSet;
 use std::sync::{Condvar, Mutex};
@@ -14,7 +15,8 @@ struct State {
     is_given_up: bool,
 }
 
-/// Has its own lock, because status requests must not wait for commands.
+/// The progress of a resource's recovery after a worker restart. Has its own lock, because status requests
+/// must not wait for commands.
 #[derive(Debug, Default)]
 pub struct Recovery {
     state: Mutex<State>,
@@ -27,7 +29,7 @@ impl Recovery {
         lock(&self.state).waiting = minors;
     }
 
-    /// The minor is Primary again, or no longer has a device that fails.
+    /// Records that the minor is Primary again, or that its failing device has been closed.
     pub fn recovered(&self, minor: u32) {
         let mut state = lock(&self.state);
         state.waiting.remove(&minor);
@@ -35,7 +37,7 @@ impl Recovery {
         self.changed.notify_all();
     }
 
-    /// The minor stays Secondary, and its device fails all I/O until it is closed.
+    /// Records that the minor stays Secondary and that its device fails all I/O until it is closed.
     pub fn failed(&self, minor: u32) {
         let mut state = lock(&self.state);
         state.waiting.remove(&minor);
@@ -43,7 +45,7 @@ impl Recovery {
         self.changed.notify_all();
     }
 
-    /// The minors on which I/O waits.
+    /// The minors whose I/O is waiting for the promotion.
     pub fn waiting(&self) -> BTreeSet<u32> {
         lock(&self.state).waiting.clone()
     }
@@ -53,7 +55,7 @@ impl Recovery {
         lock(&self.state).failed.contains(&minor)
     }
 
-    /// What still waits is to fail now.
+    /// Makes the takeover fail the minors that are still waiting.
     pub fn give_up(&self) {
         lock(&self.state).is_given_up = true;
     }
@@ -63,12 +65,12 @@ impl Recovery {
         lock(&self.state).is_given_up
     }
 
-    /// Returns when no minor waits any more.
+    /// Blocks until every minor has recovered or failed.
     pub fn finish(&self) {
         drop(self.changed.wait_while(lock(&self.state), |state| !state.waiting.is_empty()));
     }
 
-    /// Adds to a mirror's report what the engine does not know.
+    /// Adds the recovery state, which the engine does not know, to a volume's status report.
     pub fn describe(&self, subject: &mut Subject) {
         let state = lock(&self.state);
         let is_among = |minors: &BTreeSet<u32>| {
@@ -90,7 +92,7 @@ impl Recovery {
             return;
         };
         subject.raise(code, reason);
-        // The catalogue's advice is for other causes.
+        // The default advice for these conditions addresses other causes.
         for raised in subject.conditions.iter_mut().filter(|raised| raised.code == code.code) {
             action.clone_into(&mut raised.action);
         }

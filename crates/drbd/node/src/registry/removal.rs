@@ -1,4 +1,4 @@
-//! How resources and their minors go: `down` at once, `del-minor` and `del-resource` in parts.
+//! The `down`, `del-minor` and `del-resource` commands.
 
 use drbd_engine::admin::StateChange;
 use drbd_engine::event::Order;
@@ -26,12 +26,13 @@ impl Registry {
             configured.kept.minors.keys().for_each(|&minor| configured.kept.names(minor).remove());
         }
         self.forget(resource);
-        // Only when its thread has ended are the disks closed.
+        // The disks are closed only when the thread has exited.
         self.end(resource, &entry.worker);
         Ok(Vec::new())
     }
 
-    /// `adm_del_minor`: a minor of a connected resource may go, one with a disk or a Primary's may not.
+    /// Removes a minor that is diskless and Secondary. The resource may be connected. Upstream:
+    /// `adm_del_minor`.
     pub(super) fn del_minor(&self, minor: u32) -> Outcome {
         let (entry, volume) = self.of_minor(minor)?;
         entry.recovery.finish();
@@ -51,7 +52,7 @@ impl Registry {
         Ok(Vec::new())
     }
 
-    /// `adm_del_resource`.
+    /// Removes a resource that is StandAlone and has no minors. Upstream: `adm_del_resource`.
     pub(super) fn del_resource(&self, resource: &str) -> Outcome {
         let entry = self.of(resource)?;
         let status = entry.worker.ask(worker::Command::Status);
@@ -66,7 +67,7 @@ impl Registry {
         Ok(Vec::new())
     }
 
-    /// Ends a resource's thread, which has the last word about its state.
+    /// Stops a resource's thread, then publishes the removal, so that no later state change can follow it.
     fn end(&self, resource: &str, worker: &Handle) {
         worker.stop();
         crate::report::publish(resource, Vec::new());

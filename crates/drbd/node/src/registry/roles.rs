@@ -1,4 +1,4 @@
-//! The roles of minors, and the devices that exist while they are Primary.
+//! Promotion and demotion of minors, with the opening and closing of their frontends.
 
 use drbd_engine::admin::Refusal;
 use drbd_engine::event::Order;
@@ -34,7 +34,8 @@ impl Registry {
         self.demote(&entry, &mut configured, minor)
     }
 
-    /// Requests to the devices of the minor's resource fail where they would wait, so that their users can let go.
+    /// Makes I/O on all devices of the minor's resource fail instead of waiting, so that their users can
+    /// close them.
     pub(super) fn give_up(&self, minor: u32) -> Outcome {
         let (entry, _) = self.of_minor(minor)?;
         entry.recovery.give_up();
@@ -44,7 +45,8 @@ impl Registry {
         Ok(outcome)
     }
 
-    /// Takes the device of a minor away and makes it Secondary; nothing has changed if that fails.
+    /// Closes the minor's frontends and makes it Secondary. If the engine refuses, the frontends are
+    /// reopened.
     pub(super) fn demote(&self, entry: &Entry, configured: &mut Configured, minor: u32) -> Outcome {
         let Some(&(volume, _)) = configured.kept.minors.get(&minor) else { return Ok(Vec::new()) };
         self.close_fronts(entry, configured, minor, volume)?;
@@ -53,19 +55,19 @@ impl Registry {
             configured.kept.primaries.remove(&minor);
             self.keeper.store_resource(&configured.kept);
         } else if let Err(error) = self.open_fronts(&entry.worker, configured, minor) {
-            tracing::error!(error, "a device that was closed for a demotion does not come back");
+            tracing::error!(error, "cannot reopen the device after a refused demotion");
         }
         outcome
     }
 
-    /// Makes the device of a Primary minor, unless it exists or has no size.
+    /// Creates the frontends of a Primary minor, unless they exist or the device's size is zero.
     pub(super) fn open_fronts(
         &self,
         worker: &Handle,
         configured: &mut Configured,
         minor: u32,
     ) -> Result<(), String> {
-        let device = device_status(worker, minor).ok_or("the resource's thread has ended")?;
+        let device = device_status(worker, minor).ok_or("the resource's thread has exited")?;
         if device.size_sectors == 0 || configured.fronts.contains_key(&minor) {
             return Ok(());
         }

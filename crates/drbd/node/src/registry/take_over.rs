@@ -1,7 +1,8 @@
-//! A new worker takes over what its predecessor has left.
+//! Restores the resources and devices of the previous worker after a crash or an upgrade.
 //!
-//! Applications wait meanwhile, so every device is either served again or made to fail within [`RECOVERY_MAX`]. The holder's
-//! record of a resource stays whole throughout, because this worker may die too.
+//! Application I/O waits during the takeover, so within [`RECOVERY_MAX`] every device is either served again
+//! or made to fail. The supervisor's record of a resource stays complete throughout, because this worker may
+//! crash too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,24 +21,27 @@ use crate::fronts::{self, Fronts, Service};
 use crate::kept::{Inheritance, KeptFronts, KeptResource};
 use crate::worker::{self, Outcome};
 
-/// Commands wait this long for the takeover, so that they rarely see it half done. Tools wait 5 s for a connection.
+/// How long commands are held back, so that they rarely see a partial takeover. Shorter than the tools' 5 s
+/// connection timeout.
 const QUIET_MAX: Duration = Duration::from_secs(3);
 
-/// The predecessor's last operations may hold a disk this long.
+/// How long to retry a disk that the previous worker's last operations still hold open.
 const DISK_PATIENCE: Duration = Duration::from_secs(10);
 
-/// A resync to this node is waited for this long: a Primary that loses its source halfway has no data.
+/// How long a promotion waits for a resync to this node. A Primary that loses its sync source midway has no
+/// usable data.
 const RESYNC_PATIENCE: Duration = Duration::from_secs(5);
 
-/// The peer is waited for this long; more than the default `connect-int`. Then the fencing policy decides.
+/// How long a promotion waits for the peer before the fencing policy applies. Longer than the default
+/// `connect-int`.
 const PEER_PATIENCE: Duration = Duration::from_secs(15);
 
-/// A device whose minor is not Primary by then fails all I/O.
+/// A device whose minor is not Primary after this time fails all I/O.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
 
 const POLL: Duration = Duration::from_millis(20);
 
-/// The takeover of one resource.
+/// The takeover of one resource, which runs on its own thread.
 struct Takeover {
     registry: Arc<Registry>,
     entry: Entry,
@@ -47,7 +51,8 @@ struct Takeover {
 }
 
 impl Registry {
-    /// Sets up what the previous worker has left with the holder. What takes long goes on in the background.
+    /// Restores the state that the previous worker stored with the supervisor. Slow steps continue in the
+    /// background.
     pub fn take_over(self: &Arc<Self>, inheritance: Inheritance) -> std::io::Result<()> {
         let Inheritance { resources, mut fronts, permits, .. } = inheritance;
         fronts::clear_leftovers(&self.run, &self.keeper, |minor| fronts.contains_key(&minor));
@@ -85,7 +90,7 @@ impl Registry {
         Ok(())
     }
 
-    /// The resource with its minors and their names, without disks or a peer.
+    /// Recreates a resource with its minors and their names under /dev, but without disks or a connection.
     fn restore(&self, kept: &KeptResource, fronts: &BTreeMap<u32, KeptFronts>) -> Result<Entry, Refusal> {
         let entry: Entry = self.start(kept.clone())?;
         lock(&self.resources).insert(kept.name.clone(), entry.clone());
@@ -102,14 +107,14 @@ impl Registry {
 }
 
 fn complain(resource: &str, refusal: &Refusal) {
-    tracing::error!(resource, ?refusal, "not everything could be taken over");
+    tracing::error!(resource, ?refusal, "cannot restore part of a resource after the worker restart");
 }
 
 impl Takeover {
     fn run(mut self) {
         self.attach_disks();
         if self.entry.has_permit.load(Relaxed) {
-            // The permit may have run out meanwhile: nothing is written until the cluster renews it.
+            // The write lease may have expired meanwhile, so block writes until the cluster renews it.
             self.entry.worker.send(worker::Command::Permit(Some(0)));
         }
         let mut waiting: Vec<(u32, u16)> = Vec::new();
@@ -139,7 +144,7 @@ impl Takeover {
                 }
                 !is_primary
             });
-            // Two nodes that ask each other at the same moment are both refused.
+            // Add jitter: if both nodes request a state change at the same moment, both are refused.
             std::thread::sleep(POLL * (1 + getrandom::u32().unwrap_or(0) % 4));
         }
         for (minor, volume) in waiting {
@@ -147,7 +152,7 @@ impl Takeover {
         }
     }
 
-    /// A disk that cannot be attached leaves its minor diskless: the peer may still have the data.
+    /// Attaches the recorded disks. If one fails, its minor stays diskless and can still use the peer's data.
     fn attach_disks(&self) {
         for (&minor, (_, attach)) in &self.kept.minors {
             let Some(attach) = attach else { continue };
@@ -161,8 +166,8 @@ impl Takeover {
         }
     }
 
-    /// Whether a promotion before the handshake would do harm: it would fence a healthy peer, or split the brain with a peer
-    /// that is Primary as well.
+    /// Whether promoting before the handshake would be harmful: it would fence a healthy peer, or cause a
+    /// split brain with a peer that is also Primary.
     fn needs_peer(&self, minor: u32) -> bool {
         let fences: bool = self.kept.minors.values().any(
             |(_, attach)| matches!(attach, Some(Command::Attach { options, .. }) if options.fencing != 0),
@@ -175,7 +180,8 @@ impl Takeover {
         self.began.elapsed() >= RECOVERY_MAX || self.entry.recovery.is_given_up()
     }
 
-    /// One attempt, which may wait for the fence-peer handler, but not beyond the deadline.
+    /// Tries once to promote the minor. May wait for the fence-peer handler, but not beyond the takeover's
+    /// deadline.
     fn promote(&self, minor: u32, volume: u16) -> bool {
         let (reply, answer) = channel();
         let promotion = Order::Primary { volume, force: false };
@@ -193,18 +199,19 @@ impl Takeover {
         false
     }
 
-    /// The minor is Primary again: it gets its device from before, or another if that is lost.
+    /// Resumes the device of a minor that is Primary again, or creates a new device if the old one is lost.
     fn serve(&mut self, minor: u32, volume: u16) {
         let entry: Entry = self.entry.clone();
         let mut configured = lock(&entry.configured);
         self.resume(&mut configured, minor, volume, Service::Normal);
         if let Err(error) = self.registry.open_fronts(&entry.worker, &mut configured, minor) {
-            tracing::error!(minor, error, "a front is lost");
+            tracing::error!(minor, error, "cannot restore the device after the worker restart");
         }
         entry.recovery.recovered(minor);
     }
 
-    /// The minor stays Secondary. Its device fails for good: what its users have cached may be stale from now on.
+    /// Leaves the minor Secondary and makes its device fail permanently, because its users' caches may become
+    /// stale from now on.
     fn fail(&mut self, minor: u32, volume: u16) {
         tracing::error!(minor, "the new worker did not become Primary; the device fails all I/O");
         let entry: Entry = self.entry.clone();
@@ -222,12 +229,13 @@ impl Takeover {
         let block_bytes: u32 = device_status(site.worker, minor).map_or(512, |device| device.block_bytes);
         match Fronts::resume(&site, block_bytes, configured.offers_discard(minor), kept, service) {
             Ok(resumed) => drop(configured.fronts.insert(minor, resumed)),
-            Err(error) => tracing::error!(minor, %error, "a front is lost"),
+            Err(error) => tracing::error!(minor, %error, "cannot restore the device after the worker restart"),
         }
     }
 }
 
-/// A promotion that succeeds after its device has failed leaves a Primary that nothing uses.
+/// Demotes a minor whose promotion succeeds only after its device was failed, which would leave an unused
+/// Primary.
 fn undo_late_promotion(entry: &Entry, minor: u32, volume: u16, answer: &Receiver<Outcome>) {
     if matches!(answer.recv(), Ok(Ok(_))) {
         entry.recovery.finish();
@@ -238,7 +246,7 @@ fn undo_late_promotion(entry: &Entry, minor: u32, volume: u16, answer: &Receiver
     }
 }
 
-/// Whether a promotion is to be tried, `elapsed` after the takeover began.
+/// Whether to attempt a promotion, given the time `elapsed` since the takeover began.
 fn is_due(device: &DeviceStatus, elapsed: Duration) -> bool {
     if device.connection.is_connected() {
         return matches!(device.disk, DiskState::UpToDate | DiskState::Diskless)

@@ -1,4 +1,4 @@
-//! An open backing device, and the calls that it is given.
+//! An open backing device and the thread pools that make blocking system calls on it.
 
 use std::fs::File;
 use std::io;
@@ -9,13 +9,15 @@ use std::sync::Arc;
 use super::threads::Threads;
 use crate::zeroing::Zeroing;
 
-/// Reads, writes and flushes at one disk at once, where there is no io_uring.
+/// Maximum number of concurrent reads, writes and flushes per disk when io_uring is unavailable.
 const TRANSFER_THREADS: usize = 32;
 
-/// Discards and zeroings at one disk at once. They take long, so reads and writes do not share their threads.
+/// Maximum number of concurrent discard and zeroing operations per disk. They are slow, so they have their
+/// own pool.
 const ZEROING_THREADS: usize = 4;
 
-/// One system call of a transfer. The memory that it points to belongs to the ring until the call has ended.
+/// One read, write or flush system call. The reactor owns the memory that it points to until the call
+/// completes.
 #[derive(Clone, Copy, Debug)]
 pub enum Transfer {
     Read { into: *mut u8, len: usize, offset: u64 },
@@ -23,11 +25,12 @@ pub enum Transfer {
     Flush,
 }
 
-// SAFETY: the ring neither frees the memory nor lets anything else change it until it has the call's result.
+// SAFETY: the reactor neither frees the memory nor lets anything else change it until it has the call's
+// result.
 unsafe impl Send for Transfer {}
 
 impl Transfer {
-    /// Makes the call and waits for it.
+    /// Makes the blocking system call and returns the number of bytes transferred.
     fn perform(self, file: &File) -> io::Result<usize> {
         let fd = file.as_raw_fd();
         let result: isize = match self {
@@ -46,13 +49,13 @@ impl Transfer {
     }
 }
 
-/// What the threads share. The device is closed when the last call at it has ended.
+/// The state shared with the pool threads. The device is closed when its last call has completed.
 struct Open {
     file: File,
     zeroing: Zeroing,
 }
 
-/// A backing device with its threads.
+/// A backing device with its thread pools.
 pub struct Disk {
     open: Arc<Open>,
     transfers: Threads,
@@ -60,7 +63,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Takes the open device over.
+    /// Takes ownership of an open device. No thread is started yet.
     pub fn new(fd: OwnedFd) -> Self {
         Self {
             open: Arc::new(Open { file: File::from(fd), zeroing: Zeroing::default() }),
@@ -69,7 +72,7 @@ impl Disk {
         }
     }
 
-    /// Has a thread make the call and pass its result to `ended`.
+    /// Makes the call on a pool thread and passes its result to `on_done`.
     pub(super) fn transfer(
         &self,
         call: Transfer,
@@ -78,7 +81,7 @@ impl Disk {
         self.on(&self.transfers, move |open| call.perform(&open.file), ended)
     }
 
-    /// Has a thread zero a range and pass the result to `ended`.
+    /// Zeroes a byte range on a pool thread and passes the result to `on_done`.
     pub(super) fn zero(
         &self,
         range: Range<u64>,
@@ -101,7 +104,7 @@ impl Disk {
         let open = Arc::clone(&self.open);
         threads.run(move || {
             let result = call(&open);
-            // First, so that the device is closed by the time a detach is answered.
+            // Drop this first, so that the device is closed by the time a detach completes.
             drop(open);
             ended(result);
         })

@@ -1,4 +1,4 @@
-//! The same operations with io_uring, where this kernel grants it, and with threads.
+//! Runs each test with io_uring, if the kernel permits it, and with the thread pool.
 
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
@@ -19,7 +19,7 @@ fn rings() -> [Ring; 2] {
     [Ring::new().unwrap(), with_threads]
 }
 
-/// Gives all operations at once; their outcomes in the same order.
+/// Submits all operations at once and returns their outcomes in submission order.
 fn run(ring: &mut Ring, disk: &Rc<Disk>, ops: Vec<DiskOp>) -> Vec<Result<Option<Vec<u8>>, IoFault>> {
     let count = ops.len();
     for (number, op) in (0..).zip(ops) {
@@ -27,7 +27,7 @@ fn run(ring: &mut Ring, disk: &Rc<Disk>, ops: Vec<DiskOp>) -> Vec<Result<Option<
     }
     let (mut outcomes, began) = (BTreeMap::new(), Instant::now());
     while outcomes.len() < count {
-        assert!(began.elapsed() < Duration::from_secs(60), "{} of {count} have ended", outcomes.len());
+        assert!(began.elapsed() < Duration::from_secs(60), "{} of {count} have completed", outcomes.len());
         let mut completions = Vec::new();
         ring.wait(Some(Duration::from_secs(1)), &mut completions).unwrap();
         for completion in completions {
@@ -71,7 +71,8 @@ fn a_wait_ends_with_a_ready_descriptor_or_its_time() {
         let (ours, theirs) = UnixStream::pair().unwrap();
         ring.watch(7, &ours, Interest::READ).unwrap();
         let (mut completions, began) = (Vec::new(), Instant::now());
-        // The kernel interrupts a wait when it has work for the thread, such as the end of another ring.
+        // The kernel interrupts a wait when it has task work for the thread, such as tearing down another
+        // io_uring.
         for _ in 0..5 {
             ring.wait(Some(Duration::from_millis(20)), &mut completions).unwrap();
         }

@@ -1,10 +1,10 @@
-//! Threads that make blocking calls to one disk, so that a disk that hangs holds up nothing else.
+//! A thread pool for the blocking calls on one disk, so that a hung disk delays nothing else.
 
 use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
-/// Jobs keep their buffers on the heap.
+/// A small stack suffices, because jobs keep their buffers on the heap.
 const STACK_BYTES: usize = 256 << 10;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -46,22 +46,22 @@ impl Shared {
     }
 }
 
-/// Threads that are started when they are needed. Once this is dropped, they finish the queued jobs and end.
+/// A pool that starts threads on demand. When it is dropped, the threads finish the queued jobs and exit.
 pub struct Threads {
     shared: Arc<Shared>,
     count_max: usize,
 }
 
 impl Threads {
-    /// No thread yet, and never more than `count_max`.
+    /// Creates an empty pool that grows to at most `count_max` threads.
     pub fn new(count_max: usize) -> Self {
         Self { shared: Arc::default(), count_max }
     }
 
-    /// Queues a job.
+    /// Queues a job, starting another thread if none is idle.
     ///
     /// # Errors
-    /// There is no thread, and none can be started; the job is dropped.
+    /// If the pool has no thread and none can be started. The job is dropped.
     pub fn run(&self, job: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let mut queue = self.shared.queue();
         if queue.jobs.len() >= queue.idle && queue.started < self.count_max {

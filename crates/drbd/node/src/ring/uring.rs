@@ -1,4 +1,4 @@
-//! Transfers through io_uring, which also polls the epoll instance so that there is one place to wait.
+//! Disk transfers through io_uring. The ring also polls the epoll instance, so the thread waits in one place.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,13 +10,13 @@ use io_uring::{IoUring, opcode, squeue, types};
 use super::Ended;
 use super::disk::Transfer;
 
-/// Entries of the submission queue; more operations wait in the backlog.
+/// Size of the submission queue. Further operations wait in the backlog.
 const ENTRIES: u32 = 256;
 
 /// `user_data` of the poll for the epoll instance.
 const WATCH: u64 = u64::MAX;
 
-/// An io_uring that belongs to the thread that made it.
+/// An io_uring that only its creating thread may submit to.
 pub struct Uring {
     uring: IoUring,
     backlog: VecDeque<squeue::Entry>,
@@ -24,8 +24,10 @@ pub struct Uring {
 }
 
 impl Uring {
+    /// Creates the ring.
+    ///
     /// # Errors
-    /// The kernel is older than 6.1, or io_uring is forbidden.
+    /// If the kernel is older than 6.1 or io_uring is disabled.
     pub fn new() -> io::Result<Self> {
         let uring = IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(ENTRIES)?;
         // A system call filter may allow io_uring_setup(2) and refuse io_uring_enter(2).
@@ -33,7 +35,7 @@ impl Uring {
         Ok(Self { uring, backlog: VecDeque::new(), is_watching: false })
     }
 
-    /// Queues a call; `file` must stay open until its result comes under `index`.
+    /// Queues a transfer. `file` must stay open until `wait` returns the result under `index`.
     pub fn transfer(&mut self, index: usize, file: BorrowedFd<'_>, call: Transfer) {
         let fd = types::Fd(file.as_raw_fd());
         let sqe: squeue::Entry = match call {
@@ -50,16 +52,17 @@ impl Uring {
 
     fn refill(&mut self) {
         let mut submission = self.uring.submission();
-        // SAFETY: the ring keeps the buffers and the descriptor of a call until it has the result.
+        // SAFETY: the reactor keeps the buffers and the descriptor of a call until it has the result.
         while self.backlog.front().is_some_and(|sqe| unsafe { submission.push(sqe) }.is_ok()) {
             self.backlog.pop_front();
         }
     }
 
-    /// Submits what is queued, and waits until a call ends, `epoll` is readable or the time is up. True: it is readable.
+    /// Submits the queued transfers and waits for a completion, for `epoll` to become readable, or for the
+    /// timeout. Returns whether `epoll` is readable.
     ///
     /// # Errors
-    /// Of io_uring_enter(2), beside interruption.
+    /// From io_uring_enter(2), except for interruptions and timeouts.
     pub fn wait(
         &mut self,
         epoll: BorrowedFd<'_>,

@@ -1,4 +1,4 @@
-//! A resource of the daemon that waits for its peer on loopback, and a peer of a few lines.
+//! Test fixture: a resource that waits for its peer on loopback, and a minimal scripted peer.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
@@ -20,20 +20,19 @@ use drbd_format::wire::{
 use drbd_node::attach;
 use drbd_node::worker::{Command, Handle, OpenDisk, Worker};
 
-/// Far more than any of this takes.
+/// A timeout far longer than any step needs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Size of a disk with its meta-data.
+/// Size of the test disk, including its meta-data.
 const DISK_BYTES: u64 = 16 << 20;
 
-/// The generation of its data.
+/// The current UUID of the test disk.
 const CURRENT: u64 = 0x1234_5678_0000;
 
-/// A daemon's resource that waits for its peer on loopback; nobody listens at the peer's address.
+/// A resource that waits for its peer on loopback. Nothing listens at the peer's address.
 pub struct Daemon {
     handle: Handle,
     address: SocketAddr,
-    /// Its disk, if it has one.
     disk: Option<File>,
 }
 
@@ -48,12 +47,12 @@ fn free_address() -> SocketAddr {
 }
 
 impl Daemon {
-    /// Without a disk.
+    /// Starts a diskless resource.
     pub fn start() -> Self {
         Self::start_with(None)
     }
 
-    /// With a disk full of zeroes that are current.
+    /// Starts a resource with an UpToDate disk that is full of zeroes.
     pub fn with_disk() -> Self {
         Self::start_with(Some(current_disk()))
     }
@@ -79,7 +78,7 @@ impl Daemon {
         Self { handle, address: local, disk }
     }
 
-    /// The port is there while the daemon waits for its peer.
+    /// Connects to the resource, retrying until it listens.
     pub fn dial(&self) -> TcpStream {
         let begun = Instant::now();
         loop {
@@ -88,13 +87,13 @@ impl Daemon {
                     stream.set_read_timeout(Some(PATIENCE)).unwrap();
                     return stream;
                 }
-                Err(error) => assert!(begun.elapsed() < PATIENCE, "nobody listens: {error}"),
+                Err(error) => assert!(begun.elapsed() < PATIENCE, "the daemon does not listen: {error}"),
             }
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// Both sockets of a peer that has introduced itself as one, and has the daemon's features.
+    /// Opens the data and meta sockets, sends the initial packets, and reads the daemon's feature packet.
     pub fn meet(&self) -> [TcpStream; 2] {
         let begun = Instant::now();
         while begun.elapsed() < PATIENCE {
@@ -110,10 +109,10 @@ impl Daemon {
                 return [data, meta];
             }
         }
-        panic!("the daemon takes no honest peer any more");
+        panic!("the daemon no longer accepts a well-behaved peer");
     }
 
-    /// A peer that has the same data, as far as the daemon knows.
+    /// Completes the handshake as a peer that claims to have the same data.
     pub fn introduce(&self) -> Peer {
         let [data, meta] = self.meet();
         let features = Features { protocol_min: PROTOCOL_MIN, feature_flags: 15, protocol_max: PROTOCOL_MAX };
@@ -139,12 +138,12 @@ impl Daemon {
         peer
     }
 
-    /// As the tools see it.
+    /// The resource's status, as drbdsetup would receive it.
     pub fn status(&self) -> ResourceStatus {
-        self.handle.ask(Command::Status).expect("the worker lives")
+        self.handle.ask(Command::Status).expect("the resource's thread is running")
     }
 
-    /// Whether nobody has written to the data.
+    /// Whether the data area still contains only zeroes.
     pub fn is_untouched(&self) -> bool {
         let mut data = vec![0; 8 << 20];
         self.disk.as_ref().expect("a disk").read_exact_at(&mut data, 0).unwrap();
@@ -152,7 +151,7 @@ impl Daemon {
     }
 }
 
-/// Both sockets of a peer that is connected.
+/// The data and meta sockets of a connected peer.
 pub struct Peer {
     pub data: TcpStream,
     pub meta: TcpStream,
@@ -160,9 +159,9 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// The next packet on the data socket, which must be one without data.
+    /// Receives the next packet on the data socket. It must not have a payload.
     fn hear(&mut self) -> Packet {
-        // What precedes the agreement has the short header.
+        // Packets sent before the feature negotiation have the short header.
         let mut head = vec![0; 8];
         self.data.read_exact(&mut head).unwrap();
         let header = match Header::decode(&head).unwrap() {
@@ -178,7 +177,7 @@ impl Peer {
         Packet::decode(header.command, &body, &self.agreed).unwrap()
     }
 
-    /// A packet with so many bytes behind it, none of them zero.
+    /// Encodes a packet followed by `data_bytes` non-zero payload bytes.
     pub fn packet(&self, packet: &Packet, data_bytes: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
         packet.encode(0, data_bytes, &self.agreed, &mut bytes);
@@ -186,17 +185,17 @@ impl Peer {
         bytes
     }
 
-    /// Says something on the data socket. That the daemon has closed it is no fault here.
+    /// Sends a packet on the data socket. Errors are ignored, because the daemon may have closed it.
     pub fn say(&mut self, packet: &Packet, data_bytes: usize) {
         let _ = self.data.write_all(&self.packet(packet, data_bytes));
     }
 
-    /// Says something on the meta socket.
+    /// Sends a packet on the meta socket, ignoring errors.
     pub fn say_on_meta(&mut self, packet: &Packet) {
         let _ = self.meta.write_all(&self.packet(packet, 0));
     }
 
-    /// Whether the daemon still answers, and does not close.
+    /// Sends a ping and returns whether the daemon acknowledges it rather than closing the connection.
     pub fn is_answered(&mut self) -> bool {
         self.say_on_meta(&Packet::Ping);
         let mut heard = [0; 16];
@@ -247,14 +246,14 @@ fn attach(handle: &Handle, file: File) {
     assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
 }
 
-/// A packet as it goes before the two have agreed on anything.
+/// Encodes a packet as it is sent before the feature negotiation.
 pub fn bytes(packet: &Packet) -> Vec<u8> {
     let mut bytes = Vec::new();
     packet.encode(0, 0, &Agreed::NOTHING, &mut bytes);
     bytes
 }
 
-/// Whether the other end closes; whatever it says before is dropped.
+/// Whether the daemon closes the connection. Anything it sends first is discarded.
 pub fn is_closed(mut stream: TcpStream) -> bool {
     let mut space = [0; 4096];
     loop {
@@ -266,7 +265,7 @@ pub fn is_closed(mut stream: TcpStream) -> bool {
     }
 }
 
-/// What this process holds.
+/// The resident memory of this process, which includes the daemon under test.
 pub fn resident_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();

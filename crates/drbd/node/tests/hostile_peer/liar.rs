@@ -1,5 +1,5 @@
-//! After the two have met: acknowledgements of nothing, data that nobody asked for, places beyond the device, floods, and a
-//! peer that reads no answers.
+//! Misbehaviour after the handshake: stray acknowledgements, unrequested data, out-of-range sectors, floods,
+//! and a peer that reads no replies.
 
 use std::io::{ErrorKind, Write};
 use std::time::{Duration, Instant};
@@ -9,10 +9,11 @@ use drbd_format::wire::{BlockAck, BlockRequest, Data, DataFlags, Packet, Sizes};
 
 use crate::daemon::{Daemon, is_closed, resident_kib};
 
-/// Far beyond any device.
+/// A sector number far beyond the end of any device.
 const FAR: u64 = 1 << 50;
 
-/// What the daemon may hold for a peer that floods it: `max-buffers` is 8 MiB, its sockets and ours have some, too.
+/// Memory that a flooding peer may tie up: 8 MiB for `max-buffers`, plus room for the socket buffers at both
+/// ends.
 const HELD_KIB_MAX: u64 = 64 << 10;
 
 fn ack(sector: u64, block_id: u64) -> BlockAck {
@@ -23,7 +24,8 @@ fn data(sector: u64, block_id: u64) -> Data {
     Data { sector, block_id, seq_num: 1, flags: DataFlags::SEND_WRITE_ACK }
 }
 
-/// Each lie ends its connection or is passed over; the disk stays as it is, and the next peer is met.
+/// Each invalid packet is ignored or ends its connection. The disk stays unchanged, and the next peer is
+/// accepted.
 #[test]
 fn lies_change_nothing_and_cost_their_own_connection() {
     let daemon = Daemon::with_disk();
@@ -67,11 +69,11 @@ fn lies_change_nothing_and_cost_their_own_connection() {
         assert_eq!(disk, DiskState::UpToDate, "{lie:?}");
     }
     daemon.introduce();
-    assert!(friend.is_answered(), "another connection suffers");
+    assert!(friend.is_answered(), "another resource's connection was affected");
 }
 
-/// Whoever asks and reads no answers is heard no further and holds a bounded amount. Once its socket is full it is left after
-/// `ko-count` timeouts; small answers may take long to fill it.
+/// A peer that sends requests but reads no replies is throttled and ties up bounded memory. Once its socket
+/// is full, it is dropped after `ko-count` timeouts. Small replies may take a long time to fill the socket.
 #[test]
 fn who_reads_no_answers_holds_little_and_is_left() {
     let neighbour = Daemon::with_disk();
@@ -99,7 +101,7 @@ fn who_reads_no_answers_holds_little_and_is_left() {
         let (begun, mut sent, mut highest) = (Instant::now(), 0, 0);
         while daemon.status().connection == ConnectionState::Connected {
             if begun.elapsed() > if fills { Duration::from_secs(60) } else { Duration::from_secs(5) } {
-                assert!(!fills, "{question:?}: never left");
+                assert!(!fills, "{question:?}: the peer was never dropped");
                 break;
             }
             match peer.data.write(&flood[sent % flood.len()..]) {
@@ -109,10 +111,10 @@ fn who_reads_no_answers_holds_little_and_is_left() {
             }
             highest = highest.max(resident_kib().saturating_sub(before));
             assert!(highest < HELD_KIB_MAX, "{highest} KiB are held for answers to {question:?}");
-            // The peer is alive, after all.
+            // Keep the connection from timing out for lack of pings.
             peer.say_on_meta(&Packet::Ping);
         }
         println!("{sent} bytes of {question:?}: {highest} KiB held at most in {:?}", begun.elapsed());
-        assert!(friend.is_answered(), "another connection suffers");
+        assert!(friend.is_answered(), "another resource's connection was affected");
     }
 }

@@ -1,6 +1,7 @@
-//! What a peer's host may do to a daemon's port, before and after the two have met: it costs its own connection. The daemon
-//! holds no memory for what is only claimed or never read, its disk stays as it is, other connections live on, and an honest
-//! peer still gets in.
+//! A misbehaving peer, before or after the handshake, can break only its own connection.
+//!
+//! The daemon allocates no memory for claimed lengths or unread replies, its disk stays unchanged, other
+//! connections continue, and a well-behaved peer can still connect.
 
 mod daemon;
 mod liar;

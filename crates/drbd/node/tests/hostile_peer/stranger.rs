@@ -1,4 +1,5 @@
-//! Before the two have met: bytes that are no DRBD, silence, lengths, packets out of place.
+//! Misbehaviour before the handshake completes: non-DRBD bytes, silence, huge lengths and out-of-order
+//! packets.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -24,11 +25,11 @@ fn who_says_nothing_does_not_keep_others_out() {
     let daemon = Daemon::start();
     let mut slow = daemon.dial();
     slow.write_all(&[0x83, 0x74]).unwrap();
-    assert!(is_closed(slow), "a header that is never whole");
+    assert!(is_closed(slow), "an incomplete header");
     let silent: Vec<TcpStream> = (0..200).map(|_| daemon.dial()).collect();
     daemon.meet();
     for stream in silent {
-        assert!(is_closed(stream), "a connection that says nothing");
+        assert!(is_closed(stream), "a silent connection");
     }
 }
 
@@ -40,7 +41,7 @@ fn lengths_that_are_only_claimed_hold_no_memory() {
     let before = resident_kib();
     for length in [u32::MAX, 1 << 30, (1 << 20) + 4096] {
         let [mut data, meta] = daemon.meet();
-        // A write of volume 0, and its body without the bytes.
+        // The header and body of a write to volume 0, without its payload.
         let mut claim = bytes(&features);
         claim.extend([0x86, 0x20, 0xec, 0x20, 0, 0, 0, 0]);
         claim.extend(length.to_be_bytes());
@@ -49,7 +50,7 @@ fn lengths_that_are_only_claimed_hold_no_memory() {
         assert!(is_closed(data) && is_closed(meta), "a write of {length} bytes");
     }
     let grown = resident_kib().saturating_sub(before);
-    assert!(grown < 32 << 10, "{grown} KiB are held for what was only claimed");
+    assert!(grown < 32 << 10, "{grown} KiB were allocated for claimed lengths");
     daemon.meet();
 }
 
@@ -71,7 +72,7 @@ fn packets_out_of_place_end_their_connection() {
     daemon.meet();
 }
 
-/// The handshake has its time as a whole: a byte now and then gains none.
+/// The timeout applies to the whole handshake, so sending one byte at a time does not extend it.
 #[test]
 fn a_handshake_byte_by_byte_is_too_slow() {
     let daemon = Daemon::start();
@@ -88,7 +89,7 @@ fn a_handshake_byte_by_byte_is_too_slow() {
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    // 80 bytes take 8 s; the handshake may take 1.2 s.
+    // Sending 80 bytes takes 8 s; the handshake times out after 1.2 s.
     assert!(is_closed(data) && is_closed(meta), "after {:?}", begun.elapsed());
     daemon.meet();
 }

@@ -11,52 +11,52 @@ use super::setup_option::SetupOption;
 use super::verb::{Group, Verb};
 use crate::command_line::{self, is_given, is_yes, mistake};
 
-/// A command line that was understood.
+/// A parsed drbdadm command line.
 #[derive(Debug)]
 pub struct Cli {
-    /// `-c`: the configuration instead of /etc/drbd.conf.
+    /// `-c`: the configuration file to use instead of /etc/drbd.conf.
     pub config_file: Option<PathBuf>,
     /// `-t`: a file to check as if it were part of the configuration.
     pub config_to_test: Option<PathBuf>,
-    /// `-S`: the resources that are stacked on top of others are meant.
+    /// `-S`: operate on stacked resources.
     pub stacked: bool,
-    /// `-P`: which of several other host sections is the peer's.
+    /// `-P`: the peer's host section, if there are several candidates.
     pub peer: Option<String>,
-    /// `-d`: print the calls and do nothing.
+    /// `-d`: print the drbdsetup and drbdmeta calls without running them.
     pub dry_run: bool,
-    /// `-v`: print the calls, too.
+    /// `-v`: print each call before running it.
     pub verbose: bool,
-    /// Do without asking.
+    /// `--force`: skip confirmations, or force the state change.
     pub force: bool,
-    /// For `connect`: what counts for the next handshake only.
+    /// For `connect`: options that apply only to the next handshake.
     pub meeting: Meeting,
-    /// For `new-current-uuid`: declare both disks equal.
+    /// For `new-current-uuid`: clear the bitmap, which declares both disks identical.
     pub clear_bitmap: bool,
-    /// For `verify`: first sector.
+    /// For `verify`: the first sector to check.
     pub start: Option<u64>,
-    /// For `verify`: sector before which it ends.
+    /// For `verify`: the sector at which to stop.
     pub stop: Option<u64>,
-    /// For `status`: JSON.
+    /// For `status`: print JSON.
     pub json: bool,
-    /// For `adjust`: leave disks as they are.
+    /// For `adjust`: do not change disks.
     pub skip_disk: bool,
-    /// For `adjust`: leave connections as they are.
+    /// For `adjust`: do not change connections.
     pub skip_net: bool,
-    /// Refuse a configuration that holds a secret and that others may read.
+    /// Refuse a world-readable configuration file that contains a secret.
     pub require_private_config: bool,
-    /// Options of drbd.conf for the calls.
+    /// The drbd.conf options given on the command line, to pass on to drbdsetup.
     pub setup: Vec<SetupOption>,
-    /// What to do.
+    /// The subcommand.
     pub verb: Verb,
-    /// Resources, volumes of them, or all.
+    /// The positional arguments: `RESOURCE`, `RESOURCE/VOLUME` or `all`.
     pub resources: Vec<String>,
 }
 
-/// An option that every command takes.
+/// An option that every drbdadm command accepts.
 struct General {
     long: &'static str,
     short: Option<char>,
-    /// What it takes, if anything.
+    /// The placeholder for the option's value, or `None` for a flag.
     value: Option<&'static str>,
     help: &'static str,
 }
@@ -70,21 +70,21 @@ const fn general(
     General { long, short: Some(short), value, help }
 }
 
-/// Hands an option on.
+/// The option that passes its value on to drbdsetup (`-W`).
 const SETUP_OPTION: &str = "setup-option";
 
-/// In the original's order.
+/// The general options, in the order of drbd-utils' help.
 const GENERAL: &[General] = &[
     general("stacked", 'S', None, "Operate on stacked resources"),
-    general("dry-run", 'd', None, "Print what would be done and do nothing"),
-    general("verbose", 'v', None, "Print what is done; for dump, show inherited options where they count"),
+    general("dry-run", 'd', None, "Print the calls without running them"),
+    general("verbose", 'v', None, "Print each call; for dump, also show inherited options"),
     general("config-file", 'c', Some("FILE"), "Read this configuration instead of /etc/drbd.conf"),
-    general("config-to-test", 't', Some("FILE"), "For dump and sh-nop: check this file, too, as part of it"),
+    general("config-to-test", 't', Some("FILE"), "For dump and sh-nop: also check this file as part of the configuration"),
     general("drbdsetup", 's', Some("PATH"), "Accepted and ignored"),
     general("drbdmeta", 'm', Some("PATH"), "Accepted and ignored"),
     general("drbd-proxy-ctl", 'p', Some("PATH"), "Accepted and ignored"),
     general("sh-varname", 'n', Some("NAME"), "Accepted and ignored"),
-    general("peer", 'P', Some("HOST"), "Which of several other host sections is the peer's"),
+    general("peer", 'P', Some("HOST"), "Use this host section as the peer, if there are several"),
     general("version", 'V', None, "Print versions"),
     general(
         SETUP_OPTION,
@@ -97,25 +97,25 @@ const GENERAL: &[General] = &[
         long: "require-private-config",
         short: None,
         value: None,
-        help: "Refuse a configuration with a secret that others may read",
+        help: "Refuse a world-readable configuration file that contains a secret",
     },
 ];
 
-/// What stands for resources among clap's arguments.
+/// The clap id of the positional resource arguments.
 const RESOURCES: &str = "RESOURCE";
 
-/// A place on a device.
+/// Parses a sector number, which may have a size suffix such as `4M`.
 pub fn sector(text: &str) -> Result<u64, String> {
-    value::number(text, Scale::Sectors).ok_or_else(|| format!("`{text}` is no number of sectors"))
+    value::number(text, Scale::Sectors).ok_or_else(|| format!("`{text}` is not a number of sectors"))
 }
 
 impl Cli {
-    /// For `set-gi`: what is to be set. The original takes it from the words after the name.
+    /// For `set-gi`: the generation identifiers to set, which follow the resource name.
     pub fn generations(&self) -> Option<&str> {
         (self.verb == Verb::SetGi).then(|| self.resources.get(1).map(String::as_str)).flatten()
     }
 
-    /// The names of resources among the words.
+    /// The positional arguments that name resources.
     pub fn names(&self) -> &[String] {
         match self.verb {
             Verb::SetGi => &self.resources[..self.resources.len().min(1)],
@@ -158,25 +158,24 @@ impl Cli {
     }
 }
 
-/// What a command line means.
+/// The result of parsing a command line.
 #[derive(Debug)]
 pub enum Parsed {
-    /// A command.
+    /// Run this command.
     Run(Box<Cli>),
-    /// A text and an exit status.
+    /// Print help, a version or an error, and exit.
     Exit {
-        /// For stdout if the status is 0, else for stderr.
+        /// Goes to stdout if `status` is 0, and to stderr otherwise.
         text: String,
-        /// Exit status.
         status: u8,
     },
 }
 
-/// The words of `--version`, in the form of drbdadm 9.22.
+/// The `--version` output in the format of drbdadm 9.22.
 pub const VERSION: &str = "DRBDADM_API_VERSION=1\nDRBD_KERNEL_VERSION_CODE=0x08040b\nDRBDADM_VERSION_CODE=0x091600\n\
                        DRBDADM_VERSION=9.22.0\n";
 
-/// The command among the words, and the others.
+/// A command line split into the subcommand and all other arguments.
 #[derive(Debug, Default)]
 struct Words {
     verb: Option<String>,
@@ -184,8 +183,8 @@ struct Words {
 }
 
 impl Words {
-    /// Options may stand before the command, also those that are for it: in 8.3 they had to, after `--`. `-W` only says
-    /// that the next one is of this kind.
+    /// Extracts the subcommand, and removes `--` and `-W`. A subcommand's options may precede it, as DRBD 8.3
+    /// required.
     fn sort(args: Vec<OsString>) -> Self {
         let mut sorted = Self::default();
         let mut args = args.into_iter();
@@ -222,7 +221,8 @@ impl Words {
     }
 }
 
-/// The general option that a word is, or the last of a bundle; and whether its value is the next word.
+/// Finds the general option that `word` names, or the last one in a group of short options. Also returns
+/// whether its value is the next argument.
 fn option_of(word: &str) -> Option<(&'static General, bool)> {
     if let Some(name) = word.strip_prefix("--") {
         let general = GENERAL.iter().find(|general| general.long.starts_with(name))?;
@@ -238,7 +238,7 @@ fn option_of(word: &str) -> Option<(&'static General, bool)> {
     }
 }
 
-/// Parses the arguments after the name.
+/// Parses the arguments that follow the program name.
 pub fn parse(args: Vec<OsString>) -> Parsed {
     let refused = |text: String| Parsed::Exit { text, status: super::EXIT_USAGE };
     let mut words = Words::sort(args);
@@ -301,7 +301,7 @@ fn general_command(name: &'static str) -> Command {
     command_line::command(name).args(general_arguments())
 }
 
-/// What only this command takes.
+/// The options specific to `verb`.
 fn own_arguments(verb: Verb) -> Vec<Arg> {
     let extras = verb.extras().map(command_line::extra_argument);
     extras.chain(verb.setup().into_iter().flat_map(command_line::option_arguments)).collect()
@@ -312,7 +312,7 @@ fn verb_command(verb: Verb) -> Command {
     general_command("drbdadm").args(own_arguments(verb)).arg(resources)
 }
 
-/// `USAGE:` and the general options, in the original's form: its completions read it.
+/// The `USAGE:` line and the general options, in the format that drbd-utils' shell completions parse.
 fn usage(words: &str) -> String {
     let mut text = format!("\nUSAGE: drbdadm {words} [OPTION...] {{all|RESOURCE...}}\n\nGENERAL OPTIONS:\n");
     for general in GENERAL {
@@ -325,7 +325,7 @@ fn usage(words: &str) -> String {
     text
 }
 
-/// What `drbdadm help` prints.
+/// The output of `drbdadm help`.
 fn overview() -> String {
     let mut text = usage("COMMAND") + "\nCOMMANDS:\n";
     for verb in Verb::value_variants().iter().filter(|verb| verb.group() == Group::Everybody) {
@@ -334,7 +334,7 @@ fn overview() -> String {
     text + "\n'drbdadm help COMMAND' has the options of a command.\n"
 }
 
-/// What `drbdadm help COMMAND` prints.
+/// The output of `drbdadm help COMMAND`.
 fn help(verb: Verb) -> String {
     let mut text = format!("{}\n{}\n", usage(&verb.word()), verb.help());
     let own = own_arguments(verb);
@@ -344,10 +344,10 @@ fn help(verb: Verb) -> String {
     text
 }
 
-/// The whole command line, for the manual page and completions.
+/// The complete clap definition, for the manual page and completions.
 pub fn command_line() -> Command {
     let subcommands = Verb::value_variants().iter().map(|&verb| {
-        // clap wants names that live as long as the program.
+        // clap requires `'static` names.
         Command::new(&*verb.word().leak())
             .about(verb.help())
             .hide(matches!(verb.group(), Group::Daemon | Group::Scripts))
@@ -363,8 +363,8 @@ pub fn command_line() -> Command {
         .about("Manage the DRBD resources defined in /etc/drbd.conf")
         .args(general_arguments().map(|arg| arg.global(true)))
         .after_help(
-            "Options may stand before, between and after the words; `drbdadm -- --overwrite-data-of-peer primary all` is \
-             understood as it was in 2013.",
+            "Options may appear anywhere on the command line; `drbdadm -- --overwrite-data-of-peer primary all` is \
+             accepted as in DRBD 8.3.",
         )
         .subcommand_required(true)
         .subcommands(subcommands)

@@ -1,4 +1,4 @@
-//! Carries the calls out: over the control socket, or on the device itself.
+//! Executes drbdadm's steps, through the daemon's control socket or directly on the meta-data.
 
 mod change;
 mod resize;
@@ -27,34 +27,34 @@ use crate::session::{Session, SessionError, sync_command};
 use crate::status_text::{self, Style};
 use crate::{status_json, status_shell};
 
-/// Exit status if the way to the daemon fails (`E_EXEC_ERROR`).
+/// Exit status if the daemon cannot be reached (`E_EXEC_ERROR`).
 pub const EXIT_EXECUTION: u8 = 20;
 
-/// From here on drbdadm gives up instead of going on with the next resource.
+/// At this exit status or above, drbdadm stops instead of continuing with the next resource.
 const EXIT_FATAL: u8 = 20;
 
 /// Exit status of `up` and `adjust` if any of their calls failed.
 const EXIT_STAGE_FAILED: u8 = 1;
 
-/// Carries out what a command line asks for.
+/// Executes the steps of one drbdadm command, connecting to the daemon on first use.
 pub struct Executor<'a> {
     cli: &'a Cli,
     node: &'a str,
     session: Option<Session>,
     is_session_tried: bool,
-    /// `udev-always-use-vnr`.
+    /// The global `udev-always-use-vnr` option: by-res symlinks always include the volume number.
     always_uses_numbers: bool,
-    /// Where the calls of a dry run go instead of to stdout.
+    /// If set, printed calls are collected here instead of going to stdout.
     calls: Option<&'a mut String>,
 }
 
 impl<'a> Executor<'a> {
-    /// Nothing is connected yet.
+    /// Creates an executor that has not connected to the daemon yet.
     pub fn new(cli: &'a Cli, node: &'a str) -> Self {
         Self { cli, node, session: None, is_session_tried: false, always_uses_numbers: false, calls: None }
     }
 
-    /// The same, with the calls shown in `calls`.
+    /// Creates an executor that appends the calls it prints to `calls`.
     #[cfg(test)]
     pub fn printing_to(cli: &'a Cli, node: &'a str, calls: &'a mut String) -> Self {
         Self { calls: Some(calls), ..Self::new(cli, node) }
@@ -67,7 +67,7 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Carries a plan out; the exit status.
+    /// Executes the plan for the selected resources and returns the exit status.
     pub fn run(&mut self, plan: &Plan<'_>, selected: &[Selected<'_>]) -> Result<u8, u8> {
         self.always_uses_numbers = plan.always_uses_numbers();
         if self.cli.verb == Verb::Up || self.cli.verb.is_adjust() {
@@ -97,7 +97,7 @@ impl<'a> Executor<'a> {
         Ok(worst)
     }
 
-    /// What the daemon, which is started for it, has of a resource.
+    /// The daemon's status of `resource`, or `None` if it is not up. Starts the daemon if necessary.
     fn present(&mut self, resource: &str) -> Result<Option<ResourceStatus>, u8> {
         let outcome = self.session(true).and_then(|session| match session {
             Some(session) => session.status(Some(resource)),
@@ -119,12 +119,12 @@ impl<'a> Executor<'a> {
         Ok(self.session.as_mut())
     }
 
-    /// One call; its exit status. A failed one is named, as the original does.
+    /// Executes one step and returns its exit status. Like drbd-utils, prints the call if it fails.
     fn step(&mut self, step: &Step<'_>) -> u8 {
         let line = step.line(self.node);
         if self.cli.dry_run || self.cli.verbose {
             self.show(&line);
-            // The original shows what it would fall back on for a device that is not attached.
+            // drbd-utils also prints the drbdmeta call that it would use if the device were detached.
             let has_offline_form = matches!(
                 step,
                 Step::State(_, "dstate" | "show-gi" | "get-gi") | Step::Sync(_, "invalidate" | "outdate")
@@ -184,7 +184,7 @@ impl<'a> Executor<'a> {
                 warnings.iter().for_each(|warning| eprintln!("{warning}"));
                 Ok(0)
             }
-            // What is not there need not be taken down.
+            // `down` succeeds for a resource that is not up.
             Err(refusal) if refusal.code == RESOURCE_NOT_KNOWN && matches!(step, Step::Down(_)) => Ok(0),
             Err(refusal) => {
                 let (text, status) = refusal::explain(&step.object(), &refusal);
@@ -202,7 +202,7 @@ impl<'a> Executor<'a> {
             _ => return,
         };
         for setting in effective::without_effect(settings) {
-            eprintln!("{object}: `{} {}` is not acted on", setting.option.name, setting.value);
+            eprintln!("{object}: `{} {}` is accepted but has no effect", setting.option.name, setting.value);
         }
     }
 
@@ -262,7 +262,7 @@ impl<'a> Executor<'a> {
         Ok(0)
     }
 
-    /// The same of a device that is not attached, from its meta-data if they tell it.
+    /// Prints a state of a detached device, reading it from the meta-data where possible.
     fn print_detached_state(&mut self, of: VolumeRef<'_>, verb: &str) -> Result<u8, SessionError> {
         match verb {
             "dstate" | "show-gi" | "get-gi" if !of.volume.is_diskless() => self.meta(of, verb, false),
@@ -294,7 +294,7 @@ impl<'a> Executor<'a> {
         self.on_disk(of, |disk| generations::set_gi(disk, text, force))
     }
 
-    /// A call of drbdmeta: on the device itself, if nobody uses it.
+    /// Runs a drbdmeta command directly on the volume's meta-data device.
     fn meta(&mut self, of: VolumeRef<'_>, verb: &str, force: bool) -> Result<u8, SessionError> {
         let node = self.node;
         self.on_disk(of, |disk| match verb {
@@ -318,7 +318,7 @@ impl<'a> Executor<'a> {
         Ok(self.status_of(of)?.is_some_and(|(_, device)| device.disk != DiskState::Diskless))
     }
 
-    /// Acts on a device that nobody uses.
+    /// Opens a volume's meta-data device and runs `act` on it. Refuses if the volume is attached.
     fn on_disk(
         &mut self,
         of: VolumeRef<'_>,
@@ -335,13 +335,14 @@ impl<'a> Executor<'a> {
     }
 }
 
-/// Prints `error`; the exit status for it.
+/// Prints `error` and returns the exit status for it.
 pub fn report(error: &SessionError) -> u8 {
     eprintln!("drbdadm: {error}");
     EXIT_EXECUTION
 }
 
-/// What is said of a connection that is not configured. Messages do not name it, as the original's.
+/// Prints the error for a connection that is not configured, with `??` as its name like drbd-utils. Returns
+/// the exit status.
 pub fn no_connection() -> u8 {
     let refusal = Refusal { code: INVALID_REQUEST, detail: "unknown connection".into() };
     let (text, status) = refusal::explain("??", &refusal);
@@ -349,7 +350,7 @@ pub fn no_connection() -> u8 {
     status
 }
 
-/// What is said of an object when no daemon runs: it is not configured.
+/// Prints the error for a minor or resource that is not configured, and returns the exit status.
 fn not_there(step: &Step<'_>) -> u8 {
     let object = step.object();
     let code = if object.parse::<u32>().is_ok() { MINOR_INVALID } else { RESOURCE_NOT_KNOWN };
@@ -359,7 +360,7 @@ fn not_there(step: &Step<'_>) -> u8 {
     status
 }
 
-/// A call as the daemon takes it.
+/// Converts a step to the command that the daemon accepts.
 fn command(step: &Step<'_>, node: &str, always_uses_numbers: bool) -> Command {
     let name = |resource: &drbd_conf::model::Resource| resource.name.text.clone();
     match step {
@@ -391,7 +392,7 @@ fn command(step: &Step<'_>, node: &str, always_uses_numbers: bool) -> Command {
         },
         Step::Connect(ends, meeting) => {
             let [local, peer] = [ends.us, ends.peer].map(|host| {
-                let address = host.address.as_ref().expect("a host without an address is no configuration");
+                let address = host.address.as_ref().expect("the parser requires an address for every host");
                 address.to_socket_addr()
             });
             Command::Connect {

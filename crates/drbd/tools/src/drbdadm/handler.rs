@@ -1,7 +1,7 @@
-//! `drbdadm split-brain minor-0` and its like: the daemon calls them when something happens, and runs by them what the
-//! configuration's `handlers` say.
+//! Handler commands such as `drbdadm split-brain minor-0`. The daemon calls them on events, and they run the
+//! shell commands in the configuration's `handlers` section.
 //!
-//! Upstream: `adm_khelper` (drbdadm_main.c of 8.4), the register of configuration files (registry.c).
+//! Upstream: `adm_khelper` (drbdadm_main.c of 8.4), and registry.c for the registry of configuration files.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -16,16 +16,16 @@ use super::{EXIT_USAGE, Selected};
 use control::run_directory;
 use drbd_conf::model::{Config, Host};
 
-/// How long a handler may run where the configuration has no `cmd-timeout-long`.
+/// How long a handler may run if `cmd-timeout-long` is not set.
 const PATIENCE_DEFAULT_S: u32 = 600;
 
-/// Pause between looks at one that runs.
+/// Longest interval between checks whether a handler has exited.
 const POLL_MAX: Duration = Duration::from_millis(100);
 
-/// Exit status of a handler that did not end by itself (`E_EXEC_ERROR`).
+/// Exit status if a handler cannot be started, times out or is killed (`E_EXEC_ERROR`).
 const EXIT_EXECUTION: u8 = 20;
 
-/// Runs what the configuration has for the verb, if anything; the handler's exit status.
+/// Runs the configured handler, if any, for each selected resource. Returns the highest exit status.
 pub fn run(cli: &Cli, config: &Config, plan: &Plan<'_>, selected: &[Selected<'_>], path: &Path) -> u8 {
     let mut worst = 0;
     for &one in selected {
@@ -74,14 +74,14 @@ fn run_one(cli: &Cli, config: &Config, plan: &Plan<'_>, selected: Selected<'_>, 
     }
 }
 
-/// What the handler is told of its subject.
+/// The environment variables that describe the resource, volume and peer to a handler.
 fn variables(
     plan: &Plan<'_>,
     selected: Selected<'_>,
     volume: Option<VolumeRef<'_>>,
 ) -> Vec<(&'static str, String)> {
     let resource = selected.resource;
-    // The second one drbdadm 9 gives to the one for 8.4, and that to its handlers.
+    // drbdadm 9 sets the second variable for drbdadm-84, whose handlers inherit it.
     let mut all = vec![
         ("DRBD_RESOURCE", resource.name.text.clone()),
         ("DRBD_DONT_WARN_ON_VERSION_MISMATCH", "1".to_owned()),
@@ -107,7 +107,8 @@ fn variables(
     all
 }
 
-/// The other node, or the one of several that the daemon names by its address.
+/// The peer's host section. If there are several, selects the one whose address the daemon passed in the
+/// environment.
 fn peer<'c>(plan: &Plan<'c>, selected: Selected<'c>) -> Option<&'c Host> {
     let told = || (std::env::var("DRBD_PEER_AF").ok(), std::env::var("DRBD_PEER_ADDRESS").ok());
     plan.peer_of(selected.resource).or_else(|| {
@@ -120,7 +121,7 @@ fn peer<'c>(plan: &Plan<'c>, selected: Selected<'c>) -> Option<&'c Host> {
     })
 }
 
-/// The configuration's path without links in its directory.
+/// The configuration file's path with the symlinks in its directory resolved.
 fn config_path(path: &Path) -> PathBuf {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match (directory.canonicalize(), path.file_name()) {
@@ -129,12 +130,12 @@ fn config_path(path: &Path) -> PathBuf {
     }
 }
 
-/// The exit status; none if it did not end in time and was killed.
+/// Runs a command and returns its exit status, or `None` if it was killed after `timeout`.
 fn run_bounded(command: &mut Command, patience: Duration) -> io::Result<Option<u8>> {
     // SAFETY: one system call, and no memory is touched between fork and exec.
     unsafe {
         command.pre_exec(|| {
-            // A handler ends with who called it.
+            // Kill the handler when drbdadm dies.
             rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
             Ok(())
         });
@@ -158,17 +159,18 @@ fn run_bounded(command: &mut Command, patience: Duration) -> io::Result<Option<u
 }
 
 fn end(child: &mut Child) {
-    // It may have ended by itself just now.
+    // The child may have exited in the meantime.
     let _ = child.kill();
     let _ = child.wait();
 }
 
-/// Where it is noted which configuration a minor or a resource is from.
+/// The path of the symlink that records which configuration file defines a minor or a resource.
 fn registered(subject: &str) -> PathBuf {
     run_directory().join(format!("drbd/drbd-{subject}.conf"))
 }
 
-/// Notes for the handlers which configuration this is; who may not, does not: then they take the usual one.
+/// Records the configuration file of the selected resources for their handlers. Errors are ignored; handlers
+/// then use the default file.
 pub fn register(plan: &Plan<'_>, selected: &[Selected<'_>], path: &Path) {
     let Ok(path) = path.canonicalize() else { return };
     for &one in selected {
@@ -184,7 +186,7 @@ pub fn register(plan: &Plan<'_>, selected: &[Selected<'_>], path: &Path) {
     }
 }
 
-/// The configuration that was noted for `minor-N` or a resource.
+/// The configuration file recorded for `minor-N` or a resource name.
 pub fn registered_config(word: &str) -> Option<PathBuf> {
     let is_minor = word.strip_prefix("minor-").is_some_and(|digits| digits.parse::<u32>().is_ok());
     let subject = if is_minor { word.to_owned() } else { format!("resource-{word}") };

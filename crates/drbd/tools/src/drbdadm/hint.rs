@@ -1,10 +1,10 @@
-//! What would help, for a person at a terminal, below what the original says.
+//! Hints for common failures, printed after the drbd-utils error text when stderr is a terminal.
 
 use std::io::IsTerminal;
 
 use super::step::Step;
 
-/// Says it, if there is something to say of a call that ended with this status.
+/// Prints a hint for a step that failed with `status`, if there is one and stderr is a terminal.
 pub fn give(step: &Step<'_>, status: u8) {
     if std::io::stderr().is_terminal()
         && let Some(hint) = of(step, status)
@@ -17,17 +17,17 @@ fn of(step: &Step<'_>, status: u8) -> Option<String> {
     let name = &step.resource().name.text;
     Some(match (step, status) {
         (Step::Meta(_, "apply-al", _), 1) => {
-            format!("a new disk gets its meta-data by `drbdadm create-md {name}`")
+            format!("on a new disk, first run `drbdadm create-md {name}`")
         }
         (Step::Meta(..) | Step::CreateMd(..) | Step::SetGi(..), 20) => {
-            format!("whatever uses the disk must let it go first: `drbdadm down {name}`, or umount")
+            format!("the disk is in use: run `drbdadm down {name}` or unmount it first")
         }
         (Step::Primary(..), 17) => format!(
-            "connect the node that has current data; if neither ever had any, choose this one's by `drbdadm primary \
+            "connect the node that has current data; on a new pair, make this node's data current with `drbdadm primary \
              --force {name}`"
         ),
         (Step::Secondary(of), 11) => {
-            format!("if something has it open, it must end first: `fuser -vm {}` shows it", of.device())
+            format!("close or unmount the device first; `fuser -vm {}` lists its users", of.device())
         }
         (Step::Down(_), 11) => format!("if a file system of {name} is mounted, unmount it first"),
         (
@@ -38,7 +38,7 @@ fn of(step: &Step<'_>, status: u8) -> Option<String> {
             | Step::Verify(..)
             | Step::WaitConnect(_),
             10,
-        ) => format!("{name} is not in use: `drbdadm up {name}`"),
+        ) => format!("{name} is not up: run `drbdadm up {name}`"),
         _ => return None,
     })
 }

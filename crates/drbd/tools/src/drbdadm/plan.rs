@@ -1,4 +1,4 @@
-//! Which calls a verb means.
+//! Translates a drbdadm command into drbdsetup and drbdmeta steps.
 
 use drbd_conf::model::{Config, Host, Place, Resource};
 use drbd_engine::admin::Meeting;
@@ -9,7 +9,7 @@ use super::step::{Bounds, Ends, Step, VolumeRef};
 use super::verb::Verb;
 use super::{EXIT_CONFIGURATION, Selected};
 
-/// What is needed to say which calls a verb means.
+/// The command line and configuration from which the steps for each resource are derived.
 pub struct Plan<'c> {
     pub(super) verb: Verb,
     force: bool,
@@ -24,7 +24,7 @@ pub struct Plan<'c> {
 }
 
 impl<'c> Plan<'c> {
-    /// For a command line on `node`.
+    /// Creates the plan for a command that runs on the host `node`.
     pub fn new(cli: &'c Cli, config: &'c Config, node: &'c str) -> Self {
         Self {
             verb: cli.verb,
@@ -40,7 +40,7 @@ impl<'c> Plan<'c> {
         }
     }
 
-    /// The volumes of what is selected.
+    /// This node's volumes that match the selection.
     pub fn volumes(&self, selected: Selected<'c>) -> Vec<VolumeRef<'c>> {
         let volumes = selected.resource.host(self.node).map_or(&[][..], |host| &host.volumes);
         volumes
@@ -50,17 +50,17 @@ impl<'c> Plan<'c> {
             .collect()
     }
 
-    /// The volumes that this node has of a resource.
+    /// All of this node's volumes of a resource.
     pub fn all_volumes(&self, resource: &'c Resource) -> Vec<VolumeRef<'c>> {
         self.volumes(Selected { resource, volume: None })
     }
 
-    /// `udev-always-use-vnr`.
+    /// Whether `udev-always-use-vnr` is set, so that by-res symlinks always include the volume number.
     pub fn always_uses_numbers(&self) -> bool {
         self.config.global.udev_always_use_vnr
     }
 
-    /// The resource below one that is stacked here.
+    /// The name of the lower resource, if `resource` is stacked on this node.
     pub fn lower(&self, resource: &Resource) -> Option<String> {
         match &resource.host(self.node)?.place {
             Place::StackedOn(lower) => Some(lower.text.clone()),
@@ -73,13 +73,13 @@ impl<'c> Plan<'c> {
         Some(resource.host(self.node)?.address.as_ref()?.written.clone())
     }
 
-    /// Whether `become-primary-on` names this node, or both.
+    /// Whether `become-primary-on` names this node or `both`.
     fn is_to_become_primary(&self, resource: &Resource) -> bool {
         let names = &resource.sections.become_primary_on;
         names.iter().any(|name| name.text == self.node || name.text == "both")
     }
 
-    /// The other node's section, if there are two.
+    /// The peer's host section, if it is unambiguous or selected with `--peer`.
     pub fn peer_of(&self, resource: &'c Resource) -> Option<&'c Host> {
         resource.peer_of(self.node, self.peer)
     }
@@ -101,7 +101,7 @@ impl<'c> Plan<'c> {
         }
     }
 
-    /// The calls for one resource, of every verb but `up` and `adjust`.
+    /// The steps for one resource. `up` and `adjust` are planned by `Stages` instead.
     pub fn steps(&self, selected: Selected<'c>) -> Result<Vec<Step<'c>>, u8> {
         let resource = selected.resource;
         let volumes = self.volumes(selected);
@@ -145,7 +145,7 @@ impl<'c> Plan<'c> {
             Verb::CreateMd => each(&|of| Step::CreateMd(of, self.setup, self.force)),
             Verb::DumpMd => each(&|of| Step::Meta(of, "dump-md", self.force)),
             Verb::ApplyAl => each(&|of| Step::Meta(of, "apply-al", self.force)),
-            // These have their own ways.
+            // These commands are not executed as simple step lists.
             Verb::Up
             | Verb::Adjust
             | Verb::AdjustWithProgress

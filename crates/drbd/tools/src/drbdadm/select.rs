@@ -1,4 +1,4 @@
-//! Which resources and volumes the words of a command line mean.
+//! Resolves drbdadm's positional arguments to resources and volumes.
 
 use drbd_conf::model::{Config, Resource};
 
@@ -6,16 +6,15 @@ use super::EXIT_USAGE;
 use super::cli::Cli;
 use super::verb::Verb;
 
-/// A resource, or one volume of it, that a command is about.
+/// A resource, or one of its volumes, that a command applies to.
 #[derive(Clone, Copy, Debug)]
 pub struct Selected<'c> {
-    /// The resource.
     pub resource: &'c Resource,
-    /// None: all of them.
+    /// `None` selects all volumes.
     pub volume: Option<u16>,
 }
 
-/// The resources that the command line names; what is wrong with it was printed.
+/// Resolves the names on the command line. On error, prints the reason and returns the exit status.
 pub fn select<'c>(cli: &Cli, config: &'c Config, node: &str) -> Result<Vec<Selected<'c>>, u8> {
     let is_all = match cli.names() {
         [] => cli.verb.is_dump() || cli.verb == Verb::Status,
@@ -114,12 +113,12 @@ fn select_one<'c>(cli: &Cli, config: &'c Config, node: &str, word: &str) -> Resu
     Ok(Selected { resource, volume: Some(number) })
 }
 
-/// Resources that are stacked, and the others.
+/// The word that messages use for a stacked or unstacked resource.
 fn kind(is_stacked: bool) -> &'static str {
     if is_stacked { "stacked" } else { "normal" }
 }
 
-/// The resource of `minor-N` on this node, and its volume if that was given a number.
+/// Resolves `minor-N` to its resource on this node, and to its volume number unless the volume is implicit.
 fn named_by_minor<'c>(config: &'c Config, node: &str, word: &str) -> Option<(&'c str, Option<String>)> {
     let minor: u32 = word.strip_prefix("minor-")?.parse().ok()?;
     config.resources.iter().find_map(|resource| {

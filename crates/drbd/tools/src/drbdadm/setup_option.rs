@@ -1,39 +1,40 @@
-//! Options on drbdadm's command line that are drbdsetup's: `disk-options --c-max-rate=10M r0`.
+//! Options on drbdadm's command line that are passed on to drbdsetup, as in `disk-options --c-max-rate=10M
+//! r0`.
 
 use conf::Span;
 use drbd_conf::model::Setting;
 use drbd_conf::options::{Kind, OptionDef};
 use drbd_conf::value;
 
-/// One of them.
+/// A drbd.conf option given on the command line.
 #[derive(Clone, Debug)]
 pub struct SetupOption {
-    /// Which, and its value, checked.
+    /// The option and its validated value.
     pub setting: Setting,
-    /// Whether a value was written; a flag may stand without.
+    /// The option is a flag that was given without a value.
     pub is_bare: bool,
 }
 
 impl SetupOption {
-    /// As a word for drbdsetup.
+    /// Formats the option as a drbdsetup argument, hiding any secret.
     pub fn word(&self) -> String {
         let name = self.setting.option.name;
         if self.is_bare { format!("--{name}") } else { format!("--{name}={}", shown_value(&self.setting)) }
     }
 }
 
-/// What is shown of a secret.
+/// The placeholder printed instead of a secret.
 pub const HIDDEN: &str = "_hidden_";
 
-/// A value as it may be seen by others.
+/// A setting's value for display, with any secret hidden.
 pub fn shown_value(setting: &Setting) -> &str {
     if setting.option.is_secret() { HIDDEN } else { &setting.value }
 }
 
-/// An option with the value that stands with it, or without one.
+/// Validates an option's command-line value. A missing value means `yes`.
 ///
 /// # Errors
-/// The value is none; what to print.
+/// If the value is invalid for the option.
 pub fn checked(option: &'static OptionDef, text: Option<&str>) -> Result<SetupOption, String> {
     let name = option.name;
     let value = match (text, option.kind) {

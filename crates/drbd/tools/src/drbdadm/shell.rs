@@ -1,4 +1,4 @@
-//! `sh-…` and `hidden-commands`: words about the configuration for scripts.
+//! The `sh-*` commands, which print parts of the configuration for scripts, and `hidden-commands`.
 
 use std::fmt::Write;
 
@@ -12,11 +12,11 @@ use super::plan::Plan;
 use super::step::VolumeRef;
 use super::verb::{Group, Verb};
 
-/// `DRBD_MINOR_COUNT_DEF` and `_MAX`.
+/// The bounds of the module's `minor_count` (`DRBD_MINOR_COUNT_DEF` and `DRBD_MINOR_COUNT_MAX`).
 const MINOR_COUNT_DEFAULT: usize = 32;
 const MINOR_COUNT_MAX: usize = 255;
 
-/// What a verb prints about the whole configuration; none if it is about resources.
+/// The output of an `sh-*` command that covers the whole configuration, or `None` for other commands.
 pub fn about_all(cli: &Cli, config: &Config, node: &str) -> Option<String> {
     let ours =
         config.resources.iter().filter(|r| r.host(node).is_some() && r.is_stacked(node) == cli.stacked);
@@ -39,7 +39,7 @@ pub fn about_all(cli: &Cli, config: &Config, node: &str) -> Option<String> {
     })
 }
 
-/// What a verb prints about one resource or volume; none if it is for the daemon.
+/// The output of an `sh-*` command for one resource or volume, or `None` for other commands.
 pub fn about_one(verb: Verb, plan: &Plan<'_>, selected: Selected<'_>) -> Option<String> {
     if verb == Verb::ShResource {
         return Some(format!("{}\n", selected.resource.name.text));
@@ -57,7 +57,7 @@ pub fn about_one(verb: Verb, plan: &Plan<'_>, selected: Selected<'_>) -> Option<
     };
     let mut text = String::new();
     for of in plan.volumes(selected) {
-        writeln!(text, "{}", of_volume(of)).expect("a String takes every text");
+        writeln!(text, "{}", of_volume(of)).expect("writing to a String cannot fail");
     }
     Some(text)
 }
@@ -74,7 +74,7 @@ fn udev(of: VolumeRef<'_>, always_uses_numbers: bool) -> String {
     format!("RESOURCE={name}{volume}\nDEVICE={}\nDISK={}", short(&device), short(of.disk()))
 }
 
-/// What `hidden-commands` prints, in the original's words and columns.
+/// The output of `hidden-commands`, in the wording and layout of drbd-utils.
 pub fn hidden_commands() -> String {
     const GROUPS: [(Group, &str); 3] = [
         (
@@ -90,7 +90,7 @@ pub fn hidden_commands() -> String {
     let mut text = String::from("\n");
     for (group, heading) in GROUPS {
         let values = Verb::value_variants().iter().filter(|verb| verb.group() == group);
-        // The name of long ago first.
+        // List an old alias before the current name.
         let words: Vec<_> = values
             .filter_map(ValueEnum::to_possible_value)
             .flat_map(|value| {

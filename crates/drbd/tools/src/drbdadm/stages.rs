@@ -1,6 +1,7 @@
-//! `up` and `adjust`: which calls bring a resource to what the configuration says, in the original's order.
+//! Plans `up` and `adjust`: the steps that bring a resource to its configured state, in the order that
+//! drbd-utils uses.
 //!
-//! Upstream: `adm_up`, and `adm_adjust` with `compare_volumes`; `enum drbd_cfg_stage`.
+//! Upstream: `adm_up`, `adm_adjust` with `compare_volumes`, and `enum drbd_cfg_stage`.
 
 use std::path::Path;
 
@@ -13,25 +14,26 @@ use super::Selected;
 use super::plan::{Plan, attach_steps};
 use super::step::{Step, VolumeRef};
 
-/// The calls for all resources: the first stage of each, then the second of each, and so on.
+/// The steps for all resources, grouped by stage. Each stage runs for all resources before the next begins.
 #[derive(Debug, Default)]
 pub struct Stages<'c> {
-    /// Make resources and, for `up`, minors; for `adjust`, let go what is not in the configuration.
+    /// Creates resources and, for `up`, minors. For `adjust`, removes what is no longer configured.
     pub prerequisites: Vec<Step<'c>>,
-    /// Options of resources.
+    /// Changes resource options.
     pub resource: Vec<Step<'c>>,
-    /// For `adjust`, make minors.
+    /// For `adjust`, creates minors.
     pub disk_prerequisites: Vec<Step<'c>>,
-    /// Attach.
+    /// Attaches disks and changes their options.
     pub disk: Vec<Step<'c>>,
-    /// Leave a peer that has another address now.
+    /// Disconnects connections whose addresses have changed.
     pub net_prerequisites: Vec<Step<'c>>,
-    /// Connect.
+    /// Connects and changes network options.
     pub net: Vec<Step<'c>>,
 }
 
 impl<'c> Stages<'c> {
-    /// Each with its name in `adjust-with-progress`, and whether a failure of it spares the resource the rest.
+    /// The stages in execution order. Each has its label for `adjust-with-progress`, and a flag for whether a
+    /// failure skips the resource's remaining steps.
     pub fn in_order(self) -> [(&'static str, bool, Vec<Step<'c>>); 6] {
         [
             ("create res", true, self.prerequisites),
@@ -43,20 +45,20 @@ impl<'c> Stages<'c> {
         ]
     }
 
-    /// Without what changes disks.
+    /// Drops the steps that change disks (`--skip-disk`).
     pub fn skip_disk(&mut self) {
         self.disk_prerequisites.clear();
         self.disk.clear();
         self.prerequisites.retain(|step| !matches!(step, Step::Gone(..)));
     }
 
-    /// Without what changes connections.
+    /// Drops the steps that change connections (`--skip-net`).
     pub fn skip_net(&mut self) {
         self.net_prerequisites.clear();
         self.net.clear();
     }
 
-    /// Adds the calls of `up` for one resource, of which `present` is there already and stays.
+    /// Adds the steps of `up` for one resource, omitting those that `present` shows to be done already.
     pub fn up(
         &mut self,
         plan: &Plan<'c>,
@@ -81,7 +83,7 @@ impl<'c> Stages<'c> {
         Ok(())
     }
 
-    /// Adds the calls of `adjust` for one resource that is configured as `running` says, if at all: the differences.
+    /// Adds the steps of `adjust` for one resource: the differences between `running` and the configuration.
     pub fn adjust(
         &mut self,
         plan: &Plan<'c>,
@@ -130,7 +132,7 @@ impl<'c> Stages<'c> {
         self.prerequisites.push(Step::Gone(selected.resource, minor.minor, "del-minor"));
     }
 
-    /// What brings a minor in use into line.
+    /// Adds the steps that bring an existing minor's disk in line with the configuration.
     fn adjust_disk(&mut self, of: VolumeRef<'c>, running: &ConfiguredMinor) {
         let Some(present) = &running.disk else { return self.disk.extend(attach_steps(of)) };
         let is_another = of.volume.is_diskless()

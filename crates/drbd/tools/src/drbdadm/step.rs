@@ -1,4 +1,5 @@
-//! One call of drbdsetup or drbdmeta, as the original would make it: its words, and what it is about.
+//! The steps that drbdadm executes. Each corresponds to one drbdsetup or drbdmeta call of drbd-utils, and can
+//! be printed as that call.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,35 +11,34 @@ use drbd_engine::admin::Meeting;
 use super::setup_option::{SetupOption, shown_value};
 use drbd_format::meta::Placement;
 
-/// `wait-connect` of a stacked resource without `connect-int`.
+/// The `wait-connect` timeout of a stacked resource that does not set `connect-int`.
 const STACKED_TIMEOUT_S: u32 = 20;
 
 /// A volume of a resource on this host.
 #[derive(Clone, Copy, Debug)]
 pub struct VolumeRef<'c> {
-    /// The resource.
     pub resource: &'c Resource,
-    /// The volume in this host's section.
+    /// The volume as configured in this host's section.
     pub volume: &'c Volume,
 }
 
 impl<'c> VolumeRef<'c> {
-    /// Number of the device.
+    /// The minor number of the DRBD device.
     pub fn minor(self) -> u32 {
         self.volume.minor.map_or(0, |(minor, _)| minor)
     }
 
-    /// Path of the device.
+    /// The path of the DRBD device.
     pub fn device(self) -> String {
         self.volume.device.as_ref().map_or_else(|| format!("/dev/drbd{}", self.minor()), |d| d.text.clone())
     }
 
-    /// Lower-level device.
+    /// The backing device, or `none` for a diskless volume.
     pub fn disk(self) -> &'c str {
         self.volume.disk.as_ref().map_or("none", |disk| &disk.text)
     }
 
-    /// Device of the meta-data.
+    /// The device that holds the meta-data.
     pub fn meta_disk(self) -> &'c str {
         match &self.volume.meta_disk {
             Some(MetaDisk::Flexible(device) | MetaDisk::Indexed(device, _)) => &device.text,
@@ -46,8 +46,9 @@ impl<'c> VolumeRef<'c> {
         }
     }
 
-    /// How long a stacked volume waits for its peer, which is far away and need not come: twice `connect-int`, unless
-    /// `stacked-timeouts` says that the startup section is obeyed. None: as the startup section says.
+    /// The `wait-connect` timeout of a stacked volume, whose remote peer may be absent: twice `connect-int`.
+    /// Returns `None` if the `startup` section applies, because the volume is not stacked or
+    /// `stacked-timeouts` is set.
     pub fn stacked_timeout_s(self) -> Option<u32> {
         let mut hosts = self.resource.hosts.iter();
         let host = hosts.find(|host| host.volumes.iter().any(|volume| std::ptr::eq(volume, self.volume)))?;
@@ -59,14 +60,14 @@ impl<'c> VolumeRef<'c> {
         Some(if is_set { 2 * connect_int_s } else { STACKED_TIMEOUT_S })
     }
 
-    /// The `size` of the configuration: one setting, or none.
+    /// The configured `size` option, as a slice of at most one setting.
     pub fn configured_size(self) -> &'c [Setting] {
         let options = &self.volume.disk_options;
         let at = options.iter().rposition(|setting| setting.option.name == "size");
         at.map_or(&[], |at| &options[at..=at])
     }
 
-    /// Where on it.
+    /// Where the meta-data is placed on its device.
     pub fn placement(self) -> Placement {
         match &self.volume.meta_disk {
             Some(MetaDisk::Flexible(_)) => Placement::FlexExternal,
@@ -75,13 +76,14 @@ impl<'c> VolumeRef<'c> {
         }
     }
 
-    /// Device of the data where the meta-data are on another.
+    /// The backing device, if the meta-data is on a different device.
     pub fn separate_data(self) -> Option<PathBuf> {
         (self.placement() != Placement::Internal && !self.volume.is_diskless())
             .then(|| PathBuf::from(self.disk()))
     }
 
-    /// The index as drbdsetup and drbdmeta spell it.
+    /// The meta-data index as a command-line word. drbdsetup and drbdmeta differ in their word for
+    /// `flexible`.
     pub fn index_word(self, flexible: &str) -> String {
         match self.placement() {
             Placement::Internal => "internal".into(),
@@ -91,14 +93,13 @@ impl<'c> VolumeRef<'c> {
     }
 }
 
-/// Our end of a connection and the peer's.
+/// The local and the peer's host section of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Ends<'c> {
-    /// The resource.
     pub resource: &'c Resource,
     /// This host's section.
     pub us: &'c Host,
-    /// The peer's.
+    /// The peer's host section.
     pub peer: &'c Host,
 }
 
@@ -112,78 +113,71 @@ impl Ends<'_> {
     }
 }
 
-/// Where a verify begins and ends, as far as that is said.
+/// The optional sector range of an online verify.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// First sector.
     pub start_sector: Option<u64>,
-    /// Sector before which it ends.
+    /// The sector at which to stop.
     pub stop_sector: Option<u64>,
 }
 
-/// One call.
+/// One drbdsetup or drbdmeta call.
 #[derive(Clone, Debug)]
 pub enum Step<'c> {
-    /// `new-resource`.
     NewResource(&'c Resource),
-    /// `new-minor`.
     NewMinor(VolumeRef<'c>),
-    /// `attach`.
     Attach(VolumeRef<'c>),
-    /// `disk-options`.
+    /// Resets a volume's disk options to those in the configuration.
     DiskOptions(VolumeRef<'c>),
-    /// `disk-options` of a command line.
+    /// Applies the command line's disk options on top of the running ones.
     ChangeDisk(VolumeRef<'c>, &'c [SetupOption]),
-    /// `net-options` of a command line.
+    /// Applies the command line's network options on top of the running ones.
     ChangeNet(Ends<'c>, &'c [SetupOption]),
-    /// `resource-options` of a command line.
+    /// Applies the command line's resource options on top of the running ones.
     ChangeResource(&'c Resource, &'c [SetupOption]),
-    /// `connect`; with the second true, our data give way.
+    /// Connects, with options that apply only to the next handshake.
     Connect(Ends<'c>, Meeting),
-    /// `resource-options`.
+    /// Resets the resource options to those in the configuration.
     ResourceOptions(&'c Resource),
-    /// `detach` or `del-minor` of a minor of the resource that the configuration does not have.
+    /// Runs `detach` or `del-minor` on a minor that is no longer in the configuration.
     Gone(&'c Resource, u32, &'static str),
-    /// `disconnect` from a peer that the configuration has elsewhere: our address and the peer's.
+    /// Disconnects a connection whose addresses are no longer the configured ones. Holds the old local and
+    /// peer address.
     Leave(&'c Resource, [SocketAddr; 2]),
-    /// `net-options`.
+    /// Resets the network options to those in the configuration.
     NetOptions(Ends<'c>),
-    /// `disconnect`; with the second true, without asking the peer.
+    /// Disconnects. The flag is `--force`, which skips asking the peer.
     Disconnect(Ends<'c>, bool),
-    /// `detach`; with the second true, without asking.
+    /// Detaches. The flag is `--force`, which does not wait for the disk.
     Detach(VolumeRef<'c>, bool),
-    /// `primary`; with the second true, even without current data.
+    /// Promotes. The flag is `--force`, which allows it without UpToDate data.
     Primary(VolumeRef<'c>, bool),
-    /// `secondary`.
     Secondary(VolumeRef<'c>),
-    /// `down`.
     Down(&'c Resource),
-    /// `status`.
     Status(&'c Resource),
-    /// `role`, `cstate`, `dstate`, `show-gi`, `get-gi` or `sh-status`.
+    /// Prints a state: `role`, `cstate`, `dstate`, `show-gi`, `get-gi` or `sh-status`.
     State(VolumeRef<'c>, &'static str),
-    /// `pause-sync`, `resume-sync`, `invalidate` or `invalidate-remote`.
+    /// A drbdsetup command that takes only a minor, such as `pause-sync`, `outdate` or `invalidate`.
     Sync(VolumeRef<'c>, &'static str),
-    /// `verify`.
+    /// Starts an online verify of the given range.
     Verify(VolumeRef<'c>, Bounds),
-    /// `resize`, with options of the command line.
+    /// Resizes, with the options from the command line.
     Resize(VolumeRef<'c>, &'c [SetupOption]),
-    /// `check-resize`: `resize` of what is in use, else what drbdmeta does for it.
+    /// Resizes an attached volume, or moves the meta-data of a detached one.
     CheckResize(VolumeRef<'c>, &'c [SetupOption]),
-    /// `new-current-uuid`; with the second true, with `--clear-bitmap`.
+    /// Starts a new data generation. The flag is `--clear-bitmap`.
     NewCurrentUuid(VolumeRef<'c>, bool),
-    /// `wait-connect`.
     WaitConnect(VolumeRef<'c>),
-    /// A call of drbdmeta; with the third true, `--force`.
+    /// Runs the named drbdmeta command. The flag is `--force`.
     Meta(VolumeRef<'c>, &'static str, bool),
-    /// `create-md`, with options of the command line; with the third true, without asking.
+    /// Creates meta-data, with the options from the command line. The flag is `--force`.
     CreateMd(VolumeRef<'c>, &'c [SetupOption], bool),
-    /// `set-gi`, on the device itself.
+    /// Writes generation identifiers to the meta-data. The flag is `--force`.
     SetGi(VolumeRef<'c>, &'c str, bool),
 }
 
 impl<'c> Step<'c> {
-    /// The resource that it is about or of which a volume is.
+    /// The resource that the step applies to.
     pub fn resource(&self) -> &'c Resource {
         match self {
             Self::NewResource(resource)
@@ -217,7 +211,7 @@ impl<'c> Step<'c> {
         }
     }
 
-    /// What error messages call the object: a minor or the resource's name.
+    /// The name of the step's object in error messages: a minor number or the resource's name.
     pub fn object(&self) -> String {
         match self {
             Self::NewResource(resource)
@@ -255,14 +249,14 @@ impl<'c> Step<'c> {
         matches!(self, Self::Meta(..) | Self::SetGi(..) | Self::CreateMd(..))
     }
 
-    /// What the call is, in a word.
+    /// The drbdsetup or drbdmeta subcommand of this step.
     pub fn verb(&self) -> String {
         let line = self.line("");
         let at = if self.is_for_drbdmeta() { 5 } else { 1 };
         line.split(' ').nth(at).unwrap_or_default().to_owned()
     }
 
-    /// The call's words.
+    /// The equivalent drbd-utils command line, escaped for a shell.
     pub fn line(&self, node: &str) -> String {
         let program = if self.is_for_drbdmeta() { "drbdmeta" } else { "drbdsetup-84" };
         let mut words = vec![program.to_owned()];
@@ -393,7 +387,7 @@ fn option_word(setting: &Setting, node: &str) -> String {
     format!("--{}={}", setting.option.name, effective::discard_node(shown_value(setting), node))
 }
 
-/// With a backslash before what a shell would not take as it is, as drbdadm prints its calls.
+/// Escapes shell metacharacters with backslashes, as drbd-utils does when it prints a call.
 pub fn shell_escaped(word: &str) -> String {
     let mut escaped = String::with_capacity(word.len());
     for c in word.chars() {

@@ -1,5 +1,5 @@
-//! drbdadm for viewers and operators. They cannot read a configuration that holds a shared secret, so names are looked up
-//! among the resources that are up.
+//! drbdadm for viewers and operators. They cannot read a configuration that holds a shared secret, so names
+//! are looked up among the resources that are up.
 
 use std::io;
 
@@ -9,11 +9,11 @@ use super::cli::Cli;
 use crate::session::{Session, SessionError};
 use crate::{drbdsetup, status_json};
 
-/// Commands that are one call of drbdsetup, by the same name, for each volume.
+/// Commands that map to one drbdsetup call of the same name per volume.
 const VOLUME_VERBS: [&str; 8] =
     ["role", "cstate", "dstate", "primary", "secondary", "verify", "pause-sync", "resume-sync"];
 
-/// Whether the command can do without the configuration, whose loading failed with `diagnostics`.
+/// Whether the command can run without the configuration, whose loading failed with `diagnostics`.
 pub fn applies(cli: &Cli, diagnostics: &str) -> bool {
     let verb = cli.verb.word();
     let is_denied = diagnostics.contains(&io::Error::from(rustix::io::Errno::ACCESS).to_string());
@@ -21,7 +21,7 @@ pub fn applies(cli: &Cli, diagnostics: &str) -> bool {
     is_denied && is_plain && (verb == "status" || VOLUME_VERBS.contains(&verb.as_str()))
 }
 
-/// Runs the command; its exit status.
+/// Runs the command without the configuration and returns its exit status.
 pub fn run(cli: &Cli) -> Result<u8, SessionError> {
     let up = Session::open()?.map_or(Ok(Vec::new()), |mut session| session.status(None))?;
     let mut selected = if cli.resources.is_empty() { up.clone() } else { Vec::new() };
@@ -56,7 +56,7 @@ pub fn run(cli: &Cli) -> Result<u8, SessionError> {
     })
 }
 
-/// What `all`, `RESOURCE` or `RESOURCE/VOLUME` selects of `resource`.
+/// The part of `resource` that `all`, `RESOURCE` or `RESOURCE/VOLUME` selects, if any.
 fn part_named(resource: &ResourceStatus, name: &str) -> Option<ResourceStatus> {
     let mut part = resource.clone();
     if name == "all" || name == resource.name {

@@ -1,45 +1,45 @@
-//! What drbdadm can do.
+//! drbdadm's subcommands and their properties.
 
 use clap::ValueEnum;
 
 use crate::drbdsetup::verbs::{self, Extra, Form};
 
-/// What drbdadm can do. Those of a group stand in the order in which the original lists them.
+/// A drbdadm subcommand. Within each [`Group`], the order is that of drbd-utils' listing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum Verb {
     /// Create resources, attach their disks and connect; skips what is already done
     Up,
     /// Disconnect, detach and remove resources
     Down,
-    /// Attach the lower-level devices.
+    /// Attach the backing devices
     Attach,
-    /// Detach the lower-level devices.
+    /// Detach the backing devices
     Detach,
     /// Connect to the peer
     Connect,
     /// Disconnect from the peer
     Disconnect,
-    /// Become primary.
+    /// Promote this node to Primary
     Primary,
-    /// Become secondary.
+    /// Demote this node to Secondary
     Secondary,
     /// Apply configuration changes to running resources
     Adjust,
     /// Like adjust, with progress output
     AdjustWithProgress,
-    /// Wait until the peers have appeared, as long as the startup section says.
+    /// Wait for the peers to connect, up to the timeouts in the startup section
     WaitConnect,
     /// Like wait-connect for all resources; at a terminal, `yes` aborts the wait
     WaitConInt,
-    /// Print our role and the peer's.
+    /// Print the local and the peer's role
     Role,
-    /// Print the state of the connection.
+    /// Print the connection state
     Cstate,
-    /// Print the state of our disk and of the peer's.
+    /// Print the local and the peer's disk state
     Dstate,
     /// Print the state of resources.
     Status,
-    /// Print the configuration as it is understood.
+    /// Print the configuration as parsed
     Dump,
     /// Print the configuration as XML
     DumpXml,
@@ -53,135 +53,135 @@ pub enum Verb {
     PauseSync,
     /// Resume a paused resync
     ResumeSync,
-    /// Declare the data of this node no longer current.
+    /// Mark the local data as Outdated
     Outdate,
     /// Discard the local data and resync everything from the peer
     Invalidate,
     /// Discard the peer's data and resync everything to it
     InvalidateRemote,
-    /// Compare both disks block by block, and mark what differs.
+    /// Compare both disks block by block and mark the differences as out of sync
     Verify,
     /// Grow to the size of the disks, or set a size: `resize --size=10G r0`
     Resize,
-    /// Write fresh meta-data.
+    /// Create new meta-data
     CreateMd,
-    /// Print generation identifiers and what they mean.
+    /// Print the generation identifiers with explanations
     ShowGi,
     /// Print generation identifiers.
     GetGi,
-    /// Print the meta-data of a device that is not in use.
+    /// Print the meta-data of a detached device
     DumpMd,
-    /// Mark what the activity log says may differ, after a crash. Attaching does it by itself.
+    /// Apply the activity log to the bitmap after a crash; attach does this automatically
     ApplyAl,
-    /// Remove the meta-data.
+    /// Erase the meta-data
     WipeMd,
-    /// List the commands that are for scripts.
+    /// List the commands for scripts, handlers and experts
     HiddenCommands,
-    /// For scripts: check the configuration.
+    /// For scripts: only check the configuration
     ShNop,
-    /// For scripts: names of this node's resources, in one line.
+    /// For scripts: print the names of this node's resources on one line
     ShResources,
-    /// For scripts: names of resources.
+    /// For scripts: print resource names
     ShResource,
-    /// For scripts: what the module would be loaded with.
+    /// For scripts: print the kernel module's parameters
     ShModParms,
-    /// For scripts: devices.
+    /// For scripts: print the DRBD device paths
     ShDev,
-    /// For scripts: what udev asks of a volume.
+    /// For scripts: print a volume's udev properties
     ShUdev,
-    /// For scripts: minors.
+    /// For scripts: print the minor numbers
     ShMinor,
-    /// For scripts: lower-level devices.
+    /// For scripts: print the backing devices
     ShLlDev,
-    /// For scripts: devices of the meta-data.
+    /// For scripts: print the meta-data devices
     ShMdDev,
-    /// For scripts: places on them.
+    /// For scripts: print the meta-data indexes
     ShMdIdx,
-    /// For scripts: our addresses.
+    /// For scripts: print the local IP addresses
     ShIp,
-    /// For scripts: the resources below stacked ones.
+    /// For scripts: print the lower resources of stacked resources
     ShLrOf,
-    /// For scripts: become primary if `become-primary-on` names this node, or both.
+    /// For scripts: promote if `become-primary-on` names this node or both
     ShBPri,
-    /// For scripts: configuration and state as variables of a shell.
+    /// For scripts: print the configuration and state as shell variables
     ShStatus,
-    /// For scripts: DRBD Proxy, which is not part of this program.
+    /// For scripts: start DRBD Proxy (not supported)
     ProxyUp,
-    /// For scripts: the same.
+    /// For scripts: stop DRBD Proxy (not supported)
     ProxyDown,
-    /// For scripts: make resources, and nothing of them.
+    /// For scripts: create empty resources
     NewResource,
-    /// Run the handler for it: a resync to this node will begin.
+    /// Run the handler for: a resync to this node is about to start
     BeforeResyncTarget,
-    /// Run the handler for it: a resync to this node has ended.
+    /// Run the handler for: a resync to this node has finished
     AfterResyncTarget,
-    /// Run the handler for it: a resync from this node will begin.
+    /// Run the handler for: a resync from this node is about to start
     BeforeResyncSource,
-    /// Run the handler for it: a primary has lost the last current data.
+    /// Run the handler for: a Primary has lost access to UpToDate data
     PriOnInconDegr,
-    /// Run the handler for it: a primary has lost a split brain.
+    /// Run the handler for: a Primary has lost the automatic split brain recovery
     PriLostAfterSb,
-    /// Run the handler for it: the peer is lost and must be kept from becoming primary.
+    /// Run the handler for: the peer is unreachable and must be fenced
     FencePeer,
-    /// Run the handler for it: the peer is equal again.
+    /// Run the handler for: the fenced peer is in sync again
     UnfencePeer,
-    /// Run the handler for it: the lower-level device has failed.
+    /// Run the handler for: the backing device has reported an I/O error
     LocalIoError,
-    /// Run the handler for it: a primary must become the target of a resync.
+    /// Run the handler for: a Primary would have to become the sync target
     PriLost,
-    /// Run the handler for it: both nodes have written alone.
+    /// Run the handler for: a split brain was detected
     InitialSplitBrain,
-    /// Run the handler for it: both have, and no policy solves it.
+    /// Run the handler for: a split brain could not be resolved automatically
     SplitBrain,
-    /// Run the handler for it: an online verify has found differences.
+    /// Run the handler for: an online verify has found differences
     OutOfSync,
-    /// Make volumes.
+    /// Create the minors of volumes
     #[value(alias = "sh-new-minor")]
     NewMinor,
     /// Suspend I/O
     SuspendIo,
-    /// Resume I/O, whatever suspended it
+    /// Resume I/O, regardless of what suspended it
     ResumeIo,
-    /// Set generation identifiers of a device that is not in use: `set-gi r0/0 CURRENT:BITMAP:…`.
+    /// Set the generation identifiers of a detached device: `set-gi r0/0 CURRENT:BITMAP:…`
     SetGi,
     /// Start a new data generation
     NewCurrentUuid,
-    /// After disks have grown: resize what is in use, else move internal meta-data to the new end.
+    /// After disks have grown: resize attached volumes, and move the internal meta-data of detached ones
     CheckResize,
 }
 
-/// Whom a command is for.
+/// The section of the help in which a command is listed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Group {
-    /// People.
+    /// Everyday commands, listed by `drbdadm help`.
     Everybody,
-    /// Scripts.
+    /// Commands for shell scripts.
     Scripts,
-    /// The daemon: it has the configuration's handlers run by them.
+    /// Commands that the daemon calls to run handlers.
     Daemon,
-    /// People who know what they do.
+    /// Low-level commands for experts.
     Experts,
 }
 
-const FORCE: Extra = Extra { name: "force", form: Form::YesNo, help: "Do it without asking" };
-const JSON: Extra = Extra { name: "json", form: Form::Bare, help: "JSON in the form of DRBD 9" };
+const FORCE: Extra = Extra { name: "force", form: Form::YesNo, help: "Do not ask for confirmation" };
+const JSON: Extra = Extra { name: "json", form: Form::Bare, help: "Print JSON in the format of DRBD 9" };
 const TO_STAGES: &[Extra] = &[
-    Extra { name: "skip-disk", form: Form::Bare, help: "Leave disks as they are" },
-    Extra { name: "skip-net", form: Form::Bare, help: "Leave connections as they are" },
+    Extra { name: "skip-disk", form: Form::Bare, help: "Do not change disks" },
+    Extra { name: "skip-net", form: Form::Bare, help: "Do not change connections" },
     Extra {
         name: "discard-my-data",
         form: Form::YesNo,
-        help: "After a split brain, give up what was written on this node",
+        help: "After a split brain, discard this node's changes",
     },
 ];
 
 impl Verb {
-    /// The word for it.
+    /// The command's name on the command line.
     pub fn word(self) -> String {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
-    /// Whether `RES/VOL` makes sense.
+    /// Whether the command accepts `RESOURCE/VOLUME`.
     pub fn takes_volume(self) -> bool {
         !matches!(
             self,
@@ -205,13 +205,13 @@ impl Verb {
         )
     }
 
-    /// Whether one volume must be named.
+    /// Whether the command requires a single volume.
     pub fn needs_volume(self) -> bool {
         matches!(self, Self::SetGi | Self::ShUdev | Self::NewCurrentUuid)
             || (self.is_handler() && !matches!(self, Self::FencePeer | Self::UnfencePeer))
     }
 
-    /// Whether it runs one of the configuration's handlers.
+    /// Whether the command runs one of the configuration's handlers.
     pub fn is_handler(self) -> bool {
         matches!(
             self,
@@ -230,37 +230,38 @@ impl Verb {
         )
     }
 
-    /// Whether it is about everything in the configuration, whatever names follow.
+    /// Whether the command applies to the whole configuration and ignores resource names.
     pub fn ignores_names(self) -> bool {
         matches!(self, Self::WaitConInt | Self::ShNop | Self::ShResources | Self::ShModParms | Self::ShStatus)
     }
 
-    /// Whether it prints the configuration, that of other nodes too.
+    /// Whether the command prints the configuration, including other nodes' resources.
     pub fn is_dump(self) -> bool {
         matches!(self, Self::Dump | Self::DumpXml)
     }
 
-    /// Whether it brings something into use.
+    /// Whether the command can bring a resource into use, so that its configuration file must be registered
+    /// for handlers.
     pub fn makes_minors(self) -> bool {
         self.is_adjust() || matches!(self, Self::Up | Self::NewMinor | Self::Attach | Self::Connect)
     }
 
-    /// Whether what is in use is brought into line.
+    /// Whether the command is `adjust` or `adjust-with-progress`.
     pub fn is_adjust(self) -> bool {
         matches!(self, Self::Adjust | Self::AdjustWithProgress)
     }
 
-    /// Whether the secrets of the configuration are handed on.
+    /// Whether the command passes shared secrets to the daemon.
     pub fn uses_secrets(self) -> bool {
         self.verifies_addresses() && !self.is_dump()
     }
 
-    /// Whether a file to test may come with it.
+    /// Whether the command accepts `--config-to-test`.
     pub fn tests_configurations(self) -> bool {
         self.is_dump() || self == Self::ShNop
     }
 
-    /// Whether our address must be one of this machine's.
+    /// Whether the command checks that this machine has the configured local address.
     pub fn verifies_addresses(self) -> bool {
         matches!(
             self,
@@ -268,7 +269,7 @@ impl Verb {
         )
     }
 
-    /// Whom it is for.
+    /// The section of the help that lists the command.
     pub fn group(self) -> Group {
         match self {
             _ if self.is_handler() => Group::Daemon,
@@ -284,13 +285,13 @@ impl Verb {
         }
     }
 
-    /// What it does, in a line.
+    /// The command's one-line description.
     pub fn help(self) -> String {
         let value = self.to_possible_value();
         value.and_then(|value| value.get_help().map(ToString::to_string)).unwrap_or_default()
     }
 
-    /// The command of drbdsetup whose options of drbd.conf it takes and hands on.
+    /// The drbdsetup command whose drbd.conf options this command accepts and passes on.
     pub fn setup(self) -> Option<&'static verbs::Verb> {
         match self {
             Self::CheckResize => verbs::find("resize"),
@@ -310,7 +311,7 @@ impl Verb {
         }
     }
 
-    /// Its other options.
+    /// The command's options that are not drbd.conf options.
     pub fn extras(self) -> impl Iterator<Item = &'static Extra> {
         let own: &[Extra] = match self {
             Self::Status => &[JSON],

@@ -1,7 +1,8 @@
-//! `events`: the states of devices, and then each change of one, as 8.4 told them before `events2`.
+//! `drbdsetup events`: prints the state of each device and then every change, in the format that preceded
+//! `events2`.
 //!
-//! Upstream: `print_broadcast_events` and `print_state` of drbdsetup 8.4. What is there is numbered with the time, what
-//! changes from 1 on; the kernel's numbers count its messages.
+//! Upstream: `print_broadcast_events` and `print_state` of drbdsetup 8.4. The initial states are numbered
+//! with the current time and changes from 1, whereas the kernel numbers its messages.
 
 use std::io::{self, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,10 +12,10 @@ use drbd_engine::status::ResourceStatus;
 use super::follower::Follower;
 use crate::session::{Session, SessionError};
 
-/// What a line is about: a device with its state, or a resource without devices.
+/// The subject of one line: a device and its state, or a resource that has no devices.
 type Shown = (String, Option<String>);
 
-/// Prints states of one resource, of one minor or of all, and what becomes of them.
+/// Prints the states of one resource, one minor or all, then follows their changes until stdout is closed.
 pub fn events(session: Option<Session>, name: &str) -> Result<u8, SessionError> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut follower = Follower::new(session)?;
@@ -85,7 +86,7 @@ fn shown(resources: &[ResourceStatus], name: &str) -> Vec<Shown> {
 mod tests {
     use super::line;
 
-    /// As drbdsetup printed them for the kernel's DRBD.
+    /// The expected lines were captured from drbdsetup with the kernel's DRBD.
     #[test]
     fn lines_are_the_originals() {
         let state = "cs:Connected ro:Primary/Secondary ds:UpToDate/Inconsistent r---";

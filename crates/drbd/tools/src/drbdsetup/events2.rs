@@ -1,6 +1,6 @@
-//! `events2`: what there is, and then what changes, a line each.
+//! `drbdsetup events2`: prints one line for each existing object, then one for each change.
 //!
-//! Upstream: `print_notifications` and `event_key` of drbdsetup 8.4; what the kernel notifies of.
+//! Upstream: `print_notifications` and `event_key` of drbdsetup 8.4, and the kernel's notifications.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -14,26 +14,26 @@ use super::local_time;
 use crate::session::{Session, SessionError};
 use crate::status_text::{self, yes_no};
 
-/// When a field of an object is told.
+/// When a field of an object is printed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Told {
-    /// When it is another; it makes a line.
+    /// A state field: a change produces a line that includes it.
     State,
-    /// With statistics, in a line about something else, when it is another.
+    /// With `--statistics`, included in a line about the object if it has changed.
     Changed,
-    /// With statistics, in each line about the object.
+    /// With `--statistics`, included in every line about the object.
     Always,
 }
 
-/// Something that is told of.
+/// A resource, device, connection or peer device, as events2 reports it.
 #[derive(Clone, Debug, PartialEq)]
 struct Object {
-    /// The words that name it.
+    /// The object's type and identifying fields, such as `resource name:r0`.
     key: String,
     fields: Vec<(&'static str, String, Told)>,
 }
 
-/// Prints the state of one resource or of all, and without `--now` what changes from then on; also while no daemon runs.
+/// Prints the state of one resource or all. Without `--now`, then follows changes, even while no daemon runs.
 pub fn events2(session: Option<Session>, call: &Call) -> Result<u8, SessionError> {
     let name = call.arguments[0].as_str();
     let has_statistics = call.has("statistics");
@@ -63,7 +63,7 @@ pub fn events2(session: Option<Session>, call: &Call) -> Result<u8, SessionError
     }
 }
 
-/// The fields that are told of an object that was `former`, if it was.
+/// Formats the fields to print for `object`, given its previous state, if any.
 fn texts(object: &Object, former: Option<&Object>, has_statistics: bool) -> String {
     let mut text = String::new();
     for field @ (name, value, told) in &object.fields {
@@ -80,7 +80,7 @@ fn texts(object: &Object, former: Option<&Object>, has_statistics: bool) -> Stri
     text
 }
 
-/// What is new, other, or gone.
+/// The `create`, `change` and `destroy` lines that lead from `known` to `objects`.
 fn changes(known: &[Object], objects: &[Object], has_statistics: bool) -> Vec<String> {
     let mut lines = Vec::new();
     for object in objects {
@@ -97,7 +97,7 @@ fn changes(known: &[Object], objects: &[Object], has_statistics: bool) -> Vec<St
     }
     let gone = known.iter().filter(|former| !objects.iter().any(|object| object.key == former.key));
     let gone: Vec<_> = gone.collect();
-    // A connection is StandAlone before it is gone.
+    // The kernel reports a connection as StandAlone before destroying it.
     for former in gone.iter().filter(|former| former.key.starts_with("connection ")) {
         lines.push(format!("change {} connection:StandAlone", former.key));
     }
@@ -108,7 +108,7 @@ fn changes(known: &[Object], objects: &[Object], has_statistics: bool) -> Vec<St
     lines
 }
 
-/// All there is of a resource. With `is_dump`, also a connection without a configuration, which has no name.
+/// All objects of a resource. With `is_dump`, includes an unconfigured connection, which has no name.
 fn objects(resource: &ResourceStatus, is_dump: bool) -> Vec<Object> {
     let name = &resource.name;
     let is_configured = resource.connection != ConnectionState::StandAlone;

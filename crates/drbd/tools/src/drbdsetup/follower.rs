@@ -1,4 +1,4 @@
-//! The state of everything, change by change, as the daemon tells it: for `events` and `events2`.
+//! Tracks the daemon's state one change at a time, for `events` and `events2`.
 
 use std::collections::VecDeque;
 use std::thread;
@@ -9,29 +9,29 @@ use drbd_engine::status::ResourceStatus;
 
 use crate::session::{Session, SessionError};
 
-/// Pause between looks for a daemon while none runs.
+/// Interval between connection attempts while no daemon runs.
 const ABSENT_POLL: Duration = Duration::from_millis(200);
 
-/// How long the successor of a daemon that has ended is waited for before its resources count as gone.
+/// How long to wait for a restarted daemon before its resources count as removed.
 const SUCCESSOR_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Follows the daemon, and its successors.
+/// A copy of the daemon's state that is updated by long polling and survives daemon restarts.
 pub struct Follower {
     session: Option<Session>,
-    /// How many changes of this daemon's are known.
+    /// Number of the current worker's changes that have been fetched.
     seen: u64,
-    /// Whether it was told that no daemon runs, and so nothing is configured.
+    /// The caller has already seen the empty state that stands for "no daemon".
     is_absent_told: bool,
     states: Vec<ResourceStatus>,
-    /// What was told and not yet taken into `states`.
+    /// Changes that were fetched but not yet applied to `states`.
     news: VecDeque<StateChange>,
 }
 
 impl Follower {
-    /// Begins with what there is; without a daemon that is nothing.
+    /// Fetches the current state, which is empty if no daemon runs.
     ///
     /// # Errors
-    /// If a daemon runs and gives no answer.
+    /// If a running daemon does not answer.
     pub fn new(session: Option<Session>) -> Result<Self, SessionError> {
         let mut new = Self {
             is_absent_told: session.is_none(),
@@ -51,7 +51,7 @@ impl Follower {
         &self.states
     }
 
-    /// Waits until one of them is in another state, new, or gone.
+    /// Blocks until a resource changes state, appears or disappears.
     pub fn wait(&mut self) {
         while self.news.is_empty() {
             let told = self.session.as_mut().map(|session| session.follow(Some(self.seen)));
@@ -60,7 +60,7 @@ impl Follower {
                     self.seen = count;
                     self.news.extend(changes);
                 }
-                // More has changed than the daemon remembers.
+                // The daemon has already dropped some of the changes.
                 Some(Ok((_, None))) if self.look().is_ok() => return,
                 _ => {
                     self.session = None;
@@ -83,7 +83,8 @@ impl Follower {
         }
     }
 
-    /// Takes the state of everything anew. Changes are counted from before: what is told twice is no change.
+    /// Fetches the full state. The change count is read first, so no change is missed; applying one twice is
+    /// harmless.
     fn look(&mut self) -> Result<(), SessionError> {
         if let Some(session) = &mut self.session {
             self.seen = session.follow(None)?.0;
@@ -92,7 +93,7 @@ impl Follower {
         Ok(())
     }
 
-    /// A daemon that ends has a successor in a moment, under the same devices; if it has none, there is nothing.
+    /// Reconnects after the daemon has exited. If no new worker appears in time, the state becomes empty.
     fn find_successor(&mut self) {
         let since = Instant::now();
         loop {

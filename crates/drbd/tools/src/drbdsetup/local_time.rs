@@ -1,8 +1,8 @@
-//! The time as `events2 --timestamps` writes it.
+//! The timestamp format of `events2 --timestamps`.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Date, time, microseconds and the zone's distance, with a blank after it: `2026-11-22T08:00:43.031885+00:00 `.
+/// The local time with microseconds, UTC offset and a trailing space: `2026-11-22T08:00:43.031885+00:00 `.
 pub fn stamp() -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let seconds = libc::time_t::try_from(now.as_secs()).unwrap_or(0);

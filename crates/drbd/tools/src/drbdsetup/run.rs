@@ -1,4 +1,4 @@
-//! Carries a call out.
+//! Executes a parsed drbdsetup command.
 
 use std::net::SocketAddr;
 
@@ -16,7 +16,7 @@ use crate::status_text::{self, Style};
 use crate::wait::{self, Awaited, WaitOptions};
 use crate::{status_json, status_shell};
 
-/// The exit status.
+/// Executes the command and returns its exit status.
 pub fn run(call: &Call) -> Result<u8, SessionError> {
     let makes = matches!(call.verb.name, "new-resource");
     let opened = if makes { Some(Session::open_or_start()?) } else { Session::open()? };
@@ -57,7 +57,7 @@ fn minor_of(word: &str) -> Option<u32> {
     crate::minor_of(word)
 }
 
-/// Without a daemon nothing is configured.
+/// Answers a command when no daemon runs, which means that nothing is configured.
 fn without_daemon(call: &Call) -> u8 {
     let first = call.arguments[0].as_str();
     match call.verb.name {
@@ -76,7 +76,7 @@ fn without_daemon(call: &Call) -> u8 {
     }
 }
 
-/// Says why nothing happens; the exit status.
+/// Prints a refusal with DRBD's error `code` and returns the exit status.
 pub fn refuse(object: &str, code: i32, detail: &str) -> u8 {
     let (text, status) = refusal::explain(object, &Refusal { code, detail: detail.into() });
     eprint!("{text}");
@@ -112,7 +112,7 @@ fn give(session: &mut Session, object: &str, command: &Command) -> Result<u8, Se
 
 fn warn_without_effect(call: &Call) {
     for setting in effective::without_effect(&call.settings) {
-        eprintln!("{}: `{} {}` is not acted on", call.arguments[0], setting.option.name, setting.value);
+        eprintln!("{}: `{} {}` is accepted but has no effect", call.arguments[0], setting.option.name, setting.value);
     }
 }
 
@@ -120,13 +120,14 @@ fn device(session: &mut Session, word: &str) -> Result<Option<(ResourceStatus, D
     minor_of(word).map_or(Ok(None), |minor| session.minor(minor))
 }
 
-/// The configuration of a minor's disk, if it has one.
+/// The configuration of a minor's disk, or `None` if it is diskless.
 fn configured_disk(session: &mut Session, minor: u32) -> Result<Option<ConfiguredDisk>, SessionError> {
     let minors = session.configurations(None)?.into_iter().flat_map(|resource| resource.minors);
     Ok(minors.filter(|found| found.minor == minor).find_map(|found| found.disk))
 }
 
-/// Writes down how large a disk in use is, for the day when it has grown while it was not (`lk_bdev_scmd`).
+/// Records the size of an attached disk, so that its meta-data can be found if it grows while detached.
+/// Upstream: `lk_bdev_scmd`.
 fn check_resize(session: &mut Session, word: &str) -> Result<u8, SessionError> {
     let Some(minor) = minor_of(word) else { return Ok(no_minor(word)) };
     if let Some(disk) = configured_disk(session, minor)? {
@@ -135,13 +136,13 @@ fn check_resize(session: &mut Session, word: &str) -> Result<u8, SessionError> {
     Ok(0)
 }
 
-/// What drbdsetup says of an answer of netlink to a question about a resource that is not there; its exit status.
+/// Prints drbd-utils' netlink error for an unknown resource, and returns the exit status.
 pub fn no_such_device() -> u8 {
     eprintln!("received netlink error reply: No such device");
     EXIT_OTHER
 }
 
-/// Prints one of the states of a device; the exit status.
+/// Prints the state of a device that `verb` asks for, and returns the exit status.
 fn print_state(verb: &str, device: &DeviceStatus) -> u8 {
     let flags = MetaFlags(device.md_flags);
     if verb == "state" {
@@ -197,7 +198,7 @@ fn sh_status(session: &mut Session, name: &str) -> Result<u8, SessionError> {
     Ok(0)
 }
 
-/// What messages call the object of a call; these name none.
+/// The name of the command's object in error messages. For some commands drbd-utils prints `??`.
 fn object(call: &Call) -> &str {
     match call.verb.name {
         "new-minor" | "disconnect" | "net-options" => "??",
@@ -205,7 +206,7 @@ fn object(call: &Call) -> &str {
     }
 }
 
-/// `[ipv4:]A.B.C.D[:PORT]` or `[ipv6:][ADDRESS][:PORT]`.
+/// Parses `[ipv4:]A.B.C.D[:PORT]` or `[ipv6:][ADDRESS][:PORT]`. The default port is 7788.
 fn address(word: &str) -> Option<SocketAddr> {
     const PORT: u16 = 7788;
     let bare = word.strip_prefix("ipv4:").or_else(|| word.strip_prefix("ipv6:")).unwrap_or(word);
@@ -215,7 +216,7 @@ fn address(word: &str) -> Option<SocketAddr> {
     })
 }
 
-/// The resource with a connection between these ends.
+/// Finds the resource whose connection has these local and peer addresses.
 fn connection(
     session: &mut Session,
     ends: [SocketAddr; 2],
@@ -227,7 +228,7 @@ fn connection(
     }))
 }
 
-/// The call as the daemon takes it; else what was printed has this exit status.
+/// Converts a call to a daemon command. The inner error is an exit status whose reason has been printed.
 fn command(session: &mut Session, call: &Call) -> Result<Result<Command, u8>, SessionError> {
     let words: Vec<&str> = call.arguments.iter().map(String::as_str).collect();
     let settings = &call.settings;

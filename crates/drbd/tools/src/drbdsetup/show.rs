@@ -1,5 +1,5 @@
-//! `show`: what the daemon is configured with, in the form of a configuration. The original shows the secret; here it is
-//! masked.
+//! `drbdsetup show`: prints the running configuration in drbd.conf syntax. Unlike drbd-utils, it masks the
+//! shared secret.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,7 @@ use crate::drbdadm::setup_option::HIDDEN;
 use crate::refusal::MINOR_INVALID;
 use crate::session::{Session, SessionError};
 
-/// Prints one resource, the resource of one minor, or `all`.
+/// Prints the configuration of one resource, of the resource that owns a minor, or of `all`.
 pub fn show(session: &mut Session, name: &str, has_defaults: bool) -> Result<u8, SessionError> {
     let minor = crate::minor_of(name);
     let mut found = session.configurations(None)?;
@@ -29,11 +29,12 @@ pub fn show(session: &mut Session, name: &str, has_defaults: bool) -> Result<u8,
     Ok(0)
 }
 
-/// One resource.
+/// Formats the configuration of one resource. With `has_defaults`, includes options that have their default
+/// value.
 pub fn text(configuration: &Configuration, has_defaults: bool) -> String {
     let mut out = Indented::default();
     out.block(&format!("resource {}", configuration.name), |out| {
-        // As the original: a resource without volumes shows none.
+        // As in drbd-utils, a resource without volumes shows no options.
         if !configuration.minors.is_empty() {
             write_options(out, Section::Options, &configuration.options, has_defaults);
         }
@@ -97,7 +98,7 @@ fn write_option(out: &mut Indented, option: &OptionDef, value: &Shown) {
     out.line(format_args!("{:<16}\t{};{comment}", option.name, value.text));
 }
 
-/// The unit in drbdsetup's word; values have their suffix for it.
+/// drbdsetup's name for a unit. Sizes are labelled as bytes, because their values carry a suffix.
 fn shown_unit(unit: &'static str) -> &'static str {
     match unit {
         "tenths of a second" => "1/10 seconds",
@@ -112,14 +113,14 @@ struct Shown {
     is_default: bool,
 }
 
-/// The field that bears an option's name; units stand behind it.
+/// Finds the serialized field for an option. A field's name may have a unit suffix, as in `timeout_ds`.
 fn field<'f>(fields: &'f serde_json::Value, option: &OptionDef) -> Option<&'f serde_json::Value> {
     let stem = option.name.replace('-', "_");
     let named = fields.as_object()?.iter().filter(|(name, _)| name.starts_with(&stem));
     named.min_by_key(|(name, _)| name.len()).map(|(_, value)| value)
 }
 
-/// An option's value as the configuration would have it; a secret is masked.
+/// Formats an option's value in drbd.conf syntax, masking a secret.
 fn shown(option: &OptionDef, value: &serde_json::Value) -> Option<Shown> {
     let shown = |text: String, is_default| Some(Shown { text, is_default });
     if option.is_secret() && value.as_str() != Some("") {

@@ -1,46 +1,44 @@
-//! The one table of drbdsetup's commands. drbdadm's commands of the same names take the same options.
+//! The table of drbdsetup's commands. drbdadm's commands of the same names accept the same options.
 
 use drbd_conf::option_help;
 use drbd_conf::options::{self, Kind, OptionDef, Section};
 
-/// One command.
+/// The syntax and description of one drbdsetup command.
 #[derive(Debug)]
 pub struct Verb {
-    /// As it is typed.
     pub name: &'static str,
-    /// What it does.
+    /// A one-line description.
     pub help: &'static str,
-    /// What follows it, in order.
+    /// The placeholders of the positional arguments, in order.
     pub arguments: &'static [&'static str],
-    /// The section whose options it takes.
+    /// The drbd.conf section whose options the command accepts.
     pub section: Option<Section>,
-    /// Its other options.
+    /// The options that exist only on the command line.
     pub extras: &'static [Extra],
-    /// What it is about without a word: `all`.
+    /// The argument is optional and defaults to `all`.
     pub may_be_all: bool,
 }
 
-/// An option that no section of drbd.conf has.
+/// A command-line option that has no counterpart in drbd.conf.
 #[derive(Clone, Copy, Debug)]
 pub struct Extra {
-    /// Without its dashes.
+    /// The long name without the leading dashes.
     pub name: &'static str,
-    /// What it takes.
+    /// The kind of value that the option takes.
     pub form: Form,
-    /// What it is for.
     pub help: &'static str,
 }
 
-/// What an option of a command takes.
+/// The kind of value that a command-line option takes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Form {
-    /// Nothing, or `yes` or `no`.
+    /// `yes`, `no`, or no value, which means `yes`.
     YesNo,
-    /// Nothing.
+    /// A flag without a value.
     Bare,
-    /// A place on the device.
+    /// A sector number, or a size with a unit.
     Sector,
-    /// Nothing, or `auto`, `always` or `never`.
+    /// `auto`, `always`, `never`, or no value, which means `always`.
     When,
 }
 
@@ -49,17 +47,16 @@ const fn extra(name: &'static str, form: Form, help: &'static str) -> Extra {
 }
 
 const SET_DEFAULTS: Extra =
-    extra("set-defaults", Form::Bare, "Give every option that is not named its default");
-const STATISTICS: Extra = extra("statistics", Form::Bare, "Show counters, too");
+    extra("set-defaults", Form::Bare, "Reset all options that are not given to their defaults");
+const STATISTICS: Extra = extra("statistics", Form::Bare, "Also show counters");
 
-/// `primary`.
 const TO_PRIMARY: &[Extra] =
     &[extra("force", Form::YesNo, "Promote even without UpToDate data, and declare the local data current")];
 const TO_DETACH: &[Extra] = &[extra("force", Form::YesNo, "Do not wait for the disk or the peer")];
 const TO_DISCONNECT: &[Extra] = &[extra("force", Form::YesNo, "Do not ask the peer")];
 const TO_CONNECT: &[Extra] = &[
-    extra("discard-my-data", Form::YesNo, "After a split brain, give up what was written on this node"),
-    extra("tentative", Form::YesNo, "Only log who would sync from whom, and leave"),
+    extra("discard-my-data", Form::YesNo, "After a split brain, discard this node's changes"),
+    extra("tentative", Form::YesNo, "Only log the direction in which a resync would run, then disconnect"),
 ];
 const TO_CHANGE: &[Extra] = &[SET_DEFAULTS];
 const TO_BEGIN_ANEW: &[Extra] =
@@ -68,16 +65,16 @@ const TO_VERIFY: &[Extra] = &[
     extra(
         "start",
         Form::Sector,
-        "Where to begin, in sectors or with a unit; else where the last one ended early",
+        "Start position, in sectors or with a unit; by default, resume an interrupted verify",
     ),
-    extra("stop", Form::Sector, "Where to end"),
+    extra("stop", Form::Sector, "Stop position, in sectors or with a unit"),
 ];
-const TO_SHOW: &[Extra] = &[extra("show-defaults", Form::Bare, "Show also options that have their default")];
+const TO_SHOW: &[Extra] = &[extra("show-defaults", Form::Bare, "Also show options that have their default value")];
 const TO_TELL_STATUS: &[Extra] = &[
-    extra("verbose", Form::Bare, "Show all of the state"),
+    extra("verbose", Form::Bare, "Show all state fields"),
     STATISTICS,
-    extra("color", Form::When, "Colours for states; without a word always"),
-    extra("json", Form::Bare, "JSON in the form of DRBD 9"),
+    extra("color", Form::When, "When to colour states; always if no value is given"),
+    extra("json", Form::Bare, "Print JSON in the format of DRBD 9"),
 ];
 const TO_TELL_EVENTS: &[Extra] = &[
     extra("timestamps", Form::Bare, "Begin each line with the time"),
@@ -89,7 +86,7 @@ const fn verb(name: &'static str, arguments: &'static [&'static str], help: &'st
     Verb { name, help, arguments, section: None, extras: &[], may_be_all: false }
 }
 
-/// A command that is about everything unless something is named.
+/// Defines a command whose argument defaults to `all`.
 const fn listing(name: &'static str, arguments: &'static [&'static str], help: &'static str) -> Verb {
     Verb { may_be_all: true, ..verb(name, arguments, help) }
 }
@@ -100,10 +97,10 @@ const DISKS: &[&str] = &["{minor}", "{lower_dev}", "{meta_data_dev}", "{meta_dat
 const MINOR: &[&str] = &["{minor}"];
 const RESOURCE: &[&str] = &["{resource}"];
 
-/// All of them, in the original's order.
+/// All commands, in the order of drbd-utils' help.
 pub static VERBS: &[Verb] = &[
-    verb("primary", MINOR, "Become primary").extras(TO_PRIMARY),
-    verb("secondary", MINOR, "Become secondary"),
+    verb("primary", MINOR, "Promote this node to Primary").extras(TO_PRIMARY),
+    verb("secondary", MINOR, "Demote this node to Secondary"),
     verb("attach", DISKS, "Attach a disk").with(Section::Disk),
     verb("disk-options", MINOR, "Change options of an attached disk").with(Section::Disk).extras(TO_CHANGE),
     verb("detach", MINOR, "Detach the disk").extras(TO_DETACH),
@@ -120,42 +117,42 @@ pub static VERBS: &[Verb] = &[
     verb("pause-sync", MINOR, "Pause a resync"),
     verb("resume-sync", MINOR, "Resume a paused resync"),
     verb("suspend-io", MINOR, "Suspend I/O"),
-    verb("resume-io", MINOR, "Resume I/O, whatever suspended it"),
-    verb("outdate", MINOR, "Declare the data of this node no longer current"),
-    verb("verify", MINOR, "Compare both disks block by block, and mark what differs").extras(TO_VERIFY),
+    verb("resume-io", MINOR, "Resume I/O, regardless of what suspended it"),
+    verb("outdate", MINOR, "Mark the local data as Outdated"),
+    verb("verify", MINOR, "Compare both disks and mark the differences as out of sync").extras(TO_VERIFY),
     verb("down", RESOURCE, "Disconnect, detach and remove a resource"),
     verb("state", MINOR, "Old name of role"),
-    verb("role", MINOR, "Print our role and the peer's"),
-    listing("sh-status", &["{resource|minor|all}"], "Print the state as variables of a shell"),
-    verb("cstate", MINOR, "Print the state of the connection"),
-    verb("dstate", MINOR, "Print the state of our disk and of the peer's"),
-    verb("show-gi", MINOR, "Print generation identifiers and what they mean"),
+    verb("role", MINOR, "Print the local and the peer's role"),
+    listing("sh-status", &["{resource|minor|all}"], "Print the state as shell variables"),
+    verb("cstate", MINOR, "Print the connection state"),
+    verb("dstate", MINOR, "Print the local and the peer's disk state"),
+    verb("show-gi", MINOR, "Print the generation identifiers with explanations"),
     verb("get-gi", MINOR, "Print generation identifiers"),
-    listing("show", &["{resource|minor|all}"], "Print the configuration in use").extras(TO_SHOW),
+    listing("show", &["{resource|minor|all}"], "Print the running configuration").extras(TO_SHOW),
     listing("status", &["{resource|all}"], "Print the state of resources").extras(TO_TELL_STATUS),
     verb("check-resize", MINOR, "Record the disk's size, to find the metadata after it grows"),
-    listing("events", &["{resource|minor|all}"], "Print what changes, in the form of 8.3"),
+    listing("events", &["{resource|minor|all}"], "Print state changes in the format of DRBD 8.3"),
     listing("events2", &["{resource|all}"], "Print the current state, then changes").extras(TO_TELL_EVENTS),
-    verb("wait-connect", MINOR, "Wait until the peer has appeared").with(Section::Startup),
+    verb("wait-connect", MINOR, "Wait for the peer to connect").with(Section::Startup),
     verb("wait-sync", MINOR, "Wait until a resync is done").with(Section::Startup),
     verb("new-resource", RESOURCE, "Create an empty resource").with(Section::Options),
-    verb("new-minor", &["{resource}", "{minor}", "{volume}"], "Make a volume"),
+    verb("new-minor", &["{resource}", "{minor}", "{volume}"], "Create a volume"),
     verb("del-minor", MINOR, "Remove a volume that has no disk"),
     verb("del-resource", RESOURCE, "Remove a resource that has no volumes"),
 ];
 
-/// What `drbdadm create-md` hands to drbdmeta.
-pub static CREATE_MD: Verb = verb("create-md", MINOR, "Write fresh meta-data").with(Section::MetaData);
+/// The options that `drbdadm create-md` passes to drbdmeta.
+pub static CREATE_MD: Verb = verb("create-md", MINOR, "Create new meta-data").with(Section::MetaData);
 
-/// The command of that name.
+/// Looks up a command by name.
 pub fn find(name: &str) -> Option<&'static Verb> {
     VERBS.iter().find(|verb| verb.name == name)
 }
 
-/// What only `attach` can say of a disk.
+/// Disk options that `attach` accepts but `disk-options` does not.
 const ONLY_TO_ATTACH: &[&str] = &["size", "max-bio-bvecs"];
 
-/// What configurations may have and no call has.
+/// An obsolete option that drbd.conf accepts but no command does.
 const ONLY_IN_CONFIGURATIONS: &str = "use-bmbv";
 
 impl Verb {
@@ -167,7 +164,7 @@ impl Verb {
         Self { extras, ..self }
     }
 
-    /// The options of drbd.conf that it takes.
+    /// The drbd.conf options that the command accepts.
     pub fn options(&self) -> impl Iterator<Item = &'static OptionDef> {
         let is_attached = self.name == "disk-options";
         let all = self.section.into_iter().flat_map(options::of_section);
@@ -178,7 +175,7 @@ impl Verb {
         })
     }
 
-    /// `USAGE:` and all words, in the original's lines.
+    /// The `USAGE:` text with all arguments and options, wrapped as in drbd-utils.
     pub fn usage(&self) -> String {
         const COLUMNS: usize = 80;
         let mut words: Vec<String> = self.arguments.iter().map(|argument| (*argument).to_owned()).collect();
@@ -216,17 +213,18 @@ mod tests {
 
     const ORIGINAL: &str = "/lib/drbd/drbdsetup-84";
 
-    /// `status --json` is ours; `connect` of 9.22 has a trial and the addresses of a second path.
+    /// Two differences are expected: `status --json` is Lockstep's addition, and `connect` has more arguments
+    /// in 9.22.
     #[test]
     fn usages_are_the_originals() {
         if !Path::new(ORIGINAL).exists() {
-            eprintln!("skip usages_are_the_originals: {ORIGINAL} is not installed (package drbd-utils)");
+            eprintln!("skip usages_match_drbd_utils: {ORIGINAL} is not installed (package drbd-utils)");
             return;
         }
         for verb in VERBS.iter().filter(|verb| verb.name != "connect") {
             let output = Command::new(ORIGINAL).args(["help", verb.name]).output().unwrap();
             let theirs = String::from_utf8(output.stdout).unwrap();
-            // The lines break where its longer name has them break.
+            // Compare words, because upstream's longer program name moves the line breaks.
             let words = |text: &str| -> Vec<String> {
                 text.split_whitespace().filter(|word| *word != "[--json]").map(str::to_owned).collect()
             };

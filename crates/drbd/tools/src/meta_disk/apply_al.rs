@@ -1,4 +1,4 @@
-//! `apply-al`: what the activity log says was hot becomes out of sync.
+//! `apply-al`: marks the activity log's hot extents as out of sync in the bitmap.
 
 use drbd_format::activity_log::{EXTENT_SECTORS, replay};
 use drbd_format::meta::{Layout, Magic, MetaFlags, SuperBlock};
@@ -7,14 +7,14 @@ use super::check_resize::{at_last_known, move_to_the_end};
 use super::create::write_activity_log;
 use super::{Failed, MetaDisk, size_text};
 
-/// Bytes of bitmap that cover an extent of the activity log.
+/// Number of bitmap bytes that cover one activity log extent.
 const EXTENT_BITMAP_BYTES: u64 = EXTENT_SECTORS / 8 / 8;
 
-/// Marks the hot extents of a crashed Primary in the bitmap, empties the activity log and says in the superblock that this is done. Clean
-/// meta-data stay as they are. Those of a disk that has grown are moved to its end first.
+/// Marks a crashed Primary's hot extents in the bitmap, clears the activity log and flags the superblock as
+/// clean. Clean meta-data is left unchanged. If the disk has grown, the meta-data is first moved to its end.
 ///
 /// # Errors
-/// There are none, or the log is damaged beyond what a crash leaves; what happened was printed.
+/// If there is no valid meta-data, or the log is more damaged than a crash can explain.
 pub fn apply_al(disk: &MetaDisk) -> Result<(), Failed> {
     if disk.existing().is_none()
         && let Some((block, old)) = at_last_known(disk, false)
@@ -25,11 +25,12 @@ pub fn apply_al(disk: &MetaDisk) -> Result<(), Failed> {
     if !block.needs_apply_al() {
         return Ok(());
     }
-    // Who was not Primary has acknowledged nothing to an application that the peer might not have.
+    // A node that was not Primary has acknowledged no write to an application that the peer might lack.
     if block.flags.has(MetaFlags::PRIMARY_IND) {
         apply(disk, &layout, &block)?;
     }
-    // The bitmap first, then the log, then the word that both are done: a crash between two of them repeats the work.
+    // Write the bitmap, then the log, then the clean flag. After a crash in between, the work is simply
+    // repeated.
     disk.sync()?;
     write_activity_log(disk, &layout)?;
     disk.sync()?;
@@ -58,7 +59,7 @@ fn apply(disk: &MetaDisk, layout: &Layout, block: &SuperBlock) -> Result<(), Fai
     Ok(())
 }
 
-/// Sets the bits of one extent; returns how many were not set before.
+/// Sets the bitmap bits of one extent, and returns how many were clear before.
 fn mark(disk: &MetaDisk, layout: &Layout, block: &SuperBlock, extent: u32) -> Result<u64, Failed> {
     let bits = block.la_size_sectors.div_ceil(8);
     let bitmap_bytes = bits.div_ceil(64).saturating_mul(8).min(layout.bm_bytes);

@@ -1,17 +1,18 @@
-//! `check-resize`: internal meta-data belong at the end of their disk, also after it has grown while nobody used it.
+//! `check-resize`: moves internal meta-data to the new end of a disk that grew while it was detached.
 
 use drbd_format::meta::{DiskSizes, Layout, Placement, SUPER_BLOCK_BYTES, SuperBlock};
 
 use super::last_known::LastKnown;
 use super::{Failed, MetaDisk};
 
-/// The bitmap is moved in pieces of this.
+/// The bitmap is copied in chunks of this size.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// Finds the meta-data where they belong, or moves them there from where they were last.
+/// Ensures that the meta-data is at its expected position, moving it from its last known position if
+/// necessary.
 ///
 /// # Errors
-/// They are at neither place, or the device failed; what happened was printed.
+/// If it is at neither position, or on an I/O error.
 pub fn check_resize(disk: &MetaDisk, force: bool) -> Result<(), Failed> {
     if let Some((block, _)) = disk.existing() {
         disk.note_last_known(&block);
@@ -28,7 +29,7 @@ pub fn check_resize(disk: &MetaDisk, force: bool) -> Result<(), Failed> {
     move_to_the_end(disk, block, &old)
 }
 
-/// Valid meta-data at the place where they were when the disk had its last known size.
+/// Looks for valid meta-data at the position that it had when the disk had its last known size.
 pub fn at_last_known(disk: &MetaDisk, force: bool) -> Option<(SuperBlock, Layout)> {
     let known = disk.minor.and_then(LastKnown::load)?;
     if disk.placement != Placement::Internal || known.bytes >= disk.bytes {
@@ -49,7 +50,7 @@ pub fn at_last_known(disk: &MetaDisk, force: bool) -> Option<(SuperBlock, Layout
     Some((block, layout))
 }
 
-/// Moves meta-data to where they belong on a disk that has grown.
+/// Moves internal meta-data from the layout `old` to the end of the grown disk.
 pub fn move_to_the_end(disk: &MetaDisk, mut block: SuperBlock, old: &Layout) -> Result<(), Failed> {
     let new =
         Layout::of(Placement::Internal, DiskSizes::of_one(disk.bytes), old.al_size()).map_err(|small| {
@@ -60,7 +61,7 @@ pub fn move_to_the_end(disk: &MetaDisk, mut block: SuperBlock, old: &Layout) -> 
     let mut log = vec![0; old.al_bytes as usize];
     disk.read_at(&mut log, old.al_offset_bytes)?;
     disk.write_at(&log, new.al_offset_bytes)?;
-    // The two places may overlap, and the new one is behind: from the end on.
+    // Copy backwards, because the new position is higher and may overlap the old one.
     let mut left = old.bm_bytes;
     while left > 0 {
         let piece = left.min(PIECE_BYTES);
@@ -76,7 +77,7 @@ pub fn move_to_the_end(disk: &MetaDisk, mut block: SuperBlock, old: &Layout) -> 
     disk.write_super_block(&block, &new)?;
     println!("Internal drbd meta data successfully moved.");
     if old.md_offset_bytes + SUPER_BLOCK_BYTES as u64 <= new.bm_offset_bytes {
-        // Two superblocks would be one too many when the disk shrinks again.
+        // Erase the old superblock, which would be found again if the disk shrank.
         disk.write_at(&[0; SUPER_BLOCK_BYTES], old.md_offset_bytes)?;
         disk.sync()?;
     }

@@ -1,4 +1,4 @@
-//! Meta-data of DRBD 0.7 or 9 where version 08 is to be: `create-md` converts them, or writes fresh ones.
+//! Detects meta-data of DRBD 0.7 or 9, which `create-md` converts to format v08 or replaces.
 //!
 //! Upstream: `check_internal_md_flavours`, `check_external_md_flavours` and `wipe_after_convert` of drbdmeta.
 
@@ -8,19 +8,19 @@ use drbd_format::meta::{Former, Layout, Placement, SUPER_BLOCK_BYTES, SuperBlock
 
 use super::{Failed, MetaDisk, is_confirmed};
 
-/// Version 07 had its superblock that far before the end, below its activity log and bitmap.
+/// Distance of format v07's superblock from the end of the disk. Its activity log and bitmap follow it.
 const FIXED_SIZE_BYTES: u64 = 128 << 20;
 
-/// What was found.
+/// Meta-data of another DRBD version found on the disk.
 #[derive(Debug)]
 pub struct Foreign {
     former: Former,
     offset_bytes: u64,
-    /// At a place where version 08 has none.
+    /// The meta-data has v07's fixed-size internal layout, at a position that v08 does not use.
     is_fixed_size: bool,
 }
 
-/// Meta-data of another version, if there are any.
+/// Looks for meta-data of another DRBD version.
 pub fn find(disk: &MetaDisk) -> Option<Foreign> {
     let at = |offset_bytes: u64| {
         let mut bytes = [0; SUPER_BLOCK_BYTES];
@@ -29,7 +29,7 @@ pub fn find(disk: &MetaDisk) -> Option<Foreign> {
     };
     let is_internal = disk.placement == Placement::Internal;
     let fixed = (disk.bytes & !4095).checked_sub(FIXED_SIZE_BYTES).filter(|_| is_internal);
-    // Above its superblock lay the activity log; that of the others is below it.
+    // In the fixed-size layout the activity log follows the superblock; in the other layouts it precedes it.
     let fixed = fixed.and_then(at).filter(|(former, _)| former.block.al_offset_sectors > 0);
     let is_fixed_size = fixed.is_some();
     let (former, offset_bytes) =
@@ -38,11 +38,11 @@ pub fn find(disk: &MetaDisk) -> Option<Foreign> {
 }
 
 impl Foreign {
-    /// Asks a person what is to become of them. Some: they are to be converted to this, which has yet to get its
-    /// positions. None: they are to be replaced.
+    /// Asks whether to convert or replace the meta-data. To convert, returns the new superblock without its
+    /// offsets; to replace, returns `None`.
     ///
     /// # Errors
-    /// Neither is wanted.
+    /// If the user declines both.
     pub fn ask(&self, disk: &MetaDisk, force: bool) -> Result<Option<SuperBlock>, Failed> {
         let version = self.former.version;
         if disk.placement == Placement::Internal {
@@ -71,7 +71,7 @@ impl Foreign {
         Err(Failed { status: 1 })
     }
 
-    /// Removes the former superblock if the new one is at another place: two would be one too many.
+    /// Erases the old superblock, unless the new one has overwritten it.
     pub fn wipe(&self, disk: &MetaDisk, layout: &Layout) -> Result<(), Failed> {
         if self.offset_bytes == layout.md_offset_bytes {
             return Ok(());

@@ -1,4 +1,4 @@
-//! `create-md`.
+//! `create-md`: writes new meta-data to a disk.
 
 use drbd_format::activity_log::Transaction;
 use drbd_format::meta::{AlSize, DiskSizes, Layout, Placement, SuperBlock, TooSmall};
@@ -7,37 +7,38 @@ use super::check_resize::{at_last_known, move_to_the_end};
 use super::conversion::{self, Foreign};
 use super::{Failed, MetaDisk, bitmap_bytes, existing_data, is_confirmed, size_text};
 
-/// Zeroes are written in pieces of this.
+/// Zeroes are written in chunks of this size.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// Writes fresh meta-data, after a person has agreed to lose what is there. Keeps the device's UUID if it had one.
-/// Those of another version are converted if the person agrees to that, and those of a disk that has grown are moved.
-/// The texts are drbdmeta's; with `era2013` those of its release of that year.
+/// Creates meta-data with the default activity log, after confirmation if that would overwrite anything.
+///
+/// An existing device UUID is kept. If the user agrees, meta-data of another version is converted and that of
+/// a grown disk is moved instead. `era2013` selects the messages of drbdmeta's 2013 release.
 ///
 /// # Errors
-/// Refused, or the device failed; what happened was printed.
+/// If the user declines, existing data would be destroyed, or on an I/O error.
 pub fn create_md(disk: &MetaDisk, force: bool, era2013: bool) -> Result<(), Failed> {
     NewMetaData { force, era2013, al: AlSize::DEFAULT, peer_max_bio_bytes: 0 }.create(disk)
 }
 
-/// How new meta-data are to be.
+/// The parameters of `create-md`.
 #[derive(Clone, Copy, Debug)]
 pub struct NewMetaData {
-    /// Without asking.
+    /// Do not ask for confirmation.
     pub force: bool,
-    /// In the words of the release of 2013.
+    /// Print the messages of drbdmeta's 2013 release.
     pub era2013: bool,
     /// Size of the activity log.
     pub al: AlSize,
-    /// Largest request the peer is assumed to take.
+    /// The largest request that the peer is assumed to accept; 0 if unknown.
     pub peer_max_bio_bytes: u32,
 }
 
 impl NewMetaData {
-    /// Writes them.
+    /// Creates the meta-data as described for [`create_md`].
     ///
     /// # Errors
-    /// Refused, or the device failed; what happened was printed.
+    /// If the user declines, existing data would be destroyed, or on an I/O error.
     pub fn create(self, disk: &MetaDisk) -> Result<(), Failed> {
         create(disk, self)
     }
@@ -78,7 +79,8 @@ fn create(disk: &MetaDisk, wanted: NewMetaData) -> Result<(), Failed> {
     }
     println!("initializing activity log");
     write_activity_log(disk, &layout)?;
-    // The release of 2013 left the bitmap as it was. A cleared one is right for both: the first handshake sets it.
+    // The 2013 release left the bitmap uninitialized. Clearing it suits both, because the first handshake
+    // sets it.
     let bitmap_bytes = bitmap_bytes(disk.data_bytes / units::SECTOR_BYTES).min(layout.bm_bytes);
     if era2013 {
         println!("NOT initialized bitmap");
@@ -89,7 +91,7 @@ fn create(disk: &MetaDisk, wanted: NewMetaData) -> Result<(), Failed> {
     if !era2013 {
         println!("Writing meta data...");
     }
-    // The superblock makes the rest valid: it is written when the rest is durable.
+    // The superblock makes the meta-data valid, so everything else must be durable first.
     disk.sync()?;
     let block = SuperBlock { peer_max_bio_bytes, ..SuperBlock::fresh(&layout, device_uuid) };
     disk.write_super_block(&block, &layout)?;
@@ -103,7 +105,7 @@ fn create(disk: &MetaDisk, wanted: NewMetaData) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Goes on with the superblock of another version; the activity log and the bitmap stay as they are.
+/// Rewrites another version's superblock in format v08. The activity log and the bitmap are not changed.
 fn convert(disk: &MetaDisk, foreign: &Foreign, block: SuperBlock, force: bool) -> Result<(), Failed> {
     let al = AlSize { stripes: block.al_stripes, stripe_size_4k: block.al_stripe_size_4k };
     let layout = new_layout(disk, al).map_err(|too_small| {
@@ -152,12 +154,12 @@ fn ask_to_overwrite(disk: &MetaDisk, former: &Layout, force: bool) -> Result<(),
 
 fn random_uuid() -> Result<u64, Failed> {
     getrandom::u64().map_err(|error| {
-        eprintln!("no random numbers: {error}");
+        eprintln!("cannot generate a device UUID: {error}");
         Failed { status: 10 }
     })
 }
 
-/// An activity log without transactions.
+/// Writes an empty activity log.
 pub fn write_activity_log(disk: &MetaDisk, layout: &Layout) -> Result<(), Failed> {
     let block = Transaction::initialized().encode();
     let blocks = layout.al_bytes / block.len() as u64;

@@ -1,4 +1,4 @@
-//! `dump-md` and `dstate`.
+//! The `dump-md` and `dstate` commands.
 
 use std::io::{self, Write};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -8,17 +8,17 @@ use drbd_format::meta::{Layout, MetaFlags, SuperBlock};
 use super::check_resize::at_last_known;
 use super::{Failed, LastKnown, MetaDisk, bitmap_bytes};
 
-/// Words of 64 bits in a line of the bitmap's dump.
+/// Number of 64-bit words per line of the bitmap dump.
 const WORDS_PER_LINE: usize = 4;
 
-/// The bitmap is read in pieces of this.
+/// The bitmap is read in chunks of this size.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// Prints the meta-data in drbdmeta's form; `command` is shown in its head. With `force` also meta-data whose
-/// activity log is not applied: what is printed cannot be restored then.
+/// Prints the meta-data in drbdmeta's text format, with `command` in the header. With `force`, unclean
+/// meta-data is dumped too, but that dump cannot be restored.
 ///
 /// # Errors
-/// There are none, or they are unclean; what happened was printed.
+/// If there is no valid meta-data, or its activity log has not been applied.
 pub fn dump_md(
     out: &mut impl Write,
     disk: &MetaDisk,
@@ -44,10 +44,10 @@ pub fn dump_md(
         .map_err(|error| disk.failed("dump-md", &error))
 }
 
-/// Prints the state of the data, as far as the meta-data tell it.
+/// Prints the disk state that the meta-data flags imply.
 ///
 /// # Errors
-/// There are none; that was printed.
+/// If there is no valid meta-data.
 pub fn dstate(disk: &MetaDisk) -> Result<(), Failed> {
     let (block, _) = disk.valid()?;
     println!("{}", data_state(block.flags));
@@ -78,8 +78,8 @@ fn write_head(out: &mut impl Write, block: &SuperBlock) -> io::Result<()> {
     writeln!(out, "# md_size_sect {}", block.md_size_sectors)
 }
 
-/// Says that the disk has grown and that what follows is from where its end was. (Upstream says 0 for two of the places
-/// where it expected something.)
+/// Notes in the dump that the disk has grown and the meta-data was read from its old position. Like upstream,
+/// prints 0 for the expected log and bitmap offsets.
 fn write_former_place(out: &mut impl Write, disk: &MetaDisk) -> io::Result<()> {
     let known = disk.minor.and_then(LastKnown::load);
     let (bytes, path) = known.map_or((0, None), |known| (known.bytes, known.path));
@@ -101,7 +101,7 @@ fn write_super_block(out: &mut impl Write, block: &SuperBlock, layout: &Layout) 
     writeln!(out, "# al_offset {}", layout.al_offset_bytes)?;
     write!(out, "# bm_offset {}\n\n", layout.bm_offset_bytes)?;
     let [current, bitmap, history0, history1] = block.uuids;
-    // Version 9 keeps flags for each peer and prints those; version 08 has none, whatever its own flags are.
+    // drbdmeta 9 prints per-peer flags here. Format v08 has none, so this is always 0.
     writeln!(
         out,
         "uuid {{\n    0x{current:016X}; 0x{bitmap:016X}; 0x{history0:016X}; 0x{history1:016X};\n    flags \
@@ -139,10 +139,11 @@ fn write_bitmap(
     write!(out, "\n}}\n# bits-set {};\n", printer.bits_set)
 }
 
-/// Prints lines of four words; two and more lines of one repeated half-word become `N times`.
+/// Prints the bitmap four words per line. Two or more lines of one repeated 32-bit value are abbreviated as
+/// `N times`.
 #[derive(Default)]
 struct BitmapPrinter {
-    /// Repeated half-word, number of lines, number of the first of them.
+    /// The current run: its repeated 32-bit value, its length in lines, and its first line number.
     run: Option<(u32, u64, u64)>,
     lines: u64,
     bits_set: u64,
@@ -186,7 +187,7 @@ impl BitmapPrinter {
     }
 }
 
-/// Every eighth line tells the position on the device first.
+/// Starts a line of the bitmap dump. Every eighth line is preceded by its position on the device.
 fn line_break(out: &mut impl Write, number: u64) -> io::Result<()> {
     const KIB_PER_LINE: u64 = 128 * 8;
     if number.is_multiple_of(8) {
@@ -195,7 +196,7 @@ fn line_break(out: &mut impl Write, number: u64) -> io::Result<()> {
     write!(out, "\n   ")
 }
 
-/// `2026-11-22 08:16:25 +0000 [1795335385]`.
+/// The current UTC time in drbdmeta's format: `2026-11-22 08:16:25 +0000 [1795335385]`.
 fn now_text() -> String {
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
     let (days, of_day) = (seconds / 86_400, seconds % 86_400);

@@ -1,13 +1,13 @@
-//! Guards what is on a device before meta-data are written to it.
+//! Detects file systems and other data that writing meta-data would destroy.
 
 use drbd_format::meta::{Layout, Placement};
 
 use super::{Failed, MetaDisk, is_confirmed};
 
-/// Bytes at the start of a device that are looked at.
+/// Number of bytes at the start of a device that are examined.
 const LOOKED_AT_BYTES: usize = 68 * 1024;
 
-/// Exit status of drbdmeta if meta-data would corrupt data.
+/// drbdmeta's exit status if the meta-data would corrupt existing data.
 const EXIT_WOULD_CORRUPT: u8 = 40;
 
 const CLEAR_FIRST: &str = "If you want me to do this, you need to zero out the first part\n\
@@ -19,16 +19,16 @@ const TRUNCATED: &str = "Device size would be truncated, which\n\
                          would corrupt data and result in\n\
                          'access beyond end of device' errors.";
 
-/// What the start of a device looks like.
+/// What the start of a device contains.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Found {
-    /// Nothing but zeroes.
+    /// Only zeroes.
     Nothing,
-    /// Nothing that is known.
+    /// Data without a known signature.
     SomeData,
-    /// A file system of a size.
+    /// A file system that occupies `bytes` bytes.
     FileSystem { name: &'static str, bytes: u64 },
-    /// Something whose size cannot be told.
+    /// A known signature whose size cannot be determined.
     Unsized { name: &'static str },
 }
 
@@ -71,7 +71,8 @@ fn recognise(data: &[u8]) -> Found {
     Found::SomeData
 }
 
-/// Looks for data that new meta-data would harm; asks where that is a guess, refuses where it is not.
+/// Checks whether new meta-data would harm existing data. Refuses if it certainly would, and asks for
+/// confirmation if it might.
 pub fn check(disk: &MetaDisk, layout: &Layout, force: bool) -> Result<(), Failed> {
     let mut data = vec![0; LOOKED_AT_BYTES.min(usize::try_from(disk.bytes).unwrap_or(usize::MAX))];
     disk.read_at(&mut data, 0)?;

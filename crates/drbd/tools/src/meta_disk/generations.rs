@@ -4,7 +4,7 @@ use drbd_format::meta::{Layout, Magic, MetaFlags, SUPER_BLOCK_BYTES, SuperBlock}
 
 use super::{Failed, MetaDisk, is_confirmed, size_text};
 
-/// The flags in the order in which they follow the identifiers.
+/// The flags in the order in which they are printed after the identifiers.
 const SHOWN_FLAGS: [MetaFlags; 7] = [
     MetaFlags::CONSISTENT,
     MetaFlags::WAS_UP_TO_DATE,
@@ -15,7 +15,7 @@ const SHOWN_FLAGS: [MetaFlags; 7] = [
     MetaFlags::CRASHED_PRIMARY,
 ];
 
-/// What is drawn around the line of `show-gi`.
+/// The legend that `show-gi` prints above the identifiers.
 const ABOVE: &str = "
        +--<  Current data generation UUID  >-
        |               +--<  Bitmap's base data generation UUID  >-
@@ -34,7 +34,7 @@ const BELOW: &str = "                                                           
 
 ";
 
-/// `CURRENT:BITMAP:HISTORY:HISTORY:` and seven flags, with a newline.
+/// Formats the output of `get-gi`: `CURRENT:BITMAP:HISTORY:HISTORY:`, seven flags and a newline.
 pub fn line(uuids: [u64; 4], flags: MetaFlags) -> String {
     let mut text: String = uuids.iter().map(|uuid| format!("{uuid:016X}:")).collect();
     let bits: Vec<_> = SHOWN_FLAGS.iter().map(|&flag| if flags.has(flag) { "1" } else { "0" }).collect();
@@ -42,7 +42,7 @@ pub fn line(uuids: [u64; 4], flags: MetaFlags) -> String {
     text + "\n"
 }
 
-/// The same with what each part means.
+/// Formats the output of `show-gi`: the identifiers and flags with a legend.
 pub fn explained(uuids: [u64; 4], flags: MetaFlags) -> String {
     let crashed = if flags.has(MetaFlags::CRASHED_PRIMARY) { "crashed " } else { "" };
     let role = if flags.has(MetaFlags::PRIMARY_IND) { "Primary" } else { "Secondary" };
@@ -67,20 +67,20 @@ fn found(disk: &MetaDisk) -> Result<(SuperBlock, Layout), Failed> {
     disk.valid()
 }
 
-/// Prints the identifiers.
+/// Prints the generation identifiers.
 ///
 /// # Errors
-/// There are none.
+/// If there is no valid meta-data.
 pub fn get_gi(disk: &MetaDisk) -> Result<(), Failed> {
     let (block, _) = found(disk)?;
     print!("{}", line(block.uuids, block.flags));
     Ok(())
 }
 
-/// Prints the identifiers and what they mean.
+/// Prints the generation identifiers with a legend, and the last agreed size.
 ///
 /// # Errors
-/// There are none.
+/// If there is no valid meta-data.
 pub fn show_gi(disk: &MetaDisk) -> Result<(), Failed> {
     let (block, _) = found(disk)?;
     print!("{}", explained(block.uuids, block.flags));
@@ -94,10 +94,10 @@ pub fn show_gi(disk: &MetaDisk) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Sets identifiers and flags after a person has agreed; a part that is empty or left out stays.
+/// Sets the identifiers and flags after confirmation. Empty or missing fields keep their value.
 ///
 /// # Errors
-/// A part is no number, there are no meta-data, or the device failed; what happened was printed.
+/// If a field is invalid, there is no valid meta-data, or on an I/O error.
 pub fn set_gi(disk: &MetaDisk, text: &str, force: bool) -> Result<(), Failed> {
     let (block, layout) = found(disk)?;
     let (uuids, flags) = parse(text, block.uuids, block.flags).map_err(|wrong| {
@@ -113,10 +113,10 @@ pub fn set_gi(disk: &MetaDisk, text: &str, force: bool) -> Result<(), Failed> {
     write(disk, &SuperBlock { uuids, flags, ..block }, &layout)
 }
 
-/// What identifiers and flags become by the text of `set-gi`.
+/// Applies the colon-separated argument of `set-gi` to the given identifiers and flags.
 ///
 /// # Errors
-/// Which part is no number.
+/// If an identifier is not hexadecimal or a flag is not 0 or 1.
 pub fn parse(text: &str, mut uuids: [u64; 4], mut flags: MetaFlags) -> Result<([u64; 4], MetaFlags), String> {
     let parts: Vec<&str> = text.split(':').collect();
     for (uuid, part) in uuids.iter_mut().zip(&parts).filter(|(_, part)| !part.is_empty()) {
@@ -132,10 +132,10 @@ pub fn parse(text: &str, mut uuids: [u64; 4], mut flags: MetaFlags) -> Result<([
     Ok((uuids, flags))
 }
 
-/// Marks the data as older than the peer's.
+/// Marks the data as Outdated.
 ///
 /// # Errors
-/// They are not even consistent (status 5), or the device failed.
+/// If the data is Inconsistent (status 5), or on an I/O error.
 pub fn outdate(disk: &MetaDisk) -> Result<(), Failed> {
     let (mut block, layout) = found(disk)?;
     if !block.flags.has(MetaFlags::CONSISTENT) {
@@ -146,10 +146,10 @@ pub fn outdate(disk: &MetaDisk) -> Result<(), Failed> {
     write(disk, &block, &layout)
 }
 
-/// Marks the data as of no value: all of them come from the peer.
+/// Marks the data as Inconsistent, so that the next connection runs a full resync from the peer.
 ///
 /// # Errors
-/// There are no meta-data, or the device failed.
+/// If there is no valid meta-data, or on an I/O error.
 pub fn invalidate(disk: &MetaDisk) -> Result<(), Failed> {
     let (mut block, layout) = found(disk)?;
     let without = block.flags.without(MetaFlags::CONSISTENT).without(MetaFlags::WAS_UP_TO_DATE);
@@ -157,10 +157,10 @@ pub fn invalidate(disk: &MetaDisk) -> Result<(), Failed> {
     write(disk, &block, &layout)
 }
 
-/// Removes the superblock after a person has agreed: then these are no meta-data any more.
+/// Erases the superblock after confirmation, which invalidates the meta-data.
 ///
 /// # Errors
-/// Nobody agreed, or the device failed.
+/// If the user declines, or on an I/O error.
 pub fn wipe_md(disk: &MetaDisk, force: bool) -> Result<(), Failed> {
     let Some((_, layout)) = disk.existing() else {
         eprintln!("There appears to be no drbd meta data to wipe out?");
@@ -180,20 +180,20 @@ pub fn wipe_md(disk: &MetaDisk, force: bool) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Prints the device's UUID.
+/// Prints the device UUID.
 ///
 /// # Errors
-/// There are no meta-data.
+/// If there is no valid meta-data.
 pub fn read_dev_uuid(disk: &MetaDisk) -> Result<(), Failed> {
     let (block, _) = found(disk)?;
     println!("{:016X}", block.device_uuid);
     Ok(())
 }
 
-/// Sets the device's UUID.
+/// Sets the device UUID from hexadecimal `text`.
 ///
 /// # Errors
-/// It is no number, there are no meta-data, or the device failed; what happened was printed.
+/// If `text` is invalid, there is no valid meta-data, or on an I/O error.
 pub fn write_dev_uuid(disk: &MetaDisk, text: &str) -> Result<(), Failed> {
     let digits = text.strip_prefix("0x").unwrap_or(text);
     let device_uuid = u64::from_str_radix(digits, 16).map_err(|_| {
@@ -205,7 +205,7 @@ pub fn write_dev_uuid(disk: &MetaDisk, text: &str) -> Result<(), Failed> {
 }
 
 fn write(disk: &MetaDisk, block: &SuperBlock, layout: &Layout) -> Result<(), Failed> {
-    // Unclean meta-data stay so: the magic number says it, too.
+    // Unclean meta-data stays unclean: its magic number is written back unchanged.
     debug_assert!(matches!(block.magic, Magic::V08 | Magic::V84_UNCLEAN));
     disk.write_super_block(block, layout)
 }
@@ -216,7 +216,7 @@ mod tests {
 
     use super::{explained, line, parse};
 
-    /// As drbdmeta 9.22 prints them.
+    /// The expected texts were captured from drbdmeta 9.22.
     #[test]
     fn flags_in_words() {
         for (flags, expected) in [

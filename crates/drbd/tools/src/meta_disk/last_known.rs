@@ -1,7 +1,8 @@
-//! Where a minor's internal meta-data were last: without it nobody finds them after the disk has grown while it was not
-//! in use.
+//! Records the last known size of a minor's disk, so that internal meta-data can be found after the disk has
+//! grown while detached.
 //!
-//! Upstream: `struct bdev_info`, `lk_bdev_save`, `lk_bdev_load`, `lk_bdev_delete`; /var/lib/drbd/drbd-minor-N.lkbd.
+//! Upstream: `struct bdev_info`, `lk_bdev_save`, `lk_bdev_load`, `lk_bdev_delete`;
+//! /var/lib/drbd/drbd-minor-N.lkbd.
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
@@ -11,17 +12,17 @@ use drbd_format::meta::{Placement, SUPER_BLOCK_BYTES, SuperBlock};
 
 use super::system_text;
 
-/// Where drbdmeta keeps the files.
+/// The directory of the .lkbd files, shared with drbd-utils.
 const DIRECTORY: &str = "/var/lib/drbd";
 
-/// What was last known of the disk of a minor.
+/// The contents of a minor's .lkbd file: the last known properties of its disk.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct LastKnown {
-    /// Its size.
+    /// The disk's size.
     pub bytes: u64,
-    /// Its path, if it was written down whole.
+    /// The disk's path, unless the file was truncated before it.
     pub path: Option<PathBuf>,
-    /// The device's UUID; 0: not known.
+    /// The device UUID, or 0 if unknown.
     pub device_uuid: u64,
 }
 
@@ -30,7 +31,8 @@ fn path_of(minor: u32) -> PathBuf {
 }
 
 impl LastKnown {
-    /// `BYTES TAB PATH`, and in a second line the UUID; what is cut off counts as far as it is there.
+    /// Parses `BYTES<tab>PATH` and an optional second line with the UUID. A truncated file yields the fields
+    /// that are present.
     pub fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let mut words = lines.next()?.split_whitespace();
@@ -41,7 +43,7 @@ impl LastKnown {
         Some(Self { bytes, path, device_uuid })
     }
 
-    /// As drbdmeta writes it.
+    /// Formats the file's contents as drbdmeta does.
     pub fn text(&self) -> String {
         let path = self.path.as_deref().map_or_else(String::new, |path| path.display().to_string());
         let mut text = format!("{}\t{path}\n", self.bytes);
@@ -51,7 +53,7 @@ impl LastKnown {
         text
     }
 
-    /// What is known of a minor.
+    /// Reads a minor's file. Returns `None` if it is missing or malformed.
     pub fn load(minor: u32) -> Option<Self> {
         let path = path_of(minor);
         let text = std::fs::read_to_string(&path).ok()?;
@@ -62,7 +64,7 @@ impl LastKnown {
         known
     }
 
-    /// Writes it down. That it cannot be is said and no reason to fail.
+    /// Writes a minor's file. A failure is only reported on stderr.
     pub fn save(&self, minor: u32) {
         let path = path_of(minor);
         let written =
@@ -75,7 +77,7 @@ impl LastKnown {
         }
     }
 
-    /// Forgets a minor's: its meta-data are gone, or are not internal.
+    /// Removes a minor's file, because its meta-data was wiped or is not internal.
     pub fn forget(minor: u32) {
         let path = path_of(minor);
         match std::fs::remove_file(&path) {
@@ -86,7 +88,7 @@ impl LastKnown {
         }
     }
 
-    /// The same for a disk that is in use.
+    /// Records the size and UUID of an attached disk, without opening it exclusively.
     pub fn note_in_use(minor: u32, disk: &Path, placement: Placement) {
         if placement != Placement::Internal {
             return Self::forget(minor);

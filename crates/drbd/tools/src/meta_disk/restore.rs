@@ -1,5 +1,5 @@
-//! `restore-md` and `verify-dump`: meta-data from the text that `dump-md` prints. Nothing is written before all of it was
-//! understood.
+//! `restore-md` and `verify-dump`, which read the text that `dump-md` prints. Nothing is written until the
+//! whole dump has been parsed.
 
 mod tokens;
 
@@ -10,26 +10,26 @@ use drbd_format::meta::{AlSize, BYTES_PER_BIT, DiskSizes, Layout, Magic, MetaFla
 use super::{Failed, MetaDisk, bitmap_bytes, existing_data, is_confirmed};
 use tokens::{Token, Tokens};
 
-/// Words are written in pieces of this.
+/// The bitmap is written in chunks of this many 64-bit words.
 const PIECE_WORDS: usize = 1 << 17;
 
-/// Longest text that is read: the dump of a bitmap without any repetition, of 16 TiB.
+/// Longest dump that is read: enough for an incompressible bitmap of a 16 TiB device.
 const TEXT_BYTES_MAX: u64 = 2 << 30;
 
-/// What a dump says.
+/// A parsed meta-data dump.
 #[derive(Debug)]
 pub struct Dump {
     block: SuperBlock,
     layout: Layout,
-    /// Runs of one word.
+    /// The bitmap as runs of (repeat count, word).
     bitmap: Vec<(u64, u64)>,
     is_too_long: bool,
 }
 
-/// Checks that a dump could be restored to a disk like this.
+/// Checks that a dump could be restored to `disk`.
 ///
 /// # Errors
-/// It could not; where and why was printed.
+/// If the dump is invalid; the position and reason are printed.
 pub fn verify_dump(disk: &MetaDisk, source: &mut dyn Read) -> Result<(), Failed> {
     let dump = understood(disk, &text_of(source)?)?;
     if dump.is_too_long {
@@ -39,10 +39,10 @@ pub fn verify_dump(disk: &MetaDisk, source: &mut dyn Read) -> Result<(), Failed>
     Ok(())
 }
 
-/// Writes what a dump says, after a person has agreed to lose what is there.
+/// Restores meta-data from a dump, after confirmation if valid meta-data exists.
 ///
 /// # Errors
-/// Nobody agreed, the dump is none, or the device failed; what happened was printed.
+/// If the user declines, the dump is invalid, or on an I/O error.
 pub fn restore_md(
     disk: &MetaDisk,
     source: &mut dyn Read,
@@ -73,7 +73,7 @@ pub fn restore_md(
 fn text_of(source: &mut dyn Read) -> Result<String, Failed> {
     let mut bytes = Vec::new();
     source.take(TEXT_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| {
-        eprintln!("the dump cannot be read: {}", super::system_text(&error));
+        eprintln!("cannot read the dump: {}", super::system_text(&error));
         Failed { status: 20 }
     })?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
@@ -89,10 +89,10 @@ fn understood(disk: &MetaDisk, text: &str) -> Result<Dump, Failed> {
 }
 
 impl Dump {
-    /// Reads a dump for a disk; `notes` gets what a person should know of it.
+    /// Parses a dump for `disk`. Warnings are written to `notes`.
     ///
     /// # Errors
-    /// What is wrong with it, and where.
+    /// If the dump is malformed or does not fit the disk.
     pub fn parse(disk: &MetaDisk, text: &str, notes: &mut dyn Write) -> Result<Self, String> {
         let tokens = &mut Tokens::new(text);
         tokens.word("version")?;
@@ -152,13 +152,13 @@ impl Dump {
 fn layout(disk: &MetaDisk, al: AlSize) -> Result<Layout, String> {
     if al.is_too_small() || al.is_too_large() {
         let (found, min, max) = (al.blocks(), AlSize::BLOCKS_MIN, AlSize::BLOCKS_MAX);
-        return Err(format!("al-stripes x al-stripe-size-4k: {found} blocks; {min} to {max} can be"));
+        return Err(format!("al-stripes x al-stripe-size-4k: {found} blocks; must be {min} to {max}"));
     }
     let sizes = DiskSizes { data_bytes: disk.data_bytes, meta_bytes: disk.bytes };
     Layout::of(disk.placement, sizes, al).map_err(|small| format!("{}: {small}", disk.path.display()))
 }
 
-/// The words of the bitmap as runs, and whether there are more than `words_max`.
+/// Parses the bitmap into runs, truncated to `words_max` words. Also returns whether it was truncated.
 fn read_bitmap(tokens: &mut Tokens<'_>, words_max: u64) -> Result<(Vec<(u64, u64)>, bool), String> {
     const WHAT: &str = "repeat count, 16-digit hex number, or closing brace (})";
     tokens.word("bm")?;
@@ -199,7 +199,7 @@ impl Dump {
         let mut offset = self.layout.bm_offset_bytes;
         let mut piece = Vec::new();
         let mut put = |piece: &mut Vec<u8>| {
-            // The rest of the last block is zero.
+            // Pad the last sector with zeroes.
             piece.resize(piece.len().next_multiple_of(units::SECTOR_BYTES as usize), 0);
             disk.write_at(piece, offset)?;
             offset += piece.len() as u64;

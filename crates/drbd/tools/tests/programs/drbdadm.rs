@@ -1,4 +1,4 @@
-//! drbdadm as a program, against a control server that plays the daemon.
+//! Runs the drbdadm executable against a fake daemon.
 
 use std::path::{Path, PathBuf};
 
@@ -26,7 +26,7 @@ fn up_makes_attaches_and_connects_and_skips_what_is_there() {
     };
     let commands = place.with_daemon(nothing, || {
         let (status, _, stderr) = place.run(&["up", "r0"]);
-        assert_eq!((status, stderr.as_str()), (0, "r0: `unplug-watermark 130` is not acted on\n"));
+        assert_eq!((status, stderr.as_str()), (0, "r0: `unplug-watermark 130` is accepted but has no effect\n"));
     });
     assert_eq!(names(&commands), ["new-resource", "new-minor", "attach", "connect"]);
     let Command::Attach { minor: 7, options, .. } = &commands[2] else { panic!("{commands:?}") };
@@ -34,7 +34,7 @@ fn up_makes_attaches_and_connects_and_skips_what_is_there() {
     let Command::Connect { options, peer, .. } = &commands[3] else { panic!("{commands:?}") };
     assert_eq!((options.ping_int_s, peer.port()), (3, 7789));
 
-    // What is there already is left alone, and changed where it differs.
+    // `up` leaves existing objects alone, and `adjust` changes only what differs.
     let (net_asked, disk_asked) = (options.clone(), disk_options_of(&commands[2]));
     let configuration = |net: NetOptions, disk: DiskOptions, path: PathBuf| Configuration {
         name: "r0".into(),
@@ -75,7 +75,7 @@ fn up_makes_attaches_and_connects_and_skips_what_is_there() {
         };
         let commands = place.with_daemon(all, || {
             let (status, _, stderr) = place.run(&[verb, "all"]);
-            // The device that is to be attached is in use, as far as this daemon says.
+            // The fake daemon keeps reporting the device as attached, so the new attach fails.
             assert!(status == 0 || is_elsewhere, "{stderr}");
         });
         if !is_elsewhere {
@@ -99,7 +99,8 @@ fn refusals_have_the_originals_words_and_statuses() {
         (-12, "secondary", "7: State change failed: (-12) Device is held open by someone\n", 11),
         (127, "detach", "7: Failure: (127) Device minor not allocated\n", 10),
     ] {
-        // One server for each: a child that another test is just forking may hold a listener that was closed.
+        // Use a new socket each time: a child that another test is forking may still hold the closed
+        // listener.
         let place = Place::new();
         place.with_daemon(
             |_| Response::Refused(Refusal { code, detail: String::new() }),
@@ -170,10 +171,10 @@ fn what_the_configuration_does_not_have_is_said() {
     assert!(status == 10 && stderr.contains("IP 192.0.2.77 not found on this host"), "{stderr}");
     let section = text.lines().find(|line| line.starts_with("  on ")).unwrap();
     let node = section.split_whitespace().nth(1).unwrap();
-    std::fs::write(place.path("drbd.conf"), text.replace(&format!("on {node} "), "on somebody ")).unwrap();
+    std::fs::write(place.path("drbd.conf"), text.replace(&format!("on {node} "), "on other ")).unwrap();
     let (status, _, stderr) = place.run(&["up", "r0"]);
     assert_eq!(status, 1);
-    assert!(stderr.ends_with("It is defined for elsewhere, somebody.\n"), "{stderr}");
+    assert!(stderr.ends_with("It is defined for elsewhere, other.\n"), "{stderr}");
 }
 
 #[test]
@@ -195,7 +196,7 @@ fn a_handler_gets_what_the_original_gives_it_and_its_exit_code_is_kept() {
     assert_eq!((status, stdout), (7, expected));
     let (status, stdout, _) = place.run(&["fence-peer", "r0"]);
     assert_eq!((status, stdout.as_str()), (0, "DRBD_MINOR=7\n"));
-    // What the configuration does not have is done at once.
+    // A handler that is not configured succeeds immediately.
     assert_eq!(place.run(&["pri-lost", "r0/0"]).0, 0);
     let (status, _, stderr) = place.run(&["pri-lost", "minor-8"]);
     assert_eq!(status, 1, "{stderr}");
@@ -248,7 +249,7 @@ fn adjust_lets_go_what_is_not_in_the_configuration_and_moves_what_is_elsewhere()
         assert_eq!(place.run(&["adjust", "r0"]).0, 0);
     });
     assert_eq!(names(&commands), expected);
-    // Disks and connections can be left as they are.
+    // `--skip-disk` and `--skip-net` omit the respective steps.
     let commands = place.with_daemon(daemon, || {
         let (status, stdout, _) = place.run(&["--skip-disk", "adjust-with-progress", "r0"]);
         let shown = "[\n     adjust res: r0\n    prepare net: r0\n     adjust net: r0\n]\n";

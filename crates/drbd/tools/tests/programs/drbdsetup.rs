@@ -1,5 +1,5 @@
-//! drbdsetup as a program, against a control server that plays the daemon, and what the original printed in the same
-//! states (tests/status/README.md).
+//! Runs the drbdsetup executable against a fake daemon, and compares its output with that of drbd-utils in
+//! the same states (tests/status/README.md).
 
 use std::path::Path;
 
@@ -110,7 +110,7 @@ fn states_are_printed_as_the_original_prints_them() {
     assert_eq!(checked, 31);
 }
 
-/// What drbdsetup-84 said where nothing is configured.
+/// The expected texts were captured from drbdsetup-84 with nothing configured.
 #[test]
 fn what_is_not_there_is_said_as_the_original_says_it() {
     let addresses = ["ipv4:172.16.16.104:7788", "ipv4:172.16.16.105:7788"];
@@ -150,7 +150,7 @@ fn what_is_not_there_is_said_as_the_original_says_it() {
         }
         assert_eq!(place.setup(&["events2", "--now"]), (0, "exists -\n".into(), String::new()));
     };
-    // The same with a daemon that has nothing, and without one.
+    // The output is the same without a daemon and with an empty one.
     let place = Place::new();
     check(&place);
     let refused = |code: i32, detail: &str| Response::Refused(Refusal { code, detail: detail.into() });
@@ -216,7 +216,7 @@ fn changes_are_told_as_the_daemon_tells_them() {
     let gone = StateChange { resource: "r0".into(), status: None };
     let answer = |command: &Command| match command {
         Command::Status { .. } => Response::Status(vec![state("standalone")]),
-        // A state that was known already, and one that is new.
+        // The first change repeats the known state; the second is new.
         Command::Follow { seen: Some(0) } => {
             let changes = [Role::Secondary, Role::Primary].map(changed).to_vec();
             Response::Changes { count: 2, changes: Some(changes) }

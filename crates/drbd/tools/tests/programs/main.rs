@@ -1,4 +1,4 @@
-//! drbdadm and drbdsetup as programs.
+//! Tests of the drbdadm and drbdsetup executables.
 
 mod drbdadm;
 mod drbdsetup;

@@ -1,4 +1,4 @@
-//! Where the programs run: a directory, and a control server that plays the daemon.
+//! Test fixture: a runtime directory with a configuration, and a fake daemon on its control socket.
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -20,13 +20,13 @@ fn program(name: &str) -> Process {
 /// Exit status, stdout and stderr.
 pub type Printed = (i32, String, String);
 
-/// A run directory with a configuration.
+/// A temporary runtime directory that contains a configuration and a disk image.
 pub struct Place {
     directory: tempfile::TempDir,
 }
 
 impl Place {
-    /// A run directory, and a configuration of r0 between this machine and another, both on loopback.
+    /// Creates the directory, with a resource r0 between this host and another, both on loopback.
     pub fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         std::fs::create_dir(directory.path().join("drbd")).unwrap();
@@ -48,17 +48,17 @@ impl Place {
         self.directory.path().join(name)
     }
 
-    /// drbdadm with this configuration.
+    /// Runs drbdadm with the fixture's configuration.
     pub fn run(&self, words: &[&str]) -> Printed {
         self.printed(program("drbdadm").arg("-c").arg(self.path("drbd.conf")).args(words))
     }
 
-    /// drbdsetup.
+    /// Runs drbdsetup.
     pub fn setup(&self, words: &[&str]) -> Printed {
         self.printed(program("drbdsetup").args(words))
     }
 
-    /// The first lines that drbdsetup prints; then it is ended.
+    /// Runs drbdsetup until it has printed `count` lines, then kills it.
     pub fn first_lines(&self, words: &[&str], count: usize) -> Vec<String> {
         let mut process = program("drbdsetup");
         process.args(words).env("LOCKSTEP_RUN", self.directory.path()).stdout(Stdio::piped());
@@ -77,7 +77,8 @@ impl Place {
         (status.code().unwrap(), text(stdout), text(stderr))
     }
 
-    /// Runs `test` while a daemon answers as `answer` says; returns the commands it got, but for questions of state.
+    /// Runs `test` while a fake daemon replies with `answer`. Returns the commands that it received, except
+    /// for queries.
     pub fn with_daemon(
         &self,
         answer: impl Fn(&Command) -> Response + Send + Sync,
@@ -111,12 +112,12 @@ impl Place {
     }
 }
 
-/// Nothing to say.
+/// A successful reply without warnings.
 pub fn done() -> Response {
     Response::Done { warnings: Vec::new() }
 }
 
-/// r0 with one volume in a resync.
+/// The status of a resource r0 whose only volume is the source of a resync.
 pub fn connected() -> ResourceStatus {
     let address = |text: &str| text.parse::<SocketAddr>().unwrap();
     ResourceStatus {

@@ -1,4 +1,4 @@
-//! Until when an example serves.
+//! Waiting for the signal that stops an example.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -11,7 +11,7 @@ pub fn wait_readable(fd: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Readable once SIGTERM or SIGINT came.
+/// Returns a descriptor that becomes readable on SIGTERM or SIGINT.
 pub fn stop_on_signals() -> io::Result<OwnedFd> {
     let (end, other) = std::os::unix::net::UnixStream::pair()?;
     for signal in [signal_hook::consts::SIGTERM, signal_hook::consts::SIGINT] {

@@ -1,4 +1,4 @@
-//! What a successor must know of a mounted file, as bytes that a holder keeps.
+//! The hand-over record from which the next worker resumes a mounted FUSE file.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -18,7 +18,7 @@ use crate::inflight::InFlight;
 const MAGIC: [u8; 4] = *b"LSff";
 const VERSION: u16 = 1;
 
-/// Followed by the directory and the name.
+/// The fixed part of the record. The mount point and the file name follow it.
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct Head {
@@ -53,7 +53,7 @@ pub(super) fn encode(file: &FuseFile) -> Vec<u8> {
 
 pub(super) fn decode(fd: OwnedFd, kept: &[u8]) -> io::Result<FuseFile> {
     let bad =
-        |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("kept state of a FUSE file: {what}"));
+        |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("hand-over record of a FUSE file: {what}"));
     let (head, names) = Head::read_from_prefix(kept).map_err(|_| bad("too short"))?;
     if head.magic != MAGIC {
         return Err(bad("wrong magic"));
@@ -63,7 +63,7 @@ pub(super) fn decode(fd: OwnedFd, kept: &[u8]) -> io::Result<FuseFile> {
     }
     let directory_bytes = head.directory_bytes.get() as usize;
     if directory_bytes.checked_add(head.name_bytes.get() as usize) != Some(names.len()) {
-        return Err(bad("names do not fill it"));
+        return Err(bad("the name lengths do not match the record's length"));
     }
     let (directory, name) = names.split_at(directory_bytes);
     let agreed = Agreed {

@@ -1,4 +1,5 @@
-//! What worker and holder say to each other: one packet each way, descriptors beside it.
+//! The protocol between worker and supervisor: one `SOCK_SEQPACKET` message per request and reply, with
+//! descriptors passed as `SCM_RIGHTS`.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -18,7 +19,7 @@ const NAME_BYTES_MAX: usize = 255;
 const DATA_BYTES_MAX: usize = 64 << 10;
 pub(super) const FDS_MAX: usize = 16;
 
-/// Followed by the name and the data.
+/// The fixed part of a message. The record's name and data follow it.
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct Head {
@@ -29,26 +30,26 @@ struct Head {
     name_bytes: U32,
 }
 
-/// What a message is; numbers of a later version stay what they are.
+/// The message type. Not an enum, so that types from a later version can still be decoded and refused.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Kind(u16);
 
 impl Kind {
-    /// Worker: keep this.
+    /// Request: store this record.
     pub(super) const STORE: Self = Self(1);
-    /// Worker: close this.
+    /// Request: remove the named record.
     pub(super) const FORGET: Self = Self(2);
-    /// Worker: give number `index`.
+    /// Request: return the record at position `index`.
     pub(super) const FETCH: Self = Self(3);
-    /// Worker: told to stop, it goes on.
+    /// Request: the worker keeps running despite a stop signal.
     pub(super) const STAY: Self = Self(4);
-    /// Holder: done.
+    /// Reply: the request succeeded.
     pub(super) const DONE: Self = Self(128);
-    /// Holder: this is number `index`.
+    /// Reply: the record at position `index`.
     pub(super) const KEPT: Self = Self(129);
-    /// Holder: there is no number `index`.
+    /// Reply: there is no record at position `index`.
     pub(super) const END: Self = Self(130);
-    /// Holder: no, and why (text in `data`).
+    /// Reply: the request failed, for the reason given in `data`.
     pub(super) const REFUSED: Self = Self(131);
 }
 
@@ -61,7 +62,7 @@ pub(super) struct Message<'a> {
 }
 
 fn bad(what: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("holder message: {what}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("invalid supervisor message: {what}"))
 }
 
 impl<'a> Message<'a> {
@@ -71,7 +72,7 @@ impl<'a> Message<'a> {
             version: U16::new(VERSION),
             kind: U16::new(self.kind.0),
             index: U32::new(self.index),
-            // Bounded by `send`.
+            // `send` has checked the length.
             name_bytes: U32::new(self.name.len() as u32),
         };
         [head.as_bytes(), self.name.as_bytes(), self.data].concat()
@@ -83,36 +84,36 @@ impl<'a> Message<'a> {
             return Err(bad("wrong magic".into()));
         }
         if head.version.get() != VERSION {
-            return Err(bad(format!("version {}, only {VERSION} is spoken", head.version)));
+            return Err(bad(format!("version {}, only {VERSION} is supported", head.version)));
         }
         let (name, data) = rest
             .split_at_checked(head.name_bytes.get() as usize)
-            .ok_or_else(|| bad("name cut off".into()))?;
+            .ok_or_else(|| bad("truncated name".into()))?;
         let name = std::str::from_utf8(name).map_err(|_| bad("name is not UTF-8".into()))?;
         if name.len() > NAME_BYTES_MAX || data.len() > DATA_BYTES_MAX {
-            return Err(bad("beyond the limits".into()));
+            return Err(bad("name or data too long".into()));
         }
         Ok(Self { kind: Kind(head.kind.get()), index: head.index.get(), name, data })
     }
 
-    /// The error that an answer stands for which is not the one hoped for.
+    /// Converts a refusal or an unexpected reply to an error.
     pub(super) fn refusal(&self) -> io::Error {
         if self.kind == Kind::REFUSED {
             let why = String::from_utf8_lossy(self.data);
-            return io::Error::new(io::ErrorKind::InvalidInput, format!("the holder refuses: {why}"));
+            return io::Error::new(io::ErrorKind::InvalidInput, format!("the supervisor refused the request: {why}"));
         }
-        bad(format!("unexpected answer {}", self.kind.0))
+        bad(format!("unexpected reply type {}", self.kind.0))
     }
 }
 
-/// Sends one packet, waiting where the socket does.
+/// Sends one message. Blocks if the socket is blocking.
 ///
 /// # Errors
-/// `InvalidInput` beyond the limits; from sendmsg(2).
+/// `InvalidInput` if the name, data or descriptors exceed the limits; otherwise from sendmsg(2).
 pub(super) fn send(socket: &OwnedFd, message: &Message<'_>, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     if message.name.len() > NAME_BYTES_MAX || message.data.len() > DATA_BYTES_MAX || fds.len() > FDS_MAX {
         let what = format!(
-            "keeping `{}`: at most {NAME_BYTES_MAX} bytes of name, {DATA_BYTES_MAX} of data, {FDS_MAX} descriptors",
+            "cannot store `{}`: at most {NAME_BYTES_MAX} bytes of name, {DATA_BYTES_MAX} of data, {FDS_MAX} descriptors",
             message.name
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
@@ -129,10 +130,11 @@ pub(super) fn send(socket: &OwnedFd, message: &Message<'_>, fds: &[BorrowedFd<'_
     Ok(())
 }
 
-/// Receives one packet into `bytes` and gives its descriptors. An empty packet is the end of the connection.
+/// Receives one message into `bytes` and returns its descriptors.
 ///
 /// # Errors
-/// `UnexpectedEof` at the end; `InvalidData` for a packet or descriptors cut off; from recvmsg(2).
+/// `UnexpectedEof` if the other side has closed the socket; `InvalidData` if the message or its descriptors
+/// were truncated; otherwise from recvmsg(2).
 pub(super) fn receive(socket: &OwnedFd, bytes: &mut Vec<u8>) -> io::Result<Vec<OwnedFd>> {
     bytes.clear();
     bytes.resize(size_of::<Head>() + NAME_BYTES_MAX + DATA_BYTES_MAX, 0);
@@ -152,7 +154,7 @@ pub(super) fn receive(socket: &OwnedFd, bytes: &mut Vec<u8>) -> io::Result<Vec<O
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     if received.flags.intersects(ReturnFlags::TRUNC | ReturnFlags::CTRUNC) {
-        return Err(bad("cut off".into()));
+        return Err(bad("truncated".into()));
     }
     bytes.truncate(received.bytes);
     Ok(fds)
@@ -166,7 +168,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_message_comes_back(kind in any::<u16>(), index in any::<u32>(), name in "[a-z0/.-]{0,255}",
+        fn any_message_round_trips(kind in any::<u16>(), index in any::<u32>(), name in "[a-z0/.-]{0,255}",
                                   data in proptest::collection::vec(any::<u8>(), 0..300)) {
             let message = Message { kind: Kind(kind), index, name: &name, data: &data };
             let bytes = message.encode();

@@ -1,4 +1,5 @@
-//! What mount helpers share: starting a daemon under a holder, and passing its FUSE session on to a successor.
+//! Code shared by the mount helpers: starting a supervised daemon, and handing its FUSE session over to the
+//! next worker.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
@@ -21,13 +22,14 @@ pub const SYSTEM_ERROR: u8 = 2;
 /// Exit status of mount(8): mount failure.
 pub const FAILED: u8 = 32;
 
-/// What a worker says when the file system is mounted; anything else is why it is not.
+/// The line that a worker prints once the file system is mounted. Any other line without [`WAITING_PREFIX`]
+/// is an error message.
 pub const READY: &str = "ready";
 
-/// Prefix of a line that says what a worker is waiting for.
+/// Prefix of a progress line that names what the worker is waiting for.
 pub const WAITS: &str = "waits: ";
 
-/// Counts what the kernel asks of a mount.
+/// Counters of the FUSE requests and bytes that a mount has served.
 #[derive(Debug, Default)]
 pub struct Traffic {
     requests: AtomicU64,
@@ -36,7 +38,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Counts one request.
+    /// Adds one request, and its size if it is a read or a write.
     pub fn count(&self, operation: &Operation<'_>) {
         self.requests.fetch_add(1, Relaxed);
         match operation {
@@ -46,12 +48,12 @@ impl Traffic {
         }
     }
 
-    /// Requests so far.
+    /// Number of requests counted so far.
     pub fn requests(&self) -> u64 {
         self.requests.load(Relaxed)
     }
 
-    /// The mount as `lockstep status` shows it, with these counters.
+    /// Describes the mount and these counters for `lockstep status`.
     pub fn subject(&self, directory: &Path, fs_type: &str, source: &str) -> Subject {
         let mut subject =
             Subject::new(Kind::Filesystem, directory.to_string_lossy(), format!("{fs_type} {source}"));
@@ -64,28 +66,28 @@ impl Traffic {
     }
 }
 
-/// Writes a line to the mount helper, if that still listens.
+/// Sends one line to the mount helper through standard output. Does nothing if the helper has exited.
 pub fn say(what: &str) {
     let _ = writeln!(io::stdout(), "{}", what.replace('\n', " "));
 }
 
 /// The exit status and message for a daemon that cannot be started.
 pub fn not_started(why: io::Error) -> (u8, String) {
-    (SYSTEM_ERROR, format!("the daemon does not start: {why}"))
+    (SYSTEM_ERROR, format!("cannot start the daemon: {why}"))
 }
 
-/// The command that runs this program as a mount's daemon.
+/// Builds the command that runs this executable as a mount's daemon.
 ///
-/// Where systemd has Lockstep's units, the daemon gets a scope of its own: in the caller's login session or service it
-/// would be killed with that, under its mount. `lockstep-mounts.service` unmounts it at shutdown.
+/// If systemd has Lockstep's units, the daemon gets its own scope. In the caller's login session or service
+/// it would be killed along with it, while still mounted. `lockstep-mounts.service` unmounts it at shutdown.
 ///
 /// # Errors
-/// This program's path is not known.
+/// If the path of this executable cannot be determined.
 pub fn daemon_command(directory: &Path) -> io::Result<Command> {
     let program = std::env::current_exe()?;
     let mut start = Command::new("systemctl");
     start.args(["start", "--no-block", "--no-ask-password", "--job-mode=fail", "lockstep-mounts.service"]);
-    // sd_booted(3). With LOCKSTEP_RUN the daemon is not the system's.
+    // The test of sd_booted(3). With `LOCKSTEP_RUN` set, the daemon is not part of the system installation.
     let is_managed = Path::new("/run/systemd/system").is_dir()
         && std::env::var_os("LOCKSTEP_RUN").is_none()
         && start.output().is_ok_and(|output| output.status.success());
@@ -100,17 +102,17 @@ pub fn daemon_command(directory: &Path) -> io::Result<Command> {
     Ok(command)
 }
 
-/// Starts a daemon and waits until it says [`READY`]; `waits` is told what it is waiting for.
+/// Starts a daemon and waits until it prints [`READY`]. Its progress lines are passed to `on_waiting`.
 ///
 /// # Errors
-/// An exit status of mount(8) and the reason.
+/// An exit status for mount(8), and the reason.
 pub fn launch(mut command: Command, waits: impl Fn(&str)) -> Result<(), (u8, String)> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    // In a session of its own, signals from the terminal do not reach it.
+    // In its own session, the daemon gets no signals from the terminal.
     // SAFETY: setsid(2) is safe between fork and exec.
     unsafe { command.pre_exec(|| rustix::process::setsid().map(drop).map_err(Into::into)) };
     let mut daemon = command.spawn().map_err(not_started)?;
-    for line in BufReader::new(daemon.stdout.take().expect("it is piped")).lines() {
+    for line in BufReader::new(daemon.stdout.take().expect("stdout is piped")).lines() {
         let said = line.map_err(not_started)?;
         match said.strip_prefix(WAITS) {
             Some(what) => waits(what),
@@ -118,22 +120,22 @@ pub fn launch(mut command: Command, waits: impl Fn(&str)) -> Result<(), (u8, Str
             None => return Err((FAILED, said)),
         }
     }
-    Err((FAILED, "the daemon ended without a word".to_owned()))
+    Err((FAILED, "the daemon exited without reporting a result; see its log".to_owned()))
 }
 
-/// The holder's exit status for the outcome of [`supervise`](super::supervise).
+/// The supervisor's exit status for the outcome of [`supervise`](super::supervise).
 pub fn exit_code(outcome: Result<Ended, Lost>) -> ExitCode {
     match outcome {
         Ok(Ended::Stopped) => ExitCode::SUCCESS,
         Ok(Ended::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(FAILED)),
         Err(lost) => {
-            tracing::error!(error = %lost, "the file system has lost its daemon");
+            tracing::error!(error = %lost, "cannot keep the mount's daemon running; unmount and mount again");
             ExitCode::from(SYSTEM_ERROR)
         }
     }
 }
 
-/// What INIT agreed on.
+/// The parameters negotiated by FUSE `INIT`, as stored in the hand-over record.
 #[derive(Deserialize, Serialize)]
 struct Session {
     minor: u32,
@@ -141,16 +143,16 @@ struct Session {
     max_write_bytes: u32,
 }
 
-/// The data to store beside a server's descriptors.
+/// Serializes the negotiated FUSE parameters, to be stored with the server's descriptors.
 pub fn session_data(server: &Server) -> Vec<u8> {
     let Agreed { minor, flags, max_write_bytes } = server.agreed();
-    serde_json::to_vec(&Session { minor, flags: flags.0, max_write_bytes }).expect("three numbers")
+    serde_json::to_vec(&Session { minor, flags: flags.0, max_write_bytes }).expect("integers always serialize")
 }
 
-/// Resumes a session that was stored with [`session_data`].
+/// Resumes a FUSE session that was stored with [`session_data`].
 ///
 /// # Errors
-/// As [`Server::resume`]; `InvalidData` for other data.
+/// `InvalidData` if the record is malformed; otherwise as [`Server::resume`].
 pub fn resume_session(kept: Kept) -> io::Result<Server> {
     let Session { minor, flags, max_write_bytes } = serde_json::from_slice(&kept.data)?;
     Server::resume(kept.fds, Agreed { minor, flags: InitFlags(flags), max_write_bytes })

@@ -1,4 +1,4 @@
-//! The holder's own program: start the worker, keep what it hands over, start it again when it dies.
+//! The supervisor's main loop: starts the worker, stores its records, and restarts it when it crashes.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -21,85 +21,85 @@ use super::{ENVIRONMENT, EXIT_RESTART};
 
 const KEPT_MAX: usize = 1024;
 
-/// A worker that ran for so long died of something new: its deaths are counted from the start.
+/// If a worker ran for this long, its crash resets the count of consecutive crashes.
 const STEADY: Duration = Duration::from_secs(10);
 
-/// Deaths in quick succession after which the holder gives up.
+/// Number of consecutive early crashes after which the supervisor gives up.
 const QUICK_DEATHS_MAX: u32 = 10;
 
-/// `PIDFD_THREAD`: tells of the end of a process's first thread, whatever the others do (Linux 6.9).
+/// `PIDFD_THREAD` (Linux 6.9): the pidfd reports the exit of the main thread, even if other threads remain.
 const THREAD: PidfdFlags = PidfdFlags::from_bits_retain(0x80);
 
-/// From the end of a worker's first thread to that of all others.
+/// How long the other threads get to exit after the worker's main thread, before they count as stuck.
 const LAST_BREATH: Duration = Duration::from_secs(1);
 
 const LOOK_INTERVAL: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 
 const DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// What a panic ends a Rust program with.
+/// The exit status of a Rust program that panicked.
 const EXIT_PANIC: i32 = 101;
 
-/// How the worker ended of its own accord or as it was told to.
+/// How the worker terminated without crashing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Ended {
-    /// With this exit status.
+    /// The worker exited with this status.
     Exited(i32),
-    /// By the signal that was passed on to it, or by another one after it.
+    /// The worker was killed by a signal after a stop was requested.
     Stopped,
 }
 
-/// What is done about a dead worker of which a thread is stuck in the kernel.
+/// What to do when a crashed worker has a thread stuck in the kernel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Stuck {
-    /// No successor runs beside it: its last write may be on its way.
+    /// Wait for the thread before starting a new worker, because its last write may still be in flight.
     Wait,
-    /// The successor starts, and frees that thread by answering what it waits for.
+    /// Start the new worker now. It frees the thread by answering the request that the thread waits for.
     GoOn,
-    /// The same, if the thread is still stuck after this time.
+    /// Start the new worker if the thread is still stuck after this time.
     GoOnAfter(Duration),
 }
 
-/// Why there is no worker any more although there should be. What was kept is closed.
+/// Why the supervisor could not keep a worker running. All stored descriptors have been closed.
 #[derive(Debug, Error)]
 pub enum Lost {
-    /// It did not start.
-    #[error("start `{program}`")]
+    /// The worker could not be started.
+    #[error("cannot start `{program}`: {source}")]
     Start {
-        /// The worker's program.
         program: PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
-    /// It died again and again.
+    /// The worker crashed repeatedly.
     #[error("`{program}` died {deaths} times, each within {} s of its start, last by {last}", STEADY.as_secs())]
     Dying {
-        /// The worker's program.
         program: PathBuf,
-        /// How often.
         deaths: u32,
-        /// How in the end.
+        /// The exit status of the last crash.
         last: ExitStatus,
     },
-    /// The holder itself cannot go on.
-    #[error("holder")]
+    /// One of the supervisor's own system calls failed.
+    #[error("the supervisor failed: {0}")]
     Holder(#[from] io::Error),
 }
 
-/// What the holder keeps: data and descriptors by name.
+/// The hand-over records: data and descriptors by name.
 type Store = BTreeMap<String, (Vec<u8>, Vec<OwnedFd>)>;
 
-/// Runs `program` with `arguments` until it ends in an orderly way: it exits (with any status but that of a panic or a restart), or it ends
-/// after SIGTERM or SIGINT, which are passed on, unless it has said that it stays. When it dies otherwise it is started again, at once the first time and
-/// then with growing delays. The program is looked up each time, so a replaced file is what runs next.
+/// Runs `program` with `arguments`, restarting it after each crash, until it terminates normally.
 ///
-/// `stuck` is asked, with the names under which something is kept, if a dead worker does not come to its end.
+/// Termination is normal if the worker exits with any status other than those of a panic and a requested
+/// restart, or dies after SIGTERM or SIGINT. These signals are forwarded to it; the worker can cancel their
+/// effect. The first restart is immediate, and later ones are delayed increasingly. Each start opens
+/// `program` anew, so a replaced executable takes effect.
 ///
-/// To be called from a process that starts no other children.
+/// If a crashed worker does not exit completely, `stuck` is called with the names of the stored records to
+/// choose a policy.
+///
+/// The calling process must not start other children.
 ///
 /// # Errors
-/// See `Lost`.
+/// If the worker cannot be started or keeps crashing.
 pub fn supervise(
     program: &Path,
     arguments: &[OsString],
@@ -134,7 +134,7 @@ pub fn supervise(
     }
 }
 
-/// None after the first death, then 100 ms, doubled each time.
+/// The delay before a restart: none after the first crash, then 100 ms, doubling up to [`DELAY_MAX`].
 fn delay_after(deaths: u32) -> Duration {
     if deaths <= 1 {
         Duration::ZERO
@@ -147,14 +147,15 @@ fn spawn(program: &Path, arguments: &[OsString]) -> io::Result<(Child, OwnedFd)>
     let (ours, theirs) =
         rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
     rustix::io::ioctl_fionbio(&ours, true)?;
-    // Inherited by the child only: no other thread of this process starts children.
+    // Only this child inherits the descriptor, because no other thread of this process starts children.
     rustix::io::fcntl_setfd(&theirs, FdFlags::empty())?;
     let child =
         Command::new(program).args(arguments).env(ENVIRONMENT, theirs.as_raw_fd().to_string()).spawn()?;
     Ok((child, ours))
 }
 
-/// Serves the worker until it is dead, and takes what it had sent before that.
+/// Serves the worker's requests and forwards signals until it dies. Requests sent before its death are still
+/// processed.
 fn attend(
     child: &mut Child,
     socket: &OwnedFd,
@@ -163,7 +164,7 @@ fn attend(
     stuck: &dyn Fn(&[&str]) -> Stuck,
 ) -> io::Result<ExitStatus> {
     let pid = Pid::from_child(child);
-    // An older kernel tells only of the end of all threads, so the first one is looked at from time to time.
+    // Older kernels report only the exit of all threads, so the main thread's state is polled.
     let (death, interval) = match rustix::process::pidfd_open(pid, THREAD) {
         Ok(death) => (death, None),
         Err(_) => (rustix::process::pidfd_open(pid, PidfdFlags::empty())?, Some(&LOOK_INTERVAL)),
@@ -178,7 +179,7 @@ fn attend(
         rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, interval))?;
         let died = !fds[0].revents().is_empty() || interval.is_some() && is_zombie(child);
         for signal in signals.taken()? {
-            // A worker that is dead already is found below.
+            // If the worker is already dead, that is detected below.
             let _ = rustix::process::pidfd_send_signal(&death, signal);
         }
         while connected {
@@ -194,13 +195,14 @@ fn attend(
     }
 }
 
-/// Whether the first thread of `child` has ended.
+/// Whether the main thread of `child` has exited.
 fn is_zombie(child: &Child) -> bool {
     let stat: String = std::fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('Z'))
 }
 
-/// Waits for the end of a worker whose first thread is gone. Another one may be in the kernel and wait for an answer that only the worker could give.
+/// Waits for a worker whose main thread has exited. Another of its threads may be stuck in the kernel,
+/// waiting for a reply that only the worker could send.
 fn end_of(child: &mut Child, stuck: impl FnOnce() -> Stuck) -> io::Result<ExitStatus> {
     if let Some(status) = end_within(child, LAST_BREATH)? {
         return Ok(status);
@@ -224,10 +226,10 @@ fn end_within(child: &mut Child, patience: Duration) -> io::Result<Option<ExitSt
     Ok(None)
 }
 
-/// Takes one message and answers it.
+/// Receives one request and replies to it.
 ///
 /// # Errors
-/// `WouldBlock` where there is none; anything else ends the connection.
+/// `WouldBlock` if no request is pending. Any other error ends the connection.
 fn answer_one(socket: &OwnedFd, store: &mut Store, told_to_stop: &mut bool) -> io::Result<()> {
     let mut bytes = Vec::new();
     let fds = message::receive(socket, &mut bytes)?;
@@ -238,7 +240,7 @@ fn answer_one(socket: &OwnedFd, store: &mut Store, told_to_stop: &mut bool) -> i
     };
     match asked.kind {
         Kind::STORE if store.len() >= KEPT_MAX && !store.contains_key(asked.name) => {
-            let why = format!("{KEPT_MAX} names are kept already");
+            let why = format!("{KEPT_MAX} records are already stored");
             message::send(socket, &plain(Kind::REFUSED, why.as_bytes()), &[])
         }
         Kind::STORE => {
@@ -261,12 +263,12 @@ fn answer_one(socket: &OwnedFd, store: &mut Store, told_to_stop: &mut bool) -> i
             }
             None => message::send(socket, &plain(Kind::END, &[]), &[]),
         },
-        _ => message::send(socket, &plain(Kind::REFUSED, b"unknown kind of message"), &[]),
+        _ => message::send(socket, &plain(Kind::REFUSED, b"unknown message type"), &[]),
     }
 }
 
-/// Block devices stay low, everything else goes high: should the holder be killed, what serves a block device is let go
-/// before the device (see `fuse::Device`).
+/// Moves every descriptor except those of block devices to a high number. If the supervisor is killed, the
+/// FUSE session behind a block device is then released before the device itself (see `fuse::Device`).
 fn numbered(fd: OwnedFd) -> OwnedFd {
     let is_block = rustix::fs::fstat(&fd).is_ok_and(|stat| {
         rustix::fs::FileType::from_raw_mode(stat.st_mode) == rustix::fs::FileType::BlockDevice
@@ -274,7 +276,7 @@ fn numbered(fd: OwnedFd) -> OwnedFd {
     if is_block { fd } else { fuse::raise(fd) }
 }
 
-/// SIGTERM and SIGINT, each as a socket that becomes readable.
+/// Receives SIGTERM and SIGINT through sockets that can be polled.
 struct Signals {
     of: [(Signal, UnixStream); 2],
     told_to_stop: bool,
@@ -295,7 +297,7 @@ impl Signals {
         self.of.iter().map(|(_, end)| PollFd::new(end, PollFlags::IN))
     }
 
-    /// The signals that came since the last call.
+    /// Returns the signals received since the last call.
     fn taken(&mut self) -> io::Result<Vec<Signal>> {
         let mut taken = Vec::new();
         for (signal, end) in &mut self.of {
@@ -309,7 +311,7 @@ impl Signals {
         Ok(taken)
     }
 
-    /// Waits for `delay`; true when told to stop meanwhile.
+    /// Sleeps for `delay`. Returns true if a stop signal interrupted it.
     fn wait(&mut self, delay: Duration) -> io::Result<bool> {
         let timeout = Timespec { tv_sec: delay.as_secs() as i64, tv_nsec: i64::from(delay.subsec_nanos()) };
         let mut fds: Vec<_> = self.poll_fds().collect();

@@ -1,4 +1,4 @@
-//! Fixed-size records in shared memory, which a successor finds as its predecessor left them.
+//! A table of fixed-size records in shared memory, which survives a worker crash.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -16,14 +16,16 @@ const CAPACITY_MIN: usize = 1024;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Slot(usize);
 
-/// Records of `WORDS` words in a memfd. The first word of a record is never 0: it is written last, so a process that is killed
-/// leaves each record complete or absent. Only doubling and halving the table take system calls.
+/// A table of records of `WORDS` words each, stored in a memfd that the supervisor can keep.
+///
+/// The first word of a record is never 0 and is written last, so a killed process leaves each record either
+/// complete or absent. Only growing and shrinking the table need system calls.
 #[derive(Debug)]
 pub struct Table<const WORDS: usize> {
     file: File,
     base: *mut [AtomicU64; WORDS],
     capacity: usize,
-    /// No slot from here on is used.
+    /// One past the highest slot in use.
     end: usize,
     /// Unused slots below `end`. The lowest is reused first, which lets the table shrink.
     free: BTreeSet<usize>,
@@ -35,7 +37,7 @@ unsafe impl<const WORDS: usize> Send for Table<WORDS> {}
 impl<const WORDS: usize> Table<WORDS> {
     const RECORD_BYTES: usize = size_of::<[AtomicU64; WORDS]>();
 
-    /// An empty table; `name` shows in /proc.
+    /// Creates an empty table. `name` appears in /proc/PID/fd.
     ///
     /// # Errors
     /// From memfd_create(2) and mmap(2).
@@ -43,7 +45,7 @@ impl<const WORDS: usize> Table<WORDS> {
         Self::inherit(memfd_create(name, MemfdFlags::CLOEXEC)?)
     }
 
-    /// The table that a dead predecessor had behind this descriptor.
+    /// Maps the table that a previous worker left in `fd`.
     ///
     /// # Errors
     /// From ftruncate(2) and mmap(2).
@@ -74,17 +76,17 @@ impl<const WORDS: usize> Table<WORDS> {
         self.file.set_len(new as u64)
     }
 
-    /// All records.
+    /// Iterates over the records in use, in slot order.
     pub fn iter(&self) -> impl Iterator<Item = (Slot, [u64; WORDS])> {
         (0..self.end).map(|at| (Slot(at), self.get(Slot(at)))).filter(|(_, record)| record[0] != 0)
     }
 
-    /// One record.
+    /// Reads the record in `slot`. Its first word is 0 if the slot is unused.
     pub fn get(&self, slot: Slot) -> [u64; WORDS] {
         self.records()[slot.0].each_ref().map(|word| word.load(Acquire))
     }
 
-    /// Adds a record.
+    /// Stores a record in the lowest free slot. Its first word must not be 0.
     ///
     /// # Panics
     /// If memory is exhausted.
@@ -101,12 +103,12 @@ impl<const WORDS: usize> Table<WORDS> {
         Slot(at)
     }
 
-    /// Changes one word of a record.
+    /// Atomically changes one word of a record.
     pub fn set(&mut self, slot: Slot, word: usize, value: u64) {
         self.records()[slot.0][word].store(value, Release);
     }
 
-    /// Removes a record.
+    /// Frees a slot, and shrinks the table if less than a quarter of it is needed.
     pub fn remove(&mut self, slot: Slot) {
         self.set(slot, 0, 0);
         self.free.insert(slot.0);

@@ -1,4 +1,4 @@
-//! `linux/loop.h`, and the two calls of `linux/fs.h` that a release needs.
+//! The ioctls of linux/loop.h, and the two of linux/fs.h that get and set the read-only flag.
 
 use std::fs::File;
 use std::io;
@@ -60,7 +60,7 @@ fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-/// Number of a device that is not bound now.
+/// Returns the number of a currently unbound loop device.
 pub(super) fn free_device(control: &File) -> io::Result<u32> {
     // SAFETY: LOOP_CTL_GET_FREE takes no argument.
     checked(unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE) }).map(i32::unsigned_abs)
@@ -71,7 +71,7 @@ pub(super) fn configure(device: &File, config: &LoopConfig) -> io::Result<()> {
     checked(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, config) }).map(drop)
 }
 
-/// ENXIO where the device is not bound.
+/// Reads the device's binding. Fails with `ENXIO` if it is not bound.
 pub(super) fn status(device: &File) -> io::Result<LoopInfo> {
     let mut info = LoopInfo::new_zeroed();
     // SAFETY: LOOP_GET_STATUS64 writes one loop_info64, which has the kernel's layout; every bit pattern is valid.

@@ -1,4 +1,4 @@
-//! What a successor must know of a bound loop device, as bytes that a holder keeps.
+//! The hand-over record from which the next worker resumes a bound loop device.
 
 use std::ffi::OsString;
 use std::io;
@@ -11,7 +11,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 const MAGIC: [u8; 4] = *b"LSlo";
 const VERSION: u16 = 1;
 
-/// Followed by the node's path.
+/// The fixed part of the record. The node's path follows it.
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct Head {
@@ -28,7 +28,7 @@ pub(super) fn encode(number: u32, node: &Path) -> Vec<u8> {
 }
 
 pub(super) fn decode(kept: &[u8]) -> io::Result<(u32, PathBuf)> {
-    let bad = |what: String| io::Error::new(io::ErrorKind::InvalidData, format!("kept state: {what}"));
+    let bad = |what: String| io::Error::new(io::ErrorKind::InvalidData, format!("hand-over record: {what}"));
     let (head, node) = Head::read_from_prefix(kept).map_err(|_| bad("too short".into()))?;
     if head.magic != MAGIC {
         return Err(bad("wrong magic".into()));

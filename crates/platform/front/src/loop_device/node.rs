@@ -1,4 +1,4 @@
-//! Device nodes that replace each other without a moment in which the name does not exist.
+//! Creates and replaces device nodes atomically, so that the name always exists.
 
 use std::ffi::OsString;
 use std::fs::Permissions;
@@ -9,18 +9,18 @@ use rustix::fs::{CWD, FileType, Mode};
 
 use super::{LoopError, failed};
 
-/// No driver can have this number, so opening such a node fails with ENXIO.
+/// A device number that no driver can have, so opening a node with it fails with `ENXIO`.
 const NO_DEVICE: u64 = 0;
 
-/// Mode and group of a disk's node by udev's default rules.
+/// The mode and group that udev's default rules give to a disk's node.
 const MODE: u32 = 0o660;
 const GROUP: &str = "disk";
 
-/// Puts a block device node at `node` that cannot be opened, in place of another block device's node if there is one. Without
-/// it, a program that writes to the name would create a plain file.
+/// Creates a placeholder block device node that cannot be opened, replacing any block device node at `node`.
+/// Without it, a program that writes to the name would create a regular file.
 ///
 /// # Errors
-/// `Taken` where something else has the name; from mknod(2) and rename(2).
+/// `NodeOccupied` if something else has the name; otherwise from mknod(2) and rename(2).
 pub fn reserve_node(node: &Path) -> Result<(), LoopError> {
     let staged = Staged::beside(node)?;
     staged.make(NO_DEVICE)?;
@@ -33,11 +33,11 @@ pub fn is_reserved_node(node: &Path) -> bool {
         .is_ok_and(|found| found.file_type().is_block_device() && found.rdev() == NO_DEVICE)
 }
 
-/// A node under a hidden name, removed again unless it was renamed.
+/// A device node under a hidden temporary name. It is removed on drop unless it was renamed.
 pub(super) struct Staged(PathBuf);
 
 impl Staged {
-    /// For a node that is to become `node`.
+    /// Chooses a temporary name next to `node`, after checking that `node` may be replaced.
     pub(super) fn beside(node: &Path) -> Result<Self, LoopError> {
         if node.symlink_metadata().is_ok_and(|found| !found.file_type().is_block_device()) {
             return Err(LoopError::Taken { node: node.to_owned() });
@@ -56,14 +56,14 @@ impl Staged {
         drop(std::fs::remove_file(&self.0));
         rustix::fs::mknodat(CWD, &self.0, FileType::BlockDevice, Mode::RUSR | Mode::WUSR, device)
             .map_err(|e| failed("make the device node", &self.0)(e.into()))?;
-        // Without the group, or the right to change it, the node keeps its owner's.
+        // If the group does not exist or chown is not permitted, the node keeps its creator's group.
         drop(std::os::unix::fs::chown(&self.0, None, disk_group()));
         std::fs::set_permissions(&self.0, Permissions::from_mode(MODE))
             .map_err(failed("set the mode of", &self.0))
     }
 
     pub(super) fn rename_to(&self, node: &Path) -> Result<(), LoopError> {
-        std::fs::rename(&self.0, node).map_err(failed("name the device", node))
+        std::fs::rename(&self.0, node).map_err(failed("rename the device node to", node))
     }
 }
 
@@ -73,7 +73,8 @@ impl Drop for Staged {
     }
 }
 
-/// From the local file only: a failover must not wait for a directory service.
+/// The id of the `disk` group. Reads /etc/group directly, because a failover must not wait for a directory
+/// service.
 fn disk_group() -> Option<u32> {
     let groups: Vec<u8> = std::fs::read("/etc/group").ok()?;
     String::from_utf8_lossy(&groups).lines().find_map(|line| {

@@ -1,4 +1,4 @@
-//! The other end: a server's export as a disk.
+//! An NBD client that presents an export as a `block::Device`.
 
 use std::io::{self, IoSlice, Read};
 use std::os::unix::net::UnixStream;
@@ -19,36 +19,37 @@ use super::proto::{
     command, info, option, reply,
 };
 
-/// Requests on their way at most, each on a connection of its own.
+/// Maximum number of concurrent requests. Each uses its own connection.
 const CONNECTIONS_MAX: usize = 16;
 
-/// Answers to the one option, and the bytes of each: more than a server has to say of an export.
+/// Limits on the number and size of the replies to `NBD_OPT_GO`, well above what a server needs.
 const ANSWERS_MAX: usize = 16;
 const ANSWER_BYTES_MAX: u32 = 16 << 10;
 
-/// A request can be as long as 32 bits say, in whole blocks.
+/// The largest TRIM request: a whole number of blocks that fits the 32-bit length field.
 const DISCARD_BYTES_MAX: u64 = 1 << 30;
 
-/// Attempts at one request, and the pause between them: a server that is replaced fails the first, and takes the next when it is
-/// there again.
+/// Number of attempts per request, and the pause between them. They bridge the restart of the server's
+/// worker.
 const ATTEMPTS_MAX: usize = 250;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The export without a name on a unix socket. Who asks waits; a request whose connection breaks is sent again on another one.
+/// A blocking client for the default export on a Unix socket. If a connection breaks, its request is resent
+/// on a new one.
 #[derive(Debug)]
 pub struct NbdDisk {
     path: PathBuf,
     size_bytes: AtomicU64,
-    /// Requests begin and end at multiples of it.
+    /// The alignment that the server requires of requests.
     block_bytes: u64,
-    /// One for each request that can be on its way; connected when it is needed.
+    /// The pool of idle connections. `None` is a slot that connects on first use.
     connections: Mutex<Vec<Option<UnixStream>>>,
     returned: Condvar,
-    /// Held by who writes parts of blocks, and writes the rest of them as it was.
+    /// Serializes the read-modify-write cycles of unaligned writes.
     parts: Mutex<()>,
 }
 
-/// What there is to know of an export.
+/// The properties of an export, as reported in the handshake.
 struct Found {
     size_bytes: u64,
     block_bytes: u64,
@@ -80,10 +81,10 @@ fn connect(path: &Path) -> io::Result<(UnixStream, Found)> {
     let mut socket = UnixStream::connect(path)?;
     let greeting: Greeting = read(&mut socket)?;
     if greeting.init_magic.get() != INIT_MAGIC || greeting.option_magic.get() != OPTION_MAGIC {
-        return Err(wrong("does not greet as one"));
+        return Err(wrong("sent an invalid greeting"));
     }
     let flags = u32::from(greeting.flags.get() & (FLAG_FIXED_NEWSTYLE | FLAG_NO_ZEROES));
-    // The empty name, and no wishes.
+    // Request the export with the empty name, and no optional information.
     let asked = [0; 6];
     let head = OptionHead {
         magic: OPTION_MAGIC.into(),
@@ -101,33 +102,33 @@ fn read_answers(socket: &mut UnixStream) -> io::Result<Found> {
         let answer: OptionReply = read(socket)?;
         let length = answer.length.get();
         if answer.magic.get() != OPTION_REPLY_MAGIC || length > ANSWER_BYTES_MAX {
-            return Err(wrong("answers no option"));
+            return Err(wrong("sent an invalid option reply"));
         }
         let mut data = vec![0; length as usize];
         socket.read_exact(&mut data)?;
         match answer.kind.get() {
             reply::ACK if found.size_bytes > 0 => return Ok(found),
             reply::INFO if data.starts_with(&info::EXPORT.to_be_bytes()) => {
-                let about = InfoExport::read_from_bytes(&data).map_err(|_| wrong("says no size"))?;
+                let about = InfoExport::read_from_bytes(&data).map_err(|_| wrong("sent an invalid export size"))?;
                 found.size_bytes = about.size_bytes.get();
             }
             reply::INFO if data.starts_with(&info::BLOCK_SIZE.to_be_bytes()) => {
-                let about = InfoBlockSize::read_from_bytes(&data).map_err(|_| wrong("says no block size"))?;
+                let about = InfoBlockSize::read_from_bytes(&data).map_err(|_| wrong("sent an invalid block size"))?;
                 found.block_bytes = u64::from(about.minimum.get()).max(SECTOR_BYTES);
             }
             reply::INFO => {}
-            _ => return Err(wrong("has no export without a name")),
+            _ => return Err(wrong("has no default export")),
         }
     }
-    Err(wrong("has too much to say"))
+    Err(wrong("sent too many option replies"))
 }
 
-/// Sends a request and waits for its answer: 0, or an error's number.
+/// Sends a request and waits for its reply. Returns the NBD error number, which is 0 on success.
 fn exchange(socket: &mut UnixStream, head: &RequestHead, from: &[u8], into: &mut [u8]) -> io::Result<u32> {
     send(socket, head.as_bytes(), from)?;
     let answer: SimpleReply = read(socket)?;
     if answer.magic.get() != SIMPLE_REPLY_MAGIC || answer.cookie != head.cookie {
-        return Err(wrong("answers something else"));
+        return Err(wrong("sent a reply that does not match the request"));
     }
     if answer.error.get() == 0 {
         socket.read_exact(into)?;
@@ -136,10 +137,11 @@ fn exchange(socket: &mut UnixStream, head: &RequestHead, from: &[u8], into: &mut
 }
 
 impl NbdDisk {
-    /// Connects. When this returns, what clients had asked for that are gone is done, if the server is one of ours.
+    /// Connects to the server. If it is Lockstep's, all requests of disconnected clients have completed when
+    /// this returns.
     ///
     /// # Errors
-    /// Nobody listens there, or it is no NBD server.
+    /// If no NBD server listens at `path`.
     pub fn open(path: &Path) -> io::Result<Self> {
         let (socket, Found { size_bytes, block_bytes }) = connect(path)?;
         let mut connections: Vec<_> = (1..CONNECTIONS_MAX).map(|_| None).collect();
@@ -168,7 +170,7 @@ impl NbdDisk {
             .returned
             .wait_while(connections, |connections| connections.is_empty())
             .unwrap_or_else(PoisonError::into_inner);
-        // The last one returned, which is connected if any is.
+        // Take the most recently returned slot, which is the most likely to be connected.
         let mut connection = connections.pop().flatten();
         drop(connections);
         let outcome = self.try_on(&mut connection, &head, from, into);
@@ -195,7 +197,7 @@ impl NbdDisk {
             match answered {
                 Ok(0) => return Ok(()),
                 Ok(error) => return Err(io::Error::from_raw_os_error(error.cast_signed())),
-                // Nobody will answer there any more.
+                // The listening socket is gone, so retrying is pointless.
                 Err(why)
                     if matches!(why.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound) =>
                 {
@@ -208,7 +210,7 @@ impl NbdDisk {
         Err(last)
     }
 
-    /// Where the blocks begin and end that have these bytes.
+    /// The offset and length of the block-aligned range that covers the given bytes.
     fn blocks_around(&self, offset: u64, len: usize) -> (u64, usize) {
         let start = offset - offset % self.block_bytes;
         (start, ((offset + len as u64).next_multiple_of(self.block_bytes) - start) as usize)
@@ -239,7 +241,7 @@ impl block::Device for NbdDisk {
     }
 
     fn measure(&self) -> io::Result<u64> {
-        // A server says it when somebody comes.
+        // The server reports its size only in the handshake.
         let (_, Found { size_bytes, .. }) = connect(&self.path)?;
         self.size_bytes.store(size_bytes, Relaxed);
         Ok(size_bytes)

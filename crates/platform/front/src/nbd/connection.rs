@@ -1,4 +1,4 @@
-//! One client: what it sends, what it is owed, and how much of both there may be.
+//! One NBD client connection: parses commands, queues replies, and limits the memory that both use.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -21,27 +21,27 @@ use super::{Export, PAYLOAD_BYTES_MAX};
 use crate::extent::{Access, BadExtent, sectors};
 use crate::request::Op;
 
-/// Commands of one client on their way at most; it is not listened to beyond that.
+/// Maximum number of commands in flight per client. At the limit, its socket is not read.
 const COMMANDS_MAX: usize = 128;
 
-/// Bytes that one client may make wait: payloads and read buffers on their way, and answers it does not fetch.
+/// Maximum bytes that one client may tie up in payloads, read buffers and unsent replies.
 const BYTES_MAX: usize = 16 << 20;
 
-/// A WRITE too long to be carried out is read and thrown away up to here; beyond it the client is dropped.
+/// The payload of a refused WRITE is read and discarded up to this size. A larger one closes the connection.
 const REFUSED_PAYLOAD_BYTES_MAX: u32 = 32 << 20;
 
-/// Socket reads of one turn, so that no client keeps the others waiting.
+/// Maximum number of socket reads per poll, so that one client cannot starve the others.
 const TURN_READS_MAX: usize = 32;
 
 pub(super) type Cookie = [u8; 8];
 
-/// A command that is for the device.
+/// A validated command to be passed to the device.
 #[derive(Debug)]
 pub(super) struct Command {
     pub(super) cookie: Cookie,
     pub(super) op: Op,
     pub(super) payload: Option<Buffer>,
-    /// Forced unit access for what has no such flag below: a flush follows before the answer.
+    /// Emulates FUA for TRIM and WRITE_ZEROES by flushing before the reply.
     pub(super) flush_after: bool,
 }
 
@@ -49,16 +49,16 @@ pub(super) struct Command {
 enum Phase {
     Handshake(Handshake),
     Transmission,
-    /// Nothing more is read; what is on its way is still answered.
+    /// No more commands are read, but those in flight are still answered.
     Closing,
 }
 
-/// A WRITE whose payload is on its way in.
+/// A WRITE whose payload is still being received.
 #[derive(Debug)]
 enum Incoming {
-    /// To be carried out when complete.
+    /// An accepted write, which is submitted once `buffer` is full.
     Payload { command: Command, buffer: Buffer, have: usize },
-    /// To be answered with the error when so many more bytes were read and thrown away.
+    /// A refused write, which is answered with `error` after `left` more bytes have been discarded.
     Refused { cookie: Cookie, error: NbdError, left: usize },
 }
 
@@ -75,7 +75,7 @@ pub(super) struct Connection {
     command_bytes: usize,
 }
 
-/// What to wait for on a connection's socket.
+/// The readiness events to watch a connection's socket for.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct Interest {
     pub(super) readable: bool,
@@ -83,7 +83,7 @@ pub(super) struct Interest {
 }
 
 impl Connection {
-    /// Greets the client.
+    /// Creates a connection and queues the server's greeting.
     pub(super) fn new(socket: UnixStream) -> Self {
         let (handshake, greeting) = Handshake::new();
         let mut output = Output::default();
@@ -109,20 +109,20 @@ impl Connection {
         Interest { readable: self.may_read(), writable: !self.output.is_empty() }
     }
 
-    /// How many commands are on their way.
+    /// Number of this client's commands in flight.
     pub(super) fn commands(&self) -> usize {
         self.commands
     }
 
-    /// Whether nothing is left to be done for the client.
+    /// Whether the connection is closing and all its replies have been sent.
     pub(super) fn is_over(&self) -> bool {
         matches!(self.phase, Phase::Closing) && self.commands == 0 && self.output.is_empty()
     }
 
-    /// Reads and sends what can be without waiting.
+    /// Reads commands and sends replies as far as possible without blocking.
     ///
     /// # Errors
-    /// The client is gone or breaks the protocol: the connection is to be dropped.
+    /// If the client has disconnected or violated the protocol. The caller must drop the connection.
     pub(super) fn advance(&mut self, export: &Export, commands: &mut Vec<Command>) -> io::Result<()> {
         self.send()?;
         self.take_commands(export, commands)?;
@@ -145,10 +145,10 @@ impl Connection {
         self.send()
     }
 
-    /// Sends what is owed, as far as the client takes it.
+    /// Sends queued replies until the socket is full.
     ///
     /// # Errors
-    /// The client is gone.
+    /// If the client has disconnected.
     pub(super) fn send(&mut self) -> io::Result<()> {
         self.output.send(&self.socket)
     }
@@ -175,7 +175,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads what there is; false if there was no more.
+    /// Reads from the socket once and parses the commands. Returns false if no more data is expected right
+    /// now.
     fn read_commands(&mut self, export: &Export, commands: &mut Vec<Command>) -> io::Result<bool> {
         let payload: &mut [u8] = match &mut self.incoming {
             Some(Incoming::Payload { buffer, have, .. }) => &mut buffer[*have..],
@@ -186,11 +187,11 @@ impl Connection {
             self.payload_read(payload_bytes, commands);
         }
         self.take_commands(export, commands)?;
-        // The payload of a command that is there is on its way.
+        // After a WRITE's header, its payload is about to arrive.
         Ok(may_have_more || self.incoming.is_some())
     }
 
-    /// Takes what was read ahead, as far as the client's limits allow.
+    /// Parses the buffered input, as far as the client's limits allow.
     fn take_commands(&mut self, export: &Export, commands: &mut Vec<Command>) -> io::Result<()> {
         while self.may_read() {
             let waiting = self.input.waiting();
@@ -222,7 +223,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Whether something that was read ahead can be taken now: the socket does not tell.
+    /// Whether buffered input can be parsed now. The socket's readiness does not show this.
     pub(super) fn has_commands(&self) -> bool {
         let needed = if self.incoming.is_some() { 1 } else { size_of::<RequestHead>() };
         self.may_read() && self.input.waiting().len() >= needed
@@ -267,7 +268,7 @@ impl Connection {
             }
             Err(error) if head.command.get() == command::READ => self.refuse_read(cookie, error),
             Err(error) => self.refuse(cookie, error),
-            // Nothing was written here, so nothing needs to be made durable.
+            // A read-only export has nothing to flush.
             Ok((Op::Flush, _)) if export.access == Access::ReadOnly => self.done(cookie),
             Ok((op, flush_after)) => {
                 let command = Command { cookie, op, payload: None, flush_after };
@@ -288,13 +289,13 @@ impl Connection {
         commands.push(command);
     }
 
-    /// A command of this connection is no longer on its way.
+    /// Removes a command from the in-flight accounting.
     fn completed(&mut self, op: &Op) {
         self.commands -= 1;
         self.command_bytes -= held_bytes(op);
     }
 
-    /// Queues the answer to a command that came with `submit`, in this or an earlier turn.
+    /// Queues the reply to a submitted command.
     pub(super) fn answer(&mut self, cookie: Cookie, op: &Op, outcome: Result<Option<Buffer>, NbdError>) {
         self.completed(op);
         match (op, outcome) {
@@ -309,7 +310,7 @@ impl Connection {
     }
 
     fn read_done(&mut self, cookie: Cookie, range: SectorRange, mut data: Buffer) {
-        // `submit` bounds a read far below 4 GiB.
+        // Reads are limited to far less than 4 GiB, so the length fits.
         let bytes = range.bytes() as usize;
         data.set_len(bytes);
         if self.structured {
@@ -337,7 +338,8 @@ impl Connection {
         self.output.push(reply.as_bytes());
     }
 
-    /// Only a structured reply may end a READ once they are agreed on.
+    /// Queues the error reply to a READ. Once structured replies are negotiated, the protocol requires one
+    /// here.
     fn refuse_read(&mut self, cookie: Cookie, error: NbdError) {
         if !self.structured {
             return self.refuse(cookie, error);
@@ -361,7 +363,7 @@ impl AsFd for Connection {
     }
 }
 
-/// Memory that a command holds until it is answered.
+/// The buffer memory that a command occupies until it is answered.
 fn held_bytes(op: &Op) -> usize {
     match op {
         Op::Read(range) | Op::Write { range, .. } => range.bytes() as usize,
@@ -369,7 +371,8 @@ fn held_bytes(op: &Op) -> usize {
     }
 }
 
-/// What the device is asked, and whether a flush must follow it; or the answer that needs no device.
+/// Validates a command. Returns the device operation and whether a flush must follow it, or the error to
+/// reply with.
 fn operation(head: &RequestHead, export: &Export) -> Result<(Op, bool), NbdError> {
     let (kind, flags) = (head.command.get(), head.flags.get());
     let known = match kind {
@@ -392,7 +395,7 @@ fn operation(head: &RequestHead, export: &Export) -> Result<(Op, bool), NbdError
     }
     let range =
         sectors(head.offset.get(), u64::from(head.length.get()), export.size_bytes).map_err(|bad| {
-            // Writing beyond the end is running out of space, by the protocol.
+            // The protocol prescribes `ENOSPC` for a write beyond the end.
             let beyond = if kind == command::READ { NbdError::INVAL } else { NbdError::NOSPC };
             if bad == BadExtent::OutOfRange { beyond } else { NbdError::INVAL }
         })?;

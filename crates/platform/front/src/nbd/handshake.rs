@@ -1,4 +1,4 @@
-//! Fixed newstyle negotiation: bytes in, bytes out.
+//! The server side of NBD's fixed newstyle negotiation, as a state machine without I/O.
 
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -8,12 +8,12 @@ use super::proto::{
     OPTION_MAGIC, OPTION_REPLY_MAGIC, OptionHead, OptionReply, info, option, reply, transmission,
 };
 
-/// More data than any option needs (a name has at most 4096 bytes).
+/// Limit on an option's data, well above what any option needs (a name has at most 4096 bytes).
 const OPTION_BYTES_MAX: usize = 64 << 10;
 
 const PREFERRED_BLOCK_BYTES: u32 = 4096;
 
-/// Where the negotiation stands.
+/// The state of one client's negotiation.
 #[derive(Debug)]
 pub(super) struct Handshake {
     input: Vec<u8>,
@@ -22,14 +22,14 @@ pub(super) struct Handshake {
     structured: bool,
 }
 
-/// What follows from the bytes so far.
+/// What the connection must do after feeding bytes to the negotiation.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) enum Step {
-    /// Negotiation goes on.
+    /// Keep negotiating.
     More,
-    /// Commands follow; with structured replies or without.
+    /// Enter the transmission phase, with or without structured replies.
     Transmission { structured: bool },
-    /// The client is done, or not to be talked to.
+    /// Close the connection: the client has aborted or violated the protocol.
     Close,
 }
 
@@ -60,14 +60,14 @@ fn answer(output: &mut Vec<u8>, option: u32, kind: u32, data: &[u8]) {
     output.extend_from_slice(data);
 }
 
-/// A string with its length in 32 bits before it; gives the rest too.
+/// Splits `data` into a string with a 32-bit length prefix and the remaining bytes.
 fn counted(data: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = zerocopy::big_endian::U32::read_from_prefix(data).ok()?;
     rest.split_at_checked(length.get() as usize)
 }
 
 impl Handshake {
-    /// A new negotiation, and what the server says first.
+    /// Starts a negotiation and returns the server's greeting.
     pub(super) fn new() -> (Self, Vec<u8>) {
         let greeting = Greeting {
             init_magic: INIT_MAGIC.into(),
@@ -78,7 +78,8 @@ impl Handshake {
         (handshake, greeting.as_bytes().to_vec())
     }
 
-    /// Bytes to be read next, never more than belong to the negotiation; None where the client asks too much.
+    /// Number of bytes to read next, so that no read goes past the negotiation. `None` if the client's option
+    /// is too long.
     pub(super) fn wanted(&self) -> Option<usize> {
         let whole = match OptionHead::ref_from_prefix(&self.input) {
             _ if !self.greeted => size_of::<u32>(),
@@ -91,7 +92,7 @@ impl Handshake {
         Some(whole.saturating_sub(self.input.len()))
     }
 
-    /// Takes bytes, at most `wanted`.
+    /// Consumes at most [`wanted`](Self::wanted) bytes and appends any replies to `output`.
     pub(super) fn take(&mut self, bytes: &[u8], export: &Export, output: &mut Vec<u8>) -> Step {
         self.input.extend_from_slice(bytes);
         match self.wanted() {
@@ -136,8 +137,8 @@ impl Handshake {
                 self.structured = true;
                 answer(output, option, reply::ACK, &[]);
             }
-            // No context is known: what is allocated below would have to be asked of every disk of the mirror. An
-            // empty list is the protocol's way to say so.
+            // No metadata context is supported, because allocation status would have to be queried on every
+            // replica. The protocol expresses that as an empty list.
             option::LIST_META_CONTEXT | option::SET_META_CONTEXT => {
                 let kind = self.meta_contexts(data, export);
                 answer(output, option, kind, &[]);
@@ -156,7 +157,7 @@ impl Handshake {
         }
     }
 
-    /// EXPORT_NAME has no way to say no.
+    /// Handles `NBD_OPT_EXPORT_NAME`. It has no error reply, so an unknown name closes the connection.
     fn export_name(&self, name: &[u8], export: &Export, output: &mut Vec<u8>) -> Step {
         if !export.is_named(name) {
             return Step::Close;

@@ -1,21 +1,22 @@
-//! What a client has sent and nobody has looked at yet: many short commands come in one call.
+//! The read-ahead buffer of an NBD connection, which lets one system call receive many small commands.
 
 use std::io::{self, IoSliceMut};
 use std::os::fd::AsFd;
 
-/// Bytes read ahead at most.
+/// Size of the read-ahead buffer.
 const AHEAD_BYTES_MAX: usize = 64 << 10;
 
-/// Who sends payloads of this length will send more of them: they are read into place, not copied there.
+/// A client that sends a payload this large will probably send more. They are read directly into their
+/// buffers instead of being copied.
 const LONG_PAYLOAD_BYTES: usize = 16 << 10;
 
-/// Bytes in the order they came.
+/// Bytes that have been received but not yet parsed.
 #[derive(Debug)]
 pub(super) struct Input {
     bytes: Box<[u8]>,
     start: usize,
     end: usize,
-    /// What one call may bring beyond the payload that it is for.
+    /// How many bytes one read may fetch beyond the current payload.
     reach: usize,
 }
 
@@ -24,16 +25,17 @@ impl Input {
         Self { bytes: vec![0; AHEAD_BYTES_MAX].into(), start: 0, end: 0, reach: AHEAD_BYTES_MAX }
     }
 
-    /// A payload of so many bytes comes next, and after it a head of `head_bytes`.
+    /// Adapts the read-ahead to the next payload. After a large payload, only a header of `head_bytes` is
+    /// read ahead.
     pub(super) fn expect(&mut self, payload_bytes: usize, head_bytes: usize) {
         self.reach = if payload_bytes < LONG_PAYLOAD_BYTES { AHEAD_BYTES_MAX } else { head_bytes };
     }
 
-    /// Reads into `payload`, for which nothing may wait here, and then ahead: how many bytes came, and whether they were
-    /// all that could.
+    /// Reads into `payload` and then into the read-ahead buffer, which must hold no part of that payload.
+    /// Returns the number of payload bytes read, and whether the read filled all the space offered.
     ///
     /// # Errors
-    /// From readv(2); `UnexpectedEof` at the end.
+    /// `UnexpectedEof` if the client has closed the socket; otherwise from readv(2).
     pub(super) fn read(&mut self, socket: impl AsFd, payload: &mut [u8]) -> io::Result<(usize, bool)> {
         self.bytes.copy_within(self.start..self.end, 0);
         self.end -= self.start;
@@ -50,12 +52,12 @@ impl Input {
         Ok((count.min(payload_bytes), count == payload_bytes + reach))
     }
 
-    /// What waits.
+    /// The buffered bytes that have not been consumed.
     pub(super) fn waiting(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
 
-    /// So many bytes of it are dealt with.
+    /// Marks the first `bytes` buffered bytes as consumed.
     pub(super) fn taken(&mut self, bytes: usize) {
         self.start += bytes;
     }

@@ -1,4 +1,4 @@
-//! What a client has still to be sent.
+//! The send queue of an NBD connection.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -8,7 +8,7 @@ use block::Buffer;
 use rustix::io::Errno;
 use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 
-/// Parts of one sendmsg(2).
+/// Maximum number of buffers in one sendmsg(2).
 const PARTS_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -26,11 +26,11 @@ impl Part {
     }
 }
 
-/// A queue of bytes, the data among them in the buffers they were read into.
+/// A queue of reply bytes. Read data stays in its original buffer to avoid a copy.
 #[derive(Debug, Default)]
 pub(super) struct Output {
     parts: VecDeque<Part>,
-    /// Of the first part.
+    /// Bytes of the first part that have already been sent.
     sent: usize,
     bytes: usize,
 }
@@ -40,7 +40,7 @@ impl Output {
         self.parts.is_empty()
     }
 
-    /// Bytes that wait.
+    /// Number of unsent bytes.
     pub(super) fn len(&self) -> usize {
         self.bytes - self.sent
     }
@@ -59,10 +59,10 @@ impl Output {
         self.parts.push_back(Part::Data(data));
     }
 
-    /// Sends what the socket takes without waiting.
+    /// Sends as much as the socket accepts without blocking.
     ///
     /// # Errors
-    /// From sendmsg(2), except that the socket is full.
+    /// From sendmsg(2). A full socket is not an error.
     pub(super) fn send(&mut self, socket: impl AsFd) -> io::Result<()> {
         while !self.parts.is_empty() {
             let mut slices = [IoSlice::new(&[]); PARTS_MAX];

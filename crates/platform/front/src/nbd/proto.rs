@@ -3,20 +3,20 @@
 use zerocopy::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-/// `NBDMAGIC`.
+/// The first magic number of the greeting: "NBDMAGIC" in ASCII.
 pub(super) const INIT_MAGIC: u64 = 0x4e42_444d_4147_4943;
-/// `IHAVEOPT`.
+/// The magic number of newstyle negotiation and of each option: "IHAVEOPT" in ASCII.
 pub(super) const OPTION_MAGIC: u64 = 0x4948_4156_454f_5054;
 pub(super) const OPTION_REPLY_MAGIC: u64 = 0x0003_e889_0455_65a9;
 pub(super) const REQUEST_MAGIC: u32 = 0x2560_9513;
 pub(super) const SIMPLE_REPLY_MAGIC: u32 = 0x6744_6698;
 pub(super) const STRUCTURED_REPLY_MAGIC: u32 = 0x668e_33ef;
 
-/// Handshake flags, the server's (16 bits) and the client's (32 bits) alike.
+/// Handshake flags. The server's 16-bit and the client's 32-bit field use the same values.
 pub(super) const FLAG_FIXED_NEWSTYLE: u16 = 1 << 0;
 pub(super) const FLAG_NO_ZEROES: u16 = 1 << 1;
 
-/// `NBD_OPT_*`.
+/// Negotiation options (`NBD_OPT_*`).
 pub(super) mod option {
     pub(in super::super) const EXPORT_NAME: u32 = 1;
     pub(in super::super) const ABORT: u32 = 2;
@@ -28,7 +28,7 @@ pub(super) mod option {
     pub(in super::super) const SET_META_CONTEXT: u32 = 10;
 }
 
-/// `NBD_REP_*`.
+/// Option reply types (`NBD_REP_*`).
 pub(super) mod reply {
     pub(in super::super) const ACK: u32 = 1;
     pub(in super::super) const SERVER: u32 = 2;
@@ -38,7 +38,7 @@ pub(super) mod reply {
     pub(in super::super) const ERR_UNKNOWN: u32 = 1 << 31 | 6;
 }
 
-/// `NBD_INFO_*`.
+/// Information types in a reply to `NBD_OPT_INFO` or `NBD_OPT_GO` (`NBD_INFO_*`).
 pub(super) mod info {
     pub(in super::super) const EXPORT: u16 = 0;
     pub(in super::super) const NAME: u16 = 1;
@@ -57,7 +57,7 @@ pub(super) mod transmission {
     pub(in super::super) const CAN_MULTI_CONN: u16 = 1 << 8;
 }
 
-/// `NBD_CMD_*`.
+/// Command types (`NBD_CMD_*`).
 pub(super) mod command {
     pub(in super::super) const READ: u16 = 0;
     pub(in super::super) const WRITE: u16 = 1;
@@ -67,21 +67,21 @@ pub(super) mod command {
     pub(in super::super) const WRITE_ZEROES: u16 = 6;
 }
 
-/// `NBD_CMD_FLAG_*`.
+/// Command flags (`NBD_CMD_FLAG_*`).
 pub(super) mod command_flag {
     pub(in super::super) const FUA: u16 = 1 << 0;
     pub(in super::super) const NO_HOLE: u16 = 1 << 1;
     pub(in super::super) const DF: u16 = 1 << 2;
 }
 
-/// `NBD_REPLY_FLAG_DONE`.
+/// Marks the last chunk of a structured reply (`NBD_REPLY_FLAG_DONE`).
 pub(super) const CHUNK_DONE: u16 = 1;
-/// `NBD_REPLY_TYPE_OFFSET_DATA`.
+/// A chunk that carries read data (`NBD_REPLY_TYPE_OFFSET_DATA`).
 pub(super) const CHUNK_OFFSET_DATA: u16 = 1;
-/// `NBD_REPLY_TYPE_ERROR`.
+/// A chunk that reports an error (`NBD_REPLY_TYPE_ERROR`).
 pub(super) const CHUNK_ERROR: u16 = 1 << 15 | 1;
 
-/// An error's number in an answer: the protocol fixes the values.
+/// The error number in a reply. The values are defined by the protocol, not by the host's errno.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct NbdError(pub(super) u32);
 
@@ -104,21 +104,21 @@ macro_rules! layouts {
 }
 
 layouts! {
-    /// What the server begins with.
+    /// The first message that the server sends.
     Greeting = 18 { init_magic: U64, option_magic: U64, flags: U16 }
-    /// Followed by `length` bytes.
+    /// The header of a client's option. `length` bytes of data follow.
     OptionHead = 16 { magic: U64, option: U32, length: U32 }
-    /// Followed by `length` bytes.
+    /// The header of a reply to an option. `length` bytes of data follow.
     OptionReply = 20 { magic: U64, option: U32, kind: U32, length: U32 }
-    /// Answer to EXPORT_NAME, followed by 124 zeroes unless the client can do without.
+    /// The reply to `NBD_OPT_EXPORT_NAME`. 124 zero bytes follow unless the client set `FLAG_NO_ZEROES`.
     ExportReply = 10 { size_bytes: U64, flags: U16 }
-    /// `NBD_INFO_EXPORT`.
+    /// The export's size and transmission flags (`NBD_INFO_EXPORT`).
     InfoExport = 12 { kind: U16, size_bytes: U64, flags: U16 }
-    /// `NBD_INFO_BLOCK_SIZE`, in bytes.
+    /// The export's block size constraints in bytes (`NBD_INFO_BLOCK_SIZE`).
     InfoBlockSize = 14 { kind: U16, minimum: U32, preferred: U32, maximum: U32 }
-    /// A command; WRITE's is followed by `length` bytes.
+    /// The header of a command. For WRITE, `length` bytes of payload follow.
     RequestHead = 28 { magic: U32, flags: U16, command: U16, cookie: [u8; 8], offset: U64, length: U32 }
-    /// Followed by the data of a successful READ.
+    /// A simple reply. For a successful READ, the data follows.
     SimpleReply = 16 { magic: U32, error: U32, cookie: [u8; 8] }
     /// A chunk of a structured reply, followed by `length` bytes.
     Chunk = 20 { magic: U32, flags: U16, kind: U16, cookie: [u8; 8], length: U32 }

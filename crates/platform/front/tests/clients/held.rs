@@ -1,4 +1,4 @@
-//! A worker that is killed under a mounted file system, and a successor that goes on.
+//! Kills the worker under a mounted file system and checks that its successor carries on.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -17,7 +17,7 @@ const KILLS: u32 = 5;
 const RECORDS_BETWEEN: u32 = 40;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A holder with its worker, in a place of its own.
+/// A running supervisor and its worker, in a temporary directory.
 struct Held {
     place: tempfile::TempDir,
     holder: Child,
@@ -75,7 +75,7 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        // After a failed test: whoever serves must be gone before what it served is unmounted.
+        // After a failed test, the server must be dead before its file systems are unmounted.
         let _ = self.holder.kill();
         let _ = self.worker().map(|worker| rustix::process::kill_process(worker, Signal::KILL));
         if !std::thread::panicking() {
@@ -87,7 +87,7 @@ impl Drop for Held {
     }
 }
 
-/// Ends whoever serves when the test has failed, so that a client that waits for an answer gets an error.
+/// Kills the supervisor and the worker if the test panics, so that blocked clients get an error.
 struct EndOnPanic<'a>(&'a Held);
 
 impl Drop for EndOnPanic<'_> {
@@ -154,8 +154,8 @@ fn no_record_is_lost_when_the_worker_is_killed() {
     assert!(!held.path("drbd0").exists() && !held.is_mounted());
 }
 
-/// Everything is killed while the page cache above is dirty: the kernel lets go of it all, with errors, and waits for nobody
-/// who is dead, whoever dies last.
+/// Kills supervisor and worker, in either order, while the device has dirty pages. The kernel must fail the
+/// writes rather than wait for a dead process.
 #[test]
 fn nothing_hangs_when_all_are_killed() {
     if !can_bind("nothing_hangs_when_all_are_killed") {
@@ -170,22 +170,22 @@ fn nothing_hangs_when_all_are_killed() {
         let worker = held.worker().unwrap();
         if worker_dies_last {
             held.holder.kill().unwrap();
-            wait_until("the holder ends", || held.holder.try_wait().unwrap().is_some());
+            wait_until("the supervisor exits", || held.holder.try_wait().unwrap().is_some());
             rustix::process::kill_process(worker, Signal::KILL).unwrap();
         } else {
-            // Stopped, it does not start a successor.
+            // A stopped supervisor cannot start a new worker.
             rustix::process::kill_process(holder, Signal::STOP).unwrap();
             rustix::process::kill_process(worker, Signal::KILL).unwrap();
             wait_until("the worker is dead", || is_dead(worker));
             held.holder.kill().unwrap();
         }
-        wait_until("the holder ends", || held.holder.try_wait().unwrap().is_some());
+        wait_until("the supervisor exits", || held.holder.try_wait().unwrap().is_some());
         wait_until("the worker ends", || is_dead(worker));
         wait_until("the mount is dead", || held.path("on").metadata().is_err());
     }
 }
 
-/// Gone, or a zombie without threads: nothing of it is open any more.
+/// Whether the process is gone or a zombie without threads, so that all its descriptors are closed.
 fn is_dead(pid: Pid) -> bool {
     let process = format!("/proc/{}", pid.as_raw_nonzero());
     let threads = std::fs::read_dir(format!("{process}/task")).map_or(0, Iterator::count);

@@ -1,4 +1,4 @@
-//! The whole path: a file system on a loop device on a FUSE file on memory, and what may not happen to it.
+//! End-to-end tests of a file system on a loop device on a FUSE file backed by memory.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -14,7 +14,7 @@ use crate::store::serve;
 
 const SIZE_BYTES: usize = 64 << 20;
 
-/// A served file; its thread ends when `stop` is dropped.
+/// A FUSE file served by a thread, which exits when `stop` is dropped.
 struct Served {
     stop: OwnedFd,
     server: JoinHandle<(FuseFile, Vec<u8>)>,
@@ -89,7 +89,7 @@ fn ext4_survives_release_and_bind() {
     served.stop().0.unmount().unwrap();
 }
 
-/// What is cached above is written out at release, and what changed below meanwhile is seen at the next bind.
+/// A release flushes the page cache, and the next bind sees changes made to the backing store in between.
 #[test]
 fn no_page_is_stale_or_lost() {
     if !can_bind("no_page_is_stale_or_lost") {
@@ -106,7 +106,7 @@ fn no_page_is_stale_or_lost() {
     let mut user = OpenOptions::new().read(true).write(true).open(&node).unwrap();
     user.write_all(&vec![1; 8 << 20]).unwrap();
     let device = refused_busy(device);
-    // Busy changed nothing: writing goes on, by those who are there and by others.
+    // The refused release changed nothing: both existing and new openers can still write.
     user.write_all_at(&vec![2; 1 << 20], 0).unwrap();
     OpenOptions::new().write(true).open(&node).unwrap().write_all_at(&[3; 512], 0).unwrap();
     drop(user);
@@ -126,14 +126,14 @@ fn no_page_is_stale_or_lost() {
     let written = OpenOptions::new().write(true).open(&node).and_then(|mut user| user.write_all(&[6; 512]));
     assert!(written.is_err(), "a read-only device was written");
     device.release().unwrap();
-    // The read-only binding leaves nothing behind.
+    // The read-only flag does not carry over to the next binding.
     let device = LoopDevice::bind(&path, &node, 512, Access::ReadWrite).unwrap();
     OpenOptions::new().write(true).open(&node).unwrap().write_all(&[5; 512]).unwrap();
     device.release().unwrap();
     served.stop().0.unmount().unwrap();
 }
 
-/// Discards and zeroes arrive at the file as such, and read as zeroes.
+/// Discard and zero-out requests reach the file, and the ranges read as zeroes.
 #[test]
 fn discarded_blocks_read_as_zeroes() {
     let test = "discarded_blocks_read_as_zeroes";
@@ -196,7 +196,7 @@ fn what_is_no_block_request_is_refused() {
     assert!(!Path::new(&path).exists());
 }
 
-/// A server that died without a holder leaves a dead mount; the next one takes its place.
+/// A server that dies without a supervisor leaves a dead mount, which the next server replaces.
 #[test]
 fn a_dead_mount_is_replaced() {
     if !can_bind("a_dead_mount_is_replaced") {

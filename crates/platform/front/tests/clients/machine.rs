@@ -1,6 +1,6 @@
-//! What the machine has, and its programs.
+//! Checks for the devices and programs that tests need, and runs those programs.
 
-/// Whether a test that mounts and binds can run; says so loudly where it cannot.
+/// Whether this machine can mount FUSE and bind loop devices. If not, prints why `test` is skipped.
 pub fn can_bind(test: &str) -> bool {
     let missing =
         ["/dev/fuse", "/dev/loop-control"].into_iter().find(|path| !std::path::Path::new(path).exists());
@@ -14,7 +14,7 @@ pub fn can_bind(test: &str) -> bool {
     false
 }
 
-/// Whether the programs are there.
+/// Whether all `programs` are on the `PATH`. If not, prints why `test` is skipped.
 pub fn has_programs(test: &str, programs: &[&str]) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let missing =
@@ -25,7 +25,7 @@ pub fn has_programs(test: &str, programs: &[&str]) -> bool {
     missing.is_none()
 }
 
-/// Runs a program to its end; what it printed.
+/// Runs a program and returns its standard output and standard error.
 pub fn run(program: &str, words: &[&str]) -> Result<String, String> {
     let output =
         std::process::Command::new(program).args(words).output().map_err(|e| format!("{program}: {e}"))?;

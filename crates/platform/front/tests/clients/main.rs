@@ -1,4 +1,5 @@
-//! The fronts before clients: file systems, the field's NBD clients, workers that are killed.
+//! Tests the frontends with real clients: file systems and standard NBD tools, including across worker
+//! crashes.
 
 mod held;
 mod loop_on_fuse;

@@ -1,4 +1,4 @@
-//! The NBD server against the field's clients, and against one that misbehaves.
+//! Tests the NBD server with standard clients and with a misbehaving one.
 
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
@@ -50,7 +50,7 @@ impl Server {
     }
 }
 
-/// A client of the export `disk` after EXPORT_NAME: simple replies.
+/// Connects to the export `disk` with `NBD_OPT_EXPORT_NAME`, using simple replies.
 pub fn connect(socket: &Path, size_bytes: u64) -> UnixStream {
     let mut client = UnixStream::connect(socket).unwrap();
     let mut greeting = [0; 18];
@@ -115,7 +115,7 @@ fn nbdinfo_sees_what_is_offered() {
     assert!(run("nbdinfo", &["--list", &server.uri()]).unwrap().contains("export=\"disk\""));
     let unknown = server.uri().replace("/disk?", "/other?");
     assert!(run("nbdinfo", &[&unknown]).is_err());
-    // A context that is not offered is no error of the connection.
+    // An unsupported metadata context is not a connection error.
     let map = run("nbdinfo", &["--map", &server.uri()]).unwrap_err();
     assert!(map.contains("does not support metadata context"), "{map}");
 }
@@ -239,7 +239,7 @@ fn bad_requests_are_answered_and_worse_ones_end_the_connection() {
         }
         assert_eq!(simple_error(&mut client), error, "command {command} flags {flags} {offset}+{length}");
     }
-    // In step after all that, a refused payload included.
+    // The stream is still in sync, even after a refused payload.
     client.write_all(&request(3, 0, 0, 0)).unwrap();
     assert_eq!(simple_error(&mut client), 0);
     let ended = |bytes: &[u8]| {
@@ -252,7 +252,8 @@ fn bad_requests_are_answered_and_worse_ones_end_the_connection() {
     ended(&request(2, 0, 0, 0));
 }
 
-/// Far more than may be under way, and so much at once that the socket has nothing left to tell.
+/// Sends far more commands than may be in flight, so that some wait in the read-ahead buffer while the socket
+/// is empty.
 #[test]
 fn commands_that_come_together_are_all_answered() {
     const COUNT: u32 = 4000;
@@ -283,7 +284,7 @@ fn commands_that_come_together_are_all_answered() {
     }
 }
 
-/// One client asks for more than it fetches; it is not listened to then, and others do not notice.
+/// A client that does not read its replies is throttled without affecting other clients.
 #[test]
 fn a_slow_client_keeps_nobody_waiting() {
     let server = Server::start(Access::ReadWrite);
@@ -291,7 +292,7 @@ fn a_slow_client_keeps_nobody_waiting() {
     slow.set_nonblocking(true).unwrap();
     let read = request(0, 0, 0, 1 << 20);
     let asked = (0..100_000).take_while(|_| slow.write(&read).is_ok_and(|count| count == read.len())).count();
-    assert!(asked < 100_000, "the server never stopped listening");
+    assert!(asked < 100_000, "the server never throttled the client");
 
     let mut other = server.connect();
     for _ in 0..100 {

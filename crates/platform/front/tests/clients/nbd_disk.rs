@@ -1,4 +1,4 @@
-//! The client that takes an export as a disk, with servers that come and go.
+//! Tests the NBD client against servers that restart or disappear.
 
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
@@ -27,7 +27,7 @@ fn export() -> Export {
     }
 }
 
-/// A server until it is dropped; the listening socket outlives it, as a holder has it.
+/// A server that runs until it is dropped. The listening socket outlives it, as it would with a supervisor.
 struct Server {
     stop: Option<OwnedFd>,
     thread: Option<JoinHandle<()>>,
@@ -56,7 +56,7 @@ fn store() -> File {
     store
 }
 
-/// Several write to the same blocks, each its own bytes, while one server after the other is gone.
+/// Several threads write different bytes of the same blocks while the server is restarted repeatedly.
 #[test]
 fn every_byte_is_written_whatever_happens_to_the_server() {
     const WRITERS: usize = 4;
@@ -113,7 +113,7 @@ fn a_server_that_is_gone_for_good_is_an_error() {
     assert!(NbdDisk::open(Path::new("/dev/null")).is_err());
 }
 
-/// Completes nothing as long as `is_slow`.
+/// Serves requests, but completes none while `is_slow` is set.
 fn serve_slowly(mut server: NbdServer, mut store: File, is_slow: &AtomicBool, is_over: &AtomicBool) {
     let (mut requests, mut late) = (Vec::new(), Vec::new());
     let turn = Timespec { tv_sec: 0, tv_nsec: 10_000_000 };
@@ -132,7 +132,8 @@ fn serve_slowly(mut server: NbdServer, mut store: File, is_slow: &AtomicBool, is
     }
 }
 
-/// A process that dies may have a write on its way. Its successor must not read what was there before, or be overtaken by it.
+/// A crashed client may have a write in flight. Its successor must neither read the old data nor be overtaken
+/// by that write.
 #[test]
 fn who_comes_after_a_client_that_died_finds_done_what_that_one_had_asked_for() {
     let folder = tempfile::tempdir().unwrap();
@@ -153,7 +154,7 @@ fn who_comes_after_a_client_that_died_finds_done_what_that_one_had_asked_for() {
             found
         });
         sleep(Duration::from_millis(300));
-        assert!(!successor.is_finished(), "somebody was let in too early");
+        assert!(!successor.is_finished(), "the next client was accepted too early");
         is_slow.store(false, Ordering::Relaxed);
         assert!(successor.join().unwrap() == [7; 4096]);
         is_over.store(true, Ordering::Relaxed);

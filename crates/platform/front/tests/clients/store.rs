@@ -1,4 +1,4 @@
-//! A device for tests and measurements: memory or a file, served by one thread through any front.
+//! A device for tests and benchmarks: memory or a file, served by one thread through any frontend.
 
 use std::fs::File;
 use std::io;
@@ -9,7 +9,7 @@ use block::Buffer;
 use front::{Fault, Front, Op, Request};
 use rustix::event::{PollFd, PollFlags};
 
-/// Where the bytes are.
+/// The storage behind a test device.
 pub trait Store {
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
@@ -74,7 +74,7 @@ pub fn carry_out(store: &mut dyn Store, request: &Request) -> io::Result<Option<
     Ok(None)
 }
 
-/// Serves until the front ends (gives its error) or `stop` is readable (gives Ok).
+/// Serves requests until `stop` is readable, or returns the frontend's error.
 pub fn serve<F: Front>(front: &mut F, store: &mut dyn Store, stop: Option<&OwnedFd>) -> io::Result<()> {
     let mut requests = Vec::new();
     let front_fd = front.as_fd().try_clone_to_owned()?;

@@ -1,15 +1,16 @@
-//! The ioctl(2)s by which chattr(1), lsattr(1) and project quota reach inode flags, from `linux/fs.h`. The kernel
-//! opens the file itself, sends IOCTL, and releases it.
+//! The ioctls of `linux/fs.h` through which chattr(1), lsattr(1) and project quotas access inode flags. The
+//! kernel opens the file itself, sends IOCTL, and releases it.
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-/// `FS_IOC_GETFLAGS`: the answer is one `u32` of `FS_*_FL`, whatever size the number says.
+/// Reads the inode flags. The reply is one `u32` of `FS_*_FL` bits, regardless of the size encoded in the
+/// number.
 pub const FS_IOC_GETFLAGS: u32 = 0x8008_6601;
-/// `FS_IOC_SETFLAGS`: comes with the same.
+/// Sets the inode flags. The argument is one `u32` of `FS_*_FL` bits.
 pub const FS_IOC_SETFLAGS: u32 = 0x4008_6602;
-/// `FS_IOC_FSGETXATTR`: the answer is an `FsXattr`.
+/// Reads the extended inode flags. The reply is an [`FsXattr`].
 pub const FS_IOC_FSGETXATTR: u32 = 0x801c_581f;
-/// `FS_IOC_FSSETXATTR`: comes with an `FsXattr`.
+/// Sets the extended inode flags. The argument is an [`FsXattr`].
 pub const FS_IOC_FSSETXATTR: u32 = 0x401c_5820;
 
 /// `struct fsxattr`; `xflags` are `FS_XFLAG_*`.
@@ -26,12 +27,12 @@ pub struct FsXattr {
 const _: () = assert!(size_of::<FsXattr>() == 28);
 
 impl FsXattr {
-    /// As IOCTL brings it; None from fewer bytes.
+    /// Decodes the argument of an IOCTL request. Returns `None` if it is too short.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         Self::read_from_prefix(bytes).ok().map(|(attributes, _)| attributes)
     }
 
-    /// As IOCTL's answer.
+    /// Encodes the structure for an IOCTL reply.
     pub fn to_bytes(self) -> Vec<u8> {
         self.as_bytes().to_vec()
     }

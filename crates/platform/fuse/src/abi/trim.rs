@@ -2,10 +2,10 @@
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-/// `FITRIM`: comes with a `TrimRange`, and its answer is one.
+/// The ioctl that discards free space. Its argument and its reply are a [`TrimRange`].
 pub const FITRIM: u32 = 0xc018_5879;
 
-/// `struct fstrim_range`, in bytes of the file system. The answer has what was discarded in `len`.
+/// `struct fstrim_range`, in bytes of the file system. In the reply, `len` is the number of bytes discarded.
 #[derive(Clone, Copy, Debug, Default, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 pub struct TrimRange {
@@ -16,12 +16,12 @@ pub struct TrimRange {
 const _: () = assert!(size_of::<TrimRange>() == 24);
 
 impl TrimRange {
-    /// As IOCTL brings it; None from fewer bytes.
+    /// Decodes the argument of an IOCTL request. Returns `None` if it is too short.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         Self::read_from_prefix(bytes).ok().map(|(range, _)| range)
     }
 
-    /// As IOCTL's answer.
+    /// Encodes the structure for an IOCTL reply.
     pub fn to_bytes(self) -> Vec<u8> {
         self.as_bytes().to_vec()
     }

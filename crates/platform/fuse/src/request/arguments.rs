@@ -1,4 +1,4 @@
-//! Taking a request's body apart.
+//! Decodes the body of a request.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -11,14 +11,14 @@ use crate::abi::{
     RenameIn, SetxattrInBase, SetxattrInMore, WriteIn, opcode,
 };
 
-/// Reads structures and names off the front of a request's body.
+/// A cursor that reads structures and names from a request's body.
 pub(super) struct Arguments<'a> {
     pub opcode: u32,
     rest: &'a [u8],
 }
 
 impl<'a> Arguments<'a> {
-    /// Everything in one piece, as /dev/fuse gives it.
+    /// Creates a cursor over a complete request as read from /dev/fuse.
     pub fn whole(bytes: &'a [u8]) -> Self {
         Self { opcode: 0, rest: bytes }
     }
@@ -38,7 +38,7 @@ impl<'a> Arguments<'a> {
         Ok(OsStr::from_bytes(name))
     }
 
-    /// What comes last, `size` bytes.
+    /// Consumes the rest of the body, which must be exactly `size` bytes.
     fn bytes(&mut self, size: u32) -> Result<&'a [u8], Malformed> {
         if self.rest.len() == size as usize {
             return Ok(std::mem::take(&mut self.rest));
@@ -46,7 +46,7 @@ impl<'a> Arguments<'a> {
         Err(Malformed::Short { opcode: self.opcode, have: self.rest.len(), need: size as usize })
     }
 
-    /// Takes the extensions off the end: `units` of 8 bytes.
+    /// Splits the extensions off the end of the body. `units` is their length in units of 8 bytes.
     pub fn extensions(&mut self, units: u16, flags: InitFlags) -> Result<Extensions<'a>, Malformed> {
         let len = usize::from(units) * 8;
         let short = Malformed::Short { opcode: self.opcode, have: self.rest.len(), need: len };

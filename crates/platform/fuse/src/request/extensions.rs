@@ -1,4 +1,4 @@
-//! What INIT agreed to have sent along with whatever creates an inode.
+//! The extensions of requests that create an inode: security labels and supplementary groups.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -7,33 +7,34 @@ use zerocopy::FromBytes;
 
 use crate::abi::{ExtHeader, InitFlags, Secctx};
 
-/// `FUSE_MAX_NR_SECCTX`: up to here the type of an extension is a number of security labels.
+/// Extension types up to this value give a number of security labels (`FUSE_MAX_NR_SECCTX`).
 const LABELS_MAX: u32 = 31;
-/// `FUSE_EXT_GROUPS`.
+/// The extension type for supplementary groups (`FUSE_EXT_GROUPS`).
 const GROUPS: u32 = 32;
-/// `FUSE_REC_ALIGN`.
+/// The alignment of each extension and label (`FUSE_REC_ALIGN`).
 const ALIGNMENT_BYTES: usize = 8;
 
-/// A label that a security module wants on a new inode, as an extended attribute that is there from the beginning.
+/// A security label, which the server must set as an extended attribute when it creates the inode.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Label<'a> {
     /// Name of the attribute (`security.selinux`).
     pub name: &'a OsStr,
-    /// Its value.
+    /// The value of the attribute.
     pub value: &'a [u8],
 }
 
-/// Extensions of a request; both lists are empty where INIT did not agree to them.
+/// The extensions of a request. Each list is empty unless INIT negotiated it.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Extensions<'a> {
-    /// With `InitFlags::SECURITY_CTX`.
+    /// The new inode's security labels, with `InitFlags::SECURITY_CTX`.
     pub labels: Vec<Label<'a>>,
-    /// With `InitFlags::CREATE_SUPP_GROUP`: of the caller's supplementary groups the one that the parent has.
+    /// The parent directory's group if it is among the caller's supplementary groups, with
+    /// `InitFlags::CREATE_SUPP_GROUP`.
     pub groups: Vec<u32>,
 }
 
 impl<'a> Extensions<'a> {
-    /// None where parts do not fit into `bytes`.
+    /// Decodes the extensions. Returns `None` if one is truncated.
     pub(super) fn parse(mut bytes: &'a [u8], flags: InitFlags) -> Option<Self> {
         let mut extensions = Self::default();
         while !bytes.is_empty() {

@@ -1,37 +1,36 @@
-//! What INIT settles.
+//! The negotiation of features and limits in INIT.
 
 use std::io;
 
 use crate::abi::{InitFlags, InitOut, MAJOR, MINOR_MAX, MINOR_MIN};
 use crate::request::Offer;
 
-/// The most that `max_write` may be: what one recycled `Buffer` holds.
+/// The upper limit of `max_write`: the size of the largest recycled `Buffer`.
 pub(crate) const MAX_WRITE_BYTES_MAX: u32 = 1 << 20;
 
 const PAGE_BYTES: u32 = 4096;
 
-/// What the server would like; INIT's answer is this as far as the kernel offers it.
+/// The features and limits that a server requests. INIT grants those that the kernel offers.
 #[derive(Clone, Copy, Debug)]
 pub struct Wishes {
-    /// Capabilities. `MAX_PAGES`, `BIG_WRITES`, `INIT_EXT` and `OVER_IO_URING` follow from the rest and need not be
-    /// named.
+    /// The requested features. `MAX_PAGES`, `BIG_WRITES` and `INIT_EXT` are always added.
     pub flags: InitFlags,
     /// Largest WRITE (and READ) in bytes, 4096 to 1 MiB; the kernel's `max_pages_limit` caps it too.
     pub max_write_bytes: u32,
     /// Read-ahead limit in bytes.
     pub max_readahead_bytes: u32,
-    /// Background requests (asynchronous reads, direct IO) on their way at most.
+    /// Maximum number of background requests (asynchronous reads, direct I/O) in flight.
     pub max_background: u16,
-    /// Background requests from which on the kernel calls the mount congested.
+    /// Number of background requests at which the kernel considers the mount congested.
     pub congestion_threshold: u16,
 }
 
-/// What INIT agreed on. A resumed session is told it.
+/// The outcome of INIT. It must be handed over to resume a session.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Agreed {
-    /// ABI minor of the kernel, or the newest spoken here.
+    /// The lower of the kernel's and this crate's minor version.
     pub minor: u32,
-    /// Capabilities in force.
+    /// The features that are enabled.
     pub flags: InitFlags,
     /// Largest WRITE in bytes.
     pub max_write_bytes: u32,

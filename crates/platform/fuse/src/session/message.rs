@@ -1,19 +1,20 @@
-//! The bytes of one request.
+//! The buffer of one received request.
 
 use block::Buffer;
 
 use crate::abi::InitFlags;
 use crate::request::{Malformed, Request, Unique, header};
 
-/// The bytes of one request.
+/// The undecoded bytes of one request, in a buffer that keeps a WRITE's payload page-aligned.
 #[derive(Debug)]
 pub struct Message {
     buffer: Buffer,
-    /// The request begins so many bytes before the buffer's payload. For a WRITE that is `WRITE_HEADROOM_BYTES`.
+    /// Number of bytes by which the request starts before the buffer's payload. For a WRITE it is
+    /// `WRITE_HEADROOM_BYTES`.
     headroom: usize,
-    /// Of the whole request, in bytes.
+    /// Length of the whole request.
     len: usize,
-    /// What INIT agreed on: it decides some layouts.
+    /// The negotiated features, which determine some structure layouts.
     flags: InitFlags,
 }
 
@@ -26,26 +27,27 @@ impl Message {
         &self.buffer.with_headroom(self.headroom)[..self.len]
     }
 
-    /// What is asked.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// `Malformed` where the bytes are no request; `unique` may still be answered, with EIO.
+    /// If it is malformed. Its [`unique`](Self::unique) can still be answered with EIO.
     pub fn request(&self) -> Result<Request<'_>, Malformed> {
         Request::parse(self.bytes(), self.flags)
     }
 
-    /// The request's name, if even that much is there.
+    /// The request's id, or `None` if even the header is incomplete.
     pub fn unique(&self) -> Option<Unique> {
         header(self.bytes()).map(|header| Unique(header.unique))
     }
 
-    /// Page-aligned memory behind the request's structure; what else it had is overwritten with it.
+    /// Up to `len` page-aligned bytes of the buffer, for building a reply in place. Overwrites the request's
+    /// payload.
     pub(crate) fn payload_mut(&mut self, len: usize) -> &mut [u8] {
         self.buffer.set_len(len.min(self.buffer.capacity()));
         &mut self.buffer
     }
 
-    /// The bytes of a WRITE, page-aligned; for other requests whatever came after their first bytes.
+    /// Takes the page-aligned data of a WRITE. For other requests, it is whatever follows the headroom.
     pub fn into_payload(mut self) -> Buffer {
         self.buffer.set_len(self.len.saturating_sub(self.headroom));
         self.buffer

@@ -1,4 +1,4 @@
-//! What goes to the kernel: a header and whatever follows it, in one writev(2).
+//! Sends replies and notifications to the kernel, each as a header and a body in one writev(2).
 
 use std::io::{self, IoSlice};
 
@@ -9,7 +9,7 @@ use crate::abi::OutHeader;
 use crate::device::Transport;
 use crate::request::Unique;
 
-/// Parts that need no allocation.
+/// Up to this many body parts are sent without an allocation.
 const PARTS_USUAL: usize = 7;
 
 /// Sends one answer or notification. Empty parts are left out.
@@ -28,7 +28,7 @@ pub fn send(transport: &impl Transport, unique: u64, error: i32, parts: &[IoSlic
     transport.send(&slices[..used])
 }
 
-/// Answers; that nobody waits for the answer any more (interrupted, aborted, unmounted) is no error.
+/// Sends a reply. It is not an error if the request was interrupted or aborted, or the file system unmounted.
 pub fn answer(
     transport: &impl Transport,
     unique: Unique,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use fuse::{Device, Mount, MountFlags};
 
-/// Whether a file system can be mounted here; says so loudly where it cannot.
+/// Whether this machine can mount a FUSE file system. If not, prints why `test` is skipped.
 pub fn can_mount(test: &str) -> bool {
     let reason = if !rustix::process::geteuid().is_root() {
         "not root"
@@ -17,7 +17,7 @@ pub fn can_mount(test: &str) -> bool {
     false
 }
 
-/// Mounts there; nothing is answered yet.
+/// Mounts a FUSE file system on `directory` without answering INIT.
 pub fn attach(directory: &Path, default_permissions: bool) -> Device {
     let mount = Mount {
         source: "test",

@@ -1,4 +1,5 @@
-//! Options of a command line over what the daemon has: `disk-options`, `net-options`, `resource-options`; and `sh-status`.
+//! `disk-options`, `net-options` and `resource-options`, which apply command-line options on top of the
+//! running configuration; also `sh-status`.
 
 use std::path::Path;
 
@@ -16,10 +17,10 @@ fn settings(setup: &[SetupOption]) -> Vec<Setting> {
     setup.iter().map(|option| option.setting.clone()).collect()
 }
 
-/// Options that are read and not acted on are named, as where the configuration has them.
+/// Warns about options that Lockstep accepts but ignores.
 fn warn_without_effect(object: &str, settings: &[Setting]) {
     for setting in effective::without_effect(settings) {
-        eprintln!("{object}: `{} {}` is not acted on", setting.option.name, setting.value);
+        eprintln!("{object}: `{} {}` is accepted but has no effect", setting.option.name, setting.value);
     }
 }
 
@@ -32,7 +33,7 @@ impl Executor<'_> {
         Ok(session.configurations(Some(&resource.name.text))?.pop())
     }
 
-    /// Whether it has a connection, in whatever state.
+    /// Whether the resource has a connection configured, in any state.
     pub(super) fn is_connected(&mut self, resource: &Resource) -> Result<bool, SessionError> {
         Ok(self.configuration(resource)?.is_some_and(|found| found.connection.is_some()))
     }
@@ -48,7 +49,7 @@ impl Executor<'_> {
         let Some(minor) = minor else { return Ok(not_there(step)) };
         let settings = settings(setup);
         warn_without_effect(&of.resource.name.text, &settings);
-        // Without a disk the daemon refuses, in its own words.
+        // If the minor is diskless, let the daemon refuse the command.
         let present = minor.disk.map(|disk| disk.options).unwrap_or_default();
         let options = effective::disk_options_over(present, &settings);
         self.command(step, &Command::DiskOptions { minor: of.minor(), options })
@@ -81,7 +82,7 @@ impl Executor<'_> {
         self.command(step, &Command::ResourceOptions { resource: resource.name.text.clone(), options })
     }
 
-    /// `sh-status`: the configuration and the state of everything as variables of a shell.
+    /// `sh-status`: prints the configuration and state of every resource as shell variables.
     pub fn sh_status(&mut self, plan: &Plan<'_>, config: &Config, path: &Path) -> Result<u8, u8> {
         println!("_drbd_version=9.22.0\n_drbd_api=1\n_config_file={}\n\n", path.display());
         for resource in config.resources.iter().filter(|resource| resource.host(self.node).is_some()) {

@@ -1,4 +1,4 @@
-//! `resize` and `check-resize`.
+//! drbdadm's `resize` and `check-resize` commands.
 
 use drbd_conf::effective;
 use drbd_conf::model::Setting;
@@ -11,7 +11,7 @@ use crate::meta_disk::last_known::LastKnown;
 use crate::session::SessionError;
 
 impl Executor<'_> {
-    /// The configuration's size, or the command line's over it, for a volume in use.
+    /// Resizes an attached volume, using the configured `size` unless the command line overrides it.
     pub(super) fn resize(
         &mut self,
         step: &Step<'_>,
@@ -23,13 +23,14 @@ impl Executor<'_> {
         let wish = effective::size_wish(&settings);
         let status = self.command(step, &Command::Resize { minor: of.minor(), wish })?;
         if status == 0 {
-            // For the day when the disk has grown again while it was not in use.
+            // Record the disk's size, so that the meta-data can be found if the disk later grows while
+            // detached.
             LastKnown::note_in_use(of.minor(), of.disk().as_ref(), of.placement());
         }
         Ok(status)
     }
 
-    /// What is in use is resized; for what is not the meta-data move to the end of a disk that has grown.
+    /// Resizes an attached volume. For a detached one, moves internal meta-data to the end of the grown disk.
     pub(super) fn check_resize(
         &mut self,
         step: &Step<'_>,

@@ -1,4 +1,4 @@
-//! `up` and `adjust`: all resources' first stage, then all resources' second, and so on.
+//! Runs `up` and `adjust` stage by stage: each stage is completed for all resources before the next begins.
 
 use std::io::{self, Write};
 
@@ -54,7 +54,8 @@ impl Executor<'_> {
         Ok(status)
     }
 
-    /// Whether any of the calls failed.
+    /// Runs the steps of one stage and returns whether any failed. A failed prerequisite adds its resource to
+    /// `skipped`.
     fn run_stage<'c>(
         &mut self,
         steps: Vec<Step<'c>>,
@@ -63,7 +64,7 @@ impl Executor<'_> {
         spared: &mut Vec<&'c Resource>,
     ) -> bool {
         let mut is_failed = false;
-        // A volume whose meta-data cannot be used is not attached; the others are.
+        // Skip the attach of a volume whose `apply-al` failed, but still attach the others.
         let mut skip_attach_of = None;
         let mut named: Option<&Resource> = None;
         for step in steps {

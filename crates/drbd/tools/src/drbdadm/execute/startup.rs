@@ -1,4 +1,5 @@
-//! What a server does when it starts: wait for peers, and become primary where the configuration says so.
+//! The commands that init scripts run at boot: waiting for peers, and promoting according to
+//! `become-primary-on`.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -13,20 +14,20 @@ use crate::drbdadm::step::{Step, VolumeRef};
 use crate::session::SessionError;
 use crate::wait::{self, Awaited, POLL, WaitOptions};
 
-/// How long `wait-con-int` only shows dots.
+/// How long `wait-con-int` prints only dots before it explains what it is waiting for.
 const DOTS: Duration = Duration::from_secs(10);
 
-/// How often a promotion at the start is tried: both nodes may be at it, and one is declined.
+/// Number of promotion attempts at boot. If both nodes try at once, one is refused.
 const PROMOTION_TRIES: u32 = 5;
 
-/// Pause between them.
+/// Pause between promotion attempts.
 const PROMOTION_PAUSE: Duration = Duration::from_secs(1);
 
-/// A device that is waited for.
+/// A volume whose peer is being waited for.
 struct Waiting<'c> {
     of: VolumeRef<'c>,
     options: WaitOptions,
-    /// None: for ever.
+    /// `None` means to wait forever.
     deadline: Option<Instant>,
 }
 
@@ -38,7 +39,7 @@ fn options(of: VolumeRef<'_>) -> WaitOptions {
 }
 
 impl Executor<'_> {
-    /// Waits until one device is connected; the exit status.
+    /// Waits until one volume is connected, and returns the exit status.
     pub(super) fn wait_connect(&mut self, of: VolumeRef<'_>) -> Result<u8, SessionError> {
         let options = options(of);
         match self.session(false)? {
@@ -60,11 +61,12 @@ impl Executor<'_> {
 
     fn is_over(&mut self, waiting: &Waiting<'_>) -> Result<bool, SessionError> {
         let found = self.status_of(waiting.of)?;
-        // A device that is gone meanwhile is not waited for.
+        // Stop waiting for a device that has been removed.
         Ok(found.is_none_or(|(_, device)| waiting.options.is_over(Awaited::Connected, device.connection)))
     }
 
-    /// `wait-con-int`: waits for all connections of this node at once. A person at a terminal may end it by `yes`.
+    /// `wait-con-int`: waits for all of this node's connections at once. At a terminal, typing `yes` aborts
+    /// the wait.
     pub fn wait_con_int(&mut self, plan: &Plan<'_>, config: &Config) -> Result<u8, u8> {
         let (node, is_stacked) = (self.node, self.cli.stacked);
         let meant = config.resources.iter().filter(|resource| resource.is_stacked(node) == is_stacked);
@@ -103,7 +105,7 @@ impl Executor<'_> {
                 }
                 if one.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                     let name = &one.of.resource.name.text;
-                    eprintln!("{name}: the peer of volume {} has not appeared in time", one.of.volume.number);
+                    eprintln!("{name}: the peer of volume {} did not connect in time", one.of.volume.number);
                     continue;
                 }
                 left.push(one);
@@ -129,13 +131,13 @@ impl Executor<'_> {
             match answers.recv_timeout(POLL) {
                 Ok(()) => return Ok(()),
                 Err(RecvTimeoutError::Timeout) => {}
-                // Nobody can answer.
+                // There is no terminal to read from.
                 Err(RecvTimeoutError::Disconnected) => thread::sleep(POLL),
             }
         }
     }
 
-    /// `sh-b-pri`: becomes primary if `become-primary-on` names this node, or both.
+    /// `sh-b-pri`: runs the promotion steps, with retries, and returns the exit status.
     pub(super) fn become_primary(&mut self, steps: &[Step<'_>]) -> u8 {
         let mut status = 0;
         for attempt in 0..PROMOTION_TRIES {
@@ -157,7 +159,8 @@ impl Executor<'_> {
     }
 }
 
-/// Says what is waited for and how to end it; the receiver hears a `yes` from the terminal, if there is one.
+/// Prints the timeouts and how to abort. The returned channel receives a message when the user types `yes` at
+/// the terminal.
 fn explain_and_listen(first: Option<&Resource>) -> Receiver<()> {
     if let Some(resource) = first {
         let options = WaitOptions::from_settings(&resource.sections.startup);

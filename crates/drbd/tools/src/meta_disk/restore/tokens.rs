@@ -1,37 +1,36 @@
-//! The words of a dump. Upstream: drbdmeta_scanner.fl, `md_parse_error`.
+//! The lexer for meta-data dumps. Upstream: drbdmeta_scanner.fl, `md_parse_error`.
 
-/// One of them.
+/// One token of a dump.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Token {
     /// One of `{};[]`.
     Sign(char),
-    /// `"..."`.
+    /// A quoted string of 1 to 20 characters.
     String(String),
-    /// 0x and 16 digits.
+    /// `0x` followed by 16 hexadecimal digits.
     Hex64(u64),
-    /// 0x and 8 digits.
+    /// `0x` followed by 8 hexadecimal digits.
     Hex32(u32),
-    /// At most 19 digits.
+    /// A decimal number of at most 19 digits.
     Number(u64),
     /// A keyword.
     Word(String),
-    /// What can be none of these, and was told.
+    /// Invalid input, with the error message.
     Bad(String),
-    /// The end.
+    /// The end of the input.
     End,
 }
 
-/// A text, read from its start.
+/// A lexer over the text of a dump, with helpers that expect a specific token.
 pub struct Tokens<'t> {
     rest: &'t str,
     line: usize,
 }
 
-/// A keyword's longest form; what is longer is cut in messages.
+/// Invalid words are truncated to this length in error messages.
 const WORD_BYTES_MAX: usize = 100;
 
 impl<'t> Tokens<'t> {
-    /// Nothing read.
     pub fn new(text: &'t str) -> Self {
         Self { rest: text, line: 1 }
     }
@@ -53,7 +52,7 @@ impl<'t> Tokens<'t> {
         }
     }
 
-    /// The next one.
+    /// Consumes the next token, skipping white space and comments.
     pub fn next(&mut self) -> Token {
         self.skip_blank();
         let Some(first) = self.rest.chars().next() else { return Token::End };
@@ -105,7 +104,7 @@ impl<'t> Tokens<'t> {
         Token::Word(word.to_owned())
     }
 
-    /// What is said of one that should be another.
+    /// Formats the parse error for an unexpected token.
     pub fn wrong(&self, expected: &str, found: &Token) -> String {
         let found = match found {
             Token::End => ", but end of file encountered".to_owned(),
@@ -117,7 +116,7 @@ impl<'t> Tokens<'t> {
         format!("Parse error in line {}: {expected} expected{found}", self.line)
     }
 
-    /// A keyword.
+    /// Consumes the given keyword.
     pub fn word(&mut self, keyword: &str) -> Result<(), String> {
         match self.next() {
             Token::Word(word) if word == keyword => Ok(()),
@@ -125,7 +124,7 @@ impl<'t> Tokens<'t> {
         }
     }
 
-    /// A sign.
+    /// Consumes the given punctuation character: `;`, `{` or `}`.
     pub fn sign(&mut self, sign: char) -> Result<(), String> {
         let name = match sign {
             ';' => "semicolon (;)",
@@ -138,7 +137,7 @@ impl<'t> Tokens<'t> {
         }
     }
 
-    /// A string.
+    /// Consumes a quoted string.
     pub fn string(&mut self) -> Result<String, String> {
         match self.next() {
             Token::String(text) => Ok(text),
@@ -146,7 +145,7 @@ impl<'t> Tokens<'t> {
         }
     }
 
-    /// 16 digits.
+    /// Consumes a 16-digit hexadecimal number.
     pub fn hex64(&mut self) -> Result<u64, String> {
         match self.next() {
             Token::Hex64(number) => Ok(number),
@@ -154,7 +153,7 @@ impl<'t> Tokens<'t> {
         }
     }
 
-    /// 8 digits.
+    /// Consumes an 8-digit hexadecimal number.
     pub fn hex32(&mut self) -> Result<u32, String> {
         match self.next() {
             Token::Hex32(number) => Ok(number),
@@ -162,7 +161,7 @@ impl<'t> Tokens<'t> {
         }
     }
 
-    /// `KEYWORD NUMBER;`.
+    /// Consumes `KEYWORD NUMBER;` and returns the number.
     pub fn setting(&mut self, keyword: &str) -> Result<u64, String> {
         self.word(keyword)?;
         let number = match self.next() {
@@ -173,7 +172,7 @@ impl<'t> Tokens<'t> {
         Ok(number)
     }
 
-    /// Nothing more.
+    /// Checks that the input is exhausted.
     pub fn end(&mut self) -> Result<(), String> {
         match self.next() {
             Token::End => Ok(()),
