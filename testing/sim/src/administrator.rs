@@ -1,4 +1,5 @@
-//! An administrator who knows what happened: who may be primary, what has to be brought back, who gives up its data.
+//! The simulated administrator, who knows which node has the current data and uses that to promote, repair
+//! and resolve split brains.
 
 use drbd_engine::code;
 use drbd_engine::event::Order;
@@ -16,13 +17,13 @@ impl World {
         }
     }
 
-    /// Lets some time pass.
+    /// Runs the simulation for a random time of up to 8 seconds.
     pub(crate) fn pause(&mut self) {
         let time = self.random_time();
         self.run_for(time);
     }
 
-    /// How long a whole pair may take to find together and to sync.
+    /// Returns the time in nanoseconds that a healthy pair may take to connect and resync.
     pub(crate) fn patience(&self) -> u64 {
         self.plan.patience().as_nanos() as u64
     }
@@ -31,7 +32,7 @@ impl World {
         (0..2).find(|&n| self.nodes[n].is_primary())
     }
 
-    /// Whether an administrator who knows what happened would make this node primary.
+    /// Whether `node` may safely be promoted: there is no Primary, and the node has all acknowledged writes.
     pub(crate) fn may_be_promoted(&self, node: usize) -> bool {
         self.primary().is_none()
             && self.nodes[node].disk_state() == D::UpToDate
@@ -39,7 +40,7 @@ impl World {
             && self.rival.as_ref().is_none_or(|(rival, _)| *rival != node)
     }
 
-    /// Makes a node primary that may be, and lets work come.
+    /// Starts the workload on the Primary. If there is none, promotes an eligible node first.
     pub(crate) fn promote_somebody(&mut self) {
         if let Some(node) = self.primary() {
             return self.start_work(node);
@@ -60,7 +61,8 @@ impl World {
         }
     }
 
-    /// Brings back whatever is missing.
+    /// Heals the network, restarts stopped nodes, attaches missing disks, resumes I/O and resyncs, and
+    /// reconnects.
     pub(crate) fn repair(&mut self) {
         self.heal_network();
         let first = self.rng.below(2) as usize;
@@ -82,9 +84,11 @@ impl World {
         }
     }
 
-    /// Attaches a disk that was let go. A primary that lost it, and then the other primary, would go on from what the other
-    /// has replaced since: an administrator who knows that has it step down first. So does one who reads that the disk does
-    /// not have the generation that the front has seen: a disk that failed before it could write that down never will.
+    /// Reattaches a detached disk, demoting a Primary where a careful administrator would.
+    ///
+    /// A Primary that lost first its disk and then the other Primary would continue from stale data, so it is
+    /// demoted first. So is a Primary that refuses the disk for lacking the exposed UUID, which a disk that
+    /// failed before recording it will never have.
     pub(crate) fn attach_again(&mut self, node: usize) {
         let n = &self.nodes[node];
         let goes_on_alone = n.is_primary() && n.connection() < C::Connected;
@@ -96,9 +100,9 @@ impl World {
         let answer = self.attach(node);
         self.run_until(60 * S, |w| w.nodes[node].disk_state() != D::Negotiating);
         let refused = matches!(answer, Some(Err(refusal)) if refusal.code == code::DATA_NOT_CURRENT);
-        // Or the two could not agree what it is worth.
+        // The attach also fails if the nodes cannot agree on the disk's state.
         let in_vain = refused || self.nodes[node].disk_state() == D::Diskless;
-        // A primary without current data is in the way of any that comes back.
+        // A Primary without UpToDate data blocks every disk that returns.
         let in_the_way = |n: &Node| n.is_primary() && n.disk_state() < D::UpToDate;
         let Some(blind) = (0..2).find(|&n| in_vain && in_the_way(&self.nodes[n])) else { return };
         if self.demote(blind) {
@@ -106,7 +110,8 @@ impl World {
         }
     }
 
-    /// Connects who is StandAlone; if that is because of a split brain, the one without the current data gives up its own.
+    /// Reconnects the StandAlone nodes. After a split brain, the node without the current data discards its
+    /// changes.
     pub(crate) fn reconnect(&mut self) {
         let alone = |n: usize, w: &Self| w.nodes[n].is_up() && w.nodes[n].connection() == C::StandAlone;
         for node in 0..2 {
@@ -114,15 +119,15 @@ impl World {
                 continue;
             }
             match self.nodes[node].disk_state() {
-                // A primary that lost its disk, and whose peer has only older data, is none any more.
+                // Demote a diskless Primary whose peer has only older data.
                 D::Diskless => {
                     self.demote(node);
-                    // Two faults: what only the lost disk held is given up together with it.
+                    // A double fault: the writes that only the lost disk held are lost with it.
                     if let Some(model) = &mut self.model {
                         model.surrenders_to(1 - node);
                     }
                 }
-                // One that got a disk back of which nobody knows how old it is: as Primary it cannot become a target.
+                // The age of this disk's data is unknown, and a Primary cannot become a sync target.
                 D::Inconsistent | D::Consistent | D::Outdated => {
                     self.demote(node);
                 }
@@ -160,7 +165,7 @@ impl World {
             self.demote(victim);
         }
         for node in 0..2 {
-            // Where the two were connected, the disk that was attached did not get past that.
+            // A disk that was attached while connected was rejected because of the split brain.
             if self.nodes[node].disk_state() == D::Diskless {
                 self.attach(node);
             }

@@ -1,4 +1,4 @@
-//! Many seeds: several at a time, with the time that is left, and to be continued.
+//! Runs a range of seeds in parallel, with progress reports and an optional state file for resuming.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,16 +14,16 @@ use anyhow::{Context, bail};
 
 use crate::Engine;
 
-/// Seeds that one thread takes at a time; what is lost at most of each when a campaign is ended.
+/// The number of seeds that a thread takes at a time. An interrupted campaign repeats the unfinished chunks.
 const CHUNK: u64 = 100;
 
-/// Between two lines about the progress: on a terminal, and in a log.
+/// The interval between progress lines, on a terminal and in a log.
 const PROGRESS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 
-/// First line of the file.
+/// The first line of a state file.
 const MAGIC: &str = "lockstep-sim-campaign 1";
 
-/// What became of some seeds.
+/// The summed results of several seeds.
 #[derive(Debug, Default)]
 struct Tally {
     seeds: u64,
@@ -53,23 +53,24 @@ impl Tally {
     }
 }
 
-/// Seeds to run, and what is known of those that ran.
+/// A range of seeds to run, and the results so far.
 #[derive(Debug)]
 pub struct Campaign {
     engine: Engine,
     all: Range<u64>,
     jobs: usize,
     file: Option<PathBuf>,
-    /// Of all seeds below `next`.
+    /// The results of all seeds below `next`.
     done: Tally,
     next: u64,
 }
 
 impl Campaign {
-    /// So many seeds from `from` on, `jobs` at a time; what `file` says is done is not done again.
+    /// Prepares to run `seeds` seeds starting at `from`, on `jobs` threads. Seeds that `file` records as done
+    /// are skipped.
     ///
     /// # Errors
-    /// If the file is of other seeds or of another build, or cannot be read.
+    /// If the file cannot be read, or belongs to another seed range or build.
     pub fn new(
         engine: Engine,
         from: u64,
@@ -90,7 +91,8 @@ impl Campaign {
         Ok(campaign)
     }
 
-    /// What a file must say of whose it is: seeds mean something else in another build.
+    /// Returns the state file's header. It identifies the build, because a seed gives a different run in
+    /// another build.
     fn heading(&self) -> anyhow::Result<String> {
         let program = fs::read(std::env::current_exe()?)?;
         let build = program.as_chunks().0.iter().fold(0xcbf2_9ce4_8422_2325, |hash: u64, word| {
@@ -103,7 +105,7 @@ impl Campaign {
     fn recall(&mut self, text: &str) -> anyhow::Result<()> {
         let heading = self.heading()?;
         let Some(rest) = text.strip_prefix(&heading) else {
-            bail!("is of other seeds or of another build; remove it to begin anew. Expected:\n{heading}");
+            bail!("the state file is for other seeds or another build; remove it to start over. Expected:\n{heading}");
         };
         for line in rest.lines().filter(|line| !line.is_empty()) {
             let mut words = line.splitn(3, ' ');
@@ -135,14 +137,14 @@ impl Campaign {
         fs::write(&new, text).and_then(|()| fs::rename(&new, path)).context(path.display().to_string())
     }
 
-    /// Runs what is left, and says what came out; true if a seed failed.
+    /// Runs the remaining seeds and prints a summary. Returns true if any seed failed.
     ///
     /// # Errors
-    /// If the file cannot be written.
+    /// If the state file cannot be written.
     pub fn run(&mut self) -> anyhow::Result<bool> {
         let (heading, engine) = (self.heading()?, self.engine);
         if self.next > self.all.start {
-            println!("goes on with seed {}", self.next);
+            println!("resuming at seed {}", self.next);
         }
         for (seed, fault) in &self.done.failed {
             failed(engine, *seed, fault);
@@ -169,8 +171,9 @@ impl Campaign {
             drop(sender);
             let patience = if io::stderr().is_terminal() { PROGRESS.0 } else { PROGRESS.1 };
             let (mut early, mut said) = (BTreeMap::new(), begun);
-            // What comes out of turn waits: the file says of one seed that all before it are done. If it cannot be written,
-            // the threads end with their chunks: nobody receives them.
+            // Chunks that finish out of order wait, because the file records only the first seed that is not
+            // done. If the file cannot be written, the receiver is dropped and the threads exit after their
+            // current chunk.
             for (start, tally) in receiver {
                 for (seed, fault) in &tally.failed {
                     failed(engine, *seed, fault);

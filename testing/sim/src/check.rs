@@ -1,4 +1,4 @@
-//! What must hold. Each check says in its name what failed.
+//! The invariants that the DRBD simulation checks. A failure is reported under the name of its check.
 
 use drbd_engine::State;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
@@ -8,10 +8,10 @@ use crate::model::Model;
 use crate::node::Node;
 use crate::stamp;
 
-/// What is wrong.
+/// A failed check: its name and the details.
 pub type Fault = (&'static str, String);
 
-/// A read returned what the front may see: these stamps, none where a sector is a mixture.
+/// Checks that each sector of a read has a stamp that the model allows. A `None` stamp means corrupt content.
 pub fn read_is_permitted(
     model: &Model,
     since: u64,
@@ -31,7 +31,7 @@ pub fn read_is_permitted(
     Ok(())
 }
 
-/// The stamps of bytes that were read.
+/// Returns the stamp of each sector in `bytes`.
 pub fn stamps(bytes: &[u8], first_sector: u64) -> impl Iterator<Item = Option<u64>> {
     (first_sector..).zip(bytes.as_chunks().0).map(|(sector, content)| stamp::of(content, sector))
 }
@@ -40,14 +40,14 @@ fn data(node: &Node) -> &[Sector] {
     &node.disk.sectors()[..node.size_sectors as usize]
 }
 
-/// The disk of a node holds every promise.
+/// Checks that a node's disk contains every write that must have survived.
 pub fn disk_holds_promises(model: &mut Model, node: &Node, who: usize) -> Result<(), Fault> {
     let now = model.now();
     read_is_permitted(model, now, 0, data(node).iter().map(Sector::stamp))
         .map_err(|(_, why)| ("disk_holds_promises", format!("node {who}: {why}")))
 }
 
-/// Two disks that say they are equal are.
+/// Checks that both disks have the same size and the same data.
 pub fn disks_are_identical(a: &Node, b: &Node) -> Result<(), Fault> {
     if a.size_sectors != b.size_sectors {
         return Err(("disks_are_identical", format!("sizes {} and {}", a.size_sectors, b.size_sectors)));
@@ -62,7 +62,7 @@ pub fn disks_are_identical(a: &Node, b: &Node) -> Result<(), Fault> {
     Err(("disks_are_identical", format!("sectors differ: {}", differing.join(", "))))
 }
 
-/// Nothing is left over when nothing is under way.
+/// Checks that an idle node holds no payloads, locks or requests.
 pub fn nothing_is_kept_when_idle(node: &Node, who: usize) -> Result<(), Fault> {
     let Some(shell) = &node.shell else { return Ok(()) };
     if shell.kept() != 0 {
@@ -74,7 +74,7 @@ pub fn nothing_is_kept_when_idle(node: &Node, who: usize) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Never two primaries in one connection.
+/// Checks that two connected nodes are not both Primary.
 pub fn one_primary(a: &Node, b: &Node) -> Result<(), Fault> {
     let in_connection = |n: &Node| n.is_primary() && n.connection() >= C::Connected;
     if in_connection(a) && in_connection(b) {
@@ -83,7 +83,7 @@ pub fn one_primary(a: &Node, b: &Node) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The states are such that DRBD allows together.
+/// Checks that the roles, connection state and disk states are a combination that DRBD allows.
 pub fn state_is_legal(s: &State) -> Result<(), Fault> {
     let wrong = |why: &str| {
         let text = format!("{why}: cs:{} ro:{}/{} ds:{}/{}", s.conn, s.role, s.peer, s.disk, s.pdsk);

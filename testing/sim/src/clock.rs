@@ -1,14 +1,14 @@
-//! A node's own clock: it runs a little faster or slower than the world's.
+//! A node's local clock, which runs slightly faster or slower than simulated time.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use drbd_engine::Instant;
 
-/// What the world's clock moves by while this one moves by so much.
+/// The rate, in thousandths, of a clock without drift.
 const EVEN: u64 = 1000;
 
-/// A monotonic clock.
+/// A monotonic clock with a constant drift from simulated time.
 #[derive(Clone, Debug)]
 pub struct Clock {
     world: Rc<Cell<u64>>,
@@ -16,17 +16,17 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that moves by so many thousandths of the world's.
+    /// Creates a clock that runs at `permille` thousandths of the speed of simulated time.
     pub fn new(world: Rc<Cell<u64>>, permille: u64) -> Self {
         Self { world, permille }
     }
 
-    /// What it shows.
+    /// Returns the node's local time.
     pub fn now(&self) -> Instant {
         Instant(self.world.get() * self.permille / EVEN)
     }
 
-    /// When, by the world's clock, it will show this.
+    /// Returns the simulated time at which this clock reaches `instant`.
     pub fn shows(&self, instant: Instant) -> u64 {
         (instant.0 * EVEN).div_ceil(self.permille)
     }

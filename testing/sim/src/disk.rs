@@ -1,7 +1,7 @@
-//! A disk with a volatile write cache.
+//! A simulated disk with a volatile write cache.
 //!
-//! A completed write is visible at once and stable only when a flush that was issued after its completion has ended, or
-//! if it was forced. A power cut keeps of the rest what the seed says, down to single sectors of a write.
+//! A completed write is visible at once. It is durable only if it had FUA, or after a flush that was issued
+//! later has completed. A power cut keeps a seed-dependent part of the other writes, down to single sectors.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -32,23 +32,23 @@ impl Change {
 #[derive(Debug)]
 enum InFlight {
     Read(u64, Buffer),
-    /// Bytes, and whether they are to be stable when it ends.
+    /// The offset, the data, and whether FUA is set.
     Write(u64, Chunk, bool),
     Zero(u64, u64),
-    /// Covers changes up to this number.
+    /// Makes the changes up to this number durable.
     Flush(u64),
 }
 
-/// What an operation does.
+/// The class of a disk operation, for fault injection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
-    /// Reads data.
+    /// A read of data or metadata.
     Read,
-    /// Writes or zeroes data.
+    /// A write or zeroing of user data.
     Write,
-    /// Writes meta-data.
+    /// A write of metadata.
     Meta,
-    /// Makes stable.
+    /// A flush of the write cache.
     Flush,
 }
 
@@ -63,12 +63,12 @@ impl Kind {
     }
 }
 
-/// Which operations fail.
+/// The fault injection settings of a disk.
 #[derive(Debug, Default)]
 pub struct Failures {
-    /// So many of ten thousand.
+    /// The number of operations in 10,000 that fail at random.
     pub per_10000: u64,
-    /// The next ones of a kind.
+    /// Fails this many of the next operations of one kind.
     pub next: Option<(Kind, u32)>,
 }
 
@@ -87,7 +87,7 @@ impl Failures {
     }
 }
 
-/// How much of what is not stable a power cut leaves.
+/// The part of the cached writes that survives a power cut.
 #[derive(Clone, Copy)]
 enum Survival {
     Nothing,
@@ -96,7 +96,7 @@ enum Survival {
     Sectors,
 }
 
-/// A disk of one node.
+/// A node's disk, with separate images of its visible and its durable content.
 #[derive(Debug)]
 pub struct Disk {
     visible: Image,
@@ -105,14 +105,13 @@ pub struct Disk {
     in_flight: BTreeMap<u64, (Kind, InFlight)>,
     submitted: u64,
     completed: u64,
-    /// How large it is.
+    /// The disk's size, shared with the node's driver.
     pub size_bytes: Rc<Cell<u64>>,
-    /// Which operations fail.
     pub failures: Failures,
 }
 
 impl Disk {
-    /// So many zero bytes.
+    /// Creates a zeroed disk of `bytes` bytes.
     pub fn new(bytes: usize) -> Self {
         Self {
             visible: Image::new(bytes),
@@ -126,17 +125,17 @@ impl Disk {
         }
     }
 
-    /// What a read returns now, sector by sector.
+    /// Returns the visible content of all sectors.
     pub fn sectors(&self) -> &[Sector] {
         self.visible.sectors()
     }
 
-    /// What a read returns now, from a byte offset on.
+    /// Reads the visible content at a byte offset, without delay or faults.
     pub fn read(&self, offset: u64, bytes: &mut [u8]) {
         self.visible.read(offset, bytes);
     }
 
-    /// Changes the disk behind everybody's back, stable.
+    /// Writes durably to the disk, bypassing DRBD.
     pub fn overwrite(&mut self, offset: u64, bytes: &[u8]) {
         let content = Content::of(bytes, offset / SECTOR as u64);
         for image in [&mut self.visible, &mut self.stable] {
@@ -144,7 +143,7 @@ impl Disk {
         }
     }
 
-    /// Fills a disk behind everybody's back with the content of a stamp, stable.
+    /// Fills the whole disk durably with `stamp`, bypassing DRBD.
     pub fn fill(&mut self, stamp: u64) {
         let content = Content::Run(stamp, self.visible.sectors().len());
         for image in [&mut self.visible, &mut self.stable] {
@@ -152,12 +151,12 @@ impl Disk {
         }
     }
 
-    /// Number of operations that have not ended.
+    /// Returns the number of operations in flight.
     pub fn busy(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// Begins an operation; its number.
+    /// Starts an operation, and returns the number to pass to `finish`.
     pub fn submit(&mut self, area: Area, op: DiskOp) -> u64 {
         self.submitted += 1;
         let kind = Kind::of(area, &op);
@@ -171,7 +170,7 @@ impl Disk {
         self.submitted
     }
 
-    /// Ends an operation; a read brings its buffer.
+    /// Completes or fails an operation. A successful read returns its buffer.
     pub fn finish(&mut self, number: u64, rng: &mut Rng) -> Option<Result<Option<Buffer>, IoFault>> {
         let (kind, op) = self.in_flight.remove(&number)?;
         if self.failures.strike(kind, rng) {
@@ -199,7 +198,7 @@ impl Disk {
         })
     }
 
-    /// Part of what was to be written is there.
+    /// Applies a random subset of a failed write's sectors.
     fn tear(&mut self, change: &Change, rng: &mut Rng) {
         for index in 0..change.content.len() {
             if rng.chance(50) {
@@ -218,14 +217,15 @@ impl Disk {
         self.unflushed.push(change);
     }
 
-    /// The daemon is gone, the system below it is not: what is under way ends sometime, unseen.
+    /// Completes all writes in flight without FUA and without notification, as happens when only the daemon
+    /// dies.
     pub fn abandon(&mut self) {
         for (_, op) in std::mem::take(&mut self.in_flight).into_values() {
             self.complete(change_of(op).map(|change| Change { forced: false, ..change }));
         }
     }
 
-    /// The power is gone.
+    /// Simulates a power failure, which loses a random part of the writes that are not durable.
     pub fn power_cut(&mut self, rng: &mut Rng) {
         let how = rng.pick(&[Survival::Nothing, Survival::Everything, Survival::Writes, Survival::Sectors]);
         for change in std::mem::take(&mut self.unflushed) {
@@ -241,7 +241,7 @@ impl Disk {
     }
 }
 
-/// What an operation changes, if anything.
+/// Returns the change that an operation makes, or `None` for reads and flushes.
 fn change_of(op: InFlight) -> Option<Change> {
     let sector = |offset: u64| offset / SECTOR as u64;
     let (offset, content, forced) = match op {

@@ -1,27 +1,28 @@
-//! The content of a disk, sector by sector: a stamp where a front's data are, bytes where they are something else.
+//! The content of a simulated disk. A sector of application data is stored as its stamp, any other sector as
+//! bytes.
 //!
-//! A disk of stamps is a thirtieth of its bytes: it stays in the processor's cache, and a write is copied to it once.
+//! Stamps take a thirtieth of the space of the bytes, so a disk fits into the CPU cache and writes are cheap.
 
 use std::rc::Rc;
 
 use crate::stamp::{self, SECTOR};
 
-/// What one sector holds.
+/// The content of one sector.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Sector {
-    /// What [`stamp::fill`] writes there.
+    /// The pattern that [`stamp::fill`] writes for this stamp.
     Stamp(u64),
-    /// Anything else: meta-data.
+    /// Any other content, such as metadata.
     Bytes(Rc<[u8; SECTOR]>),
 }
 
 impl Sector {
-    /// The content of this sector.
+    /// Classifies `bytes` as the content of sector number `sector`.
     fn of(bytes: &[u8; SECTOR], sector: u64) -> Self {
         stamp::of(bytes, sector).map_or_else(|| Self::Bytes(Rc::new(*bytes)), Self::Stamp)
     }
 
-    /// Whose content it is; none if nobody's.
+    /// Returns the stamp of the write that produced the sector, or `None` for other content.
     pub fn stamp(&self) -> Option<u64> {
         match self {
             Self::Stamp(stamp) => Some(*stamp),
@@ -29,7 +30,7 @@ impl Sector {
         }
     }
 
-    /// A number that stands for the content.
+    /// Returns a hash of the content, for the trace hash.
     pub fn hash(&self) -> u64 {
         match self {
             Self::Stamp(stamp) => *stamp,
@@ -40,17 +41,17 @@ impl Sector {
     }
 }
 
-/// What is written somewhere.
+/// The data of one write.
 #[derive(Debug)]
 pub enum Content {
-    /// So many sectors of one stamp.
+    /// A stamp, and the number of consecutive sectors that have it.
     Run(u64, usize),
-    /// Each its own.
+    /// Sectors with individual content.
     Sectors(Vec<Sector>),
 }
 
 impl Content {
-    /// Bytes for the sectors from `first_sector` on.
+    /// Converts the bytes of a write that starts at `first_sector`.
     pub fn of(bytes: &[u8], first_sector: u64) -> Self {
         let (sectors, rest) = bytes.as_chunks();
         assert!(rest.is_empty(), "whole sectors are written, not {} bytes", bytes.len());
@@ -66,7 +67,7 @@ impl Content {
         }
     }
 
-    /// Number of sectors.
+    /// Returns the length in sectors.
     pub fn len(&self) -> usize {
         match self {
             Self::Run(_, len) => *len,
@@ -74,7 +75,7 @@ impl Content {
         }
     }
 
-    /// One of them.
+    /// Returns the sector at `index` within the write.
     pub fn sector(&self, index: usize) -> Sector {
         match self {
             Self::Run(stamp, _) => Sector::Stamp(*stamp),
@@ -83,22 +84,21 @@ impl Content {
     }
 }
 
-/// All sectors of a disk.
+/// The content of all sectors of a disk.
 #[derive(Clone, Debug)]
 pub struct Image(Vec<Sector>);
 
 impl Image {
-    /// So many zero bytes.
+    /// Creates a zeroed image of `bytes` bytes.
     pub fn new(bytes: usize) -> Self {
         Self(vec![Sector::Stamp(0); bytes / SECTOR])
     }
 
-    /// The sectors, in their order.
     pub fn sectors(&self) -> &[Sector] {
         &self.0
     }
 
-    /// Fills `bytes` from a byte offset on.
+    /// Fills `bytes` with the content at a byte offset.
     pub fn read(&self, offset: u64, bytes: &mut [u8]) {
         let first = offset as usize / SECTOR;
         for (number, to) in (first..).zip(bytes.chunks_exact_mut(SECTOR)) {
@@ -109,7 +109,7 @@ impl Image {
         }
     }
 
-    /// Replaces the sectors from `first` on.
+    /// Overwrites the sectors from `first` on.
     pub fn write(&mut self, first: usize, content: &Content) {
         let target = &mut self.0[first..first + content.len()];
         match content {
@@ -118,7 +118,6 @@ impl Image {
         }
     }
 
-    /// Replaces one sector.
     pub fn write_sector(&mut self, number: usize, sector: Sector) {
         self.0[number] = sector;
     }
@@ -128,7 +127,7 @@ impl Image {
 mod tests {
     use super::{Content, Image, SECTOR, stamp};
 
-    /// Whatever is written is read: stamps, zeroes, mixtures and stamps of another place.
+    /// Covers stamps, zeroes, corrupt sectors and stamps that belong to another sector.
     #[test]
     fn an_image_returns_what_was_written() {
         let mut bytes = vec![0; 6 * SECTOR];

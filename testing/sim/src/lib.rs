@@ -1,8 +1,8 @@
-//! Deterministic simulation of what several nodes agree on: two of DRBD's that run the real engine, codec and shell on a simulated
-//! clock, network and disks; a cluster's membership; and a
-//! file system that several nodes of one have mounted.
+//! Deterministic simulations of Lockstep's distributed parts: a DRBD pair, cluster membership, a shared GFS2
+//! file system and a GlusterFS volume. They run the production code on a simulated clock, network and disks.
 //!
-//! A seed decides everything: sizes, options, latencies, the administrator's steps, faults. The same seed is the same run.
+//! A seed determines everything: sizes, options, latencies, administrative commands and faults. The same seed
+//! always gives the same run.
 
 mod administrator;
 mod check;
@@ -30,20 +30,20 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// What a run came to.
+/// The result of one simulation run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// What failed, and how; none if everything held.
+    /// The first failed check and its details, or `None` if the run passed.
     pub fault: Option<String>,
-    /// Stands for the whole course of events: equal for equal seeds.
+    /// A hash of the whole run. Equal seeds give equal hashes.
     pub trace_hash: u64,
-    /// Events handled.
+    /// The number of simulation events processed.
     pub events: u64,
-    /// Requests of the front that were acknowledged or read back; permits that were given.
+    /// The number of acknowledged writes and checked reads, or of write leases granted.
     pub requests: u64,
 }
 
-/// What a panic says, if there is one.
+/// Calls `run`, and returns the panic message if it panics.
 fn caught(run: impl FnOnce()) -> Option<String> {
     let cause = catch_unwind(AssertUnwindSafe(run)).err()?;
     let text = cause.downcast_ref::<String>().cloned();
@@ -51,7 +51,7 @@ fn caught(run: impl FnOnce()) -> Option<String> {
     Some(format!("panic: {}", text.unwrap_or_default()))
 }
 
-/// Runs one seed of the two-node simulation of DRBD; with `tracing` it prints what happens.
+/// Runs one seed of the two-node DRBD simulation. With `tracing`, prints every step.
 pub fn drbd(seed: u64, tracing: bool) -> Outcome {
     let mut world = world::World::new(seed, tracing);
     let panicked = caught(|| scenario::run(&mut world));

@@ -1,4 +1,5 @@
-//! Servers and administrators: create-md, attach, connect, roles, and power that fails.
+//! The life cycle of a simulated node: create-md, attach, connect, role changes, daemon crashes and power
+//! cuts.
 
 use drbd_engine::admin::{Meeting, Refusal};
 use drbd_engine::event::{Event as EngineEvent, Order, Ticket};
@@ -11,19 +12,19 @@ use drbd_node::attach;
 use crate::model::Model;
 use crate::world::{S, VOLUME, World};
 
-/// Longest that an order may take.
+/// The longest time that an administrative command may take.
 const ORDER_PATIENCE: u64 = 120 * S;
 
-/// How an order was answered; none if it was not, because the node is gone or the run has failed.
+/// The reply to a command, or `None` if the node stopped or the run failed first.
 pub type Answer = Option<Result<Vec<String>, Refusal>>;
 
 impl World {
-    /// The stamp of what was on a disk before.
+    /// Returns the stamp that fills a node's disk before DRBD uses it.
     fn former_content(&self, node: usize) -> u64 {
         if self.plan.skips_first_sync { 1 } else { 1 + node as u64 }
     }
 
-    /// `create-md` on a disk full of something else.
+    /// Fills a node's disk with old data and creates fresh metadata on it.
     pub fn create_md(&mut self, node: usize) {
         let layout = match Layout::internal(self.plan.disk_bytes as u64) {
             Ok(layout) => layout,
@@ -41,7 +42,7 @@ impl World {
         disk.overwrite(layout.md_offset_bytes, &superblock);
     }
 
-    /// Gives an order.
+    /// Issues a command without waiting for its reply.
     pub fn order(&mut self, node: usize, order: Order) -> Ticket {
         let ticket = Ticket(self.nodes[node].next_ticket);
         self.nodes[node].next_ticket += 1;
@@ -55,7 +56,7 @@ impl World {
         ticket
     }
 
-    /// Gives an order and waits for the answer.
+    /// Issues a command and runs the simulation until it is answered.
     pub fn ordered(&mut self, node: usize, order: Order) -> Answer {
         let life = self.nodes[node].life;
         let ticket = self.order(node, order);
@@ -66,7 +67,7 @@ impl World {
         self.nodes[node].answers.remove(&ticket)
     }
 
-    /// Attaches the disk, once whoever held it before has let it go.
+    /// Attaches a node's disk, after the operations from its previous attachment have completed.
     pub fn attach(&mut self, node: usize) -> Answer {
         self.run_until(ORDER_PATIENCE, |w| w.nodes[node].disk.busy() == 0);
         let size = self.plan.disk_bytes as u64;
@@ -105,7 +106,7 @@ impl World {
         self.ordered(node, Order::Attach { volume: VOLUME, disk: Box::new(found), options })
     }
 
-    /// Looks for the peer.
+    /// Issues `connect` on a node and waits for the reply.
     pub fn connect(&mut self, node: usize, discard_my_data: bool) -> Answer {
         self.nodes[node].split_brain = false;
         self.nodes[node].split_brain_solved = false;
@@ -116,14 +117,14 @@ impl World {
         self.ordered(node, Order::Connect { local, peer, options, meeting })
     }
 
-    /// The server starts: daemon, disk, connection.
+    /// Boots a node: starts its daemon, attaches its disk and connects.
     pub fn up(&mut self, node: usize) {
         self.start_daemon(node);
         self.attach(node);
         self.connect(node, false);
     }
 
-    /// Becomes primary; true if so.
+    /// Promotes a node and updates the model. Returns true on success.
     pub fn promote(&mut self, node: usize, force: bool) -> bool {
         let answer = self.ordered(node, Order::Primary { volume: VOLUME, force });
         if !matches!(answer, Some(Ok(_))) {
@@ -143,10 +144,10 @@ impl World {
         true
     }
 
-    /// Becomes secondary once its front is quiet.
+    /// Stops a node's workload and demotes it. Returns true on success.
     pub fn demote(&mut self, node: usize) -> bool {
-        // What waits for data would keep it primary for ever; so does what waits for a fence that nobody builds around a
-        // disk that is not current.
+        // Suspended I/O would block the demotion forever if it waits for data, or for a fencing handler that
+        // is not run because the disk is not UpToDate.
         let is_current = self.nodes[node].disk_state() == D::UpToDate;
         let waits =
             |f: &DeviceFlags| f.suspended_user || f.suspended_no_data || (f.suspended_fencing && !is_current);
@@ -159,7 +160,7 @@ impl World {
         matches!(self.ordered(node, Order::Secondary { volume: VOLUME }), Some(Ok(_)))
     }
 
-    /// The disk of a node no longer takes part: what counts is with the other, if that mirrors.
+    /// Tells the model that a node's disk is gone, if the other node has UpToDate data.
     pub(crate) fn disk_left(&mut self, node: usize) {
         let other = &self.nodes[1 - node];
         if other.disk_state() == D::UpToDate
@@ -186,7 +187,7 @@ impl World {
         n.answers.clear();
     }
 
-    /// The power of a server fails.
+    /// Cuts a node's power: its daemon stops, its sockets go silent, and its disk loses cached writes.
     pub fn power_cut(&mut self, node: usize) {
         if !self.nodes[node].is_up() {
             return;
@@ -203,7 +204,8 @@ impl World {
         self.unsucceeded[node] |= was_primary && !self.nodes[1 - node].is_primary();
     }
 
-    /// The daemon of a server dies; the system below it lives.
+    /// Kills a node's daemon. The operating system keeps running, so sockets are closed and cached writes
+    /// survive.
     pub fn kill_daemon(&mut self, node: usize) {
         if !self.nodes[node].is_up() {
             return;

@@ -1,4 +1,4 @@
-//! `sim ENGINE --seeds N | --seed S`.
+//! The command line of the simulations: `sim ENGINE --seeds N` or `sim ENGINE --seed S`.
 
 mod campaign;
 
@@ -9,37 +9,37 @@ use clap::Parser;
 
 use crate::campaign::Campaign;
 
-/// Deterministic simulation of an engine; a failing seed replays.
+/// Runs a deterministic simulation. A failing seed can be replayed with --seed.
 #[derive(Parser)]
 #[command(name = "sim")]
 struct Arguments {
-    /// What is simulated.
+    /// The subsystem to simulate.
     engine: Engine,
-    /// Runs so many seeds, from `--from` on.
+    /// The number of seeds to run, starting at --from.
     #[arg(long, default_value_t = 100, conflicts_with = "seed")]
     seeds: u64,
-    /// First of them.
+    /// The first seed to run.
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// So many at a time.
+    /// The number of threads that run seeds in parallel.
     #[arg(long, default_value_t = 1)]
     jobs: usize,
-    /// Keeps there what is done, and goes on from there if the same was begun before.
+    /// Records the progress in this file, and resumes from it if it exists.
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     state: Option<PathBuf>,
-    /// Runs this seed and prints what happens.
+    /// Runs only this seed and prints a trace of it.
     #[arg(long)]
     seed: Option<u64>,
 }
 
-/// What there are simulations of.
+/// The available simulations.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum Engine {
-    /// A mirror of two nodes.
+    /// A DRBD resource on two nodes.
     Drbd,
-    /// Membership and permits of two to seven nodes.
+    /// Membership and write leases in a cluster of two to seven nodes.
     Cluster,
-    /// Two to five nodes, and sometimes more, that have one file system mounted.
+    /// A GFS2 file system that is mounted on two to five nodes, and sometimes more.
     Gfs2,
     /// The mounts, bricks, self-heal daemon and rebalance of a GlusterFS volume.
     Gluster,
@@ -71,7 +71,7 @@ fn main() -> ExitCode {
     if let Some(seed) = arguments.seed {
         return told(engine, seed);
     }
-    // What a panic says is printed with its seed.
+    // A panic's message is printed together with its seed instead.
     std::panic::set_hook(Box::new(|_| {}));
     let campaign = Campaign::new(engine, arguments.from, arguments.seeds, arguments.jobs, arguments.state);
     match campaign.and_then(|mut campaign| campaign.run()) {
@@ -83,7 +83,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// One seed, with its story.
+/// Runs one seed with tracing, and prints the result.
 fn told(engine: Engine, seed: u64) -> ExitCode {
     let outcome = engine.run(seed, true);
     println!("{} events, {} requests", outcome.events, outcome.requests);

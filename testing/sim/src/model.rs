@@ -1,64 +1,64 @@
-//! What the front was promised: which stamps a sector may hold.
+//! The reference model of the device: the stamps that each sector may legally hold.
 //!
-//! A write is *firm* once it was acknowledged, as long as a node holds it that must not have lost it. Firm writes replace
-//! what ended before they began; everything else may or may not be there.
+//! A write is *firm* once it is acknowledged, for as long as some node holds it that had no fault that could
+//! lose it. A firm write replaces all writes that ended before it began. Any other write may or may not be
+//! visible.
 
 use units::SectorRange;
 
-/// Bit of a node in a set of nodes.
+/// Returns the bit for `node` in a set of nodes.
 pub fn bit(node: usize) -> u8 {
     1 << node
 }
 
-/// Both nodes.
+/// The set that contains both nodes.
 pub const BOTH: u8 = 3;
 
-/// What a sector holds that nothing was written to: the first of all writes.
+/// The write list of a sector that was never written. Index 0 is the disk's initial content.
 const ORIGINAL: [u32; 1] = [0];
 
-/// A write, discard or zeroing of the front.
+/// An application's write, discard or zeroing request.
 #[derive(Clone, Debug)]
 pub struct Write {
-    /// The node whose front it is of.
+    /// The node on which the application submitted the write.
     pub by: usize,
-    /// Its mark in the data; 0 for zeroes.
+    /// The stamp in the write's data, or 0 for zeroes.
     pub stamp: u64,
-    /// Where.
     pub range: SectorRange,
-    /// When it was submitted, by the model's count of events.
+    /// The model time of the submission.
     pub submitted: u64,
-    /// When it ended, one way or another.
+    /// The model time at which the write completed or failed.
     pub ended: Option<u64>,
-    /// It was acknowledged.
+    /// The write completed successfully.
     pub acked: bool,
-    /// Nodes that hold it and have not lost it since.
+    /// The set of nodes that hold the write.
     pub held_by: u8,
-    /// Nodes on which it is on stable storage.
+    /// The set of nodes on which the write is durable.
     pub stable_on: u8,
 }
 
 impl Write {
-    /// It must be there.
+    /// Whether the write must be visible: it was acknowledged, and some node still holds it.
     pub fn is_firm(&self) -> bool {
         self.acked && self.held_by != 0
     }
 }
 
-/// The promises of one device.
+/// The history of a device's writes, from which the legal content of each sector follows.
 #[derive(Clone, Debug)]
 pub struct Model {
     writes: Vec<Write>,
-    /// For each sector its writes, in the order of their submission; empty where nothing was written.
+    /// For each sector, the indexes of its writes in submission order. Empty if it was never written.
     sectors: Vec<Vec<u32>>,
     clock: u64,
-    /// When the oldest read began that is not answered: it may still see what was replaced since.
+    /// The model time of the oldest pending read, which may still return data that was overwritten since.
     pub oldest_read: u64,
-    /// When the power or the disk of each node was lost last.
+    /// For each node, the model time of its last power cut or disk loss.
     lost_at: [u64; 2],
 }
 
 impl Model {
-    /// A device that holds on one node a content of this stamp everywhere.
+    /// Creates the model of a device whose sectors all have `stamp`, held only by `node`.
     pub fn new(sectors: u64, stamp: u64, node: usize) -> Self {
         let base = Write {
             by: node,
@@ -84,12 +84,12 @@ impl Model {
         self.clock
     }
 
-    /// The instant, as far as promises are concerned.
+    /// Advances the model's logical clock and returns the new time.
     pub fn now(&mut self) -> u64 {
         self.tick()
     }
 
-    /// A write begins; its index.
+    /// Records the submission of a write, and returns its index.
     pub fn begin(&mut self, by: usize, stamp: u64, range: SectorRange) -> usize {
         let submitted = self.tick();
         let index = self.writes.len();
@@ -113,11 +113,11 @@ impl Model {
         index
     }
 
-    /// A write is acknowledged, and these nodes have it, some of them on stable storage.
+    /// Records that a write was acknowledged, with the nodes that hold it and those on which it is durable.
     pub fn acked(&mut self, index: usize, held_by: u8, stable_on: u8) {
         let now = self.tick();
         let write = &mut self.writes[index];
-        // An acknowledgement may be on its way while the power fails or the disk goes that the written bytes needed.
+        // A node may have lost its power or its disk while its acknowledgement was in flight.
         let lost: u8 = (0..2).filter(|&n| self.lost_at[n] > write.submitted).map(bit).sum();
         let held_by = held_by & !lost;
         write.ended = Some(now);
@@ -127,13 +127,13 @@ impl Model {
         self.forget_replaced(index);
     }
 
-    /// A write failed, or whoever wanted it is gone.
+    /// Records that a write failed, or that its application is gone.
     pub fn ended(&mut self, index: usize) {
         let now = self.tick();
         self.writes[index].ended.get_or_insert(now);
     }
 
-    /// What a write that is stable on both nodes has replaced for good need not be remembered.
+    /// Drops the writes that were overwritten by a write that is durable on both nodes.
     fn forget_replaced(&mut self, index: usize) {
         let newest = &self.writes[index];
         if newest.stable_on != BOTH || newest.ended.is_none_or(|ended| ended >= self.oldest_read) {
@@ -146,9 +146,9 @@ impl Model {
         }
     }
 
-    /// A flush of a node's front that was submitted at `since` is acknowledged; these nodes took part, and hold from now on
-    /// what they did not need to hold for an acknowledgement. Of what another front wrote it flushes this node's disk only:
-    /// the other one's flush is for what this front sent there.
+    /// Records the completion of a flush that `node` submitted at `since`. The nodes in `by` took part, so
+    /// they hold that node's earlier writes durably. Writes from the other node's application become durable
+    /// only on `node`.
     pub fn flushed(&mut self, node: usize, since: u64, by: u8) {
         for index in 0..self.writes.len() {
             let write = &mut self.writes[index];
@@ -163,7 +163,7 @@ impl Model {
         }
     }
 
-    /// Nothing more comes of what a node's front has under way: whoever has it not yet will not get it.
+    /// Ends all of a node's pending writes, which can no longer reach any disk.
     pub fn fell_silent(&mut self, node: usize) {
         let now = self.tick();
         for write in self.writes.iter_mut().filter(|write| write.by == node) {
@@ -171,7 +171,7 @@ impl Model {
         }
     }
 
-    /// The power of a node is gone, and what was not stable with it.
+    /// Records a power cut, in which a node loses the writes that are not durable on it.
     pub fn power_cut(&mut self, node: usize) {
         self.lost_at[node] = self.tick();
         for write in &mut self.writes {
@@ -179,7 +179,7 @@ impl Model {
         }
     }
 
-    /// A node's disk no longer takes part.
+    /// Records that a node has lost its disk, and with it all writes.
     pub fn disk_left(&mut self, node: usize) {
         self.lost_at[node] = self.tick();
         for write in &mut self.writes {
@@ -188,7 +188,8 @@ impl Model {
         }
     }
 
-    /// Both disks are equal now. A write that ended later than `doubtful_since` may have completed before the peer got it.
+    /// Records that both disks are in sync. Writes that ended at or after `doubtful_since` are excluded,
+    /// because they may have completed before the peer got them.
     pub fn in_sync(&mut self, doubtful_since: u64) {
         for index in 0..self.writes.len() {
             let write = &mut self.writes[index];
@@ -205,8 +206,9 @@ impl Model {
         }
     }
 
-    /// What this node holds counts from now on; unless stable, what only the other holds may be gone. What this node's front
-    /// never flushed may be gone, too, although the other's front has flushed the other disk.
+    /// Makes `node`'s data authoritative. A write that only the other node holds may be lost, unless it is
+    /// durable there. A write of this node's own application may be lost even then, because that application
+    /// never flushed it.
     pub fn follows(&mut self, node: usize) {
         for write in &mut self.writes {
             if write.held_by & bit(node) == 0 && (write.stable_on == 0 || write.by == node) {
@@ -216,7 +218,7 @@ impl Model {
         }
     }
 
-    /// Whatever this node does not hold was given up.
+    /// Gives up every write that `node` does not hold.
     pub fn surrenders_to(&mut self, node: usize) {
         for write in &mut self.writes {
             write.held_by &= bit(node);
@@ -224,17 +226,17 @@ impl Model {
         }
     }
 
-    /// Whether the node holds everything that is firm.
+    /// Whether `node` holds every firm write.
     pub fn is_current(&self, node: usize) -> bool {
         self.writes.iter().all(|w| !w.is_firm() || w.held_by & bit(node) != 0)
     }
 
-    /// Whether a sector may hold this stamp for a reader who began at `since`.
+    /// Whether a read that began at `since` may find `stamp` in `sector`.
     pub fn permits(&self, sector: u64, since: u64, stamp: u64) -> bool {
         self.permitted(sector, since).any(|write| write.stamp == stamp)
     }
 
-    /// Stamps a sector may hold for a reader who began at `since`.
+    /// Returns the writes whose data a read that began at `since` may find in `sector`.
     pub fn permitted(&self, sector: u64, since: u64) -> impl Iterator<Item = &Write> {
         let touched = &self.sectors[sector as usize];
         let indices = if touched.is_empty() { &ORIGINAL } else { &touched[..] };

@@ -1,26 +1,26 @@
-//! Byte streams between the two nodes: in order, late, in odd pieces, and sometimes not at all.
+//! The simulated TCP connections: ordered byte streams with delays, fragmented reads and losses.
 
 use std::collections::VecDeque;
 
 use drbd_engine::event::SocketId;
 use drbd_node::shell::Chunk;
 
-/// Bytes on their way: a packet.
+/// One packet in transit, with the position up to which it has been read.
 #[derive(Debug)]
 pub struct Segment {
-    /// Header and body.
+    /// The packet's header and body.
     head: Vec<u8>,
     payload: Option<Chunk>,
     read: usize,
 }
 
 impl Segment {
-    /// A packet of which nothing was read.
+    /// Creates an unread segment.
     pub fn new(head: Vec<u8>, payload: Option<Chunk>) -> Self {
         Self { head, payload, read: 0 }
     }
 
-    /// What can be read of it at once: first the head's rest, then the payload's. Empty when all was read.
+    /// Returns the next contiguous unread bytes: the rest of the head, then of the payload. Empty at the end.
     pub fn rest(&self) -> &[u8] {
         match (self.head.get(self.read..), &self.payload) {
             (Some(rest), None) => rest,
@@ -30,46 +30,46 @@ impl Segment {
         }
     }
 
-    /// So many bytes were read.
+    /// Marks `bytes` more bytes as read.
     pub fn consume(&mut self, bytes: usize) {
         self.read += bytes;
     }
 }
 
-/// Something that travels to one end.
+/// Something in transit to one end of a connection.
 #[derive(Debug)]
 pub enum Item {
-    /// Bytes.
+    /// A packet's bytes.
     Bytes(Segment),
-    /// The other end has closed, in order or not.
+    /// The other end has closed or reset the connection.
     End,
 }
 
-/// One end of a connection.
+/// One endpoint of a simulated connection.
 #[derive(Debug)]
 pub struct End {
-    /// Its node.
+    /// The index of the node that owns the endpoint.
     pub node: usize,
-    /// Its name there.
+    /// The socket's ID on that node.
     pub socket: SocketId,
-    /// Nobody holds it any more.
+    /// The owning node has closed the socket or has stopped.
     pub closed: bool,
-    /// On the way to this end.
+    /// The items in transit to this endpoint.
     pub wire: VecDeque<Item>,
-    /// When the last item that was sent to this end will be here: nothing overtakes.
+    /// The arrival time of the last item sent to this endpoint. Later items arrive no earlier.
     pub last_arrival: u64,
-    /// Arrived, not read.
+    /// The segments that have arrived and are not completely read.
     pub inbox: VecDeque<Segment>,
-    /// Nothing follows the inbox.
+    /// The stream ends after the segments in `inbox`.
     pub ended: bool,
-    /// Arrivals that a cut holds back.
+    /// The number of arrivals that a network partition is holding back.
     pub held: u32,
-    /// Whatever is sent to it vanishes, and nobody is told.
+    /// Everything sent to this endpoint is dropped silently.
     pub mute: bool,
 }
 
 impl End {
-    /// An open end.
+    /// Creates an open endpoint with nothing in transit.
     pub fn new(node: usize, socket: SocketId) -> Self {
         Self {
             node,
@@ -85,5 +85,5 @@ impl End {
     }
 }
 
-/// A connection: the dialler's end and the acceptor's.
+/// The two endpoints of a connection: the initiator's, then the acceptor's.
 pub type Connection = [End; 2];

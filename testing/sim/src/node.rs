@@ -1,4 +1,4 @@
-//! One server: its disk outlives it, its shell does not.
+//! A simulated server. Its disk survives a restart, and its daemon's state does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,49 +14,45 @@ use drbd_node::shell::Shell;
 use crate::disk::Disk;
 use crate::ports::SimPorts;
 
-/// A server.
+/// A simulated server: its disk, its daemon, and what the simulation has observed of it.
 #[derive(Debug)]
 pub struct Node {
-    /// Its address.
     pub address: SocketAddr,
-    /// Its disk.
     pub disk: Disk,
-    /// The daemon, while it runs.
+    /// The daemon's driver and engine, or `None` while the daemon is not running.
     pub shell: Option<Shell<SimPorts>>,
-    /// Counts the daemon's lives; what belongs to an earlier one is stale.
+    /// Incremented when the daemon starts or stops, so that events for an earlier instance are ignored.
     pub life: u64,
-    /// It accepts connections.
+    /// The daemon accepts connections.
     pub listening: bool,
-    /// When its timer is to fire.
+    /// The simulated time of the engine's next deadline.
     pub timer: Option<u64>,
-    /// When it is looked at next: not later than that.
+    /// The time of the timer event in the queue, which is no later than `timer`.
     pub timer_queued: Option<u64>,
-    /// Turns by the timer at one instant.
+    /// The time of the last timer event and how often it has repeated, to detect a busy loop.
     pub timer_turns: (u64, u32),
-    /// Sockets of this life: connection and side.
+    /// The daemon's open sockets, each with its connection index and side.
     pub sockets: BTreeMap<SocketId, (usize, usize)>,
-    /// The next socket's number.
     pub next_socket: u64,
-    /// Answers of this life.
+    /// The command replies that have not been collected yet.
     pub answers: BTreeMap<Ticket, Result<Vec<String>, Refusal>>,
-    /// The next ticket.
     pub next_ticket: u64,
-    /// As of the last turn.
+    /// The volume's state after the last event.
     pub state: Option<State>,
-    /// New generations since both were equal.
+    /// The number of new UUIDs generated since both nodes were last in sync.
     pub generations: u32,
-    /// "Split-Brain detected" since the last order to connect.
+    /// The node has logged an unresolved split brain since the last `connect`.
     pub split_brain: bool,
-    /// "Split-Brain detected, … solved" since the last order to connect.
+    /// The node has logged an automatically resolved split brain since the last `connect`.
     pub split_brain_solved: bool,
-    /// Blocks that its log said to be out of sync.
+    /// The blocks that online verify has logged as out of sync.
     pub found_differing: BTreeSet<u64>,
-    /// The size the front was told.
+    /// The device size that the engine last reported.
     pub size_sectors: u64,
 }
 
 impl Node {
-    /// Off, with this disk.
+    /// Creates a powered-off server with the given disk.
     pub fn new(address: SocketAddr, disk: Disk) -> Self {
         Self {
             address,
@@ -85,33 +81,33 @@ impl Node {
         self.shell.is_some()
     }
 
-    /// The next socket, its connection and side; the first one after none.
+    /// Returns the socket that follows `last`, or the first one for `None`, with its connection index and
+    /// side.
     pub fn socket_after(&self, last: Option<SocketId>) -> Option<(SocketId, (usize, usize))> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
         self.sockets.range((from, Bound::Unbounded)).next().map(|(socket, end)| (*socket, *end))
     }
 
-    /// What it says of its only volume.
+    /// Returns the status of the node's only volume, if the daemon runs.
     pub fn device(&self) -> Option<DeviceStatus> {
         self.shell.as_ref().and_then(|shell| shell.engine.status().devices.pop())
     }
 
-    /// Whether it is primary.
     pub fn is_primary(&self) -> bool {
         self.state.is_some_and(|s| s.role == Role::Primary)
     }
 
-    /// Connection state of the volume; StandAlone when off.
+    /// Returns the volume's connection state, or StandAlone if the daemon is not running.
     pub fn connection(&self) -> C {
         self.state.map_or(C::StandAlone, |s| s.conn)
     }
 
-    /// Disk state; Diskless when off.
+    /// Returns the volume's disk state, or Diskless if the daemon is not running.
     pub fn disk_state(&self) -> D {
         self.state.map_or(D::Diskless, |s| s.disk)
     }
 
-    /// Whether this side believes that both are equal and mirrored.
+    /// Whether the node is Connected and considers both disks UpToDate.
     pub fn believes_in_sync(&self) -> bool {
         self.state.is_some_and(|s| s.conn == C::Connected && s.disk == D::UpToDate && s.pdsk == D::UpToDate)
     }

@@ -1,4 +1,4 @@
-//! What a seed decides once: sizes, options, speeds.
+//! The parameters that a seed fixes for a whole run: sizes, options and speeds.
 
 use std::time::Duration;
 
@@ -10,52 +10,50 @@ use drbd_node::shell::DiskOp;
 use crate::rng::Rng;
 use crate::world::{MS, US};
 
-/// The constants of a run.
+/// The configuration of one run, derived from its seed.
 #[derive(Debug)]
 pub struct Plan {
-    /// Both disks are equal from the beginning, and declared so.
+    /// Both disks start with equal content, and the initial sync is skipped.
     pub skips_first_sync: bool,
-    /// Size of either disk, meta-data included.
+    /// The size of each disk, including its metadata.
     pub disk_bytes: usize,
-    /// The disk section.
     pub disk: DiskOptions,
-    /// The net section.
     pub net: NetOptions,
-    /// One-way latency in nanoseconds, from and to.
+    /// The range of one-way network latencies, in nanoseconds.
     pub latency: (u64, u64),
-    /// Time of a disk's operation, from and to.
+    /// The range of durations of a disk read or write.
     pub disk_ns: (u64, u64),
-    /// Time of a flush, from and to.
+    /// The range of durations of a disk flush.
     pub flush_ns: (u64, u64),
-    /// Requests of the front under way at most.
+    /// The maximum number of application requests in flight.
     pub depth: usize,
-    /// Pause between two submissions, from and to.
+    /// The range of pauses between two submissions.
     pub pause_ns: (u64, u64),
-    /// Sectors that most requests go to, so that they overlap.
+    /// Most requests fall within this many leading sectors, so that they overlap.
     pub hot_sectors: u64,
-    /// In so many of ten thousand packets a byte of the data or their digest changes on the way.
+    /// The number of data packets in 10,000 whose data or digest is corrupted in transit.
     pub altered_per_10000: u64,
-    /// `on-no-data-accessible suspend-io`.
+    /// The resource has `on-no-data-accessible suspend-io`.
     pub suspends_without_data: bool,
-    /// How fast each node's clock runs, in thousandths of the world's.
+    /// The speed of each node's clock, in thousandths of simulated time.
     pub clock_permille: [u64; 2],
-    /// Node that fails operations, and how many of ten thousand.
+    /// The node whose disk fails at random, and the number of failures per 10,000 operations.
     pub failing: Option<(usize, u64)>,
-    /// The highest version of the protocol that either offers.
+    /// The newest protocol version that each node offers.
     pub protocol_max: [u32; 2],
 }
 
-/// A long digest costs time and shows no more than a short one: it is rare.
+/// Picks a digest algorithm. SHA-1 is rare, because it is slower and tests nothing more than CRC-32C.
 fn digest(rng: &mut Rng) -> &'static str {
     if rng.chance(10) { "sha1" } else { "crc32c" }
 }
 
 impl Plan {
-    /// What this seed says.
+    /// Derives the plan from `seed`.
     pub fn of(seed: u64) -> Self {
         let mut rng = Rng::new(seed, 1);
-        // Seven extents of the activity log are the least that may be configured: more are on a large disk only. A sync of all
-        // of that takes as long as many other seeds.
+        // Only a large disk has more extents than the smallest activity log, which has seven. Such disks are
+        // rare, because a full sync of one takes as long as many other seeds.
         let disk_bytes = match rng.below(200) {
             0 => 40 << 20,
             1 => 9 << 20,
@@ -88,16 +86,16 @@ impl Plan {
             timeout_ds: rng.pick(&[60, 180]),
             max_epoch_size: rng.pick(&[1, 4, 2048]),
             use_rle: rng.chance(50),
-            // disconnect, and all that never make a target of a primary
+            // `disconnect`, and the policies that never make a Primary the sync target.
             after_sb_0pri: rng.pick(&[0, 0, 1, 2, 3, 4]),
             after_sb_1pri: rng.pick(&[0, 0, 7, 8]),
             always_asbp: rng.chance(30),
             ..NetOptions::default()
         };
-        // Who fences and does without acknowledgements is refused.
+        // `resource-and-stonith` is refused with protocol A.
         let fencing = if net.protocol == ReplicationProtocol::A { fencing.min(1) } else { fencing };
         let disk = DiskOptions { fencing, ..disk };
-        // A stream of its own: what the seeds did before there were digests they do still.
+        // A separate random stream, so that the digest options do not change the other choices of a seed.
         let mut digests = Rng::new(seed, 7);
         let integrity = digests.chance(25);
         let net = NetOptions {
@@ -132,27 +130,28 @@ impl Plan {
         };
         let mut versions = Rng::new(seed, 8);
         if versions.chance(15) {
-            // Below 91 a resync whose end was not heard leaves two that refuse each other, as upstream's do.
+            // Below version 91, two nodes refuse to reconnect after one has missed the end of a resync, as
+            // upstream's do.
             plan.protocol_max[versions.below(2) as usize] = versions.pick(&[91, 94, 95, 96, 99, 100]);
         }
-        // One whose IO waits for ever does not step down, and its front outlives what it was promised.
+        // A Primary with suspended I/O cannot be demoted, and the model cannot track its pending requests.
         let waits = plan.disk.fencing != 0 || plan.suspends_without_data;
         plan.net.allow_two_primaries = protocol == ReplicationProtocol::C && !waits && rng.chance(35);
         plan
     }
 
-    /// Whether the peer hears that a write is to be stable: before version 95 it does not.
+    /// Whether the FUA flag reaches the peer, which needs protocol version 95.
     pub fn tells_fua(&self) -> bool {
         self.protocol_max.iter().all(|&max| max >= 95)
     }
 
-    /// How long an operation takes.
+    /// Picks the duration of a disk operation.
     pub fn disk_delay(&self, op: &DiskOp, rng: &mut Rng) -> u64 {
         let (low, high) = if matches!(op, DiskOp::Flush) { self.flush_ns } else { self.disk_ns };
         rng.within(low, high)
     }
 
-    /// How long one of the administrator's programs runs, and with what it ends.
+    /// Picks the run time and the exit status of a handler.
     pub fn handler(&self, handler: Handler, may_refuse: bool, rng: &mut Rng) -> (u64, u8) {
         let refuses =
             may_refuse && matches!(handler, Handler::BeforeResyncTarget | Handler::BeforeResyncSource);
@@ -160,12 +159,12 @@ impl Plan {
         (rng.within(MS, 200 * MS), status)
     }
 
-    /// How long a segment travels.
+    /// Picks the transit time of a segment.
     pub fn latency(&self, rng: &mut Rng) -> u64 {
         rng.within(self.latency.0, self.latency.1)
     }
 
-    /// Within this time a whole pair finds together and syncs.
+    /// Returns the time within which a healthy pair must connect and resync.
     pub fn patience(&self) -> Duration {
         let kib = self.disk_bytes as u64 / 1024;
         let rate = if self.disk.c_plan_ahead_ds == 0 { self.disk.resync_rate_kib_per_s } else { 4 << 10 };

@@ -1,4 +1,5 @@
-//! The shell's ports: what it wants is noted, and done by the world when the turn is over.
+//! The driver's I/O interface in the simulation. Each call is queued as an effect, which the world executes
+//! afterwards.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -15,41 +16,40 @@ use drbd_node::shell::{Area, Chunk, DiskOp, DiskToken, Ports};
 
 use crate::clock::Clock;
 
-/// What a shell wants done.
+/// An operation that a node's driver has requested.
 #[derive(Debug)]
 pub enum Effect {
-    /// An operation at the disk.
+    /// Submit an operation to the disk.
     Disk(Area, DiskToken, DiskOp),
-    /// The disk is let go.
+    /// Close the detached disk.
     DropDisk,
-    /// Accept connections or not.
+    /// Start or stop accepting connections.
     Listen(bool),
-    /// Try to connect.
+    /// Try to connect to the peer.
     Dial,
-    /// Bytes for a socket.
+    /// Send a packet's head and payload on a socket.
     Send(SocketId, Vec<u8>, Option<Chunk>),
-    /// The end of a socket.
+    /// Close a socket, after draining it if the flag is set.
     Close(SocketId, bool),
-    /// An answer to the front.
+    /// Complete an application request.
     Complete(FrontId, Result<Option<Chunk>, FrontFault>),
-    /// The size is known.
+    /// Report the device size in sectors.
     Resized(u64),
-    /// An answer to the administrator.
+    /// Reply to an administrative command.
     Answer(Ticket, Result<Vec<String>, Refusal>),
-    /// A program of the administrator.
+    /// Run a handler program.
     RunHandler(HandlerCall),
-    /// A line of the log.
+    /// Emit a log message.
     Log(Level, String),
 }
 
-/// The ports of one node.
+/// The simulated I/O interface of one node's driver.
 #[derive(Debug)]
 pub struct SimPorts {
-    /// How large the disk is.
+    /// The size of the node's disk.
     pub disk_bytes: Rc<Cell<u64>>,
-    /// The node's clock.
     pub clock: Clock,
-    /// What is to be done, in order.
+    /// The requested operations, in order.
     pub effects: VecDeque<Effect>,
 }
 
@@ -91,7 +91,7 @@ impl Ports for SimPorts {
         self.effects.push_back(Effect::Answer(ticket, outcome));
     }
     fn stands(&mut self, _minor: u32, _standing: Standing) {
-        // A node has one device.
+        // A simulated node has only one device, so there are no `resync-after` dependencies.
     }
     fn run_handler(&mut self, call: HandlerCall) {
         self.effects.push_back(Effect::RunHandler(call));

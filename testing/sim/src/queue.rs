@@ -1,16 +1,17 @@
-//! What is going to happen, in its order.
+//! The event queue of a discrete-event simulation.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// What is to happen, in the order of its instants; at one instant, in the order in which it was planned.
+/// A priority queue of events, ordered by time and then by insertion order.
 #[derive(Debug)]
 pub struct Queue<E> {
-    /// Instant, number, and where the event is: events are large, and stay where they are while the heap is put in order.
+    /// A heap of time, sequence number and index into `events`. Events are large, so the heap does not move
+    /// them.
     planned: BinaryHeap<Reverse<(u64, u64, usize)>>,
     events: Vec<Option<E>>,
     free: Vec<usize>,
-    /// Events ever planned.
+    /// The number of events ever added, used as the sequence number.
     count: u64,
 }
 
@@ -21,7 +22,7 @@ impl<E> Default for Queue<E> {
 }
 
 impl<E> Queue<E> {
-    /// Plans an event for an instant.
+    /// Schedules `event` for `time`.
     pub fn add(&mut self, time: u64, event: E) {
         self.count += 1;
         let place = self.free.pop().unwrap_or_else(|| {
@@ -32,15 +33,15 @@ impl<E> Queue<E> {
         self.planned.push(Reverse((time, self.count, place)));
     }
 
-    /// When the next event happens.
+    /// Returns the time of the earliest event.
     pub fn next_time(&self) -> Option<u64> {
         self.planned.peek().map(|Reverse((time, ..))| *time)
     }
 
-    /// Takes the next event, and its instant.
+    /// Removes the earliest event, and returns it with its time.
     pub fn take(&mut self) -> Option<(u64, E)> {
         let Reverse((time, _, place)) = self.planned.pop()?;
         self.free.push(place);
-        Some((time, self.events[place].take().expect("it was planned")))
+        Some((time, self.events[place].take().expect("a scheduled slot holds its event")))
     }
 }

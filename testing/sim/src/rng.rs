@@ -1,18 +1,18 @@
-//! Seeded randomness. One stream per concern, so that a change of one does not shift the others.
+//! Seeded random numbers. Each concern has its own stream, so that a change to one does not shift the others.
 
-/// splitmix64.
+/// A SplitMix64 random number generator.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// The stream of a seed and a concern.
+    /// Creates the stream for one concern of a seed.
     pub fn new(seed: u64, concern: u64) -> Self {
         let mut rng = Self(seed ^ concern.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         rng.next();
         rng
     }
 
-    /// The next 64 bits.
+    /// Returns 64 random bits.
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -21,27 +21,27 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, which is not 0.
+    /// Returns a number in `0..bound`. `bound` must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }
 
-    /// A number from `low` up to but not including `high`.
+    /// Returns a number in `low..high`.
     pub fn within(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low)
     }
 
-    /// True in so many of a hundred cases.
+    /// Returns true with a probability of `percent` in 100.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 
-    /// One of them.
+    /// Returns a random element of a non-empty slice.
     pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.below(of.len() as u64) as usize]
     }
 
-    /// Fills bytes.
+    /// Fills `bytes` with random data.
     pub fn fill(&mut self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             let word = self.next().to_le_bytes();

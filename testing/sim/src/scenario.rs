@@ -1,4 +1,4 @@
-//! A whole run, by seed: what begins, what happens, in which order.
+//! The script of a DRBD run: the initial setup, a random sequence of steps, and the final checks.
 
 use drbd_engine::event::Order;
 use drbd_format::names::ConnectionState as C;
@@ -6,19 +6,18 @@ use drbd_format::names::ConnectionState as C;
 use crate::steps::{disks, network, orders, power, split_brain, two_primaries, verify};
 use crate::world::{VOLUME, World};
 
-/// Something that happens to the two servers.
+/// A fault or an administrative action that a run can apply to the pair.
 #[derive(Clone, Copy)]
 pub struct Step {
-    /// Its name in the trace.
+    /// The step's name in the trace.
     pub name: &'static str,
-    /// What it does.
     pub run: fn(&mut World),
 }
 
-/// Nothing but work.
+/// A step without a fault, in which only the workload runs.
 const WORK: Step = Step { name: "work", run: World::pause };
 
-/// All that can happen, each as likely as the others.
+/// The steps that a run picks from, with equal probability.
 const STEPS: [Step; 19] = [
     WORK,
     orders::SWAP,
@@ -41,7 +40,7 @@ const STEPS: [Step; 19] = [
     split_brain::SPLIT_BRAIN,
 ];
 
-/// A whole run. What went wrong is in the world.
+/// Executes a complete run. The first failed check is left in `world.fault`.
 pub fn run(world: &mut World) {
     world.begin();
     world.handlers_refuse = true;
@@ -69,7 +68,7 @@ pub fn run(world: &mut World) {
 }
 
 impl World {
-    /// Two fresh disks, a first connection, `primary --force`.
+    /// Creates metadata on both disks, connects the nodes, and runs `primary --force` on one.
     fn begin(&mut self) {
         let first = self.rng.below(2) as usize;
         for node in [first, 1 - first] {

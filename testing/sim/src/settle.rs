@@ -1,11 +1,11 @@
-//! The end of a run: nothing is broken any more, both come together, and what must hold then is looked at.
+//! The end of a run: removes all faults, waits for the pair to resync, and runs the final checks.
 
 use crate::check;
 use crate::disk::Failures;
 use crate::node::Node;
 use crate::world::{S, World};
 
-/// The current identifier of a disk that `create-md` has just written.
+/// The current UUID of freshly created metadata.
 const JUST_CREATED: u64 = 4;
 
 impl World {
@@ -20,14 +20,14 @@ impl World {
         }
     }
 
-    /// After this nothing is broken any more, and both must come together.
+    /// Stops injecting faults, repairs the pair, and waits until it is in sync and idle.
     pub(crate) fn settle(&mut self) {
         for node in &mut self.nodes {
             node.disk.failures = Failures::default();
         }
         self.handlers_refuse = false;
         if self.plan.net.allow_two_primaries {
-            // An altered byte parts them, and two primaries that are parted are a split brain.
+            // A corrupted packet drops the connection, which for two Primaries means a split brain.
             self.plan.altered_per_10000 = 0;
         }
         self.heal_network();
@@ -49,15 +49,15 @@ impl World {
             let left = self.work.pending();
             return self.expect(Err(("requests_complete", format!("{left} requests are never answered"))));
         }
-        // One primary that an altered byte has parted from its peer finds it again by itself.
+        // With one Primary, a connection that a corrupted packet dropped recovers by itself.
         self.run_until(patience, |w| w.was_in_sync);
-        // The last epoch is closed when nothing was added to it for a while, and its flush takes its time.
+        // Leave time for the last epoch to be closed as idle, and for its flush.
         self.run_for(2 * S);
-        // Extents that go cold are written down at any time.
+        // Idle extents may be dropped from the activity log at any time.
         self.run_until(S, |w| w.nodes.iter().all(|n| n.disk.busy() == 0));
     }
 
-    /// A failing disk was in the way of the first promotion, or lost its superblock at once: an administrator repeats it.
+    /// Repeats the first promotion if a failing disk prevented it or lost its superblock.
     fn begin_again_if_nothing_ever_began(&mut self) {
         let untouched = |n: &Node| n.device().is_some_and(|d| d.uuids[0] & !1 == JUST_CREATED);
         if self.fault.is_some() || !self.nodes.iter().all(untouched) {
@@ -78,7 +78,7 @@ impl World {
         self.promote(0, true);
     }
 
-    /// Everything is quiet: what must be equal is, and nothing is left over.
+    /// Checks the idle pair: the disks are identical, hold all firm writes, and nothing has leaked.
     pub(crate) fn inspect(&mut self) {
         if self.fault.is_some() {
             return;

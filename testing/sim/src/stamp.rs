@@ -1,9 +1,10 @@
-//! What a sector holds: the stamp of the write that it comes from, and its own number, over and over. Zeroes are stamp 0.
+//! The data pattern of the workload. Each sector repeats the stamp of its write and its own sector number.
+//! Stamp 0 means zeroes.
 
-/// Bytes of a sector.
+/// The sector size in bytes.
 pub const SECTOR: usize = 512;
 
-/// Fills the sectors from `first_sector` on as the write of this stamp does.
+/// Fills `bytes` with the pattern of `stamp`, for a write that starts at `first_sector`.
 pub fn fill(bytes: &mut [u8], stamp: u64, first_sector: u64) {
     if stamp == 0 {
         return bytes.fill(0);
@@ -18,7 +19,7 @@ pub fn fill(bytes: &mut [u8], stamp: u64, first_sector: u64) {
     }
 }
 
-/// Whose content a sector holds; none if it is a mixture, or another sector's.
+/// Returns the stamp in a sector's content, or `None` if the content is corrupt or belongs to another sector.
 pub fn of(content: &[u8; SECTOR], sector: u64) -> Option<u64> {
     let word = |at: usize| u64::from_le_bytes(content[at..at + 8].try_into().unwrap_or_default());
     let uniform = content[..SECTOR - 16] == content[16..];

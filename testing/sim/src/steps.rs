@@ -1,5 +1,5 @@
-//! What can happen to the two servers, one file a room. A step is a function of the world and a row in
-//! [`crate::scenario::STEPS`].
+//! The faults and administrative actions of the DRBD simulation, by subject. To add one, write a method of
+//! `World` and list it in [`crate::scenario::STEPS`].
 
 pub mod disks;
 pub mod network;

@@ -1,4 +1,4 @@
-//! Connections: dialled, accepted, read, broken.
+//! The behaviour of the simulated network: connecting, sending, receiving, and faults.
 
 use block::Buffer;
 use drbd_engine::event::{Event as EngineEvent, SocketId};
@@ -8,7 +8,7 @@ use drbd_node::shell::Chunk;
 use crate::network::{End, Item, Segment};
 use crate::world::{Event, MS, S, World};
 
-/// How long a dial waits for a host that does not answer.
+/// The timeout of a connection attempt to an unreachable host.
 const DIAL_PATIENCE: u64 = 3 * S;
 
 impl World {
@@ -45,7 +45,7 @@ impl World {
         }
         let connection = self.connections.len();
         self.after(delay, Event::DialDone { from, life, connection });
-        // The dialler's name comes when it learns of the connection.
+        // The initiator gets its socket ID when it learns of the connection.
         if self.lost_accepts > 0 {
             self.lost_accepts -= 1;
             self.note(|| format!("node {to}: does not learn that it was dialled"));
@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// Puts an item on the wire to an end.
+    /// Schedules `item` for delivery to one end of a connection.
     fn put(&mut self, connection: usize, side: usize, item: Item) {
         let arrival = self.now.get() + self.latency() + self.lag[connection % 2];
         let end = &mut self.connections[connection][side];
@@ -99,7 +99,7 @@ impl World {
         self.put(connection, 1 - side, Item::Bytes(Segment::new(head, data)));
     }
 
-    /// Changes, once in a while, a byte on the wire that a digest protects.
+    /// Occasionally flips a bit in the data or digest of a packet that has an integrity digest.
     fn alter(&mut self, node: usize, head: &mut [u8], data: &mut Option<Chunk>) {
         let is_protected = Header::decode(head).is_ok_and(|header| {
             let commands = [Command::Data, Command::DataReply, Command::RsDataReply];
@@ -118,7 +118,7 @@ impl World {
                 bytes[at] ^= flip;
                 *data = Some(Chunk::whole(bytes));
             }
-            // The digest is the end of the head.
+            // The digest is at the end of the head.
             _ => {
                 if let Some(last) = head.last_mut() {
                     *last ^= flip;
@@ -131,13 +131,13 @@ impl World {
         let Some((connection, side)) = self.nodes[node].sockets.remove(&socket) else { return };
         self.connections[connection][side].closed = true;
         if !drain && self.net_rng.chance(50) {
-            // A reset overtakes what is under way.
+            // A reset discards the data in transit.
             self.connections[connection][1 - side].wire.clear();
         }
         self.put(connection, 1 - side, Item::End);
     }
 
-    /// The next item reaches an end.
+    /// Delivers the next item in transit to one end of a connection.
     pub(crate) fn arrives(&mut self, connection: usize, side: usize) {
         let other = self.connections[connection][1 - side].node;
         let end = &mut self.connections[connection][side];
@@ -151,7 +151,7 @@ impl World {
         }
         let node = end.node;
         if end.closed {
-            // Nobody is there: the sender is told, if there is a system to tell it.
+            // The socket is closed. The sender gets a reset if both nodes are running.
             if matches!(item, Item::Bytes(_)) && self.nodes[node].is_up() && self.nodes[other].is_up() {
                 self.put(connection, 1 - side, Item::End);
             }
@@ -164,7 +164,8 @@ impl World {
         self.turn(node, |_| {});
     }
 
-    /// Lets the shell read what has arrived, in odd pieces, as far as it wants.
+    /// Feeds the bytes that have arrived to the node's driver in random fragments, for as long as it accepts
+    /// them.
     pub(crate) fn read_sockets(&mut self, node: usize) {
         let mut progress = true;
         while progress {
@@ -180,7 +181,7 @@ impl World {
     fn read_socket(&mut self, node: usize, socket: SocketId, connection: usize, side: usize) -> bool {
         let end = &mut self.connections[connection][side];
         let Some(shell) = &mut self.nodes[node].shell else { return false };
-        // The dialler has no socket before it knows of it; its end's name is 0 until then.
+        // The initiator's endpoint has socket ID 0 until the initiator learns of the connection.
         if end.closed || end.socket != socket {
             return false;
         }
@@ -216,18 +217,18 @@ impl World {
         true
     }
 
-    /// Whether something does not pass.
+    /// Whether the traffic in at least one direction is blocked.
     pub fn is_cut(&self) -> bool {
         self.cut.contains(&true)
     }
 
-    /// What these send does not arrive, until it does.
+    /// Holds back everything that the selected nodes send, until `heal_network`.
     pub fn cut_network(&mut self, cut: [bool; 2]) {
         self.note(|| format!("the network is cut: {cut:?}"));
         self.cut = cut;
     }
 
-    /// The network is whole and even again: what was under way arrives now.
+    /// Removes all network faults, and delivers the traffic that was held back.
     pub fn heal_network(&mut self) {
         self.lag = [0; 2];
         self.lost_accepts = 0;
@@ -246,7 +247,7 @@ impl World {
         }
     }
 
-    /// Connections break, and only this node sees it: what the other sends vanishes.
+    /// Breaks open connections so that only `node` notices. The other node's traffic is dropped silently.
     pub fn break_connections_for(&mut self, node: usize) {
         self.note(|| format!("node {node}: connections are reset, and the other does not hear of it"));
         let both = self.net_rng.chance(50);
@@ -264,7 +265,7 @@ impl World {
         self.turn(node, |_| {});
     }
 
-    /// A connection between the two breaks, seen by both.
+    /// Resets some of the open connections, visibly to both nodes.
     pub fn reset_connections(&mut self) {
         self.note(|| "connections are reset".into());
         for connection in 0..self.connections.len() {
@@ -278,7 +279,8 @@ impl World {
         }
     }
 
-    /// The sockets of a node are gone with its daemon; the peer learns of it only if the system survives.
+    /// Closes the sockets of a daemon that has stopped. The peer is notified unless `silently` is set, as
+    /// after a power cut.
     pub(crate) fn drop_sockets(&mut self, node: usize, silently: bool) {
         for (_, (connection, side)) in std::mem::take(&mut self.nodes[node].sockets) {
             self.connections[connection][side].closed = true;

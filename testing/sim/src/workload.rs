@@ -1,4 +1,5 @@
-//! The fronts of the primaries: they submit at random, and check what comes back.
+//! The simulated applications, which submit random I/O on the Primaries and check the results against the
+//! model.
 
 use std::collections::BTreeMap;
 
@@ -14,63 +15,64 @@ use crate::rng::Rng;
 use crate::stamp;
 use crate::world::{Event, MS, VOLUME, World};
 
-/// Requests that come at full speed after a start; then it is only a trickle, so that long waits stay cheap.
+/// The number of requests submitted at full speed after a start. Later ones are sparse, so that long waits
+/// stay cheap.
 const BURST: u64 = 20;
 
-/// A request that is not answered.
+/// An application request in flight.
 #[derive(Debug)]
 pub enum Pending {
-    /// Reads; the model's instant of its submission.
+    /// A read, with the model time of its submission.
     Read(SectorRange, u64),
-    /// Changes; the model's index, and whether it was forced.
+    /// A write, with its index in the model and its FUA flag.
     Change(usize, bool),
-    /// Flushes; the model's instant.
+    /// A flush, with the model time of its submission.
     Flush(u64),
 }
 
-/// What the front of one node has under way.
+/// The state of the application on one node.
 #[derive(Debug, Default)]
 pub struct Front {
-    /// Unanswered requests.
+    /// The requests in flight.
     pub pending: BTreeMap<FrontId, Pending>,
-    /// Counts starts; events of an earlier one are stale.
+    /// Incremented at each start, so that events from an earlier start are ignored.
     generation: u64,
     running: bool,
-    /// The next request waits for an answer to one of those under way.
+    /// The queue depth is reached, and the next request waits for a completion.
     stalled: bool,
-    /// Requests since the start.
+    /// The number of requests since the last start.
     submitted: u64,
 }
 
-/// What both fronts do.
+/// The applications on both nodes, and their totals.
 #[derive(Debug)]
 pub struct Workload {
     rng: Rng,
-    /// By node.
+    /// Indexed by node.
     pub fronts: [Front; 2],
     next_request: u64,
     next_stamp: u64,
-    /// Acknowledged changes.
+    /// The number of writes that completed successfully.
     pub acked: u64,
-    /// Checked reads.
+    /// The number of reads whose data was checked.
     pub reads: u64,
 }
 
 impl Workload {
-    /// Nothing runs.
+    /// Creates a workload with both applications stopped.
     pub fn new(rng: Rng) -> Self {
         let fronts = [Front::default(), Front::default()];
         Self { rng, fronts, next_request: 1, next_stamp: 1000, acked: 0, reads: 0 }
     }
 
-    /// Unanswered requests.
+    /// Returns the number of requests in flight on both nodes.
     pub fn pending(&self) -> usize {
         self.fronts.iter().map(|front| front.pending.len()).sum()
     }
 }
 
 impl World {
-    /// Lets requests come on a node.
+    /// Starts or restarts the application on `node`, with a burst of requests.
     pub fn start_work(&mut self, node: usize) {
         let front = &mut self.work.fronts[node];
         front.running = true;
@@ -81,7 +83,7 @@ impl World {
         self.after(0, Event::Work { node, generation });
     }
 
-    /// Fronts that have become idle are busy again for a while, so that what happens next meets work.
+    /// Starts a new burst on each running Primary, so that the next fault hits I/O in flight.
     pub fn stir(&mut self) {
         for node in 0..2 {
             if self.nodes[node].is_primary() && self.work.fronts[node].running {
@@ -92,18 +94,18 @@ impl World {
         self.run_for(time);
     }
 
-    /// No more come; those under way go on.
+    /// Stops submitting requests on both nodes. Requests in flight continue.
     pub fn stop_work(&mut self) {
         self.stop_work_on(0);
         self.stop_work_on(1);
     }
 
-    /// No more come on this node.
+    /// Stops submitting requests on `node`.
     pub fn stop_work_on(&mut self, node: usize) {
         self.work.fronts[node].running = false;
     }
 
-    /// What the front of this node was promised: after a split brain each has its own.
+    /// Returns the model for the application on `node`. After a split brain each node has its own.
     pub fn promises(&mut self, node: usize) -> Option<&mut Model> {
         match &mut self.rival {
             Some((rival, model)) if *rival == node => Some(model),
@@ -111,8 +113,8 @@ impl World {
         }
     }
 
-    /// The front of a node is gone with it: nobody waits for answers. What it had under way may be on its way to the other
-    /// node, and gets there as long as that does not notice.
+    /// Abandons the requests of an application that has stopped. Its writes may still reach the other node,
+    /// as long as that one is connected.
     pub fn front_is_gone(&mut self, node: usize) {
         self.stop_work_on(node);
         let is_heard = self.nodes[1 - node].connection() >= C::Connected;
@@ -146,13 +148,13 @@ impl World {
         let generation = self.work.fronts[node].generation;
         let (low, high) = self.plan.pause_ns;
         let pause = self.work.rng.within(low, high);
-        // Who is not primary is asked now and then whether that has changed.
+        // A node that is not Primary is polled occasionally, in case it was promoted.
         let in_burst = self.nodes[node].is_primary() && self.work.fronts[node].submitted < BURST;
         let pause = if in_burst { pause } else { pause.max(MS) * 500 };
         self.after(pause, Event::Work { node, generation });
     }
 
-    /// A range somewhere, more often where others are.
+    /// Picks a random range of at most `sectors_max` sectors, usually within the hot region.
     fn somewhere(&mut self, node: usize, sectors_max: u64) -> SectorRange {
         let size = self.nodes[node].size_sectors;
         let rng = &mut self.work.rng;
@@ -165,7 +167,7 @@ impl World {
         SectorRange::new(start.min(size - count), count)
     }
 
-    /// Where a read or a write goes: most are short, which leaves time for more of them.
+    /// Picks the range for a read or write. Most are short, so that a run has time for more of them.
     fn somewhere_short(&mut self, node: usize) -> SectorRange {
         let longest = if self.work.rng.chance(25) { 128 } else { 24 };
         self.somewhere(node, longest)
@@ -197,7 +199,7 @@ impl World {
         }
     }
 
-    /// Submits one request.
+    /// Submits `op` on `node` and records it in the model.
     pub fn submit(&mut self, node: usize, op: FrontOp) {
         let Self { model, rival, work, .. } = self;
         let model = match rival {
@@ -232,7 +234,7 @@ impl World {
         });
     }
 
-    /// Which nodes must hold what this node acknowledges now, by its own word.
+    /// Returns the set of nodes that must hold a write that `node` completes now, according to its state.
     fn holders(&self, node: usize) -> u8 {
         let Some(state) = self.nodes[node].shell.as_ref().and_then(|s| s.engine.state(VOLUME)) else {
             return 0;
@@ -242,7 +244,7 @@ impl World {
         here | if there { bit(1 - node) } else { 0 }
     }
 
-    /// When the oldest read began that is not answered, by the model's count.
+    /// Returns the model time of the oldest read in flight.
     pub(crate) fn oldest_read(&self) -> u64 {
         let pending = self.work.fronts.iter().flat_map(|front| front.pending.values());
         let reads = pending.filter_map(|pending| match pending {
@@ -307,7 +309,7 @@ impl World {
                 };
                 model.acked(index, held_by, stable_on);
             }
-            // Who lost its disk and the other node with it has sent what may still get there.
+            // A write that failed on a node without disk and connection may still reach the other node.
             (Pending::Change(index, _), Err(_)) if is_heard => self.adrift[node].push(index),
             (Pending::Change(index, _), Err(_)) => model.ended(index),
             (Pending::Flush(since), Ok(_)) => model.flushed(node, since, holders),

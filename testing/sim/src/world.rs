@@ -1,4 +1,5 @@
-//! The world of one run: a clock, a queue of events, two servers, a network between them, and what was promised.
+//! The state and event loop of one DRBD run: clock, event queue, two nodes, the network and the reference
+//! model.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -24,105 +25,105 @@ use crate::queue::Queue;
 use crate::rng::Rng;
 use crate::workload::Workload;
 
-/// A microsecond in the clock's nanoseconds.
+/// One microsecond, in the simulation's nanoseconds.
 pub const US: u64 = 1_000;
-/// A millisecond.
+/// One millisecond, in the simulation's nanoseconds.
 pub const MS: u64 = 1_000 * US;
-/// A second.
+/// One second, in the simulation's nanoseconds.
 pub const S: u64 = 1_000 * MS;
 
-/// The one volume of the one resource.
+/// The number of the simulated resource's only volume.
 pub const VOLUME: u16 = 0;
 
-/// Turns of the timer at one instant before that counts as a loop.
+/// More timer events than this at a single instant count as a busy loop.
 const TIMER_TURNS_MAX: u32 = 1000;
 
-/// What happens in the world.
+/// A scheduled event of the DRBD simulation.
 #[derive(Debug)]
 pub enum Event {
-    /// A disk has ended an operation.
+    /// A disk operation completes.
     Disk { node: usize, life: u64, token: DiskToken, number: u64 },
-    /// The engine's deadline.
+    /// An engine's deadline is reached.
     Timer { node: usize, life: u64, at: u64 },
-    /// A dial reaches the other node.
+    /// A connection attempt reaches the other node.
     DialArrives { from: usize, life: u64 },
-    /// The answer to a dial reaches the dialler.
+    /// The initiator learns that its connection attempt has succeeded.
     DialDone { from: usize, life: u64, connection: usize },
-    /// A dial has failed.
+    /// The initiator learns that its connection attempt has failed.
     DialFails { from: usize, life: u64 },
-    /// The next item on the wire to an end.
+    /// The next item in transit reaches one end of a connection.
     Arrives { connection: usize, side: usize },
-    /// A program of the administrator ends.
+    /// A handler exits. `status` is `None` for `fence-peer`, whose result is determined at that time.
     HandlerEnds { node: usize, life: u64, run: HandlerRun, status: Option<u8> },
-    /// The workload submits.
+    /// The application on a node submits its next request.
     Work { node: usize, generation: u64 },
 }
 
-/// Everything.
+/// The complete state of a DRBD run. Steps change it, `run_until` advances it, and checks record the first
+/// failure in `fault`.
 pub struct World {
-    /// Nanoseconds.
+    /// The simulated time in nanoseconds.
     pub now: Rc<Cell<u64>>,
     queue: Queue<Event>,
-    /// What the seed decided once.
     pub plan: Plan,
-    /// The two servers.
     pub nodes: [Node; 2],
-    /// All connections ever.
+    /// Every connection made during the run, including closed ones.
     pub connections: Vec<Connection>,
-    /// Whose bytes do not arrive.
+    /// For each node, whether its outgoing traffic is blocked.
     pub cut: [bool; 2],
-    /// So many dials will succeed for the dialler only.
+    /// The number of upcoming connection attempts that succeed only for the initiator.
     pub lost_accepts: u32,
-    /// What every other connection is slower by.
+    /// The extra latency of the connections with even and with odd index.
     pub lag: [u64; 2],
-    /// Randomness of disks.
+    /// The random stream for disk timing and faults.
     pub disk_rng: Rng,
-    /// Randomness of the network.
+    /// The random stream for network timing and faults.
     pub net_rng: Rng,
-    /// Randomness of the administrator.
+    /// The random stream for the choice of steps and commands.
     pub rng: Rng,
-    /// Randomness of the administrator's programs, and of what came to the simulation later.
+    /// The random stream for handlers and for suspending I/O.
     pub handler_rng: Rng,
-    /// The front's requests.
     pub work: Workload,
-    /// What it was promised.
+    /// The reference model, from the first promotion on.
     pub model: Option<Model>,
-    /// After a split brain: the node that the front did not follow, and the promises that count if it wins.
+    /// After a split brain: the node that `model` does not follow, and the model that applies if that node
+    /// wins.
     pub rival: Option<(usize, Model)>,
-    /// Both acknowledge to their fronts what the other does not know, since they parted as primaries.
+    /// For each node, whether it has completed writes alone since two Primaries were disconnected.
     pub acked_alone: [bool; 2],
-    /// A split brain was noticed, or one side was given up by order, since both were in sync.
+    /// Since both nodes were last in sync, a split brain was detected or one node was invalidated.
     pub parting_known: bool,
-    /// The model's instant at which the first of the two found the other.
+    /// The model time at which the first of the nodes last became Connected.
     pub met_at: u64,
-    /// Writes of a node that is gone, which may still reach the other one.
+    /// For each node, its abandoned or failed writes that may still reach the other node.
     pub adrift: [Vec<usize>; 2],
-    /// Both sides believed to be in sync after the last turn.
+    /// Both nodes considered themselves in sync after the last event.
     pub was_in_sync: bool,
-    /// `discard-my-data` was given since both were in sync.
+    /// `--discard-my-data` was used since both nodes were last in sync.
     pub discarding: bool,
-    /// Since the last power cut of this primary nobody else was promoted.
+    /// For each node, whether it failed as the only Primary and no node has been promoted since.
     pub unsucceeded: [bool; 2],
-    /// This primary was lost since both were in sync, or somebody was promoted.
+    /// For each node, whether it failed as Primary since the last sync or promotion.
     pub lost_primaries: [bool; 2],
-    /// A disk has failed while the other one was not current, since both were in sync.
+    /// Since the last sync, a disk has failed while no other UpToDate disk was connected.
     pub lost_last_disk: bool,
-    /// Packets that were altered on the wire, and those found to be.
+    /// The number of packets corrupted in transit. `found_altered` counts the digest mismatches that were
+    /// logged.
     pub altered: u64,
     pub found_altered: u64,
-    /// Handlers may forbid a resync: not the first one.
+    /// Handlers may refuse a resync. Off during the initial sync and at the end.
     pub handlers_refuse: bool,
-    /// The first thing that went wrong.
+    /// The first failed check.
     pub fault: Option<Fault>,
-    /// Print what happens.
+    /// Print a trace of the run.
     pub tracing: bool,
     hash: u64,
-    /// Events handled.
+    /// The number of events processed.
     pub events: u64,
 }
 
 impl World {
-    /// Two servers, switched off, with fresh disks.
+    /// Creates two powered-off nodes with empty disks.
     pub fn new(seed: u64, tracing: bool) -> Self {
         let plan = Plan::of(seed);
         let address = |node: u8| std::net::SocketAddr::from(([172, 16, 16, 4 - node], 7788));
@@ -162,7 +163,7 @@ impl World {
         }
     }
 
-    /// A number for the whole course of events.
+    /// Returns a hash of the run's events and of the content of both disks.
     pub fn trace_hash(&self) -> u64 {
         let sectors = self.nodes.iter().flat_map(|n| n.disk.sectors());
         sectors.fold(self.hash, |hash, sector| mixed(hash, sector.hash()))
@@ -172,14 +173,14 @@ impl World {
         self.hash = mixed(self.hash, word);
     }
 
-    /// A line of the trace.
+    /// Prints a line with the current time, if tracing is on.
     pub fn note(&mut self, line: impl FnOnce() -> String) {
         if self.tracing {
             println!("{:>12.6} {}", self.now.get() as f64 / S as f64, line());
         }
     }
 
-    /// Notes the first fault.
+    /// Records the result of a check, if it is the first failure.
     pub fn expect(&mut self, outcome: Result<(), Fault>) {
         if let Err((check, why)) = outcome
             && self.fault.is_none()
@@ -189,22 +190,23 @@ impl World {
         }
     }
 
-    /// Something happens at an instant.
+    /// Schedules `event` for `time`, or for now if that has passed.
     pub fn at(&mut self, time: u64, event: Event) {
         self.queue.add(time.max(self.now.get()), event);
     }
 
-    /// Something happens after a while.
+    /// Schedules `event` after `delay` nanoseconds.
     pub fn after(&mut self, delay: u64, event: Event) {
         self.at(self.now.get() + delay, event);
     }
 
-    /// Lets time pass.
+    /// Runs the simulation for `duration` nanoseconds.
     pub fn run_for(&mut self, duration: u64) {
         self.run_until(duration, |_| false);
     }
 
-    /// Lets time pass until something holds, for so long at most; whether it holds.
+    /// Runs the simulation until `holds` is true, a check fails, or `limit` nanoseconds have passed. Returns
+    /// true in the first case.
     pub fn run_until(&mut self, limit: u64, holds: impl Fn(&Self) -> bool) -> bool {
         let end = self.now.get() + limit;
         loop {
@@ -241,7 +243,7 @@ impl World {
         }
     }
 
-    /// Starts the daemon of a server.
+    /// Starts a node's daemon with an unconfigured resource.
     pub fn start_daemon(&mut self, node: usize) {
         let mut entropy = Rng::new(self.disk_rng.next(), 6);
         let entropy = Box::new(move |bytes: &mut [u8]| entropy.fill(bytes));
@@ -281,7 +283,8 @@ impl World {
         }
     }
 
-    /// What `fence-peer` does, by a network of its own: the peer is outdated; its exit code.
+    /// Simulates `fence-peer`, which outdates the peer over a separate network. Returns the handler's exit
+    /// status.
     fn fence_peer(&mut self, peer: usize) -> u8 {
         if !self.nodes[peer].is_up() {
             return 5;
@@ -317,7 +320,8 @@ impl World {
         self.turn(node, |shell| shell.handle(EngineEvent::Timeout));
     }
 
-    /// One turn of a node's shell, and everything that follows from it at once.
+    /// Calls `what` on a node's driver, then executes the effects, delivers pending input, rearms the timer
+    /// and runs the checks.
     pub fn turn(&mut self, node: usize, what: impl FnOnce(&mut Shell<SimPorts>)) {
         let Some(shell) = &mut self.nodes[node].shell else { return };
         what(shell);
@@ -327,7 +331,7 @@ impl World {
         self.observe(node);
     }
 
-    /// Does what the shell wants.
+    /// Executes the effects that a node's driver has queued.
     pub fn execute(&mut self, node: usize) {
         while let Some(effect) = self.nodes[node].shell.as_mut().and_then(|s| s.ports.effects.pop_front()) {
             match effect {
@@ -362,7 +366,8 @@ impl World {
                     self.found_altered += u64::from(text.contains("Digest integrity check FAILED"));
                     self.nodes[node].generations += u32::from(text.contains("new current UUID "));
                     self.parting_known |= text.contains("Split-Brain detected");
-                    // Alone it may hold what the other never had, whatever that takes its own disk for.
+                    // A disconnected node may hold writes that the other never got, whatever the other's disk
+                    // state is.
                     let is_last = self.nodes[node].connection() < C::Connected
                         || self.nodes[1 - node].disk_state() != D::UpToDate;
                     self.lost_last_disk |= text.contains("local IO failed") && is_last;
@@ -384,7 +389,8 @@ impl World {
         self.queue_timer(node);
     }
 
-    /// Most deadlines are put off long before they come: one event at a time is enough for them.
+    /// Queues a timer event unless an earlier one is queued. Most deadlines are postponed long before they
+    /// are reached.
     fn queue_timer(&mut self, node: usize) {
         let Node { life, timer, timer_queued, .. } = &mut self.nodes[node];
         if let Some(at) = *timer
@@ -396,7 +402,7 @@ impl World {
         }
     }
 
-    /// Compares what the nodes say of themselves with what may be.
+    /// Checks a node's new state, and updates the model for connection and resync changes.
     fn observe(&mut self, node: usize) {
         let Some(state) = self.nodes[node].shell.as_ref().and_then(|s| s.engine.state(VOLUME)) else {
             return;
@@ -429,7 +435,7 @@ impl World {
             self.became_source(node);
         }
         if before != C::SyncTarget && after == C::SyncTarget {
-            // What its front was promised while it was apart is being written over.
+            // The resync overwrites the writes that this node completed while disconnected.
             self.rival.take_if(|(rival, _)| *rival == node);
         }
         if !self.plan.net.allow_two_primaries {
@@ -442,8 +448,8 @@ impl World {
         self.was_in_sync = in_sync;
     }
 
-    /// A node has lost its peer. If both are primary and have what it takes to go on alone, each front is promised its own
-    /// from here on.
+    /// Updates the model after a node has lost its connection. If both nodes are UpToDate Primaries, each
+    /// gets its own model from now on.
     fn lost_contact(&mut self, node: usize) {
         let goes_on = |n: &Node| n.is_primary() && n.disk_state() == D::UpToDate;
         if self.rival.is_none() && self.nodes.iter().all(goes_on) {
@@ -462,7 +468,7 @@ impl World {
                 model.ended(index);
             }
         }
-        // What the other's front had under way came before this, or will not come.
+        // The other application's pending writes have either arrived by now or never will.
         if self.rival.is_some()
             && let Some(model) = self.promises(node)
         {
@@ -471,19 +477,19 @@ impl World {
     }
 
     fn became_source(&mut self, node: usize) {
-        // The other side of a split brain has won: what its front was promised counts, and nothing else.
+        // The rival has won the split brain, so its model applies.
         if let Some((_, promises)) = self.rival.take_if(|(rival, _)| *rival == node) {
             self.front_is_gone(1 - node);
             self.model = Some(promises);
         }
         let unsucceeded = self.unsucceeded[node];
-        // A split brain that nobody made on purpose, and that a policy has solved, has one winner, too.
+        // An unplanned split brain that a policy has resolved also has one winner.
         let solved =
             self.nodes.iter().all(|n| n.generations > 0) && self.nodes.iter().any(|n| n.split_brain_solved);
-        // Two primaries that are lost before either goes on alone have equal generations: rule 40 has one of them win, and
-        // does not know which of the two has lost more.
+        // If two Primaries fail before either generates a UUID, their UUIDs are equal. Rule 40 then picks a
+        // winner without knowing which has lost more.
         let arbitrated = self.lost_primaries == [true; 2] && self.nodes.iter().all(|n| n.generations == 0);
-        // Two faults: the disk that failed last could not write down that it was the only one.
+        // A double fault: the disk that failed last could not record that it was the only one.
         let discarding = self.discarding || solved || arbitrated || self.lost_last_disk;
         if let Some(model) = &mut self.model {
             if discarding {
@@ -496,7 +502,8 @@ impl World {
 
     fn became_in_sync(&mut self) {
         self.note(|| "both are in sync".to_owned());
-        // With protocols A and B a write completes before the peer has it: only the handshake counted what it misses.
+        // With protocols A and B a write completes before the peer has it, so only writes from before the
+        // handshake are certain.
         let synchronous = self.plan.net.protocol == drbd_engine::admin::ReplicationProtocol::C;
         let oldest_read = self.oldest_read();
         if let Some(model) = &mut self.model {
@@ -520,7 +527,7 @@ impl World {
     }
 }
 
-/// The blocks that a line of the log says to be out of sync.
+/// Returns the blocks that a log line of online verify reports as out of sync.
 fn differing(line: &str) -> Vec<u64> {
     let range = line.split_once("Out of sync: start=").and_then(|(_, rest)| {
         let (start, rest) = rest.split_once(", size=")?;

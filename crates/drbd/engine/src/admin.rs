@@ -1,4 +1,5 @@
-//! What the tools ask of the daemon, as plain data. The verbs are drbdsetup's.
+//! The requests and responses on the daemon's control socket. The commands correspond to those of
+//! `drbdsetup`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,333 +10,297 @@ use serde::{Deserialize, Serialize};
 use crate::secret::Secret;
 use crate::status::ResourceStatus;
 
-/// The daemon's control socket, in the directory that all of Lockstep's are in.
+/// Path of the daemon's control socket, relative to Lockstep's runtime directory.
 pub const SOCKET: &str = "drbd/control.sock";
 
-/// What counts for the next handshake only (`connect_parms`).
+/// Flags of `drbdsetup connect` that apply to the next handshake only (`connect_parms`).
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Meeting {
-    /// Solve a split brain by giving up what was written here.
+    /// Resolve a split brain by discarding this node's changes.
     pub discard_my_data: bool,
-    /// Say who would sync from whom, and leave.
+    /// Dry run: log the direction of the resync that would start, then disconnect.
     pub tentative: bool,
 }
 
-/// One request over the control socket.
+/// A request on the control socket. Commands that set options carry the complete set, not only the changes.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Command {
-    /// Make a resource; one that is there keeps its options.
+    /// Creates a resource. If the resource exists already, it keeps its options.
     NewResource {
-        /// Its name.
         resource: String,
-        /// Options of the options section.
         #[serde(default)]
         options: ResourceOptions,
     },
-    /// Change options of a resource.
+    /// Replaces the options of a resource.
     ResourceOptions {
-        /// The resource.
         resource: String,
-        /// All of them.
         options: ResourceOptions,
     },
-    /// Make a volume of a resource.
+    /// Adds a volume to a resource.
     NewMinor {
-        /// The resource.
         resource: String,
-        /// Number of the device: /dev/drbdN.
+        /// The N in /dev/drbdN.
         minor: u32,
-        /// Number of the volume within the resource.
+        /// The volume number within the resource.
         volume: u16,
-        /// The link below /dev/drbd/by-res has no volume number.
+        /// The configuration has no `volume` section, so the symlink in /dev/drbd/by-res has no volume
+        /// number.
         #[serde(default)]
         is_implicit: bool,
         /// The file name from `device /dev/drbd_NAME minor N`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         alias: Option<String>,
     },
-    /// Take a backing device into use.
+    /// Attaches a backing device.
     Attach {
-        /// The device.
         minor: u32,
-        /// Lower-level device.
+        /// The backing device.
         disk: PathBuf,
-        /// Device of the meta-data; the same as `disk` for internal.
+        /// The device that holds the metadata; equal to `disk` for internal metadata.
         meta_disk: PathBuf,
-        /// Where on it.
         meta_index: MetaIndex,
-        /// Options of the disk section.
         options: DiskOptions,
     },
-    /// Let the backing device go.
+    /// Detaches the backing device.
     Detach {
-        /// The device.
         minor: u32,
-        /// Without asking.
+        /// Detach at once, without the peer's consent and without waiting for pending I/O.
         force: bool,
     },
-    /// Change options of an attached disk.
+    /// Replaces the disk options of an attached device.
     DiskOptions {
-        /// The device.
         minor: u32,
-        /// All of them.
         options: DiskOptions,
     },
-    /// Begin to look for the peer.
+    /// Configures the network and starts connecting to the peer.
     Connect {
-        /// The resource.
         resource: String,
-        /// Our end.
         local: SocketAddr,
-        /// The peer's end.
         peer: SocketAddr,
-        /// Options of the net section.
         options: NetOptions,
-        /// How the two meet.
         meeting: Meeting,
     },
-    /// Change options of a connection.
+    /// Replaces the net options of a configured connection.
     NetOptions {
-        /// The resource.
         resource: String,
-        /// All of them.
         options: NetOptions,
     },
-    /// Leave the peer.
+    /// Closes the connection and goes StandAlone.
     Disconnect {
-        /// The resource.
         resource: String,
-        /// Without asking the peer.
+        /// Disconnect without the peer's consent.
         force: bool,
     },
-    /// Become primary.
+    /// Promotes a device to Primary.
     Primary {
-        /// The device.
         minor: u32,
-        /// Even without current data: they become current by this.
+        /// Promote even if the data is not UpToDate, and declare it UpToDate.
         force: bool,
     },
-    /// Become secondary.
+    /// Demotes a device to Secondary.
     Secondary {
-        /// The device.
         minor: u32,
     },
-    /// Pause the resync.
+    /// Pauses the device's resync until `ResumeSync`.
     PauseSync {
-        /// The device.
         minor: u32,
     },
-    /// Let the resync go on.
+    /// Resumes a resync that `PauseSync` paused.
     ResumeSync {
-        /// The device.
         minor: u32,
     },
-    /// Our data give way: a full resync from the peer.
+    /// Discards the local data: starts a full resync from the peer.
     Invalidate {
-        /// The device.
         minor: u32,
     },
-    /// The peer's data give way: a full resync to it.
+    /// Discards the peer's data: starts a full resync to the peer.
     InvalidateRemote {
-        /// The device.
         minor: u32,
     },
-    /// Compare both disks block by block.
+    /// Starts an online verify, which compares both disks block by block.
     Verify {
-        /// The device.
         minor: u32,
-        /// First sector; none: where the last one ended too early, or 0.
+        /// The first sector to verify. `None` continues an interrupted verify, or starts at 0.
         start_sector: Option<u64>,
-        /// Sector before which it ends; none: the end of the device.
+        /// The verify stops before this sector. `None` means the end of the device.
         stop_sector: Option<u64>,
     },
-    /// Let the front wait.
+    /// Suspends application I/O on the whole resource.
     SuspendIo {
-        /// A device of the resource.
+        /// Any device of the resource.
         minor: u32,
     },
-    /// Let the front go on, whatever it waits for.
+    /// Resumes application I/O, whatever the reason for the suspension was.
     ResumeIo {
-        /// The device.
         minor: u32,
     },
-    /// Until the role is Secondary, what would have to wait fails, so that whoever uses the device lets it go.
+    /// Until the resource is Secondary, fails I/O that would otherwise be suspended, so that applications can
+    /// close the device.
     GiveUp {
-        /// A device of the resource.
+        /// Any device of the resource.
         minor: u32,
     },
-    /// The cluster lets this server write until then, on the clock that goes on while it is suspended (`CLOCK_BOOTTIME`), in nanoseconds;
-    /// none: for ever. For resources that stand still when the peer could write (`fencing resource-and-stonith`).
+    /// Renews the cluster's write lease. It applies to the resources with `fencing resource-and-stonith`.
     Permit {
-        /// When.
+        /// The lease's expiry in nanoseconds of `CLOCK_BOOTTIME`, which also runs during system suspend.
+        /// `None` never expires.
         until_ns: Option<u64>,
     },
-    /// Our data are no longer to be relied upon.
+    /// Marks the local data as Outdated.
     Outdate {
-        /// The device.
         minor: u32,
     },
-    /// Use what a grown disk has, or another size.
+    /// Grows the device to fit enlarged backing devices, or sets an explicit size.
     Resize {
-        /// The device.
         minor: u32,
-        /// How.
         wish: SizeWish,
     },
-    /// Begin a generation.
+    /// Starts a new data generation by generating a new current UUID.
     NewCurrentUuid {
-        /// The device.
         minor: u32,
-        /// Declare both disks equal; before the first resync this spares it.
+        /// Declare both disks identical. On a new device this skips the initial resync.
         clear_bitmap: bool,
     },
-    /// Forget a volume that has no disk and is Secondary.
+    /// Removes a volume, which must be Diskless and Secondary.
     DelMinor {
-        /// The device.
         minor: u32,
     },
-    /// Forget a resource without volumes and without a connection.
+    /// Removes a resource, which must have no volumes and no connection.
     DelResource {
-        /// The resource.
         resource: String,
     },
-    /// Secondary, disconnect, detach, and forget the resource.
+    /// Demotes, disconnects, detaches and removes the resource.
     Down {
-        /// The resource.
         resource: String,
     },
-    /// What changes. Answered at once where `seen` is none, else when there is a change or nothing happens for a while.
+    /// Long-polls for state changes. The daemon replies at once if `seen` is `None`, and otherwise at the
+    /// next change or after a timeout.
     Follow {
-        /// How many changes are known.
+        /// The `count` of the previous [`Response::Changes`].
         seen: Option<u64>,
     },
-    /// State of one resource or all.
+    /// Queries the state of one resource or of all.
     Status {
-        /// None: all.
+        /// `None` selects all resources.
         resource: Option<String>,
     },
-    /// What one resource or all are configured with.
+    /// Queries the configuration of one resource or of all.
     Show {
-        /// None: all.
+        /// `None` selects all resources.
         resource: Option<String>,
     },
-    /// Drain, and let a new program take over the fronts.
+    /// Drains I/O and hands the block devices over to a newly started daemon binary.
     Upgrade,
-    /// End the daemon; refused while a resource is configured.
+    /// Stops the daemon. Refused while any resource is configured.
     Shutdown,
 }
 
-/// A resource that is in another state, or gone.
+/// Reports that a resource changed its state or was removed.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct StateChange {
-    /// Its name.
     pub resource: String,
-    /// Its state from then on; none: it is gone.
+    /// The new state, or `None` if the resource was removed.
     pub status: Option<ResourceStatus>,
 }
 
-/// The daemon's answer.
+/// The daemon's reply to a [`Command`].
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Response {
-    /// Done (`NO_ERROR`, `SS_SUCCESS` or nothing to do).
+    /// The command succeeded or had nothing to do (`NO_ERROR`, `SS_SUCCESS`).
     Done {
-        /// What a person should know all the same; lines for stderr.
+        /// Lines for the tool to print on stderr.
         warnings: Vec<String>,
     },
-    /// Refused, nothing changed.
+    /// The command was refused and changed nothing.
     Refused(Refusal),
-    /// Answer to `Status`, sorted by name.
+    /// The reply to [`Command::Status`], sorted by resource name.
     Status(Vec<ResourceStatus>),
-    /// Answer to `Show`, sorted by name.
+    /// The reply to [`Command::Show`], sorted by resource name.
     Configuration(Vec<Configuration>),
-    /// Answer to `Follow`.
+    /// The reply to [`Command::Follow`].
     Changes {
-        /// How many there have been, for the next question.
+        /// The total number of changes so far. Pass it as `seen` in the next request.
         count: u64,
-        /// Those that were asked for; none: too many, look at the state of everything.
+        /// The changes since `seen`. `None` if the daemon no longer has all of them: the client must query
+        /// the full status.
         changes: Option<Vec<StateChange>>,
     },
 }
 
-/// What a resource is configured with.
+/// The current configuration of a resource, as `drbdsetup show` prints it.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Configuration {
-    /// Its name.
     pub name: String,
-    /// All options.
     #[serde(default)]
     pub options: ResourceOptions,
     /// Sorted by minor.
     pub minors: Vec<ConfiguredMinor>,
-    /// None: no network configuration.
+    /// `None` if the resource has no network configuration.
     pub connection: Option<ConfiguredConnection>,
 }
 
-/// A minor of a resource.
+/// The configuration of one volume.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct ConfiguredMinor {
-    /// Number of the device.
+    /// The N in /dev/drbdN.
     pub minor: u32,
-    /// Number of the volume.
     pub volume: u16,
-    /// None: not attached.
+    /// `None` if no backing device is attached.
     pub disk: Option<ConfiguredDisk>,
 }
 
-/// A disk in use.
+/// The configuration of an attached backing device.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct ConfiguredDisk {
-    /// Lower-level device.
+    /// The backing device.
     pub disk: PathBuf,
-    /// Device of the meta-data.
+    /// The device that holds the metadata.
     pub meta_disk: PathBuf,
-    /// Where on it.
     pub meta_index: MetaIndex,
-    /// All options.
     pub options: DiskOptions,
 }
 
-/// A connection that is made or looked for.
+/// The network configuration of a resource, whether or not it is connected.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct ConfiguredConnection {
-    /// Our end.
     pub local: SocketAddr,
-    /// The peer's end.
     pub peer: SocketAddr,
-    /// All options, the secret among them: not to be shown.
+    /// Includes the shared secret, which must not be displayed.
     pub options: NetOptions,
 }
 
-/// Why the daemon refuses, in DRBD's numbers: `enum drbd_state_rv` (negative) or `enum drbd_ret_code` (above 100).
+/// The reason for a refused command, as a DRBD error code.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub struct Refusal {
-    /// -2 "Need access to UpToDate data", 158 "Unknown resource", …
+    /// An `enum drbd_state_rv` (negative) or `enum drbd_ret_code` (above 100), such as -2 "Need access to
+    /// UpToDate data" or 158 "Unknown resource".
     pub code: i32,
-    /// More about this case, or empty.
+    /// Additional text for the user; may be empty.
     pub detail: String,
 }
 
-/// What `resize` asks for (`struct resize_parms`).
+/// The arguments of `drbdsetup resize` (`struct resize_parms`).
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SizeWish {
-    /// Sectors to use; 0: all that both disks have.
+    /// The new size. 0 selects the largest size that both disks allow.
     pub size_sectors: u64,
-    /// Without a connection: the peer's disk is taken to be as large as ours, and the log's size may change.
+    /// While disconnected, assume that the peer's disk is as large as the local one. Also allows changing the
+    /// activity log's size.
     pub assume_peer_has_space: bool,
-    /// What is new counts as equal on both disks.
+    /// Treat the added space as in sync, so that it is not resynced.
     pub assume_clean: bool,
-    /// Stripes of the activity log; none: as many as there are.
+    /// The new number of activity log stripes. `None` keeps the current number.
     pub al_stripes: Option<u32>,
-    /// Size of each in KiB; none: as it is.
+    /// The new size of an activity log stripe. `None` keeps the current size.
     pub al_stripe_size_kib: Option<u32>,
 }
 
 impl SizeWish {
-    /// The size of the activity log, if it is to be another than the present one.
+    /// Returns the requested activity log size if it differs from `present`.
     pub fn another_al(&self, present: AlSize) -> Option<AlSize> {
         let stripe_size_4k = self.al_stripe_size_kib.map_or(present.stripe_size_4k, |kib| kib / 4);
         let wanted = AlSize { stripes: self.al_stripes.unwrap_or(present.stripes), stripe_size_4k };
@@ -343,15 +308,15 @@ impl SizeWish {
     }
 }
 
-/// Where the meta-data are on their device.
+/// The location of the metadata on its device (the `meta-disk` setting).
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MetaIndex {
-    /// At the end of the data device.
+    /// At the end of the backing device.
     Internal,
-    /// The whole of their own device.
+    /// On a dedicated device, with a flexible size.
     FlexExternal,
-    /// Slot N of 128 MiB.
+    /// In the given 128 MiB slot of a shared metadata device.
     Index(u32),
 }
 
@@ -365,57 +330,63 @@ impl From<MetaIndex> for Placement {
     }
 }
 
-/// The options section. Defaults are drbd 8.4's.
+/// The `options` section of a resource. The defaults are those of DRBD 8.4.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ResourceOptions {
-    /// `enum drbd_on_no_data`: 0 an IO error, 1 suspended IO, where a request reaches no current data.
+    /// What happens to I/O when no UpToDate data is reachable (`enum drbd_on_no_data`): 0 fails it, 1
+    /// suspends it.
     pub on_no_data_accessible: u32,
-    /// Hexadecimal: the processors of the resource's thread; empty: all.
+    /// The CPU affinity of the resource's thread, as a hexadecimal mask. Empty allows all CPUs.
     pub cpu_mask: String,
 }
 
-/// The disk section, in its own units. Defaults are drbd 8.4's (`drbd_limits.h`).
+/// The `disk` section, in the units of the configuration file. The defaults are those of DRBD 8.4
+/// (`drbd_limits.h`).
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DiskOptions {
-    /// Sectors to use; 0: all.
+    /// The device size. 0 selects the largest possible size.
     pub size_sectors: u64,
-    /// KiB per second.
+    /// The fixed resync rate, or the initial rate of the resync controller.
     pub resync_rate_kib_per_s: u32,
-    /// The minor of the device whose resyncs come first.
+    /// The minor of a device that must finish its resync before this one may resync.
     pub resync_after: Option<u32>,
-    /// Number of hot extents.
+    /// The number of 4 MiB extents in the activity log.
     pub al_extents: u32,
-    /// `enum drbd_fencing_p`: whether a lost peer must be kept from going on before we do.
+    /// The fencing policy for a lost peer (`enum drbd_fencing_p`).
     pub fencing: u32,
-    /// `enum drbd_io_error_p`: what becomes of a disk that fails.
+    /// The reaction to an I/O error of the backing device (`enum drbd_io_error_p`).
     pub on_io_error: u32,
-    /// Tenths of a second that a request of the front may take at the disk, which is let go then; 0: any time.
+    /// The backing device is detached if a request takes longer than this many tenths of a second. 0 disables
+    /// the timeout.
     pub disk_timeout_ds: u32,
-    /// `enum drbd_read_balancing`: which disk the front reads from, where both are current.
+    /// Selects the node that serves a read when both are UpToDate (`enum drbd_read_balancing`).
     pub read_balancing: u32,
-    /// Flush the backing device where ordering needs it.
+    /// Flush the backing device where write ordering requires it.
     pub disk_flushes: bool,
-    /// Where it is not flushed: whether one epoch is on the disk before the next begins.
+    /// Without flushes, order writes by draining each epoch before the next starts.
     pub disk_drain: bool,
-    /// Flush the disk of the meta-data.
+    /// Flush the metadata device after metadata writes.
     pub md_flushes: bool,
-    /// Write down which extents may differ after a crash; else everything may.
+    /// Write the activity log. Without it, a crash of the Primary causes a full resync.
     pub al_updates: bool,
-    /// 0 selects the fixed rate.
+    /// The resync controller's planning horizon in tenths of a second. 0 disables the controller and selects
+    /// the fixed rate.
     pub c_plan_ahead_ds: u32,
-    /// Tenths of a second.
+    /// The resync controller's target for the delay of requests, in tenths of a second. Used if the fill
+    /// target is 0.
     pub c_delay_target_ds: u32,
-    /// Sectors.
+    /// The amount of resync data that the controller tries to keep in flight.
     pub c_fill_target_sectors: u32,
-    /// KiB per second.
+    /// The upper limit for the resync controller's rate.
     pub c_max_rate_kib_per_s: u32,
-    /// KiB per second.
+    /// The resync is throttled to this rate while applications use the device. 0 disables throttling.
     pub c_min_rate_kib_per_s: u32,
-    /// A resync asks for zeroes in runs of so many bytes, which the disk gives back; 0: it does not ask.
+    /// Thin resync: the target requests chunks of this size and discards those that hold only zeroes. 0
+    /// disables thin resync.
     pub rs_discard_granularity_bytes: u32,
-    /// Discards are believed to leave zeroes; otherwise zeroes are written in their place.
+    /// Trust that discarded blocks read as zeroes. Otherwise zeroes are written instead of a discard.
     pub discard_zeroes_if_aligned: bool,
 }
 
@@ -445,76 +416,75 @@ impl Default for DiskOptions {
     }
 }
 
-/// `protocol A|B|C`, with upstream's numbers on the wire (1, 2, 3).
+/// `protocol A|B|C`, which decides when a write completes. The wire encoding is 1, 2 and 3.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum ReplicationProtocol {
-    /// Asynchronous.
+    /// Asynchronous: a write completes when it is on the local disk and in the send buffer.
     A,
-    /// Semi-synchronous.
+    /// Memory-synchronous: a write completes when it is on the local disk and the peer has received it.
     B,
-    /// Synchronous.
+    /// Synchronous: a write completes when it is on both disks.
     C,
 }
 
-/// The net section, in its own units. Defaults are drbd 8.4's.
+/// The `net` section, in the units of the configuration file. The defaults are those of DRBD 8.4.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NetOptions {
-    /// When a write is complete.
     pub protocol: ReplicationProtocol,
-    /// Digest of the challenge, empty for no authentication.
+    /// The hash for challenge-response authentication. Empty disables authentication.
     pub cram_hmac_alg: String,
-    /// At most 64 bytes.
+    /// The key for authentication, at most 64 bytes.
     pub shared_secret: Secret,
-    /// Tenths of a second until a peer that does not answer is given up.
+    /// How long the peer may take to answer, in tenths of a second. See also `ko_count`.
     pub timeout_ds: u32,
-    /// Seconds between pings on an idle connection.
+    /// Seconds between keep-alive pings on an idle connection.
     pub ping_int_s: u32,
     /// Tenths of a second to wait for the answer to a ping.
     pub ping_timeout_ds: u32,
     /// Seconds between connection attempts.
     pub connect_int_s: u32,
-    /// Whether both nodes may be primary.
+    /// Allow both nodes to be Primary at the same time.
     pub allow_two_primaries: bool,
-    /// `enum drbd_after_sb_p`.
+    /// The split-brain recovery policy if neither node is Primary (`enum drbd_after_sb_p`).
     pub after_sb_0pri: u32,
-    /// `enum drbd_after_sb_p`.
+    /// The split-brain recovery policy if one node is Primary (`enum drbd_after_sb_p`).
     pub after_sb_1pri: u32,
-    /// `enum drbd_after_sb_p`.
+    /// The split-brain recovery policy if both nodes are Primary (`enum drbd_after_sb_p`).
     pub after_sb_2pri: u32,
-    /// Those policies also where both have nothing but older generations in common.
+    /// Apply the `after-sb` policies even if the nodes share only a history UUID.
     pub always_asbp: bool,
-    /// `enum drbd_after_sb_p`: what a primary does that must become the target of a resync.
+    /// The policy for a Primary that would have to become a sync target (`enum drbd_after_sb_p`).
     pub rr_conflict: u32,
-    /// Writes per epoch at most.
+    /// The maximum number of writes between two barriers.
     pub max_epoch_size: u32,
-    /// 4 KiB buffers for the peer's writes at most.
+    /// The maximum number of 4 KiB buffers that the peer's requests may occupy.
     pub max_buffers: u32,
-    /// Bytes; 0: the kernel's choice.
+    /// The socket send buffer size in bytes. 0 lets the kernel choose.
     pub sndbuf_size: u32,
-    /// Bytes; 0: the kernel's choice.
+    /// The socket receive buffer size in bytes. 0 lets the kernel choose.
     pub rcvbuf_size: u32,
-    /// How often a stuck peer may miss `timeout` before it is dropped; 0: never.
+    /// The connection is dropped if a request is stuck for this many `timeout` periods. 0 disables the limit.
     pub ko_count: u32,
-    /// `enum drbd_on_congestion`: what becomes of a peer that is slower than the front.
+    /// The reaction to a peer that cannot keep up with application writes (`enum drbd_on_congestion`).
     pub on_congestion: u32,
-    /// Sectors on their way from which on it is; 0: any number.
+    /// The connection counts as congested with this many unconfirmed sectors. 0 disables the threshold.
     pub congestion_fill_sectors: u32,
-    /// Hot extents that writes refer to from which on it is.
+    /// The connection counts as congested with this many activity log extents in use.
     pub congestion_extents: u32,
-    /// Tenths of a second that both sockets must stand before anything is said on them.
+    /// How long both sockets must stay open before the handshake starts, in tenths of a second.
     pub socket_check_timeout_ds: u32,
-    /// Run-length encode bitmaps.
+    /// Compress the bitmap exchange with run-length encoding.
     pub use_rle: bool,
-    /// What takes several calls to send goes out in full segments.
+    /// Use `TCP_CORK` to merge consecutive sends into full segments.
     pub tcp_cork: bool,
-    /// Digest over every payload, empty for none.
+    /// The digest that protects each data packet. Empty disables it.
     pub data_integrity_alg: String,
-    /// Digest of checksum-based resync, empty for none.
+    /// The digest for checksum-based resync. Empty disables it.
     pub csums_alg: String,
-    /// Checksums only after a crash of the primary.
+    /// Use checksum-based resync only after a crash of the Primary.
     pub csums_after_crash_only: bool,
-    /// Digest of online verify, empty for none.
+    /// The digest for online verify. Empty disables online verify.
     pub verify_alg: String,
 }
 

@@ -1,4 +1,7 @@
-//! Requests of the front: from submission over both disks to completion.
+//! Application I/O, from submission through the local disk and the peer to completion. Upstream: drbd_req.c.
+//!
+//! A write passes three stages before it starts: the resync gate, the activity log, and the range lock on the
+//! disk.
 
 use drbd_format::activity_log::EXTENT_SECTORS;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
@@ -14,24 +17,24 @@ use crate::resource::{Resource, Then, WhenStable};
 use crate::suspension::Patience;
 use crate::transfer_log::Sent;
 
-/// Activity-log extents that a range touches.
+/// Returns the activity log extents that `range` touches.
 pub(crate) fn extents_of(range: SectorRange) -> Vec<u32> {
     let extent = |sector: u64| (sector / EXTENT_SECTORS) as u32;
     (extent(range.start)..=extent(range.end() - 1)).collect()
 }
 
-/// Whether the second range is part of the first.
+/// Whether `inner` is non-empty and lies within `outer`.
 pub(crate) fn encloses(outer: SectorRange, inner: SectorRange) -> bool {
     let end = inner.start.checked_add(inner.count);
     inner.count != 0 && inner.start >= outer.start && end.is_some_and(|end| end <= outer.end())
 }
 
 impl Part {
-    /// The peer has answered for a range of it; false if it was not asked for that.
+    /// Records the peer's acknowledgement of `range`. Returns false if no such acknowledgement was expected.
     pub(crate) fn take_answer(&mut self, range: SectorRange) -> bool {
         let answered = self.answered.iter().map(|other| other.count).sum::<u64>();
         let is_due = match self.acks_left {
-            // Received before, and refused by the disk now (protocol B).
+            // With protocol B, a NegAck for a failed disk write can follow the RecvAck.
             0 => true,
             1 => answered + range.count == self.range.count,
             _ => answered + range.count < self.range.count,
@@ -50,7 +53,8 @@ impl Part {
     }
 }
 
-/// Cuts a range at the borders of extents, so that a long discard does not need more extents than there are.
+/// Splits a range at extent boundaries, so that a long discard never needs more activity log slots than
+/// exist.
 fn pieces(range: SectorRange) -> impl Iterator<Item = SectorRange> {
     let mut start = range.start;
     std::iter::from_fn(move || {
@@ -74,7 +78,8 @@ impl Resource {
         }
     }
 
-    /// Begins what was held back while the state was in flux or the permit was out.
+    /// Starts the queued requests, unless the state is transient, I/O is suspended or the write lease has
+    /// expired.
     pub(crate) fn resume_held(&mut self, volume: u16) {
         let permitted = self.permit.allows(self.turn.now);
         let waits = self.suspended.any() || self.is_detaching(volume);
@@ -82,7 +87,7 @@ impl Resource {
             if !device.is_stable() || waits {
                 return;
             }
-            // Reads need no permit.
+            // Reads need no write lease.
             let next = device.held.front().map(|h| matches!(h.op, FrontOp::Read(_)) || permitted);
             let Some(held) = next.and_then(|may| if may { device.held.pop_front() } else { None }) else {
                 return;
@@ -99,7 +104,7 @@ impl Resource {
             | FrontOp::Discard(range)
             | FrontOp::WriteZeroes { range, .. } => Some(range),
         };
-        // It was asked for before the device shrank.
+        // The request may have been submitted before the device shrank.
         let size = self.devices.get(&volume).map_or(0, |d| d.size_sectors);
         if range.is_some_and(|range| range.end() > size) {
             return self.fail_front(volume, request, payload, FrontFault::Io);
@@ -138,7 +143,7 @@ impl Resource {
         let state = device.state;
         let here = match &device.disk {
             Some(_) if state.disk == D::UpToDate => true,
-            // An inconsistent disk still holds current data where its bitmap is clear.
+            // An Inconsistent disk still holds current data where its bitmap is clear.
             Some(disk) if state.disk == D::Inconsistent && state.conn.is_connected() => {
                 !disk.bitmap.any_set(range)
             }
@@ -146,7 +151,7 @@ impl Resource {
         };
         let there = link.is_open() && state.conn.is_connected() && state.pdsk == D::UpToDate;
         if !here && !there && self.suspended.any() {
-            // It was under way when the last current data went.
+            // The read was in flight when the last UpToDate disk was lost. Retry it when I/O resumes.
             device.held.push_front(Held { request, op: FrontOp::Read(range), payload: None });
             return;
         }
@@ -155,7 +160,7 @@ impl Resource {
             return;
         }
         let tag = turn.tag();
-        // Only with protocol C has the peer what the front was told to be written.
+        // Only protocol C guarantees that every completed write is on the peer's disk.
         let is_equal = there && link.options().protocol == ReplicationProtocol::C;
         if !here || (is_equal && device.prefers_peer(range)) {
             return self.ask_peer_to_read(volume, tag, request, range);
@@ -163,7 +168,7 @@ impl Resource {
         self.read_here(volume, tag, request, range);
     }
 
-    /// Reads from our disk for the front.
+    /// Submits an application read to the local disk.
     pub(crate) fn read_here(&mut self, volume: u16, tag: Tag, request: FrontId, range: SectorRange) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -174,13 +179,13 @@ impl Resource {
         turn.out.push(Action::Read { tag, volume, range });
     }
 
-    /// Our disk has answered a read of the front.
+    /// Handles the local disk's completion of an application read.
     pub(crate) fn read_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         let Some(read) = self.devices.get_mut(&volume).and_then(|d| d.reads.remove(&tag)) else { return };
         if outcome.is_err() {
             self.turn.out.push(Action::Release { payload: Payload(tag.0) });
             self.data_failed(volume, read.range);
-            // The peer may still have it.
+            // Retry: the peer may still have the data.
             self.begin_read(volume, read.request, read.range);
             return;
         }
@@ -209,7 +214,7 @@ impl Resource {
         }
         let mut begun = Vec::new();
         for range in ranges {
-            assert!(range.end() <= device.size_sectors, "the front checks ranges against the device's size");
+            assert!(range.end() <= device.size_sectors, "the range was checked against the device size");
             let tag = self.turn.tag();
             let part = Part {
                 request,
@@ -239,8 +244,10 @@ impl Resource {
         }
     }
 
-    /// No answer of a resync can overwrite the part any more. Its extents must be hot before it may touch the disk; the
-    /// lock comes after them, so that no write of the peer ever waits for our activity log.
+    /// Continues a write that has acquired the resync gate, so that no resync reply can overwrite it.
+    ///
+    /// The write takes its activity log extents first and the range lock second. That way a peer write never
+    /// waits for the local activity log.
     pub(crate) fn gate_passed(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let usable = device.has_usable_disk();
@@ -262,7 +269,7 @@ impl Resource {
         }
     }
 
-    /// Lets a range of the gate go.
+    /// Releases `range` of the resync gate and continues the requests that waited for it.
     pub(crate) fn leave_gate(&mut self, volume: u16, range: SectorRange) {
         let admitted = self.devices.get_mut(&volume).map(|d| d.gate.unlock(range)).unwrap_or_default();
         for tag in admitted {
@@ -270,7 +277,7 @@ impl Resource {
         }
     }
 
-    /// A range is ours: go on with what wanted it.
+    /// Continues the operation that has just acquired its range lock.
     pub(crate) fn lock_gained(&mut self, volume: u16, owner: Owner) {
         match owner {
             Owner::Part(tag) => self.start_part(volume, tag),
@@ -281,7 +288,7 @@ impl Resource {
         }
     }
 
-    /// Lets a range go, and lets those go on who waited for it.
+    /// Releases the range lock on `range` and continues the operations that waited for it.
     pub(crate) fn unlock(&mut self, volume: u16, range: SectorRange) {
         let admitted = self.devices.get_mut(&volume).map(|d| d.locks.unlock(range)).unwrap_or_default();
         for owner in admitted {
@@ -289,7 +296,7 @@ impl Resource {
         }
     }
 
-    /// Extents are hot (or their log is gone with its disk): go on with what wanted them.
+    /// Continues a write whose extents are now in the activity log, or whose disk is gone and needs no log.
     pub(crate) fn extents_gained(&mut self, volume: u16, tag: Tag) {
         if self.devices.get(&volume).is_some_and(|d| d.parts.contains_key(&tag)) {
             self.lock_part(volume, tag);
@@ -298,7 +305,7 @@ impl Resource {
         }
     }
 
-    /// Sends the part to both disks.
+    /// Submits a write fragment to the local disk and sends it to the peer.
     pub(crate) fn start_part(&mut self, volume: u16, tag: Tag) {
         let waits = self.waits_for_peer();
         let Self { devices, turn, link, frozen, .. } = self;
@@ -313,8 +320,8 @@ impl Resource {
         let range = part.range;
         let payload = device.writes.get(&part.request).and_then(|w| w.payload);
         let data = payload.map(|payload| Slice { payload, offset: 0, len: range.bytes() as u32 });
-        // Extents were taken if there was a disk then; one that came since, or that is not yet decided upon, does not see this
-        // write: the resync to it has to bring it.
+        // The fragment holds extents only if there was a disk when it passed the gate. A disk that was
+        // attached since then, or is still Negotiating, misses this write and must get it by resync.
         let local = usable && !part.extents.is_empty();
         if !local && let Some(disk) = &mut device.disk {
             disk.bitmap.set_range(range);
@@ -342,7 +349,7 @@ impl Resource {
                 (Change::Zeroes { may_unmap: false }, _) => {
                     Action::WriteZeroes { tag, volume, range, may_unmap: false }
                 }
-                // A discarded range reads as zeroes on both disks, or they would differ.
+                // A discarded range must read as zeroes on both disks, or they would differ.
                 _ => Action::WriteZeroes { tag, volume, range, may_unmap },
             });
         }
@@ -355,19 +362,21 @@ impl Resource {
             message.send(turn, link, volume, part, data);
             device.counters.sent_kib += range.bytes() / 1024;
         } else if waits {
-            // As if it had been on its way when the peer was lost: what becomes of it is known when the front goes on.
+            // Treat the write as if it had been in flight when the peer was lost. Its outcome is decided when
+            // I/O resumes.
             part.remote = Leg::Failed;
             part.frozen = true;
             frozen.push(Sent { volume, range, extents: Vec::new() });
         }
         if !local {
-            // Whoever waits for the range waits for our disk only: the peer may wait for us in the same place.
+            // The range lock covers only the local disk. Holding it for the peer's answer could deadlock with
+            // a write of the peer to the same range.
             self.unlock(volume, range);
         }
         self.part_progressed(volume, tag);
     }
 
-    /// Our disk is done with a part.
+    /// Handles the local disk's completion of a write fragment.
     pub(crate) fn part_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(part) = device.parts.get_mut(&tag) else { return };
@@ -380,12 +389,13 @@ impl Resource {
         self.part_progressed(volume, tag);
     }
 
-    /// The peer has acknowledged a part (received it, protocol B; written it, protocol C).
+    /// Handles the peer's acknowledgement of a write fragment: received (protocol B), written (protocol C) or
+    /// failed.
     pub(crate) fn part_acked(&mut self, volume: u16, ack: BlockAck, outcome: Leg) {
         let tag = Tag(ack.block_id);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(part) = device.parts.get_mut(&tag) else {
-            // With protocols A and B it may have completed before the peer's disk refused it.
+            // With protocols A and B the write may have completed before it failed on the peer's disk.
             let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
             let inside = ack.sector.checked_add(range.count).is_some_and(|end| end <= device.size_sectors);
             if outcome == Leg::Failed && inside {
@@ -399,7 +409,7 @@ impl Resource {
         let acked = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
         part.refused |= outcome == Leg::Failed;
         if !part.started || !part.take_answer(acked) {
-            return self.misbehaved("an acknowledgement names another range than its write");
+            return self.misbehaved("an acknowledgement does not match the range of its write");
         }
         if outcome == Leg::Failed {
             device.set_out_of_sync(acked);
@@ -407,7 +417,7 @@ impl Resource {
         self.part_progressed(volume, tag);
     }
 
-    /// The peer is lost: what it was to do counts as not done there.
+    /// Fails the remote half of every write in flight, after the connection was lost.
     pub(crate) fn parts_lost_peer(&mut self, volume: u16) {
         let waits = self.waits_for_peer();
         let Some(device) = self.devices.get_mut(&volume) else { return };
@@ -424,7 +434,7 @@ impl Resource {
         }
     }
 
-    /// Completes the part once both legs have ended.
+    /// Finishes a write fragment if neither the local disk nor the peer is still working on it.
     pub(crate) fn part_progressed(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(part) = device.parts.get(&tag) else { return };
@@ -440,7 +450,8 @@ impl Resource {
             return self.begin_part_anew(volume, tag);
         }
         let Some(part) = device.parts.remove(&tag) else { return };
-        // An inconsistent disk is filled from the peer again: what only it has is as good as lost.
+        // An Inconsistent disk will be overwritten by a resync, so a write that reached only that disk is
+        // lost.
         let kept_here = part.local == Leg::Done && device.state.disk == D::UpToDate;
         let succeeded = kept_here || part.remote == Leg::Done;
         if part.epoch.is_some() {
@@ -460,8 +471,10 @@ impl Resource {
         }
     }
 
-    /// Completes a change to the front, unless a new generation is not yet stable or the permit is out: a write that only
-    /// we have must not be known outside before our meta-data say that we went on alone.
+    /// Completes a write to the application, or defers that while a new UUID is not durable, I/O is suspended
+    /// or the write lease has expired.
+    ///
+    /// A write that only this node has must not complete before the metadata records the new data generation.
     pub(crate) fn complete_write(&mut self, volume: u16, request: FrontId) {
         let is_held = self.is_held();
         let Some(device) = self.devices.get_mut(&volume) else { return };
@@ -477,7 +490,7 @@ impl Resource {
             return;
         }
         let Some(write) = device.writes.remove(&request) else { return };
-        // It may have waited for a generation that failed with its disk.
+        // The write may have waited for a new UUID that never became durable, because the disk failed.
         let is_lost = write.only_here && device.disk.is_none();
         let outcome = if write.failed || is_lost { Err(FrontFault::Io) } else { Ok(None) };
         let is_elsewhere = device.disk.is_none() && device.state.pdsk == D::UpToDate;
@@ -488,7 +501,7 @@ impl Resource {
         }
     }
 
-    /// Completes what was withheld, if the permit allows it again.
+    /// Completes the writes that were withheld, once I/O is no longer suspended and the write lease is valid.
     pub(crate) fn complete_withheld(&mut self, volume: u16) {
         if self.is_held() {
             return;
@@ -500,7 +513,8 @@ impl Resource {
         }
     }
 
-    /// Makes everything completed so far stable here and at the peer. Without a request it is the engine's own.
+    /// Makes all completed writes durable on both nodes. `request` is `None` for the engine's own flush
+    /// before a demotion.
     pub(crate) fn begin_flush(&mut self, volume: u16, request: Option<FrontId>) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -519,7 +533,7 @@ impl Resource {
         self.flush_progressed(volume, tag);
     }
 
-    /// Our disk is flushed.
+    /// Handles the local disk's completion of an application flush.
     pub(crate) fn flushed(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         if let Some(flush) = self.devices.get_mut(&volume).and_then(|d| d.flushes.get_mut(&tag)) {
             flush.local = if outcome.is_ok() { Leg::Done } else { Leg::Failed };
@@ -543,13 +557,13 @@ impl Resource {
         }
         let Some(flush) = device.flushes.remove(&tag) else { return };
         let Some(request) = flush.request else { return };
-        // A failed local flush is covered only by a peer that has everything.
+        // A failed local flush is harmless only if the peer is UpToDate.
         let kept = flush.local != Leg::Failed || device.state.pdsk == D::UpToDate;
         let outcome = if kept { Ok(None) } else { Err(FrontFault::Io) };
         self.turn.out.push(Action::Complete { volume, request, outcome });
     }
 
-    /// Epochs were confirmed or lost: flushes that waited for them may end.
+    /// Completes the flushes whose epochs the peer has confirmed, or that were lost with the connection.
     pub(crate) fn epochs_moved(&mut self) {
         for volume in self.volumes() {
             let tags: Vec<Tag> =

@@ -1,4 +1,4 @@
-//! The exchange of the bitmaps before a resync.
+//! The bitmap exchange before a resync (`WFBitMapS`, `WFBitMapT`), and the sync UUID that follows it.
 
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::Packet;
@@ -8,14 +8,16 @@ use crate::resource::Resource;
 use crate::state::State;
 
 impl Resource {
-    /// Part of the peer's bitmap.
+    /// Merges one packet of the peer's bitmap into the local bitmap, and advances the state after the last
+    /// packet.
     pub(crate) fn bitmap_received(&mut self, volume: u16, packet: &Packet) {
         let agreed = self.link.agreed;
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(disk) = &mut device.disk else { return };
         let conn = device.state.conn;
         if !matches!(conn, C::WFBitMapS | C::WFBitMapT) {
-            // Sent before the peer knew that we part, or that our disk has gone: as upstream, no reason to break off.
+            // The peer sent this before it learned of the disconnect or of the failed disk. Like upstream,
+            // ignore it.
             self.turn.info(format_args!("unexpected cstate ({conn}) in receive_bitmap"));
             return;
         }
@@ -34,7 +36,7 @@ impl Resource {
         }
     }
 
-    /// Our whole bitmap, packet by packet.
+    /// Sends the whole local bitmap to the peer.
     pub(crate) fn send_bitmap(&mut self, volume: u16) {
         let use_rle = self.link.options().use_rle;
         let Self { devices, turn, link, .. } = self;
@@ -47,23 +49,26 @@ impl Resource {
 
     pub(crate) fn sync_uuid_received(&mut self, volume: u16, uuid: u64) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        // A disk whose state is not decided was attached after the peer had begun to send to another one.
+        // If the disk is still Negotiating, it was attached after the peer started this resync to a previous
+        // disk.
         if device.state.conn < C::WFReportParams || device.state.disk <= D::Negotiating {
             return;
         }
         let asked = matches!(&self.link.asked, Some(Asked::Resync { volume: v, side: C::StartingSyncT, .. }) if *v == volume);
         if asked || device.state.conn == C::StartingSyncT {
-            // The peer's word that it agrees travels on the other socket, and our bits are not yet stable.
+            // The peer's consent travels on the meta socket and can arrive later, and the local bitmap is not
+            // durable yet.
             device.early_sync_uuid = Some(uuid);
             return;
         }
         if device.state.conn == C::Connected && device.state.pdsk <= D::Failed {
-            // On its way when its source asked to let its disk go. (Upstream would wait for a resync that never comes.)
+            // The packet was in flight when the source asked to detach. (Upstream would wait forever for this
+            // resync.)
             return;
         }
-        // Who was told what it missed needs no bitmap.
+        // A node in state Behind was told which blocks it missed, so it needs no bitmap exchange.
         if !matches!(device.state.conn, C::WFSyncUUID | C::Behind) {
-            return self.misbehaved("SyncUUID at the wrong time");
+            return self.misbehaved("unexpected SyncUUID packet in this connection state");
         }
         let role = device.state.role;
         if let Some(disk) = &mut device.disk {

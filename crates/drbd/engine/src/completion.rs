@@ -1,4 +1,4 @@
-//! Operations at the disks that have ended, and time.
+//! Dispatches the completions of disk operations, and computes the engine's next timer deadline.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use crate::event::{Action, Finding, IoFault, Payload, Tag};
 use crate::resource::Resource;
 use crate::time::Instant;
 
-/// How long an epoch may stay open after its last write, so that extents are released and the peer flushes.
+/// An epoch is closed this long after its last write, so that the peer flushes and the extents are released.
 const EPOCH_IDLE: Duration = Duration::from_millis(200);
 
 impl Resource {
-    /// Which volume issued an operation.
+    /// Returns the volume that issued the disk operation `tag`.
     fn volume_of(&self, tag: Tag) -> Option<u16> {
         self.devices.iter().find(|(_, d)| d.operations.contains_key(&tag)).map(|(&volume, _)| volume)
     }
@@ -26,7 +26,8 @@ impl Resource {
             device.operations.remove(&tag)
         });
         let Some((volume, purpose)) = volume.zip(purpose) else {
-            // It hung in a disk that was let go by force, and nobody waits for what it has read.
+            // The operation hung in a disk that was detached by force. No request waits for its data any
+            // more.
             return self.turn.out.push(Action::Release { payload: Payload(tag.0) });
         };
         match purpose {
@@ -36,7 +37,7 @@ impl Resource {
             Purpose::PeerWrite { write } => self.peer_write_done(volume, write, outcome),
             Purpose::PeerRead => self.peer_read_done(volume, tag, outcome),
             Purpose::VerifyRead { range } => self.read_for_verify(volume, tag, range, outcome),
-            // Those are inspections: the shell does not end them like this.
+            // These are inspections, which complete with `Event::Inspected` instead.
             Purpose::PeerReadInspection | Purpose::VerifyCompare { .. } | Purpose::Checksum { .. } => {}
             Purpose::ChecksumRead { range } => self.read_for_checksum(volume, tag, range, outcome),
             Purpose::ResyncWrite { sector } => self.resync_written(volume, sector, tag, outcome),
@@ -63,7 +64,7 @@ impl Resource {
         }
     }
 
-    /// Bytes were looked at.
+    /// Handles the result of an [`Action::Inspect`].
     pub(crate) fn inspected(&mut self, tag: Tag, finding: Finding) {
         let Some(volume) = self.volume_of(tag) else { return };
         let purpose = self.devices.get_mut(&volume).and_then(|d| d.operations.remove(&tag));
@@ -89,7 +90,7 @@ impl Resource {
         }
     }
 
-    /// Closes an epoch that nothing was added to for a while.
+    /// Closes the open epoch if it has had no write for [`EPOCH_IDLE`].
     pub(crate) fn close_idle_epoch(&mut self) {
         let idle = self.turn.now.since(self.link.epoch_touched_at) >= EPOCH_IDLE;
         if idle && self.link.log.open_len() > 0 && self.link.is_open() {
@@ -97,7 +98,7 @@ impl Resource {
         }
     }
 
-    /// When the shell must send `Event::Timeout`, if nothing happens before.
+    /// Returns the time at which the driver must send [`Event::Timeout`] if no other event arrives first.
     pub fn deadline(&self) -> Option<Instant> {
         let now = self.turn.now;
         let epoch = self.link.is_open() && self.link.log.open_len() > 0;

@@ -1,16 +1,19 @@
-//! Two primaries write in the same place at once.
+//! Resolution of concurrent writes to the same range in dual-primary mode.
 //!
-//! Every write goes to both disks, so two that overlap and do not know of each other must end in the same order on both.
-//! One of the two nodes resolves conflicts; both know which. A write of its own that the peer has not answered comes
-//! after whatever arrives from the peer meanwhile: of the peer's write it writes only what its own leaves over. The other
-//! node lets the peer's write wait until its own is answered, and writes it then, over its own. Nobody waits for anything
-//! but disks on the node that resolves, so every write is answered.
+//! Two overlapping writes from different nodes must be applied in the same order on both disks. The handshake
+//! makes one node the resolver. The resolver orders its own unacknowledged write after any write that arrives
+//! from the peer, so it writes only the parts of the peer's write that its own does not cover. The other node
+//! delays the peer's write until its own is acknowledged, and then writes it on top. The resolver waits only
+//! for its disk, so there is no deadlock.
 //!
-//! Upstream's resolver does not take the write but answers `P_SUPERSEDED` (its own covers it) or `P_RETRY_WRITE`. An epoch
-//! with such a write it never confirms, and its peer, which is confirmed a later one first, ends the connection ("BAD!
-//! BarrierAck"). So we answer the plain acknowledgement, which any peer understands, and what an upstream resolver answers
-//! is understood here: a write that was superseded is done if what covers it is here already; any other begins anew.
-//! Upstream: `handle_write_conflicts`, `wait_for_and_update_peer_seq`, `restart_conflicting_writes` (drbd_receiver.c).
+//! Upstream's resolver instead drops the write and replies `P_SUPERSEDED` (its own write covers it) or
+//! `P_RETRY_WRITE`. It never confirms an epoch that contains such a write, and its peer disconnects ("BAD!
+//! BarrierAck") when a later epoch is confirmed first. Lockstep therefore sends a plain acknowledgement,
+//! which every peer understands, but accepts both replies: a superseded write is complete if the covering
+//! write has arrived, and any other is retried.
+//!
+//! Upstream: `handle_write_conflicts`, `wait_for_and_update_peer_seq`, `restart_conflicting_writes`
+//! (drbd_receiver.c).
 
 use drbd_format::wire::BlockAck;
 use units::SectorRange;
@@ -19,12 +22,12 @@ use crate::device::{Device, Leg, Owner};
 use crate::event::{Action, Tag};
 use crate::resource::Resource;
 
-/// Whether one running number comes after another (`seq_greater`: they wrap around).
+/// Whether sequence number `a` is later than `b`, allowing for wrap-around (`seq_greater`).
 fn is_after(a: u32, b: u32) -> bool {
     a.wrapping_sub(b) as i32 > 0
 }
 
-/// What is left of a range without others.
+/// Returns the parts of `range` that none of `others` covers.
 pub(crate) fn without(range: SectorRange, others: &[SectorRange]) -> Vec<SectorRange> {
     let mut left = vec![range];
     for other in others {
@@ -43,7 +46,7 @@ pub(crate) fn without(range: SectorRange, others: &[SectorRange]) -> Vec<SectorR
 }
 
 impl Device {
-    /// Where our changes are that the peer has not answered.
+    /// Returns the ranges of local writes that the peer has not acknowledged yet.
     pub(crate) fn unanswered(&self) -> Vec<SectorRange> {
         let unanswered = self.parts.values().filter(|part| part.started && part.remote == Leg::Pending);
         unanswered.flat_map(|part| without(part.range, &part.answered)).collect()
@@ -62,8 +65,8 @@ impl Device {
 }
 
 impl Resource {
-    /// The peer's write waits until the acknowledgements are here that it had sent before: who resolves conflicts must
-    /// know whether the peer's write came before ours or after it.
+    /// Admits a peer write. The resolver first waits for all acknowledgements that the peer sent before the
+    /// write, because it must know whether the peer's write or its own came first.
     pub(crate) fn peer_write_in_turn(&mut self, volume: u16, tag: Tag) {
         let orders = self.link.resolves_conflicts && self.link.two_primaries();
         let now = self.turn.now;
@@ -80,8 +83,8 @@ impl Resource {
         self.admit_peer_write(volume, tag);
     }
 
-    /// An acknowledgement with this running number has come and has had its effect: what it answers is no longer under way
-    /// for the peer's writes that waited for it.
+    /// Records the sequence number of a processed acknowledgement, and admits the peer writes that waited for
+    /// it.
     pub(crate) fn acknowledgement_seen(&mut self, volume: u16, sequence: u32) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         device.saw_sequence(sequence);
@@ -102,9 +105,11 @@ impl Resource {
         }
     }
 
-    /// The connection is lost: what the peer wrote and our disk has not begun is dropped. The peer has no answer and counts
-    /// it as lost; written later, it would replace what our front was promised meanwhile. (What only our disk has goes on, and
-    /// so does what was acknowledged when it was received.)
+    /// Drops the peer writes that have not reached the disk when the connection is lost.
+    ///
+    /// The peer got no acknowledgement and marks them out of sync. Written later, they could overwrite newer
+    /// application writes. Writes from a diskless peer, and writes that were acknowledged on receipt
+    /// (protocol B), still proceed.
     pub(crate) fn drop_unwritten_peer_writes(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let early = std::mem::take(&mut device.early_writes);
@@ -122,13 +127,14 @@ impl Resource {
             if let Some(payload) = write.payload {
                 self.turn.out.push(Action::Release { payload });
             }
-            // Who neither waits for its range nor for its turn has it, also if it was just its turn and nobody has told it yet.
+            // A write that waits neither for its sequence number nor for its range holds the lock, even if it
+            // was granted only just now.
             let waits = early.contains(&tag) || waiting.contains(&Owner::PeerWrite(tag));
             if !waits {
                 admitted.extend(device.locks.unlock(write.range));
             }
         }
-        // What goes on waits for answers that nobody gives any more.
+        // The remaining writes waited for acknowledgements that can no longer arrive.
         for tag in contested {
             self.start_peer_write(volume, tag);
         }
@@ -140,7 +146,8 @@ impl Resource {
         }
     }
 
-    /// The peer's write has its range. Who does not resolve conflicts waits for the peer's answer to its own first.
+    /// Continues a peer write that has acquired its range lock. If this node is not the resolver, the write
+    /// first waits until all overlapping local writes are acknowledged.
     pub(crate) fn peer_write_locked(&mut self, volume: u16, tag: Tag) {
         let resolves = self.link.resolves_conflicts;
         let Some(device) = self.devices.get_mut(&volume) else { return };
@@ -151,7 +158,7 @@ impl Resource {
         self.start_peer_write(volume, tag);
     }
 
-    /// Goes on with the peer's writes that waited for its answers.
+    /// Starts the peer writes that no longer overlap an unacknowledged local write.
     pub(crate) fn resume_contested_writes(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.contested_writes.is_empty() {
@@ -166,19 +173,22 @@ impl Resource {
         }
     }
 
-    /// The peer did not take a write of ours, because it overlaps one of its own. `may_be_covered`: it says that its own
-    /// replaces ours altogether. Believed if that is here and waits for this answer: upstream says so, too, of a write that
-    /// we sent after we had written its own, and then ours would be missing there.
+    /// Handles `P_SUPERSEDED` (`may_be_covered`) or `P_RETRY_WRITE`: the peer rejected a write that overlaps
+    /// one of its own.
+    ///
+    /// `P_SUPERSEDED` is trusted only if the covering peer write is pending here. Upstream also sends it for
+    /// a write that was issued after the peer's write had been applied, and that write would then be missing
+    /// on the peer.
     pub(crate) fn part_contested(&mut self, volume: u16, ack: BlockAck, may_be_covered: bool) {
         let tag = Tag(ack.block_id);
         let Self { devices, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         let Some(part) = device.parts.get_mut(&tag).filter(|part| part.remote == Leg::Pending) else {
-            return self.misbehaved("a write is contested that does not wait for an answer");
+            return self.misbehaved("Superseded or RetryWrite for a write that is not pending");
         };
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
         if !part.take_answer(range) {
-            return self.misbehaved("an acknowledgement names another range than its write");
+            return self.misbehaved("an acknowledgement does not match the range of its write");
         }
         let covers = |theirs: SectorRange| theirs.start <= range.start && range.end() <= theirs.end();
         let covered = may_be_covered && device.peer_writes.values().any(|write| covers(write.range));
@@ -189,8 +199,8 @@ impl Resource {
         self.part_progressed(volume, tag);
     }
 
-    /// A write that the peer did not take goes to both disks again, after the peer's write that it gave way to. Its gate is
-    /// still ours; the extents of the first time belong to their epoch.
+    /// Resubmits a rejected write to both disks, after the peer write that it conflicted with. The fragment
+    /// keeps the resync gate. The extents of the first attempt stay with that attempt's epoch.
     pub(crate) fn begin_part_anew(&mut self, volume: u16, tag: Tag) {
         let Some(part) = self.devices.get_mut(&volume).and_then(|d| d.parts.get_mut(&tag)) else { return };
         part.begins_anew = false;

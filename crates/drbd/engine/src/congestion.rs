@@ -1,8 +1,11 @@
-//! A peer that is slower than the front: `on-congestion`.
+//! The `on-congestion` policy for a peer that cannot keep up with application writes.
 //!
-//! With protocol A a write is complete when it is on its way. Where the way is full, the front waits (`block`), or the peer
-//! is only told what it misses until the way is free again (`pull-ahead`), or it is left (`disconnect`).
-//! Upstream: `maybe_pull_ahead` (drbd_req.c), `got_BarrierAck` (drbd_receiver.c), `do_start_resync` (drbd_worker.c).
+//! With protocol A a write completes once the socket has accepted it. When the connection is congested,
+//! writes wait (`block`), or the peer is only told which blocks it misses until the congestion ends
+//! (`pull-ahead`), or the connection is dropped (`disconnect`).
+//!
+//! Upstream: `maybe_pull_ahead` (drbd_req.c), `got_BarrierAck` (drbd_receiver.c), `do_start_resync`
+//! (drbd_worker.c).
 
 use std::time::Duration;
 
@@ -24,17 +27,17 @@ pub(crate) const BLOCK: u32 = 0;
 /// `on-congestion pull-ahead` (`OC_PULL_AHEAD`).
 const PULL_AHEAD: u32 = 1;
 
-/// From this protocol on a peer can be told what it misses.
+/// The first protocol version with `P_OUT_OF_SYNC` and the Ahead and Behind states.
 const TELLS_WHAT_IS_MISSED: u32 = 96;
 
-/// Time between the last write that was on its way and the resync.
+/// The delay between the confirmation of the last write in flight and the resync that ends the Ahead state.
 const CALM: Duration = Duration::from_secs(1);
 
-/// Time until the next look whether an earlier resync is over.
+/// The retry interval while requests of an earlier resync are still pending.
 const POSTPONED: Duration = Duration::from_millis(100);
 
 impl Device {
-    /// Which threshold is reached, if one is.
+    /// Returns the name of the congestion threshold that is reached, if any.
     fn congestion(&self, link: &Link, options: &NetOptions) -> Option<&'static str> {
         let fill = u64::from(options.congestion_fill_sectors);
         if fill != 0 && link.log.sectors_of(self.volume) >= fill {
@@ -46,7 +49,7 @@ impl Device {
 }
 
 impl Resource {
-    /// A change of the front begins: whether the peer still gets it.
+    /// Pulls ahead or disconnects if the connection is congested. Called before each application write.
     pub(crate) fn relieve_congestion(&mut self, volume: u16) {
         let options = self.link.configuration.as_ref().map(|c| &c.options);
         let Some(options) = options.filter(|options| options.on_congestion != BLOCK) else { return };
@@ -68,11 +71,11 @@ impl Resource {
         }
         self.link.close_epoch(&mut self.turn);
         self.transition(volume, State { conn: C::Ahead, ..state });
-        // Flushes do not wait for a peer that is behind.
+        // Flushes do not wait for a peer that is Behind.
         self.epochs_moved();
     }
 
-    /// The peer gets what it missed, once nothing is on its way to it any more.
+    /// In state Ahead, starts the resync once no write to the peer is in flight.
     pub(crate) fn catch_up_if_due(&mut self, volume: u16) {
         let now = self.turn.now;
         let is_free = self.link.log.sectors_of(volume) == 0;
@@ -95,8 +98,10 @@ impl Resource {
         }
     }
 
-    /// The peer has written something, and counts it as equal. Ahead of it we may have written there since: it is told so
-    /// again, and our bits stay. False: we are not ahead.
+    /// Handles a resync acknowledgement in state Ahead; returns false in any other state.
+    ///
+    /// The peer now considers the range in sync, but it may have been written here since. So the local bits
+    /// stay set, and the peer is told again that the range is out of sync.
     pub(crate) fn is_behind_again(&mut self, volume: u16, ack: BlockAck) -> bool {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get(&volume).filter(|d| d.state.conn == C::Ahead) else { return false };
@@ -107,7 +112,7 @@ impl Resource {
         true
     }
 
-    /// The data socket has taken everything: writes that are complete when they are on their way (protocol A) are.
+    /// Completes the protocol A writes that waited for the data socket's send queue to drain.
     pub(crate) fn handed_over(&mut self) {
         for volume in self.volumes() {
             let Some(device) = self.devices.get_mut(&volume) else { continue };

@@ -1,6 +1,8 @@
-//! From two addresses to an open connection, and back.
+//! Establishing and tearing down the connection to the peer.
 //!
-//! Either side may dial; whoever dials first makes the data socket, the other dials back the meta socket.
+//! Both nodes listen and connect. The first TCP connection becomes the data socket, and the other node opens
+//! the meta socket. Feature negotiation and authentication follow.
+//!
 //! Upstream: `conn_connect`, `drbd_do_features`, `drbd_do_auth`, `conn_disconnect`.
 
 use std::time::Duration;
@@ -23,13 +25,13 @@ use crate::split_brain::seen_from_here;
 use crate::state::{State, code, refused};
 use crate::turn::Turn;
 
-/// Accepted sockets at most that have not said which they are.
+/// The maximum number of accepted sockets that have not sent their initial packet yet.
 const UNNAMED_MAX: usize = 4;
 
-/// Longest challenge taken (`CHALLENGE_LEN * 2`).
+/// The longest authentication challenge that is accepted (`CHALLENGE_LEN * 2`).
 const CHALLENGE_BYTES_MAX: usize = 128;
 
-/// A protocol's number on the wire.
+/// Returns the wire encoding of a replication protocol.
 pub(crate) fn protocol_number(protocol: ReplicationProtocol) -> u32 {
     match protocol {
         ReplicationProtocol::A => 1,
@@ -46,7 +48,7 @@ fn socket_options(options: &NetOptions) -> SocketOptions {
     }
 }
 
-/// `P_PROTOCOL` as the options say it.
+/// Builds the `P_PROTOCOL` packet from the net options.
 pub(crate) fn protocol_packet(options: &NetOptions, meeting: Meeting) -> Protocol {
     Protocol {
         protocol: protocol_number(options.protocol),
@@ -60,7 +62,7 @@ pub(crate) fn protocol_packet(options: &NetOptions, meeting: Meeting) -> Protoco
 }
 
 impl Device {
-    /// `P_SIZES` as it is now.
+    /// Builds the `P_SIZES` packet from the device's current sizes.
     pub(crate) fn sizes(&self, agreed: &Agreed, flags: u16) -> Sizes {
         let disk = self.disk.as_ref().filter(|_| self.state.disk >= D::Negotiating);
         let block = disk.map_or(512, |d| d.logical_block_bytes);
@@ -84,7 +86,7 @@ impl Device {
         }
     }
 
-    /// `P_UUIDS` as it is now; none without a disk.
+    /// Builds the `P_UUIDS` packet. Returns `None` if no disk is attached.
     pub(crate) fn uuids(&self, discard_my_data: bool) -> Option<Uuids> {
         let disk = self.disk.as_ref().filter(|_| self.state.disk >= D::Negotiating)?;
         let [current, bitmap, h0, h1] = disk.generations.0;
@@ -106,7 +108,7 @@ impl Device {
         self.send_sizes_with(turn, link, 0);
     }
 
-    /// The same, in answer to a peer that told its size with these flags.
+    /// Sends `P_SIZES` with the given `dds_flags`, which echo those of the peer's `P_SIZES`.
     pub(crate) fn send_sizes_with(&self, turn: &mut Turn, link: &Link, flags: u16) {
         link.send(turn, self.volume, Packet::Sizes(self.sizes(&link.agreed, flags)), None);
     }
@@ -140,7 +142,7 @@ impl Device {
 }
 
 impl Resource {
-    /// The state of the connection as a whole changes, and with it every device's.
+    /// Sets the connection state of the resource and of each of its devices.
     pub(crate) fn set_link_state(&mut self, conn: C) {
         self.link.state = conn;
         for volume in self.volumes() {
@@ -150,7 +152,8 @@ impl Resource {
         }
     }
 
-    /// Begins to look for the peer; not at once if the last attempt ended in the middle, lest two nodes chase each other.
+    /// Starts listening and connecting. Unless `at_once` is set, the first attempt waits for a random delay,
+    /// so that two nodes do not repeat a failed handshake in step.
     pub(crate) fn start_connecting(&mut self, at_once: bool) {
         let Some(configuration) = &self.link.configuration else { return };
         let (local, peer) = (configuration.local, configuration.peer);
@@ -178,7 +181,8 @@ impl Resource {
         self.turn.out.push(Action::Dial { local, peer, sockets });
     }
 
-    /// `connect-int`, more or less, so that two nodes do not dial in step.
+    /// Schedules the next connection attempt after `connect-int`, with jitter so that the nodes do not
+    /// connect in step.
     fn dial_later(&mut self) {
         let base = u64::from(self.link.options().connect_int_s) * 1000;
         let [random] = self.turn.random::<1>();
@@ -198,13 +202,13 @@ impl Resource {
         self.turn.out.push(Action::Close { socket, drain });
     }
 
-    /// A TCP connection stands.
+    /// Handles a newly established TCP connection.
     pub(crate) fn opened(&mut self, socket: SocketId, outgoing: bool) {
         if outgoing {
             self.link.dialling = false;
         }
         if self.link.state != C::WFConnection || self.link.fenced || self.link.stage != Stage::Sockets {
-            // A peer that dials while we hold it for connected has lost the connection: find out.
+            // A peer that connects while the connection seems open has probably lost it. A ping finds out.
             if !outgoing && self.link.is_open() {
                 self.ping();
             }
@@ -223,7 +227,7 @@ impl Resource {
         if self.link.data.is_none() {
             self.link.data = Some(socket);
             self.turn.out.push(Action::Send { socket, volume: 0, packet: Packet::InitialData, data: None });
-            // The peer dials back the meta socket; if it does not, we dial that, too.
+            // The peer should open the meta socket. If it does not, the next attempt from here does.
             self.dial_later();
         } else if self.link.meta.is_none() {
             self.link.meta = Some(socket);
@@ -235,25 +239,26 @@ impl Resource {
         self.introduce_if_complete();
     }
 
-    /// The first packet of an accepted socket says which one it is.
+    /// Assigns an accepted socket as the data or meta socket, according to its initial packet.
     pub(crate) fn named(&mut self, socket: SocketId, is_data: bool) {
         self.link.forget_unnamed(socket);
-        // Who dials in the middle of a conversation has no part in it. Only before the peer's first word may our socket be
-        // one that it does not know of, and the new one the one to speak on.
+        // A socket that arrives during or after the handshake is closed. The exception is a data socket
+        // before the peer's first packet: the peer may not know the current data socket, and use the new one.
         let speaks = self.link.stage != Stage::Sockets;
         if speaks && !(is_data && self.link.stage == Stage::Features) {
             return self.close(socket, false);
         }
         let place = if is_data { &mut self.link.data } else { &mut self.link.meta };
         if let Some(own) = *place {
-            // Both dialled at once. One rule for both: the greater address keeps the socket it dialled. One that was
-            // accepted before is what is left of an attempt that the peer has given up.
+            // Both nodes connected at the same time. Both apply the same rule: the node with the greater
+            // address keeps its outgoing socket. A socket that was accepted earlier is left over from an
+            // attempt that the peer abandoned.
             let is_greater = self.link.configuration.as_ref().is_some_and(|c| c.local > c.peer);
             let keep = is_greater && self.link.dialled.contains(&own);
             let which = if is_data { "S" } else { "M" };
             self.turn.log(Level::Warning, format_args!("initial packet {which} crossed"));
             if keep {
-                // The peer takes ours, and dials back the other one.
+                // The peer adopts this node's socket and opens the other one.
                 return self.close(socket, false);
             }
             *(if is_data { &mut self.link.data } else { &mut self.link.meta }) = Some(socket);
@@ -275,7 +280,7 @@ impl Resource {
         }
     }
 
-    /// Both sockets are there, and have been for as long as `socket-check-timeout` wants: say what we speak.
+    /// Starts the handshake once both sockets have been open for `socket-check-timeout`.
     pub(crate) fn introduce_if_complete(&mut self) {
         if self.link.data.is_none() || self.link.meta.is_none() || self.link.stage != Stage::Sockets {
             self.link.complete_since = None;
@@ -306,15 +311,15 @@ impl Resource {
             (stage != Stage::Open).then(|| self.turn.now + self.link.handshake_patience());
     }
 
-    /// The peer's features.
+    /// Negotiates the protocol version and features, then starts authentication if it is configured.
     pub(crate) fn features_received(&mut self, theirs: Features) {
         if self.link.stage == Stage::Sockets {
-            // Its other socket is still on the way: data and meta socket keep no common order.
+            // The meta socket is not identified yet: there is no ordering between the two sockets.
             self.link.early_features = Some(theirs);
             return;
         }
         if self.link.stage != Stage::Features {
-            return self.misbehaved("ConnectionFeatures at the wrong time");
+            return self.misbehaved("unexpected ConnectionFeatures packet after feature negotiation");
         }
         let own_max = self.link.protocol_max;
         let Some(agreed) = Agreed::from_features(&offer(own_max), &theirs) else {
@@ -344,14 +349,14 @@ impl Resource {
         self.link.send(&mut self.turn, 0, Packet::AuthChallenge(challenge), None);
     }
 
-    /// The peer's challenge.
+    /// Answers the peer's authentication challenge.
     pub(crate) fn challenged(&mut self, theirs: &[u8]) {
         let options = self.link.options();
         let length_ok = (64..=CHALLENGE_BYTES_MAX).contains(&theirs.len());
         if self.link.stage != Stage::Challenge || !length_ok {
             return self.authentication_failed("an AuthChallenge of the wrong length or at the wrong time");
         }
-        // A peer that throws our own challenge back wants us to compute its response.
+        // Reflection attack: the peer would get the response to this node's own challenge.
         if theirs[..64] == self.link.challenge {
             return self.authentication_failed("Peer presented the same challenge!");
         }
@@ -363,7 +368,7 @@ impl Resource {
         self.link.send(&mut self.turn, 0, Packet::AuthResponse(response), None);
     }
 
-    /// The peer's response.
+    /// Checks the peer's authentication response.
     pub(crate) fn responded(&mut self, theirs: &[u8]) {
         let options = self.link.options();
         let accepted = CramHmac::by_name(&options.cram_hmac_alg)
@@ -376,7 +381,8 @@ impl Resource {
         self.open_link();
     }
 
-    /// Another packet came where the peer was to prove itself: it does not know that it has to.
+    /// Fails authentication because another packet arrived instead. The peer probably has no `cram-hmac-alg`
+    /// configured.
     pub(crate) fn authentication_missed(&mut self, command: Command) {
         let due = if self.link.stage == Stage::Challenge { "AuthChallenge" } else { "AuthResponse" };
         let number = command.0;
@@ -389,7 +395,8 @@ impl Resource {
         self.stand_alone();
     }
 
-    /// Authenticated: parameters, sizes, generations, states.
+    /// Opens the authenticated connection: sends the protocol settings, and each device's sync parameters,
+    /// sizes, UUIDs and state.
     fn open_link(&mut self) {
         self.advance(Stage::Open);
         self.link.number_anew();
@@ -416,7 +423,7 @@ impl Resource {
         self.set_link_state(C::WFReportParams);
     }
 
-    /// The peer's settings must be ours.
+    /// Handles `P_PROTOCOL`. Disconnects unless the peer's settings are compatible with the local ones.
     pub(crate) fn protocol_received(&mut self, theirs: &Protocol) {
         let Some(configuration) = &self.link.configuration else { return };
         let ours = protocol_packet(&configuration.options, configuration.meeting);
@@ -437,7 +444,8 @@ impl Resource {
         self.peer_integrity(theirs);
     }
 
-    /// The peer's settings have changed, and ours with them, but for the digest of what we send: that is ours to change.
+    /// Handles `P_PROTOCOL_UPDATE` by adopting the peer's new settings. The digest of outgoing packets
+    /// remains a local choice.
     pub(crate) fn settings_changed(&mut self, theirs: &Protocol) {
         if let Some(configuration) = &mut self.link.configuration {
             let options = &mut configuration.options;
@@ -454,7 +462,7 @@ impl Resource {
         self.peer_integrity(theirs);
     }
 
-    /// A socket has ended.
+    /// Handles a socket that the peer closed or that failed.
     pub(crate) fn closed(&mut self, socket: SocketId) {
         if self.link.forget_unnamed(socket) {
             return;
@@ -473,13 +481,13 @@ impl Resource {
                 self.dial_later();
             }
             _ if self.link.leaving_at.is_some() => self.stand_alone(),
-            // The peer said it would go.
+            // The peer announced the disconnect.
             _ if self.link.state == C::TearDown => self.lose(C::TearDown),
             _ => self.lose(C::BrokenPipe),
         }
     }
 
-    /// The peer broke the protocol: nothing more is believed on this connection.
+    /// Logs a protocol violation by the peer and drops the connection.
     pub(crate) fn misbehaved(&mut self, why: &str) {
         self.turn.log(Level::Error, format_args!("peer misbehaved: {why}"));
         self.lose(C::ProtocolError);
@@ -495,12 +503,13 @@ impl Resource {
         }
     }
 
-    /// Closes the sockets and settles what was under way on them; then looks for the peer again.
+    /// Closes the sockets, cleans up the requests in flight, and starts reconnecting.
     pub(crate) fn lose(&mut self, why: C) {
         self.lose_after(why, false);
     }
 
-    /// The peer wants a proof of us that we are not configured to give. It hears what we have said so far, and can tell.
+    /// Drops the connection because the peer requires authentication and this node has none configured. The
+    /// send queue is drained first, so that the peer can diagnose the mismatch.
     pub(crate) fn unexpected_challenge(&mut self) {
         self.turn.log(Level::Error, "Unexpected data packet P_AUTH_CHALLENGE (0x0010)");
         self.lose_after(C::ProtocolError, true);
@@ -518,15 +527,18 @@ impl Resource {
         self.start_connecting(was_open);
     }
 
-    /// The handshake has shown that the two do not go together: leaves for good, but not before the peer must have read
-    /// what it needs to come to the same result. (Upstream waits for its handlers meanwhile.) A peer that finds the sockets
-    /// closed first takes that for a failure of the network, and goes on trying.
+    /// Schedules going StandAlone after a handshake that found the nodes incompatible.
+    ///
+    /// The delay lets the peer read enough to reach the same conclusion. A peer that saw the sockets close
+    /// first would assume a network failure and keep reconnecting. (Upstream is delayed by its handlers at
+    /// this point.)
     pub(crate) fn leave(&mut self) {
         let patience = crate::time::tenths(self.link.options().ping_timeout_ds);
         self.link.leaving_at.get_or_insert(self.turn.now + patience);
     }
 
-    /// Leaves the peer for good, until `Connect`.
+    /// Drops the connection and the network configuration. The resource stays StandAlone until the next
+    /// `Connect`.
     pub(crate) fn stand_alone(&mut self) {
         self.drop_link(C::Disconnecting, true);
         self.link.configuration = None;
@@ -534,7 +546,8 @@ impl Resource {
         self.set_link_state(C::StandAlone);
     }
 
-    /// True: there was a connection, or the beginning of one.
+    /// Closes all sockets and cleans up the requests in flight. Returns true if there was a connection, or an
+    /// attempt, to restart.
     fn drop_link(&mut self, why: C, drain: bool) -> bool {
         let unnamed = std::mem::take(&mut self.link.unnamed);
         let mut sockets: Vec<SocketId> = unnamed.into_iter().map(|unnamed| unnamed.socket).collect();
@@ -555,7 +568,7 @@ impl Resource {
         self.link.dial_at = None;
         self.link.pinged_at = None;
         let was_open = self.link.state >= C::WFReportParams || self.link.state == C::TearDown;
-        // Whatever the peer may not have on stable storage differs from now on.
+        // Every write that the peer has not confirmed as durable is now out of sync.
         if was_open {
             self.suspend_before_loss(why);
         }
@@ -585,7 +598,7 @@ impl Resource {
             Some(Asked::Detach { ticket, volume }) => self.detach_answered(ticket, volume, code::SUCCESS),
             Some(Asked::Resync { ticket, .. }) => self.answer(ticket, Err(refused(code::NEED_CONNECTION))),
             Some(Asked::Disconnect { ticket, .. }) if why != C::Disconnecting => {
-                // The peer is gone anyway.
+                // The connection failed during the disconnect request, which has the same result.
                 self.link.configuration = None;
                 self.turn.out.push(Action::StopListening);
                 self.set_link_state(C::StandAlone);
@@ -598,16 +611,17 @@ impl Resource {
         had || was_open
     }
 
-    /// The cluster has fenced the peer.
+    /// Drops the connection to a peer that the cluster has fenced, and refuses it until the next `Connect`.
     pub(crate) fn peer_fenced(&mut self) {
         self.link.fenced = true;
         if self.link.configuration.is_some() {
-            self.turn.log(Level::Warning, "the peer was fenced: no connection until the next connect");
+            self.turn.log(Level::Warning, "the peer was fenced: refusing its connections until the next connect command");
             self.lose(C::NetworkFailure);
         }
     }
 
-    /// `Disconnect`: asks the peer, so that it does not take our leaving for a failure.
+    /// Handles the `Disconnect` command. Unless forced, asks the peer first, so that it does not treat the
+    /// disconnect as a failure.
     pub(crate) fn disconnect(&mut self, ticket: crate::event::Ticket, force: bool) {
         if self.link.configuration.is_none() {
             return self.answer(ticket, Ok(Vec::new()));

@@ -1,5 +1,7 @@
-//! A disk is let go by order. In a connection the peer is asked: it must not let its own go in the same moment, and knows
-//! from its answer on that ours is no copy to rely on.
+//! The `detach` command.
+//!
+//! While connected, the node asks the peer first. This keeps both nodes from detaching at the same time, and
+//! tells the peer to stop relying on this disk.
 //!
 //! Upstream: `adm_detach` (drbd_nl.c), `request_detach`, `drbd_req_state` (drbd_state.c).
 
@@ -12,10 +14,10 @@ use crate::link::Asked;
 use crate::resource::{Resource, Then};
 use crate::state::{State, code, refused};
 
-/// Place of our disk in a state word.
+/// The bit position of the local disk state in a state word.
 const DISK_SHIFT: u32 = 9;
 
-/// All bits of a disk state.
+/// The mask of a disk state, before shifting.
 const DISK_MASK: u32 = 15;
 
 impl Resource {
@@ -40,8 +42,8 @@ impl Resource {
         self.link.send(&mut self.turn, volume, Packet::StateChgReq { mask, val }, None);
     }
 
-    /// From the question on until the disk is gone the front waits (`drbd_suspend_io`): a peer that has agreed no longer
-    /// writes to this disk, and a read from it would be of the past.
+    /// Whether a detach is in progress. Application I/O waits meanwhile (`drbd_suspend_io`): a peer that has
+    /// agreed no longer replicates to this disk, so a local read could be stale.
     pub(crate) fn is_detaching(&self, volume: u16) -> bool {
         matches!(self.link.asked, Some(Asked::Detach { volume: asked, .. }) if asked == volume)
             || self.when_stable.iter().any(|w| w.volume == volume && matches!(w.then, Then::Detach { .. }))
@@ -53,12 +55,12 @@ impl Resource {
         os.check(next, self.primaries(), self.link.is_introducing())
     }
 
-    /// The peer agrees, or not, or is lost (then there is nobody to ask).
+    /// Continues a detach after the peer's reply. A lost connection counts as consent.
     pub(crate) fn detach_answered(&mut self, ticket: Ticket, volume: u16, reply: i32) {
         let outcome = if reply < code::SUCCESS { Err(reply) } else { self.may_detach(volume) };
         let Err(number) = outcome else { return self.detach_agreed(ticket, volume) };
         if reply >= code::SUCCESS && self.link.is_open() {
-            // It has counted our disk as gone.
+            // The peer already considers the disk failed. Send it the real state.
             let Self { devices, turn, link, .. } = self;
             if let Some(device) = devices.get(&volume) {
                 device.send_state(turn, link);
@@ -67,7 +69,8 @@ impl Resource {
         self.answer(ticket, Err(refused(number)));
     }
 
-    /// Bitmap and superblock are stable before the disk goes: what the next attach reads is what is true now.
+    /// Writes the bitmap and the superblock before the disk is detached, so that the next attach reads
+    /// current metadata.
     fn detach_agreed(&mut self, ticket: Ticket, volume: u16) {
         let Self { devices, turn, .. } = self;
         if let Some(device) = devices.get_mut(&volume) {
@@ -79,13 +82,14 @@ impl Resource {
         self.when_stable(volume, Then::Detach { ticket });
     }
 
-    /// The last words of a disk are stable.
+    /// Detaches the disk, once its final metadata is durable.
     pub(crate) fn detach_now(&mut self, ticket: Ticket, volume: u16) {
         self.drop_disk(volume);
         self.answer(ticket, Ok(Vec::new()));
     }
 
-    /// `detach --force`: whatever that takes away, and whatever the disk still does.
+    /// `detach --force`: detaches at once, even the last UpToDate disk, and fails the operations that are
+    /// pending on it.
     pub(crate) fn detach_by_force(&mut self, ticket: Ticket, volume: u16) {
         self.drop_disk(volume);
         self.let_operations_go(volume);

@@ -1,4 +1,4 @@
-//! One volume of a resource on this node.
+//! The state of one volume on this node (`struct drbd_device`).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,468 +22,442 @@ use crate::status::Counters;
 use crate::time::Instant;
 use crate::verify::Verify;
 
-/// Sectors that one bit of the bitmap stands for.
+/// The number of sectors that one bitmap bit covers.
 pub const BLOCK_SECTORS: u64 = 8;
 
-/// What a disk takes at least.
+/// The smallest possible logical block size.
 const SECTOR_BYTES: u32 = 512;
 
-/// The backing device and what its meta-data say.
+/// An attached backing device and the in-memory copy of its metadata.
 #[derive(Debug)]
 pub struct Disk {
-    /// As last written or read; generations, flags and size are kept here only at the time of writing.
+    /// The superblock as last read or written. Its UUIDs, flags and size are refreshed only before a write.
     pub superblock: SuperBlock,
-    /// Our generation identifiers.
+    /// The local data generation UUIDs.
     pub generations: Generations,
-    /// Blocks that differ, or may differ, from the peer's.
+    /// The blocks that differ, or may differ, from the peer's.
     pub bitmap: Bitmap,
-    /// Extents that may differ if we crash.
+    /// The extents that may differ from the peer's after a crash.
     pub hot: HotExtents<Tag>,
-    /// Where the meta-data are.
     pub placement: Placement,
-    /// Where on the disks everything is.
     pub layout: Layout,
-    /// How large the disks are, as last measured.
+    /// The sizes of the data and metadata devices when they were last measured.
     pub sizes: DiskSizes,
-    /// How large the data's disk was when the peer was told (`known_size`).
+    /// The size of the data device when it was last reported to the peer (`known_size`).
     pub known_bytes: u64,
-    /// Options of the disk section.
     pub options: DiskOptions,
-    /// Logical block size in bytes.
     pub logical_block_bytes: u32,
-    /// What the disk gives back at once, in bytes; 0: discards do not reach it.
+    /// The backing device's discard granularity, or 0 if it does not support discards.
     pub discard_granularity_bytes: u32,
-    /// There are hot extents that the activity log on the disk does not name (`al-updates no`).
+    /// Some active extents are missing from the on-disk activity log, because of `al-updates no`.
     pub has_unnamed_extents: bool,
-    /// We were primary when we crashed, and have not been in sync since.
+    /// This node crashed as Primary and has not been in sync with the peer since.
     pub crashed_primary: bool,
-    /// The state that an attach in a connection leads to once the peer has spoken.
+    /// The disk state to enter when the Negotiating state ends (`new_state_tmp`).
     pub negotiated: D,
-    /// Counts changes of the superblock.
+    /// The version of the in-memory superblock, incremented by each change.
     pub version: u64,
-    /// The version that the write under way carries.
+    /// The superblock version that is being written.
     pub writing: Option<u64>,
-    /// The newest stable version.
+    /// The newest durable superblock version.
     pub stable: u64,
-    /// Changes complete to the front only when this version is stable.
+    /// Application writes may complete only once this superblock version is durable.
     pub completions_after: u64,
-    /// The generation the front knew before the one that version carries: a disk that fails before leaves it at that.
+    /// The exposed UUID to fall back to if the disk fails before `completions_after` is durable.
     pub exposed_until_then: u64,
 }
 
-/// How one leg of a write fares.
+/// The progress of a write on one of the two nodes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Leg {
-    /// Not taken.
+    /// The write does not go to this node.
     None,
-    /// Under way.
+    /// Submitted or sent, and not completed yet.
     Pending,
-    /// Under way, and done when the socket has taken it (protocol A).
+    /// Protocol A: waits in the send queue, and completes when the socket has accepted it.
     Queued,
-    /// Done.
     Done,
-    /// It failed, or its peer was lost.
+    /// The write failed, or the connection was lost.
     Failed,
 }
 
 impl Leg {
-    /// Whether it may still end.
+    /// Whether the write is pending or queued.
     pub fn is_under_way(self) -> bool {
         matches!(self, Self::Pending | Self::Queued)
     }
 }
 
-/// What a write does to its range.
+/// The kind of a request that modifies data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Change {
-    /// Writes bytes from this offset of the request's payload on.
+    /// Writes the request's payload.
     Write {
-        /// Stable before it completes.
+        /// Force unit access: the data must be durable before the write completes.
         fua: bool,
     },
-    /// Discards.
     Discard,
-    /// Zeroes.
+    /// Fills the range with zeroes.
     Zeroes {
-        /// Space may be given back.
+        /// The device may deallocate the range.
         may_unmap: bool,
     },
 }
 
-/// A piece of a request of the front that changes data.
+/// A piece of an application write. Discards and zeroing requests are split at extent boundaries; other
+/// writes have one fragment.
 #[derive(Debug)]
 pub struct Part {
-    /// Its request.
     pub request: FrontId,
-    /// Where.
     pub range: SectorRange,
-    /// What.
     pub change: Change,
-    /// Activity-log extents it touches.
+    /// The activity log extents that the fragment references.
     pub extents: Vec<u32>,
-    /// Whether it has begun: lock and extents are held.
+    /// The fragment has its extents and its range lock, and was submitted.
     pub started: bool,
-    /// Our disk.
+    /// The progress on the local disk.
     pub local: Leg,
-    /// The peer.
+    /// The progress on the peer.
     pub remote: Leg,
-    /// The epoch it belongs to, which releases its extents.
+    /// The epoch in which the fragment was sent. That epoch's confirmation releases the extents.
     pub epoch: Option<u32>,
-    /// The peer did not take it because of a write of its own: it begins anew when our disk is done with it.
+    /// The fragment must be resubmitted once the local disk is done with it, for example after a write
+    /// conflict.
     pub begins_anew: bool,
-    /// Its peer is lost, or nobody could do it, and the front waits: it ends or begins anew when the front goes on.
+    /// The fragment failed while I/O is suspended. It is completed or resubmitted when I/O resumes
+    /// (`RQ_COMPLETION_SUSP`).
     pub frozen: bool,
-    /// When it went to the disks.
+    /// When the fragment was submitted to the disks.
     pub begun_at: Instant,
-    /// Packets of it that the peer has not acknowledged.
+    /// The number of this fragment's packets that the peer has not acknowledged.
     pub acks_left: u32,
-    /// Those that it has, where there are several.
+    /// The ranges acknowledged so far, if the fragment was sent in several packets.
     pub answered: Vec<SectorRange>,
-    /// The peer refused one of them.
+    /// The peer sent a negative acknowledgement for one of the packets.
     pub refused: bool,
 }
 
-/// A request of the front that changes data.
+/// An application write, discard or zeroing request in flight.
 #[derive(Debug)]
 pub struct FrontWrite {
-    /// Bytes to write.
     pub payload: Option<Payload>,
-    /// Parts under way.
+    /// The number of fragments that have not finished.
     pub parts_left: u32,
-    /// One failed.
+    /// At least one fragment failed.
     pub failed: bool,
-    /// One is on our disk only.
+    /// At least one fragment did not reach the peer.
     pub only_here: bool,
 }
 
-/// A read of the front.
+/// An application read in flight.
 #[derive(Debug)]
 pub struct FrontRead {
-    /// Its request.
     pub request: FrontId,
-    /// What.
     pub range: SectorRange,
-    /// What the peer is asked for; none: our disk.
+    /// The requests sent to the peer, or `None` for a local read.
     pub remote: Option<RemoteRead>,
-    /// When our disk was asked.
+    /// When the read was submitted.
     pub begun_at: Instant,
 }
 
-/// A flush of the front.
+/// An application flush in flight.
 #[derive(Debug)]
 pub struct FrontFlush {
-    /// Its request.
+    /// `None` for the engine's own flush before a demotion.
     pub request: Option<FrontId>,
-    /// Our disk.
+    /// The progress of the local flush.
     pub local: Leg,
-    /// The epoch that the peer must confirm, if any.
+    /// The epoch that the peer must confirm before the flush completes.
     pub epoch: Option<u32>,
-    /// When it began.
     pub begun_at: Instant,
 }
 
-/// A change that the peer asks for.
+/// A write, discard or zeroing request received from the peer.
 #[derive(Debug)]
 pub struct PeerWrite {
-    /// Where.
     pub range: SectorRange,
-    /// What.
     pub change: Change,
-    /// To be echoed.
+    /// The peer's request identifier, echoed in the acknowledgement.
     pub block_id: u64,
-    /// The bytes.
     pub payload: Option<Payload>,
-    /// A write acknowledgement is wanted (protocol C).
+    /// The peer expects a `P_WRITE_ACK` (protocol C).
     pub ack: bool,
-    /// It was acknowledged when it was received (protocol B): the peer counts on it.
+    /// The write was acknowledged on receipt (protocol B), so the peer relies on it.
     pub received: bool,
-    /// Its write (not only the flush before it) was issued.
+    /// The write itself was submitted, not only the preceding flush.
     pub written: bool,
-    /// Everything before must be stable first.
+    /// The disk must be flushed before this write.
     pub flush_first: bool,
-    /// Its epoch.
+    /// The local number of the peer's epoch that contains this write.
     pub epoch: u64,
-    /// The peer had no disk when it came: ours is the only one, and a crash must not forget what the peer's misses.
+    /// The peer was diskless when the write arrived. Only the local disk gets the data, so the write goes
+    /// through the activity log.
     pub alone: bool,
-    /// Activity-log extents it holds, if it is `alone`.
+    /// The activity log extents that the write references. Empty unless the peer is diskless.
     pub extents: Vec<u32>,
-    /// The peer's running number.
+    /// The sequence number from the peer's packet.
     pub sequence: u32,
-    /// Operations at the disk that have not ended.
+    /// The number of this write's disk operations in flight.
     pub steps_left: u32,
-    /// One failed.
+    /// At least one disk operation failed.
     pub failed: bool,
 }
 
-/// What the peer reads for. For all but its front the range is locked until the answer is on its way.
+/// The purpose of a read request from the peer. Resync and verify reads hold a range lock until the reply is
+/// queued.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ReadKind {
-    /// For its front.
+    /// An application read on the peer (`P_DATA_REQUEST`).
     Front,
-    /// For its resync.
+    /// A plain resync request (`P_RS_DATA_REQUEST`).
     Resync,
-    /// Its resync takes a word for zeroes.
+    /// A resync request that accepts `P_RS_DEALLOCATED` for a range of zeroes (`P_RS_THIN_REQ`).
     Thin,
-    /// Its resync has a block with this digest.
+    /// A resync request with the digest of the target's copy (`P_CSUM_RS_REQUEST`).
     Checksum(Payload),
-    /// A digest for its verify.
+    /// An online verify request for the block's digest (`P_OV_REQUEST`).
     Verify,
 }
 
-/// A read that the peer asks for.
+/// A read request received from the peer.
 #[derive(Debug)]
 pub struct PeerRead {
-    /// What.
     pub range: SectorRange,
-    /// To be echoed.
+    /// The peer's request identifier, echoed in the reply.
     pub block_id: u64,
-    /// What for.
     pub kind: ReadKind,
-    /// Of a verify: changes of ours that are under way come first.
+    /// The verify read waits at the resync gate for local writes in flight.
     pub waits_for_gate: bool,
-    /// Number of the connection it came by; nobody waits for the answer on another.
+    /// The incarnation of the connection that delivered the request. No reply is sent on a later one.
     pub connection: u64,
 }
 
-/// What an operation at the disk was for.
+/// Identifies what a disk operation is for, so that its completion can be dispatched.
 #[derive(Debug)]
 pub enum Purpose {
-    /// The part of this tag (the operation has the same tag).
+    /// Writes the fragment that has the same tag as the operation.
     Part,
-    /// A read of the front.
+    /// Serves an application read.
     Read,
-    /// A flush of the front.
+    /// Serves an application flush.
     FrontFlush,
-    /// A write of the peer, a piece of it, or the flush before it.
+    /// Writes all or part of a peer write, or flushes before it.
     PeerWrite {
-        /// The write.
+        /// The tag of the peer write.
         write: Tag,
     },
-    /// A read of the peer.
+    /// Serves a read request from the peer.
     PeerRead,
-    /// What a read of the peer brought is looked at.
+    /// Computes or compares a digest of data read for the peer, or checks it for zeroes.
     PeerReadInspection,
-    /// Our side of a block that is being verified.
+    /// Reads the local copy of a block for online verify.
     VerifyRead {
-        /// Where.
         range: SectorRange,
     },
-    /// It is compared with the peer's digest.
+    /// Compares a local block with the peer's digest, for online verify.
     VerifyCompare {
-        /// Where.
         range: SectorRange,
-        /// Our bytes.
+        /// The local data.
         block: Payload,
-        /// The peer's digest.
+        /// The digest that the peer sent.
         digest: Payload,
     },
-    /// A block is read for its checksum.
+    /// Reads a block on the sync target, for checksum-based resync.
     ChecksumRead {
-        /// Where.
         range: SectorRange,
     },
-    /// Its checksum is computed.
+    /// Computes the digest of a block, for checksum-based resync.
     Checksum {
-        /// Where.
         range: SectorRange,
-        /// The bytes.
         block: Payload,
     },
-    /// A resync block arrived and is being written.
+    /// Writes a block received from the sync source.
     ResyncWrite {
-        /// Its first sector.
         sector: u64,
     },
-    /// The same, of a resync that was abandoned meanwhile.
+    /// Writes a block of a resync that has been aborted since.
     OrphanedResyncWrite {
-        /// Its range, still locked.
+        /// Stays locked until the write completes.
         range: SectorRange,
-        /// Its bytes.
         payload: Option<Payload>,
     },
-    /// The flush that closes epochs of the peer.
+    /// Flushes the disk before the peer's epochs are confirmed.
     EpochFlush {
-        /// On which connection they came: a late answer says nothing of the next one's.
+        /// The incarnation of the connection. A late completion must not confirm the epochs of a newer one.
         connection: u64,
     },
-    /// An activity-log transaction.
+    /// Writes an activity log transaction.
     ActivityLog,
-    /// The superblock, with this version.
+    /// Writes this version of the superblock.
     SuperBlock(u64),
-    /// The activity log of a disk just attached.
+    /// Reinitializes the activity log of a newly attached disk.
     FreshActivityLog,
-    /// Pages of the bitmap.
+    /// Writes dirty bitmap pages; nothing waits for the completion.
     BitmapPages,
-    /// The whole bitmap, before it is sent to the peer.
+    /// Writes the bitmap before it is sent to the peer.
     BitmapBeforeExchange,
-    /// The bitmap with every bit set, before a full resync that was ordered.
+    /// Writes the bitmap with all bits set, before the full resync of `invalidate` or `invalidate-remote`.
     BitmapBeforeFullSync,
-    /// The joined bitmap, before the first block of a resync is asked for.
+    /// Writes the merged bitmap before the sync target requests its first block.
     BitmapBeforeResync,
-    /// Data and bitmap at the end of a resync.
+    /// Flushes the data and writes the bitmap at the end of a resync.
     ResyncEnd,
-    /// The meta-data for another size or in another place.
+    /// Rewrites the metadata for a new size or location.
     Resize,
 }
 
-/// Who holds or waits for a range.
+/// The operation that holds or waits for a range lock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Owner {
-    /// A part of a front's request.
+    /// A fragment of an application write.
     Part(Tag),
-    /// A write of the peer.
+    /// A write received from the peer.
     PeerWrite(Tag),
-    /// A resync read of the peer.
+    /// A resync or verify read for the peer.
     PeerRead(Tag),
-    /// A block of a resync that has arrived, by its first sector.
+    /// A received resync block, identified by its first sector.
     Resync(u64),
-    /// A block that is being verified, by its first sector.
+    /// A block under online verify, identified by its first sector.
     Verify(u64),
 }
 
-/// A request of the front that waits for a stable state.
+/// An application request that has not started, because the state is transient or I/O is suspended.
 #[derive(Debug)]
 pub struct Held {
-    /// Name.
     pub request: FrontId,
-    /// What.
     pub op: FrontOp,
-    /// Bytes.
     pub payload: Option<Payload>,
 }
 
-/// What the bitmap waits for before it is sent: whatever may still set bits that the peer must learn of.
+/// What must finish before the sync source sends its bitmap: everything that could still set a bit.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum BitmapDue {
-    /// Changes of the front that are under way.
+    /// The application writes in flight.
     AfterChanges,
-    /// Refusals of changes that have completed (protocols A and B); they come before this epoch's confirmation.
+    /// The confirmation of this epoch. With protocols A and B, a completed write can get a NegAck until then.
     AfterEpoch(u32),
 }
 
-/// One volume.
+/// One volume of a resource: its state, its disk, and all requests in flight.
 #[derive(Debug)]
 pub struct Device {
-    /// Number within the resource.
+    /// The volume number within the resource.
     pub volume: u16,
-    /// Number of the device.
+    /// The N in /dev/drbdN.
     pub minor: u32,
-    /// Its state.
     pub state: State,
-    /// The backing device, from `Attaching` to `Failed`.
+    /// The backing device. Present from disk state Attaching until the device is Diskless again.
     pub disk: Option<Disk>,
-    /// Size in sectors, 0 while unknown.
+    /// The device size, or 0 while it is unknown.
     pub size_sectors: u64,
-    /// The peer's identifiers as it last sent them.
+    /// The UUIDs that the peer sent last (`p_uuid`).
     pub peer_uuids: Option<Uuids>,
-    /// Blocks that differ, as the peer was told last: what both know when they decide.
+    /// The out-of-sync block count last sent to the peer, so that both nodes resolve a split brain from the
+    /// same numbers (`comm_bm_set`).
     pub bits_told: u64,
-    /// Logical block size of the peer's disk in bytes, as far as it is known.
+    /// The logical block size of the peer's disk, or 0 if it is unknown.
     pub peer_block_bytes: u32,
-    /// Size of the peer's disk in sectors.
+    /// The usable size of the peer's disk (`p_size`).
     pub peer_disk_sectors: u64,
-    /// A change of the size under way.
+    /// The resize in progress.
     pub resizing: Option<Resizing>,
-    /// Orders to resize that wait for it.
+    /// The `resize` commands that wait for the resize in progress.
     pub resize_orders: VecDeque<(Ticket, SizeWish)>,
-    /// We have grown by order, and the peer's word that it has, too, is awaited: then what is new is synced
+    /// A `resize` command has grown the device. The new space is resynced when the peer reports its new size
     /// (`RESIZE_PENDING`).
     pub resize_pending: bool,
-    /// The device has grown while a disk was away: what is new is synced once both disks are there (`RESYNC_AFTER_NEG`).
+    /// The device grew while a disk was detached. The new space is resynced once both disks are attached
+    /// (`RESYNC_AFTER_NEG`).
     pub resync_after_negotiation: bool,
-    /// The current identifier of the last resync's target before it began, 0 if there was none.
+    /// The current UUID that the target of the last resync had before it started, or 0.
     pub target_had: u64,
-    /// The data generation that was exposed to the front last (`ed_uuid`).
+    /// The UUID of the data that applications saw last (`ed_uuid`).
     pub exposed: u64,
-    /// Without a disk here the front went on with the peer's, which has not told its new generation yet: no disk of ours holds
-    /// what was written, though it may be of the exposed one.
+    /// This diskless node has completed writes on the peer's disk, and the peer has not sent its new UUID
+    /// yet. A local disk would lack those writes even if it had the exposed UUID.
     pub is_overtaken: bool,
-    /// A generation that failed with its disk before it was stable, and the exposed one that it followed: that disk holds all
-    /// that the front has seen, as long as no other generation was exposed since and no peer took writes meanwhile.
+    /// A new UUID whose disk failed before the UUID was durable, and the exposed UUID before it. A disk with
+    /// the new UUID still holds everything that applications saw, unless another UUID was exposed or the peer
+    /// took writes since.
     pub begun_unseen: Option<(u64, u64)>,
-    /// The peer's identifiers came after our disk was attached: its state that follows answers ours, and is not one that
-    /// was on its way before.
+    /// The peer's UUIDs arrived after the local disk was attached. So its next state is a reply to the
+    /// attach, not an older packet.
     pub peer_uuids_answer: bool,
-    /// Both were inconsistent and the peer was forced primary: a resync must be considered at its next state.
+    /// Both disks were Inconsistent and the peer was forced to Primary. Its next state must trigger a UUID
+    /// comparison (`CONSIDER_RESYNC`).
     pub consider_resync: bool,
-    /// Our bitmap must be sent, as source of a resync.
+    /// Set while the sync source waits to send its bitmap.
     pub bitmap_due: Option<BitmapDue>,
-    /// The write of our bitmap after which it is sent; one of an earlier handshake does not count.
+    /// The bitmap write that the resync handshake waits for. Completions from earlier handshakes are ignored.
     pub bitmap_job: Option<Tag>,
-    /// The source of a full resync began before our bits were stable: its identifier waits until then.
+    /// A sync UUID that arrived before the local bitmap of a full resync was durable.
     pub early_sync_uuid: Option<u64>,
-    /// The peer's copy is lost, and the front waits: a generation begins when it goes on alone (`NEW_CUR_UUID`).
+    /// The peer's disk was lost while I/O is suspended. A new UUID is generated if I/O resumes without the
+    /// peer (`NEW_CUR_UUID`).
     pub new_generation_due: bool,
-    /// The handler that must permit the resync before it begins; of an earlier handshake it does not count.
+    /// The `before-resync-*` handler that the resync waits for. Results from earlier handshakes are ignored.
     pub asked_handler: Option<HandlerRun>,
-    /// The resync from here that begins when its identifier is stable; of an earlier handshake it does not count.
+    /// The resync attempt that starts once its sync UUID is durable. Earlier attempts are ignored.
     pub named_resync: Option<Tag>,
-    /// A full resync to this disk was agreed upon, and has not begun.
+    /// This node has agreed to become the target of a full resync that has not started yet.
     pub gives_way: bool,
-    /// The peer is behind, and nothing is on its way: when the resync begins.
+    /// In state Ahead, the time at which the resync starts.
     pub catch_up_at: Option<Instant>,
-    /// Blocks of a resync that were sent to the peer and of which it has said nothing (`rs_pending_cnt`).
+    /// The number of resync replies that the target has not acknowledged (`rs_pending_cnt`).
     pub resync_unanswered: u64,
-    /// How much of the peer's bitmap has come.
+    /// The progress of receiving the peer's bitmap.
     pub bitmap_receiver: BitmapReceiver,
-    /// Sectors being changed on our disk.
+    /// Serializes overlapping operations on the local disk.
     pub locks: RangeLocks<Owner>,
-    /// Sectors that parts of the front's changes are for, or that a resync has asked the peer for: a change of ours after
-    /// the question would be overwritten by its answer. The peer's changes need not wait here: they come before the answer
-    /// on the same socket, and the answer knows them.
+    /// Keeps application writes out of ranges that a resync or verify has requested, because the reply would
+    /// overwrite a later local write. Peer writes bypass the gate: they precede the reply on the same socket,
+    /// and the reply includes them.
     pub gate: RangeLocks<Tag>,
-    /// Operations at the disk.
+    /// The disk operations in flight.
     pub operations: BTreeMap<Tag, Purpose>,
-    /// Those at the meta-data, and since when.
+    /// The metadata jobs in flight, with their start times.
     pub meta_jobs: BTreeMap<Tag, Instant>,
-    /// Pieces of changes under way.
+    /// The fragments of the application writes in flight.
     pub parts: BTreeMap<Tag, Part>,
-    /// Changes under way.
     pub writes: BTreeMap<FrontId, FrontWrite>,
-    /// The peer had the last read of `read-balancing round-robin`.
+    /// With `read-balancing round-robin`, whether the last read went to the peer.
     pub read_by_peer: bool,
-    /// Reads under way.
     pub reads: BTreeMap<Tag, FrontRead>,
-    /// Flushes under way.
     pub flushes: BTreeMap<Tag, FrontFlush>,
-    /// The peer's changes under way.
     pub peer_writes: BTreeMap<Tag, PeerWrite>,
-    /// The peer's changes whose turn it is not yet: acknowledgements that it sent before are still on their way.
+    /// Peer writes that wait for acknowledgements with earlier sequence numbers.
     pub early_writes: VecDeque<Tag>,
-    /// Since when the first of them waits.
+    /// When the first of `early_writes` started to wait.
     pub early_since: Instant,
-    /// The peer's newest running number (`peer_seq`).
+    /// The highest sequence number received from the peer (`peer_seq`).
     pub peer_sequence: u32,
-    /// The peer's changes that wait for its answer to ours in the same place.
+    /// Peer writes that wait until an overlapping local write is acknowledged.
     pub contested_writes: Vec<Tag>,
-    /// The peer's reads under way.
     pub peer_reads: BTreeMap<Tag, PeerRead>,
-    /// Requests that wait for a stable state or for the permit.
+    /// Application requests that wait for a stable state or for the write lease.
     pub held: VecDeque<Held>,
-    /// Changes that are done but may not complete without a permit.
+    /// Finished writes that may not complete while I/O is suspended or the write lease has expired.
     pub withheld: Vec<FrontId>,
-    /// A resync.
     pub resync: Option<Resync>,
-    /// An online verify.
     pub verify: Option<Verify>,
-    /// Where the next one begins unless it is told (`ov_start_sector`).
+    /// The default start sector of the next online verify (`ov_start_sector`).
     pub verify_from: u64,
-    /// Where it ends (`ov_stop_sector`).
+    /// The sector at which the online verify stops (`ov_stop_sector`).
     pub verify_stop: u64,
-    /// Counters of /proc/drbd.
+    /// The counters for /proc/drbd.
     pub counters: Counters,
-    /// Sectors that fronts, ours or the peer's, have moved on our disk.
+    /// The total of application I/O on the local disk, from either node.
     pub application_sectors: u64,
-    /// How many they were when the resync looked last.
+    /// The value of `application_sectors` at the last resync throttling check.
     pub application_seen_sectors: u64,
-    /// The peer's resync reads that wait while others use the disk, in the order they came.
+    /// The peer's resync and verify reads that are throttled in favour of application I/O, oldest first.
     pub slowed_reads: VecDeque<Tag>,
-    /// When the next of them goes on.
+    /// When the next throttled read may start.
     pub slowed_until: Instant,
 }
 
 impl Device {
-    /// A device without disk and peer.
+    /// Creates a device that is Diskless, Secondary and StandAlone.
     pub fn new(volume: u16, minor: u32) -> Self {
         Self {
             volume,
@@ -544,18 +518,19 @@ impl Device {
         }
     }
 
-    /// The disk, if data may be read from and written to it.
+    /// Returns the disk if its state is Inconsistent or better.
     pub fn usable_disk(&mut self) -> Option<&mut Disk> {
         let usable = self.state.disk >= D::Inconsistent;
         self.disk.as_mut().filter(|_| usable)
     }
 
-    /// Whether our disk takes writes.
+    /// Whether a disk is attached and its state is Inconsistent or better.
     pub fn has_usable_disk(&self) -> bool {
         self.disk.is_some() && self.state.disk >= D::Inconsistent
     }
 
-    /// New requests of the front are taken only in states that will last (`drbd_state_is_stable`).
+    /// Whether new application requests may start, which they may not in transient states
+    /// (`drbd_state_is_stable`).
     pub fn is_stable(&self) -> bool {
         let conn = matches!(
             self.state.conn,
@@ -575,66 +550,67 @@ impl Device {
         conn && disk && !self.resizing.as_ref().is_some_and(Resizing::holds_requests)
     }
 
-    /// Whether something of the front is under way.
+    /// Whether any application request is in flight.
     pub fn is_busy(&self) -> bool {
         !self.writes.is_empty()
             || !self.reads.is_empty()
             || self.flushes.values().any(|f| f.request.is_some())
     }
 
-    /// What is held or under way; none if nothing is.
+    /// Describes a lock or request that is still outstanding, or returns `None` if the device is idle.
     pub fn leftovers(&self) -> Option<&'static str> {
         let kinds = [
             (!self.locks.is_idle() || !self.gate.is_idle(), "a locked range"),
-            (!self.operations.is_empty(), "an operation at the disk"),
-            (!self.parts.is_empty() || !self.writes.is_empty(), "a change of the front"),
-            (!self.reads.is_empty(), "a read of the front"),
+            (!self.operations.is_empty(), "a disk operation"),
+            (!self.parts.is_empty() || !self.writes.is_empty(), "an application write"),
+            (!self.reads.is_empty(), "an application read"),
             (!self.flushes.is_empty(), "a flush"),
             (!self.peer_writes.is_empty(), "a write of the peer"),
             (!self.peer_reads.is_empty(), "a read of the peer"),
-            (!self.held.is_empty() || !self.withheld.is_empty(), "a request that is held back"),
+            (!self.held.is_empty() || !self.withheld.is_empty(), "a queued request"),
             (self.resync.is_some(), "a resync"),
-            (self.resizing.is_some(), "a change of the size"),
+            (self.resizing.is_some(), "a resize"),
             (self.verify.is_some(), "a verify"),
         ];
         kinds.into_iter().find_map(|(is_left, what)| is_left.then_some(what))
     }
 
-    /// Smallest request that both disks take, in bytes. (Upstream looks at its own disk only, and writes fail at the peer.)
+    /// Returns the larger of the two disks' logical block sizes. (Upstream considers only the local disk, so
+    /// smaller writes fail on the peer.)
     pub fn block_bytes(&self) -> u32 {
         let own = self.disk.as_ref().map_or(0, |disk| disk.logical_block_bytes);
         own.max(self.peer_block_bytes).max(SECTOR_BYTES)
     }
 
-    /// Whether a discard may stand for zeroes.
+    /// Whether a discard may be used to zero a range.
     pub fn discards_zero(&self) -> bool {
         self.disk.as_ref().is_some_and(|disk| disk.options.discard_zeroes_if_aligned)
     }
 
-    /// Marks blocks as differing; only where there is a bitmap.
+    /// Marks `range` as out of sync. Does nothing without a disk.
     pub fn set_out_of_sync(&mut self, range: SectorRange) {
         if let Some(disk) = &mut self.disk {
             disk.bitmap.set_range(range);
         }
     }
 
-    /// Everything differs, or is to be treated so.
+    /// Marks the whole device as out of sync. Does nothing without a disk.
     pub fn set_all_out_of_sync(&mut self) {
         if let Some(disk) = &mut self.disk {
             disk.bitmap.set_all();
         }
     }
 
-    /// Number of blocks that differ.
+    /// Returns the number of out-of-sync blocks.
     pub fn dirty_blocks(&self) -> u64 {
         self.disk.as_ref().map_or(0, |disk| disk.bitmap.count())
     }
 
-    /// Meta-data flags as the state demands them (`_drbd_set_state`).
+    /// Derives the metadata flags from the current state (`_drbd_set_state`).
     pub fn meta_flags(&self) -> MetaFlags {
         let Some(disk) = &self.disk else { return MetaFlags(0) };
         let s = self.state;
-        // A disk that is being attached keeps what it says of itself until its state is decided.
+        // A disk that is being attached keeps its on-disk flags until its state is decided.
         if s.disk <= D::Negotiating {
             return disk.superblock.flags;
         }

@@ -1,7 +1,7 @@
-//! What becomes of a disk that fails: `on-io-error`.
+//! Handling of a failing backing device: `on-io-error` and `disk-timeout`.
 //!
-//! Upstream: `__drbd_chk_io_error_` (drbd_int.h): data that cannot be read or written may be passed on, meta-data that
-//! cannot be written always cost the disk.
+//! An error on user data may be passed on without detaching. An error on metadata always detaches the disk.
+//! Upstream: `__drbd_chk_io_error_` (drbd_int.h).
 
 use drbd_format::names::DiskState as D;
 use units::SectorRange;
@@ -20,14 +20,14 @@ const PASS_ON: u32 = 0;
 const CALL_HANDLER: u32 = 1;
 
 impl Device {
-    /// When `disk-timeout` is over for what has been at the disk for longest: a request of the front, or meta-data
+    /// Returns when `disk-timeout` expires for the oldest application request or metadata job on the disk
     /// (`request_timer_fn`, `wait_until_done_or_force_detached`).
     pub(crate) fn disk_deadline(&self) -> Option<Instant> {
         let timeout_ds = self.disk.as_ref()?.options.disk_timeout_ds;
         if timeout_ds == 0 {
             return None;
         }
-        // They are in the order of their tags, which is almost that of their beginnings.
+        // The maps are ordered by tag, which is close to the order of submission.
         let part = self.parts.values().find(|part| part.local == Leg::Pending).map(|part| part.begun_at);
         let read = self.reads.values().find(|read| read.remote.is_none()).map(|read| read.begun_at);
         let flush =
@@ -39,7 +39,7 @@ impl Device {
 }
 
 impl Resource {
-    /// The disk of a volume does not do what it must: it is let go, and the peer is told.
+    /// Detaches a volume's disk after an I/O error, and notifies the peer.
     pub(crate) fn disk_failed(&mut self, volume: u16) {
         let Some(device) = self.devices.get(&volume) else { return };
         if device.disk.is_none() || device.state.disk <= D::Failed {
@@ -49,13 +49,14 @@ impl Resource {
         let calls = device.disk.as_ref().is_some_and(|disk| disk.options.on_io_error == CALL_HANDLER);
         self.turn.log(Level::Error, format_args!("drbd{minor}: local IO failed. Detaching..."));
         if calls {
-            // Before the peer hears of it: who resets the machine from the handler wants that to look like a crash.
+            // Start the handler before the peer is notified: if it resets the machine, that should look like
+            // a crash.
             self.call_handler(Handler::LocalIoError, volume);
         }
         self.drop_disk(volume);
     }
 
-    /// The front has waited for the disk as long as `disk-timeout` allows.
+    /// Detaches the disk if a request has exceeded `disk-timeout`.
     pub(crate) fn drop_overdue_disk(&mut self, volume: u16) {
         let deadline = self.devices.get(&volume).and_then(Device::disk_deadline);
         if deadline.is_some_and(|at| at <= self.turn.now) {
@@ -65,8 +66,8 @@ impl Resource {
         }
     }
 
-    /// What hangs in a disk that was let go by force has failed, whatever the disk still makes of it (`tl_abort_disk_io`).
-    /// The shell keeps the bytes, and the disk open, until then.
+    /// Fails all operations pending on a disk that was detached by force, whatever their real outcome will be
+    /// (`tl_abort_disk_io`). The driver keeps their buffers, and keeps the device open, until they complete.
     pub(crate) fn let_operations_go(&mut self, volume: u16) {
         let is_at_disk = |purpose: &Purpose| {
             !matches!(
@@ -81,14 +82,15 @@ impl Resource {
         }
     }
 
-    /// A block could not be copied: a resync does without it, and ends without the two being equal (`drbd_rs_failed_io`).
+    /// Counts blocks that could not be resynced. The resync skips them, and the target stays Inconsistent
+    /// (`drbd_rs_failed_io`).
     pub(crate) fn resync_block_failed(&mut self, volume: u16, range: SectorRange) {
         if let Some(resync) = self.devices.get_mut(&volume).and_then(|d| d.resync.as_mut()) {
             resync.failed += range.count.div_ceil(BLOCK_SECTORS);
         }
     }
 
-    /// A piece of the data could not be read or written.
+    /// Applies `on-io-error` after a read or write of user data has failed.
     pub(crate) fn data_failed(&mut self, volume: u16, range: SectorRange) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let passes_on = device.disk.as_ref().is_some_and(|disk| disk.options.on_io_error == PASS_ON);

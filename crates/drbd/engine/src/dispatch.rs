@@ -1,4 +1,4 @@
-//! Packets: which one goes where.
+//! Dispatches received packets to their handlers, by socket and handshake stage.
 
 use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::Packet;
@@ -21,7 +21,7 @@ impl Resource {
             packet.is_protected() || matches!(packet, Packet::OvReply(_) | Packet::CsumRsRequest(_));
         let taken = on_data && self.link.is_open() && brings_bytes;
         if let Some((payload, _)) = payload.filter(|_| !taken) {
-            // Nobody else would let them go.
+            // No handler takes this payload, so it would leak.
             self.turn.out.push(Action::Release { payload });
         }
         let payload = payload.filter(|_| taken);
@@ -79,7 +79,8 @@ impl Resource {
                 Packet::Data(_) | Packet::Trim { .. } | Packet::Zeroes { .. } | Packet::Barrier { .. }
             )
         {
-            // The peer has left: what is not acknowledged it counts as lost. Nobody here would mark it.
+            // The peer has disconnected and marks unacknowledged writes out of sync. This node would not mark
+            // them, so it must not apply them.
             if let Some((payload, _)) = payload.filter(|_| matches!(packet, Packet::Data(_))) {
                 self.turn.out.push(Action::Release { payload });
             }
@@ -87,7 +88,7 @@ impl Resource {
         }
         if let Some((payload, _)) = payload.filter(|_| !self.devices.contains_key(&volume)) {
             self.turn.out.push(Action::Release { payload });
-            return self.misbehaved("a volume that is not configured here");
+            return self.misbehaved("packet for a volume that is not configured on this node");
         }
         match packet {
             Packet::Data(data) => self.peer_changes(volume, data, None, payload),
@@ -148,7 +149,7 @@ impl Resource {
                 if !self.is_behind_again(volume, ack) {
                     self.block_in_sync(volume, ack);
                 }
-                // Answers a write during a resync, too.
+                // `P_RS_WRITE_ACK` also acknowledges an application write during a resync.
                 self.part_acked(volume, ack, Leg::Done);
             }
             Packet::NegAck(ack) => {
@@ -172,7 +173,7 @@ impl Resource {
         }
     }
 
-    /// The peer has an epoch on stable storage.
+    /// Handles `P_BARRIER_ACK`: the epoch is durable on the peer, so its activity log extents are released.
     fn barrier_acked(&mut self, barrier: u32, set_size: u32) {
         match self.link.log.confirmed(barrier, set_size) {
             Ok(writes) => {

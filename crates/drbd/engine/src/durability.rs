@@ -1,4 +1,5 @@
-//! When the meta-data are written, and what waits for that.
+//! Writes the superblock, the bitmap and the activity log, and runs the work that waits until they are
+//! durable.
 
 use drbd_format::bitmap::Bitmap;
 use drbd_format::meta::MetaFlags;
@@ -9,13 +10,13 @@ use crate::hot_extents::Plan;
 use crate::resource::{Resource, Then, WhenStable};
 use crate::turn::Turn;
 
-/// Bits of the bitmap in one 4 KiB page.
+/// The number of bitmap bits in one 4 KiB page.
 const PAGE_BITS: u64 = 4096 * 8;
 
-/// Blocks of 4 KiB in an activity-log extent.
+/// The number of bitmap bits that cover one activity log extent.
 const EXTENT_BITS: u64 = 1024;
 
-/// The bitmap's changed pages, taken out for writing.
+/// Returns the bitmap's dirty pages for writing, and marks them clean.
 pub(crate) fn changed_pages(bitmap: &mut Bitmap) -> Vec<MetaBlock> {
     let mut blocks = Vec::new();
     while let Some(page) = bitmap.take_dirty_page() {
@@ -25,12 +26,13 @@ pub(crate) fn changed_pages(bitmap: &mut Bitmap) -> Vec<MetaBlock> {
 }
 
 impl Disk {
-    /// The superblock must be written anew.
+    /// Marks the superblock as dirty (`drbd_md_mark_dirty`).
     pub(crate) fn changed(&mut self) {
         self.version += 1;
     }
 
-    /// `al-updates no`, and the superblock on the disk says so: after a crash every block counts as different.
+    /// Whether activity log writes may be skipped: `al-updates no` is set and durable in the superblock, so a
+    /// crash causes a full resync.
     fn keeps_no_log(&self) -> bool {
         let is_told = self.superblock.flags.has(MetaFlags::AL_DISABLED) && self.version == self.stable;
         !self.options.al_updates && is_told
@@ -38,7 +40,7 @@ impl Disk {
 }
 
 impl Device {
-    /// Flags, generations and size as they are now; notes a change.
+    /// Copies the current flags, UUIDs and size into the superblock, and marks it dirty if that changed it.
     fn refresh_superblock(&mut self) {
         let flags = self.meta_flags();
         let size = self.size_sectors;
@@ -54,7 +56,7 @@ impl Device {
         }
     }
 
-    /// Issues a meta-data job.
+    /// Issues a metadata job, without its flushes if `md-flushes` is off.
     pub(crate) fn meta_job(&mut self, turn: &mut Turn, purpose: Purpose, mut steps: Vec<MetaStep>) -> Tag {
         let tag = turn.tag();
         if self.disk.as_ref().is_some_and(|disk| !disk.options.md_flushes) {
@@ -66,8 +68,8 @@ impl Device {
         tag
     }
 
-    /// Writes all changed pages of the bitmap. The flush before them makes stable what the cleared bits stand for: on a
-    /// sync target a bit must not be clear on the disk before its block is.
+    /// Writes all dirty bitmap pages. The data is flushed first: on a sync target, a cleared bit must not
+    /// reach the disk before its block does.
     pub(crate) fn write_bitmap(&mut self, turn: &mut Turn, purpose: Purpose) -> Option<Tag> {
         let disk = self.disk.as_mut()?;
         let pages = changed_pages(&mut disk.bitmap);
@@ -85,7 +87,7 @@ impl Device {
 }
 
 impl Resource {
-    /// Writes the superblock of a volume if it has changed and no write of it is under way.
+    /// Writes a volume's superblock if it is dirty and no superblock write is in flight.
     pub(crate) fn write_superblock(&mut self, volume: u16) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -100,7 +102,7 @@ impl Resource {
         device.meta_job(turn, Purpose::SuperBlock(version), steps);
     }
 
-    /// A version of the superblock is stable.
+    /// Handles the completion of a superblock write.
     pub(crate) fn superblock_written(&mut self, volume: u16, version: u64, outcome: Result<(), IoFault>) {
         if let Some(disk) = self.devices.get_mut(&volume).and_then(|d| d.disk.as_mut()) {
             disk.writing = None;
@@ -113,7 +115,8 @@ impl Resource {
         }
     }
 
-    /// Does `then` when everything the volume's superblock says now is stable; at once without a disk.
+    /// Defers `then` until the volume's current superblock is durable. Without a disk it runs at the end of
+    /// this event.
     pub(crate) fn when_stable(&mut self, volume: u16, then: Then) {
         let version = self.devices.get_mut(&volume).map_or(0, |device| {
             device.refresh_superblock();
@@ -122,7 +125,7 @@ impl Resource {
         self.when_stable.push(WhenStable { volume, version, then });
     }
 
-    /// Does what waited for superblocks that are stable by now.
+    /// Runs the deferred work whose superblock version is now durable.
     pub(crate) fn run_when_stable(&mut self) {
         let devices = &self.devices;
         let is_stable = |w: &WhenStable| {
@@ -141,7 +144,7 @@ impl Resource {
                 }
                 Then::PeerWrite { tag } => {
                     self.make_peer_write_hot(volume, tag);
-                    // This turn's look at the log is over, and nothing else may happen for long.
+                    // The activity log was already checked for this event, and the next event may be far off.
                     self.plan_activity_log(volume);
                 }
                 Then::BeginResync { attempt } => self.resync_is_named(volume, attempt),
@@ -150,8 +153,9 @@ impl Resource {
         }
     }
 
-    /// The generation that a write waited for is gone with its disk, and so is the write: without it a peer that goes on
-    /// alone could not be told from one that has everything. Where the front waits for data, the disk may yet come back.
+    /// Fails a write that waited for a new UUID on a disk that has failed, if no UpToDate disk is left.
+    /// Without that UUID, a peer that lacks the write would look current. The write is kept while I/O is
+    /// suspended for lack of data, because the disk may return.
     fn fail_if_nobody_has_it(&mut self, volume: u16, request: FrontId) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.disk.is_none()
@@ -163,7 +167,7 @@ impl Resource {
         }
     }
 
-    /// Writes the next activity-log transaction if a write waits for one.
+    /// Writes the next activity log transaction, if a write waits for one or idle extents have expired.
     pub(crate) fn plan_activity_log(&mut self, volume: u16) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -171,7 +175,7 @@ impl Resource {
         let plan = disk.hot.plan().or_else(|| disk.hot.plan_cooling(turn.now));
         let Some(Plan { transaction, evicted }) = plan else {
             if disk.hot.starves() {
-                // Extents are held until the peer confirms their epoch: ask it to.
+                // Extents stay referenced until the peer confirms their epoch, so close the epoch.
                 link.close_epoch(turn);
                 for sent in link.log.give_up_extents() {
                     if sent.volume == volume {
@@ -192,7 +196,7 @@ impl Resource {
         }
         let mut steps = Vec::new();
         if !evicted.is_empty() {
-            // What was written in the extents that go must be stable, and so must their bits, before the log forgets them.
+            // The data and bitmap bits of evicted extents must be durable before the log drops them.
             steps.push(MetaStep::Flush);
             let mut pages: Vec<u64> =
                 evicted.iter().map(|&extent| u64::from(extent) * EXTENT_BITS / PAGE_BITS).collect();
@@ -218,7 +222,7 @@ impl Resource {
         device.meta_job(turn, Purpose::ActivityLog, steps);
     }
 
-    /// The transaction is stable: the writes that waited for it begin.
+    /// Handles the completion of an activity log transaction, and continues the writes that waited for it.
     pub(crate) fn activity_log_written(&mut self, volume: u16, outcome: Result<(), IoFault>) {
         let Some(disk) = self.devices.get_mut(&volume).and_then(|d| d.disk.as_mut()) else { return };
         let admitted = disk.hot.committed();

@@ -1,4 +1,4 @@
-//! The engine's two closed enums: what happens to it, and what it wants done.
+//! The interface between the engine and its driver: [`Event`]s go in, [`Action`]s come out.
 
 use std::net::SocketAddr;
 
@@ -14,213 +14,188 @@ use crate::handlers::{HandlerCall, HandlerRun};
 use crate::resync_order::Standing;
 use crate::time::Instant;
 
-/// Names an operation at a disk until its completion is reported.
+/// Identifies a disk operation until the driver reports its completion.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Tag(pub u64);
 
-/// Names a request of the front.
+/// Identifies an application request. The driver chooses the value.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct FrontId(pub u64);
 
-/// Names bytes that the shell keeps. The bytes of an [`Action::Read`] or [`Action::Gather`] get the handle `Payload(tag)`; handles the shell
-/// makes (front writes, received data) have [`Payload::FROM_SHELL`] set.
+/// A handle for a buffer that the driver owns.
+///
+/// The buffer of an [`Action::Read`] or [`Action::Gather`] gets the handle `Payload(tag)`. Handles that the
+/// driver creates, for application writes and received data, have [`Payload::FROM_DRIVER`] set.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Payload(pub u64);
 
 impl Payload {
-    /// Keeps the shell's handles apart from those named after tags.
+    /// The bit that distinguishes the driver's handles from those derived from tags.
     pub const FROM_SHELL: u64 = 1 << 63;
 }
 
-/// One of the sockets of the connection, numbered by the shell, never reused within a resource.
+/// Identifies a TCP socket. The driver chooses the value and never reuses it within a resource.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct SocketId(pub u64);
 
-/// Names an administrator's command until it is answered.
+/// Identifies an administrative command until the engine has replied to it.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Ticket(pub u64);
 
-/// Why an operation at a disk failed.
+/// The error of a failed disk operation. The engine treats all causes alike.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct IoFault;
 
-/// Why a request of the front failed.
+/// The reason why an application request failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum FrontFault {
-    /// No disk here or there could do it.
+    /// Neither the local disk nor the peer could perform the request.
     Io,
-    /// This node is not primary, or may not write now.
+    /// The device is not Primary.
     NotPrimary,
 }
 
-/// What the front asks.
+/// An application's block I/O request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum FrontOp {
-    /// Read.
     Read(SectorRange),
-    /// Write the payload.
+    /// Writes the payload that accompanies the request.
     Write {
-        /// Where.
         range: SectorRange,
-        /// Complete when on stable storage.
+        /// Force unit access: complete only when the data is durable.
         fua: bool,
     },
-    /// Everything completed so far must become stable, on both nodes.
+    /// Makes all completed writes durable on both nodes.
     Flush,
-    /// Forget the content.
+    /// Discards the range, which then reads as zeroes.
     Discard(SectorRange),
-    /// Zero the content.
     WriteZeroes {
-        /// Where.
         range: SectorRange,
-        /// Space may be given back.
+        /// The device may deallocate the range.
         may_unmap: bool,
     },
 }
 
-/// What the shell found on a disk it opened.
+/// The metadata and properties that the driver read from a backing device before attaching it.
 #[derive(Clone, Debug)]
 pub struct FoundDisk {
-    /// The superblock, checked.
+    /// The superblock, already validated.
     pub superblock: SuperBlock,
-    /// Where the meta-data are.
     pub placement: Placement,
-    /// How large the disks are.
     pub sizes: DiskSizes,
-    /// Where on them everything is, by the superblock's word.
+    /// The metadata layout that the superblock describes.
     pub layout: Layout,
-    /// The bitmap as it is on the disk, for `superblock.la_size_sectors`.
+    /// The on-disk bitmap, sized for `superblock.la_size_sectors`.
     pub bitmap: Bitmap,
-    /// Extents that were hot, by the activity log.
+    /// The extents that the on-disk activity log lists as active.
     pub hot_extents: Vec<u32>,
-    /// Number of the next activity-log transaction.
+    /// The sequence number for the next activity log transaction.
     pub next_transaction: u32,
-    /// Logical block size in bytes.
     pub logical_block_bytes: u32,
-    /// What the disk gives back at once, in bytes; 0: discards do not reach it.
+    /// The backing device's discard granularity, or 0 if it does not support discards.
     pub discard_granularity_bytes: u32,
 }
 
-/// An administrator's command, as far as the engine decides it.
+/// The part of an administrative command that the engine executes. Each is answered by an [`Action::Reply`].
 #[derive(Clone, Debug)]
 pub enum Order {
-    /// The shell has opened the disk and read its meta-data.
+    /// Attaches a disk that the driver has opened and whose metadata it has read.
     Attach {
-        /// Of which volume.
         volume: u16,
-        /// What is there.
         disk: Box<FoundDisk>,
-        /// Options of the disk section.
         options: DiskOptions,
     },
-    /// Let the disk go; the shell closes it when this is answered.
+    /// Detaches the disk, with the peer's consent if connected.
     Detach {
-        /// Of which volume.
         volume: u16,
     },
-    /// Use what a grown disk has, or another size.
+    /// Grows the device to fit enlarged backing devices, or sets an explicit size.
     Resize {
-        /// Of which volume.
         volume: u16,
-        /// How.
         wish: SizeWish,
     },
-    /// Let the disk go at once, without asking the peer, whatever that takes away.
+    /// Detaches the disk at once without asking the peer, even if it holds the only UpToDate data.
     ForceDetach {
-        /// Of which volume.
         volume: u16,
     },
-    /// Change options.
+    /// Replaces the disk options of an attached volume.
     DiskOptions {
-        /// Of which volume.
         volume: u16,
-        /// All of them.
         options: DiskOptions,
     },
-    /// Change options.
+    /// Replaces the options of the resource.
     ResourceOptions(ResourceOptions),
-    /// Look for the peer.
+    /// Configures the network and starts connecting to the peer.
     Connect {
-        /// Our end.
         local: SocketAddr,
-        /// The peer's end.
         peer: SocketAddr,
-        /// Options of the net section.
         options: NetOptions,
-        /// How the two meet.
         meeting: Meeting,
     },
-    /// Change options.
+    /// Replaces the net options of the configured connection.
     NetOptions(NetOptions),
-    /// Leave the peer.
+    /// Closes the connection and goes StandAlone.
     Disconnect {
-        /// Without asking it.
+        /// Disconnect without the peer's consent.
         force: bool,
     },
-    /// Become primary.
+    /// Promotes a volume to Primary.
     Primary {
-        /// Of which volume.
         volume: u16,
-        /// Declare our data current.
+        /// Declare the local data UpToDate if necessary.
         force: bool,
     },
-    /// Pause the resync, or let it go on.
+    /// Pauses or resumes the resync.
     PauseSync {
-        /// Of which volume.
         volume: u16,
-        /// Pause it.
         paused: bool,
     },
-    /// Our data give way: a full resync from the peer.
+    /// Discards the local data: starts a full resync from the peer.
     Invalidate {
-        /// Of which volume.
         volume: u16,
     },
-    /// The peer's data give way: a full resync to it.
+    /// Discards the peer's data: starts a full resync to the peer.
     InvalidateRemote {
-        /// Of which volume.
         volume: u16,
     },
-    /// Compare both disks block by block.
+    /// Starts an online verify, which compares both disks block by block.
     Verify {
-        /// Of which volume.
         volume: u16,
-        /// First sector; none: where the last one ended too early, or 0.
+        /// The first sector to verify. `None` continues an interrupted verify, or starts at 0.
         start_sector: Option<u64>,
-        /// Sector before which it ends; none: the end of the device.
+        /// The verify stops before this sector. `None` means the end of the device.
         stop_sector: Option<u64>,
     },
-    /// Begin a generation.
+    /// Starts a new data generation by generating a new current UUID.
     NewCurrentUuid {
-        /// Of which volume.
         volume: u16,
-        /// Declare both disks equal.
+        /// Declare both disks identical.
         clear_bitmap: bool,
     },
-    /// Let the front wait.
+    /// Suspends application I/O on all volumes.
     SuspendIo,
-    /// Let the front go on, whatever it waits for.
+    /// Resumes application I/O, whatever the reason for the suspension was.
     ResumeIo {
-        /// Whose superblock must be stable before the answer.
+        /// The reply waits until this volume's superblock is durable.
         volume: u16,
     },
-    /// Until the role is Secondary, what would have to wait fails: whoever uses the device is to let it go.
+    /// Until the resource is Secondary, fails I/O that would otherwise be suspended, so that applications can
+    /// close the device.
     GiveUp,
-    /// Our data are no longer to be relied upon.
+    /// Marks the local data as Outdated.
     Outdate {
-        /// Of which volume.
         volume: u16,
     },
-    /// Become secondary; the shell has seen to it that nothing holds the device.
+    /// Demotes a volume to Secondary. The driver has ensured that the device is not open.
     Secondary {
-        /// Of which volume.
         volume: u16,
     },
 }
 
 impl Order {
-    /// Roles and disks stand still from the first word about them until the peer's was heard: such an order waits
-    /// (`STATE_SENT`, `SS_IN_TRANSIENT_STATE`).
+    /// Whether the command must wait until the initial state exchange is complete. Roles and disk states must
+    /// not change between sending the local state and receiving the peer's (`STATE_SENT`,
+    /// `SS_IN_TRANSIENT_STATE`).
     pub(crate) fn waits_for_introduction(&self) -> bool {
         !matches!(
             self,
@@ -229,378 +204,313 @@ impl Order {
     }
 }
 
-/// What can happen to a resource.
+/// An input from the driver to [`Resource::handle`](crate::Resource::handle).
 #[derive(Debug)]
 pub enum Event {
-    /// The front asks.
+    /// An application has submitted a request.
     Submit {
-        /// Of which volume.
         volume: u16,
-        /// Name.
         request: FrontId,
-        /// What.
         op: FrontOp,
-        /// Bytes of a write.
+        /// The data of a write.
         payload: Option<Payload>,
     },
-    /// An operation at a disk has ended.
+    /// A disk operation has completed.
     IoDone {
-        /// Which.
         tag: Tag,
-        /// How.
         outcome: Result<(), IoFault>,
     },
-    /// An `Inspect` has ended.
+    /// An [`Action::Inspect`] has completed.
     Inspected {
-        /// Which.
         tag: Tag,
-        /// What was found.
         finding: Finding,
     },
-    /// A TCP connection stands.
+    /// A TCP connection was established.
     Opened {
-        /// Name.
         socket: SocketId,
-        /// We dialled.
+        /// This node initiated the connection.
         outgoing: bool,
     },
-    /// Dialling failed.
+    /// An [`Action::Dial`] has failed.
     DialFailed,
-    /// A packet has arrived whole.
+    /// A complete packet has arrived.
     Received {
-        /// Where.
         socket: SocketId,
-        /// Volume of its header.
+        /// The volume number from the packet header.
         volume: u16,
-        /// What.
         packet: Packet,
-        /// Bytes after the body, with their number.
+        /// The data that follows the packet's body, and its length in bytes.
         payload: Option<(Payload, u32)>,
     },
-    /// A packet has arrived whole whose bytes do not go with its digest ([`Integrity::received`]).
+    /// A packet has arrived whose data does not match its `data-integrity-alg` digest
+    /// ([`Integrity::received`]).
     Altered {
-        /// Where.
         socket: SocketId,
-        /// Volume of its header.
+        /// The volume number from the packet header.
         volume: u16,
-        /// What it was.
         packet: Packet,
-        /// Number of bytes after the body and its digest.
+        /// The length of the data, without the digest.
         bytes: u32,
     },
-    /// Something arrived that is no packet.
+    /// The received bytes could not be decoded as a packet.
     Malformed {
-        /// Where.
         socket: SocketId,
-        /// What was wrong.
+        /// The decoding error, for the log.
         why: String,
     },
-    /// A socket has ended.
+    /// A socket was closed by the peer or has failed.
     Closed {
-        /// Which.
         socket: SocketId,
     },
-    /// The shell has looked how large the disks of a volume are; it does so before it reports a packet that tells the
-    /// peer's size or begins a handshake, and before it gives the order to resize.
+    /// Reports the current sizes of a volume's disks. The driver sends this before a resize command, and
+    /// before a packet that carries the peer's size or starts a handshake.
     DiskMeasured {
-        /// Of which volume.
         volume: u16,
-        /// How large they are.
         sizes: DiskSizes,
     },
-    /// The administrator orders.
+    /// An administrator has issued a command.
     Admin {
-        /// To be named in the answer.
+        /// Returned in the [`Action::Reply`].
         ticket: Ticket,
-        /// What.
         order: Order,
     },
-    /// The cluster permits writes up to an instant; none: for ever.
+    /// The cluster has renewed the write lease.
     Permit {
-        /// No write completes to the front after it.
+        /// No application write completes after this time. `None` never expires.
         until: Option<Instant>,
     },
-    /// The cluster has fenced the peer: it is refused until the next `Connect`.
+    /// The cluster has fenced the peer. Its connections are refused until the next `Connect`.
     PeerFenced,
-    /// Resyncs that come before this one (`resync-after`) run, or no longer do.
+    /// A `resync-after` dependency has started or stopped blocking this volume's resync.
     ResyncWaits {
-        /// Of which volume.
         volume: u16,
-        /// It has to wait.
+        /// The resync must pause.
         waits: bool,
     },
-    /// What is to be sent on a socket waits for room; said again whenever some was taken, and when all was.
+    /// Reports that a socket's send queue is blocked. Sent again whenever the socket accepts some data, and
+    /// when the queue is empty.
     Sending {
-        /// Which.
         socket: SocketId,
-        /// Something is left.
+        /// Data is still queued.
         waits: bool,
     },
-    /// A handler has ended.
+    /// A handler program has exited.
     HandlerEnded {
-        /// Which.
         run: HandlerRun,
-        /// Its exit code.
+        /// The handler's exit status.
         status: u8,
     },
-    /// The deadline has come.
+    /// The time from [`Resource::deadline`](crate::Resource::deadline) has been reached.
     Timeout,
 }
 
-/// Digests in front of the bytes of packets (`data-integrity-alg`); see [`Packet::is_protected`].
+/// The `data-integrity-alg` digests that precede the data of packets; see [`Packet::is_protected`].
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Integrity {
-    /// Of those we send.
+    /// The digest for outgoing packets.
     pub sent: Option<Digest>,
-    /// Of those the peer sends.
+    /// The digest on incoming packets.
     pub received: Option<Digest>,
 }
 
-/// What the engine wants to know of bytes that it does not see.
+/// A computation on a buffer, which the driver performs because the engine has no access to data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Question {
-    /// Their digest, as a new payload. Of bytes that could not be read it is all zeroes, as upstream's.
+    /// Computes the digest into a new payload. For data that could not be read the digest is all zeroes, as
+    /// upstream's is.
     Digest(Digest),
-    /// Whether that is their digest.
+    /// Checks whether the data has the digest that the payload holds.
     HasDigest(Digest, Payload),
-    /// Whether all of them are zero.
+    /// Checks whether the data is all zeroes.
     IsZero,
 }
 
-/// The answer to a [`Question`].
+/// The result of an [`Inspection`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Finding {
-    /// To `Digest`: where it is, and its length.
+    /// The payload that holds the computed digest, and its length in bytes.
     Digest(Payload, u32),
-    /// To the others.
+    /// The result of a `HasDigest` or `IsZero` check.
     Is(bool),
 }
 
-/// What the operating system is told of sockets.
+/// The options that the driver applies to replication sockets.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct SocketOptions {
-    /// `sndbuf-size`: bytes, 0 for the system's choice.
+    /// `sndbuf-size`; 0 lets the kernel choose.
     pub send_buffer_bytes: u32,
-    /// `rcvbuf-size`: bytes, 0 for the system's choice.
+    /// `rcvbuf-size`; 0 lets the kernel choose.
     pub receive_buffer_bytes: u32,
-    /// `connect-int`: seconds that a dial may take.
+    /// The timeout of a connection attempt in seconds (`connect-int`).
     pub dial_s: u32,
 }
 
-/// Part of a payload.
+/// A byte range within a payload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Slice {
-    /// Of which bytes.
     pub payload: Payload,
-    /// First byte.
     pub offset: u32,
-    /// Number of bytes.
     pub len: u32,
 }
 
-/// A block of meta-data as the engine means it.
+/// A 4 KiB metadata block for the driver to encode and write.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MetaBlock {
-    /// The superblock.
     SuperBlock(SuperBlock),
-    /// One activity-log transaction.
     ActivityLog(Transaction),
-    /// One page of the bitmap.
     BitmapPage {
-        /// Its number.
+        /// The index of the page within the bitmap.
         page: u32,
-        /// Its bytes.
         bytes: Box<[u8; 4096]>,
     },
 }
 
-/// A step of a meta-data job. Steps happen strictly one after another: the order of durability is this list.
+/// A step of a metadata job. The driver completes each step before it starts the next.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MetaStep {
-    /// Everything that completed before on the data and the meta-data device becomes stable.
+    /// Makes all completed writes durable, on both the data and the metadata device.
     Flush,
-    /// These blocks are written, in any order.
+    /// Writes these blocks, in any order.
     Write(Vec<MetaBlock>),
-    /// From here on everything is written to these places.
+    /// Switches to this layout for all later metadata writes.
     Move(Layout),
 }
 
-/// How loud a message is.
+/// The severity of a log message.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Level {
-    /// For the curious.
     Info,
-    /// Something is not as it should be.
     Warning,
-    /// Something failed.
     Error,
 }
 
-/// What the engine wants done. Actions of one turn are executed in order.
+/// An operation for the driver to perform. The driver executes the actions of one event in order.
 #[derive(Debug)]
 pub enum Action {
-    /// Read into a new payload `Payload(tag)`.
+    /// Reads from the backing device into a new buffer with the handle `Payload(tag)`.
     Read {
-        /// Names the operation and the payload.
         tag: Tag,
-        /// Of which volume.
         volume: u16,
-        /// What.
         range: SectorRange,
     },
-    /// Write.
+    /// Writes to the backing device.
     Write {
-        /// Name.
         tag: Tag,
-        /// Of which volume.
         volume: u16,
-        /// Where.
         range: SectorRange,
-        /// The bytes, as many as the range has.
+        /// Has exactly the length of `range`.
         data: Slice,
-        /// Complete when stable.
+        /// Force unit access: complete only when the data is durable.
         fua: bool,
     },
-    /// Everything completed before on the data device becomes stable.
+    /// Makes all completed writes to the backing device durable.
     Flush {
-        /// Name.
         tag: Tag,
-        /// Of which volume.
         volume: u16,
     },
-    /// Zero.
+    /// Fills a range of the backing device with zeroes.
     WriteZeroes {
-        /// Name.
         tag: Tag,
-        /// Of which volume.
         volume: u16,
-        /// Where.
         range: SectorRange,
-        /// Space may be given back.
+        /// The device may deallocate the range.
         may_unmap: bool,
     },
-    /// Look at bytes; ends with [`Event::Inspected`].
+    /// Runs a computation on a buffer. Completes with [`Event::Inspected`].
     Inspect {
-        /// Name.
         tag: Tag,
-        /// Which bytes; none could be read.
+        /// `None` if the data could not be read.
         data: Option<Slice>,
-        /// What is to be found out.
         question: Question,
     },
-    /// A meta-data job.
+    /// Runs the steps of a metadata job in order. Completes with one [`Event::IoDone`].
     Meta {
-        /// Name.
         tag: Tag,
-        /// Of which volume.
         volume: u16,
-        /// In this order.
         steps: Vec<MetaStep>,
     },
-    /// Accept connections at our end from now on (until `StopListening`).
+    /// Accepts connections on `local` until [`Action::StopListening`].
     Listen {
-        /// Where.
         local: SocketAddr,
-        /// Only from this host.
+        /// Only connections from this host are accepted.
         peer: SocketAddr,
-        /// What accepted sockets are like.
         sockets: SocketOptions,
     },
-    /// No longer.
     StopListening,
-    /// Try to reach the peer once.
+    /// Makes one attempt to connect to the peer.
     Dial {
-        /// From this address (any port).
+        /// The source address; its port is ignored.
         local: SocketAddr,
-        /// To this one.
         peer: SocketAddr,
-        /// What the socket is like.
         sockets: SocketOptions,
     },
-    /// Send a packet after all earlier ones of this socket.
+    /// Queues a packet on a socket, behind all earlier packets.
     Send {
-        /// Where.
         socket: SocketId,
-        /// Volume of the header.
+        /// The volume number for the packet header.
         volume: u16,
-        /// What.
         packet: Packet,
-        /// Bytes after the body.
+        /// The data that follows the packet's body.
         data: Option<Slice>,
     },
-    /// Both sockets speak like this from the next packet on.
+    /// Sets the protocol version and features that both sockets use from the next packet on.
     Agree {
-        /// Protocol and features.
         agreed: Agreed,
     },
-    /// Packets sent, and packets received, carry digests like this from the next one on.
+    /// Sets the data integrity digests, from the next packet on.
     Integrity(Integrity),
-    /// Close a socket, after what is still to be sent if `drain`.
     Close {
-        /// Which.
         socket: SocketId,
-        /// Send what is queued before.
+        /// Send the queued data before closing.
         drain: bool,
     },
-    /// Answer the front. The payload is a read's bytes.
+    /// Completes an application request.
     Complete {
-        /// Of which volume.
         volume: u16,
-        /// Which.
         request: FrontId,
-        /// How.
+        /// A successful read carries its data.
         outcome: Result<Option<Slice>, FrontFault>,
     },
-    /// Makes a new payload of so many bytes: the slices one after another, zeroes behind them.
+    /// Creates a buffer of `len` bytes by concatenating `slices` and padding with zeroes.
     Gather {
-        /// Its name, made of a tag as that of a read.
+        /// The new buffer's handle, derived from a tag like that of a read.
         payload: Payload,
-        /// Bytes.
         len: u32,
-        /// At most `len` bytes together.
+        /// At most `len` bytes in total.
         slices: Vec<Slice>,
     },
-    /// The engine will not name these bytes again.
+    /// Frees a buffer. The engine will not use the handle again.
     Release {
-        /// Which.
         payload: Payload,
     },
-    /// Answer the administrator.
+    /// Replies to an administrative command.
     Answer {
-        /// Whom.
         ticket: Ticket,
-        /// What: lines to warn with, or a refusal.
+        /// Warnings for the user on success, or the reason for the refusal.
         outcome: Result<Vec<String>, Refusal>,
     },
-    /// The disk of a volume has failed or was detached; the shell closes it once its operations have ended.
+    /// A volume's disk has failed or was detached. The driver closes it once its pending operations have
+    /// completed.
     DropDisk {
-        /// Of which volume.
         volume: u16,
     },
-    /// The size of the device is known now or has changed.
+    /// The device size has become known or has changed.
     Resized {
-        /// Of which volume.
         volume: u16,
-        /// Sectors.
         sectors: u64,
     },
-    /// Whether others of this server have to wait with their resyncs may depend on this.
+    /// Reports a change that may pause or resume the devices that depend on this one through `resync-after`.
     Stands {
-        /// Number of the device.
         minor: u32,
-        /// How.
         standing: Standing,
     },
-    /// Run one of the administrator's programs; it ends with [`Event::HandlerEnded`].
+    /// Runs a handler program. Completes with [`Event::HandlerExited`].
     RunHandler(HandlerCall),
-    /// For the log.
     Log {
-        /// How loud.
         level: Level,
-        /// What.
         text: String,
     },
 }
 
-/// Where a turn's actions go.
+/// The list to which the engine appends its actions.
 pub type Actions = Vec<Action>;

@@ -1,7 +1,8 @@
-//! Who has lost the peer and goes on must see to it that the peer does not: policies, the handler `fence-peer`, and what
-//! its exit code means.
+//! Fencing: a node that continues without its peer must keep the peer from becoming Primary. This module
+//! applies the `fencing` policy, runs the `fence-peer` handler and interprets its exit status.
 //!
-//! Upstream: `conn_try_outdate_peer`, `highest_fencing_policy`, `drbd_set_role` (drbd_nl.c), `enum drbd_peer_state`.
+//! Upstream: `conn_try_outdate_peer`, `highest_fencing_policy`, `drbd_set_role` (drbd_nl.c), `enum
+//! drbd_peer_state`.
 
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 
@@ -12,60 +13,61 @@ use crate::resource::Resource;
 use crate::roles::Promotion;
 use crate::state::{State, code, refused};
 
-/// `fencing dont-care`.
+/// The policy `fencing dont-care` (`FP_DONT_CARE`).
 pub const DONT_CARE: u32 = 0;
 
-/// `fencing resource-and-stonith`.
+/// The policy `fencing resource-and-stonith` (`FP_STONITH`).
 pub const STONITH: u32 = 2;
 
-/// Exit codes of `fence-peer`.
+/// The exit statuses of the `fence-peer` handler.
 mod peer_state {
-    /// The peer is inconsistent or worse.
+    /// The peer's disk is Inconsistent or worse.
     pub const INCONSISTENT: u8 = 3;
-    /// It is outdated.
+    /// The peer's disk is now Outdated.
     pub const OUTDATED: u8 = 4;
-    /// It cannot be reached.
+    /// The peer is unreachable.
     pub const DOWN: u8 = 5;
-    /// It is primary.
+    /// The peer is Primary and cannot be outdated.
     pub const PRIMARY: u8 = 6;
-    /// It was switched off.
+    /// The peer was powered off (STONITH).
     pub const FENCING: u8 = 7;
 }
 
-/// What waits for `fence-peer`.
+/// The reason why `fence-peer` was started.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum FenceFor {
-    /// A primary that has lost the peer.
+    /// A Primary has lost its connection.
     Loss,
-    /// A promotion.
+    /// This promotion needs the peer to be outdated.
     Promotion(Promotion),
 }
 
-/// How a promotion may use what became of `fence-peer`.
+/// The result of `fence-peer`, as input to a promotion.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Fenced {
-    /// It was not called.
+    /// The handler has not been run.
     Unasked,
-    /// The peer is outdated, or needs not be.
+    /// The peer's disk is Outdated or worse.
     Yes,
-    /// It is not.
+    /// The handler ran, but the peer may still have current data.
     No,
 }
 
 impl Device {
-    /// The policy of its disk section; without a disk nothing is fenced.
+    /// Returns the disk's `fencing` policy, or `dont-care` without a disk.
     pub(crate) fn fencing(&self) -> u32 {
         self.disk.as_ref().map_or(DONT_CARE, |disk| disk.options.fencing)
     }
 }
 
 impl Resource {
-    /// Whether a volume is to stand still as long as its peer could write (`fencing resource-and-stonith`).
+    /// Whether any volume has `fencing resource-and-stonith`, and so suspends I/O while a lost peer could
+    /// still write.
     pub fn waits_for_fencing(&self) -> bool {
         self.devices.values().any(|device| device.fencing() == STONITH)
     }
 
-    /// The strictest policy of those volumes whose data are worth it.
+    /// Returns the strictest policy among the volumes whose disk is Consistent or better.
     fn highest_fencing(&self) -> Option<u32> {
         let worth = self.devices.values().filter(|d| d.disk.is_some() && d.state.disk >= D::Consistent);
         worth.map(Device::fencing).max()
@@ -75,7 +77,8 @@ impl Resource {
         self.devices.values().all(|d| d.state.pdsk <= D::Outdated)
     }
 
-    /// A primary has lost the peer (`conn_disconnect`).
+    /// Runs `fence-peer` if this node is Primary and the lost peer's disk state is unknown
+    /// (`conn_disconnect`).
     pub(crate) fn fence_lost_peer(&mut self) {
         let unknown = self.devices.values().any(|d| d.state.pdsk >= D::DUnknown);
         if self.role() != Role::Primary || !unknown {
@@ -99,7 +102,7 @@ impl Resource {
         }
     }
 
-    /// A promotion needs the peer outdated: whether the answer waits for that.
+    /// Runs `fence-peer` for a promotion. Returns true if the promotion now waits for the handler.
     pub(crate) fn fence_for_promotion(&mut self, promotion: Promotion) -> bool {
         if self.promoting {
             return false;
@@ -119,7 +122,7 @@ impl Resource {
         }
     }
 
-    /// `fence-peer` has ended.
+    /// Handles the exit of `fence-peer`, and continues a promotion that waited for it.
     pub(crate) fn fence_ended(&mut self, status: u8, met: u64, purpose: FenceFor) {
         let is_fenced = self.take_fence_status(status, met);
         if let FenceFor::Promotion(promotion) = purpose {
@@ -128,7 +131,8 @@ impl Resource {
         }
     }
 
-    /// What the exit code says of the peer, unless it came back meanwhile; whether the peer is outdated now.
+    /// Applies the exit status of `fence-peer`, unless the peer has reconnected since. Returns whether the
+    /// peer is now outdated.
     fn take_fence_status(&mut self, status: u8, met: u64) -> bool {
         let is_stonith = self.highest_fencing() == Some(STONITH);
         let is_current = self.devices.values().any(|d| d.state.disk == D::UpToDate);
@@ -153,7 +157,7 @@ impl Resource {
                 }
                 ("peer was stonithed", outdate)
             }
-            // A handler may end without a verdict because the peer is back.
+            // A handler may exit without a verdict because the peer has reconnected.
             _ if self.link.met != met => {
                 self.turn.info("Ignoring fence-peer exit code");
                 return false;
@@ -173,7 +177,7 @@ impl Resource {
         self.is_peer_outdated()
     }
 
-    /// All volumes change, or none.
+    /// Applies `change` to all volumes, or to none if it is invalid for any of them.
     fn change_while_alone(&mut self, change: fn(State) -> State) {
         let primaries = self.primaries();
         let wanted: Vec<_> =
@@ -188,7 +192,7 @@ impl Resource {
         }
     }
 
-    /// The source of a resync has ended it: with all volumes equal, what kept the peer back is taken away.
+    /// Runs `unfence-peer` on the sync source after a resync, once all volumes are UpToDate on both nodes.
     pub(crate) fn unfence_if_equal(&mut self, volume: u16) {
         let fenced = self.devices.get(&volume).is_some_and(|d| d.fencing() != DONT_CARE);
         let equal = self.devices.values().all(|d| d.state.disk == D::UpToDate && d.state.pdsk == D::UpToDate);
@@ -197,11 +201,13 @@ impl Resource {
         }
     }
 
-    /// `outdate`: our data are no longer to be relied upon. In a connection they are as good as the peer's.
+    /// Handles the `outdate` command. It has no effect while Connected, because the data is as current as the
+    /// peer's.
     pub(crate) fn outdate(&mut self, ticket: Ticket, volume: u16) {
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
         if os.disk == D::Inconsistent {
-            // Upstream refuses only without a connection: in one, what is half a copy would be current from here on.
+            // Upstream refuses this only while disconnected. While connected, the Inconsistent disk would
+            // become UpToDate.
             return self.answer(ticket, Err(refused(code::LOWER_THAN_OUTDATED)));
         }
         let ns = State::sanitized(State { disk: D::Outdated, ..os });

@@ -1,72 +1,73 @@
-//! Generation identifiers, and what two sets of them say about who has newer data.
+//! Data generation UUIDs, and the comparison that decides which node has the newer data.
 //!
-//! Upstream: `drbd_uuid_compare` (drbd_receiver.c), `drbd_uuid_*` (drbd_main.c). The lowest bit of the current
-//! identifier only marks a primary and does not count in comparisons.
+//! The lowest bit of a UUID records the Primary role and is ignored in comparisons.
+//!
+//! Upstream: `drbd_uuid_compare` (drbd_receiver.c), `drbd_uuid_*` (drbd_main.c).
 
 use drbd_format::names::Role;
 use drbd_format::wire::{Features, UuidFlags, Uuids};
 
-/// `UUID_JUST_CREATED`.
+/// The current UUID of freshly created metadata (`UUID_JUST_CREATED`).
 pub const JUST_CREATED: u64 = 4;
 
-/// Added to the bitmap identifier when a resync starts (`UUID_NEW_BM_OFFSET`).
+/// Added to the bitmap UUID when a resync starts (`UUID_NEW_BM_OFFSET`).
 pub const NEW_BITMAP_OFFSET: u64 = 0x0001_0000_0000_0000;
 
-/// Our four identifiers: current, bitmap, and two of history.
+/// A disk's four generation UUIDs: current, bitmap, and two history entries.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Generations(pub [u64; 4]);
 
-/// Positions in the array.
+/// Indexes into [`Generations`].
 const CURRENT: usize = 0;
 const BITMAP: usize = 1;
 const HISTORY: [usize; 2] = [2, 3];
 
-/// What comes before the random identifier of a resync whose source had no bitmap identifier, so that its histories tell
-/// that the bitmap counts from a resync.
+/// Returns a synthetic predecessor for the random sync UUID of a source that had no bitmap UUID. With it in
+/// the history, [`Generations::counts_from_resync`] recognizes the sync UUID.
 fn ancestor(sync_uuid: u64) -> u64 {
     (sync_uuid & !1).wrapping_sub(NEW_BITMAP_OFFSET)
 }
 
 impl Generations {
-    /// The current identifier.
     pub fn current(&self) -> u64 {
         self.0[CURRENT]
     }
 
-    /// The identifier the bitmap counts from, 0 if none.
+    /// Returns the UUID of the generation that the bitmap tracks changes against, or 0.
     pub fn bitmap(&self) -> u64 {
         self.0[BITMAP]
     }
 
-    /// Sets the current identifier; the lowest bit tells whether we are primary.
+    /// Sets the current UUID, with the lowest bit set if `role` is Primary.
     pub fn set_current(&mut self, value: u64, role: Role) {
         self.0[CURRENT] = (value & !1) | u64::from(role == Role::Primary);
     }
 
-    /// A new generation begins here: the former current one becomes the bitmap's.
+    /// Starts a new generation. The previous current UUID becomes the bitmap UUID.
     pub fn rotate(&mut self, random: u64, role: Role) {
         self.0[BITMAP] = self.0[CURRENT];
         self.set_current(random, role);
     }
 
-    /// Whether the bitmap counts from the beginning of a resync that we are, or were, the source of: its target may have
-    /// finished without our knowledge, and have our current identifier since.
+    /// Whether the bitmap UUID is the sync UUID of a resync from this node. The target may have finished that
+    /// resync unnoticed and adopted this node's current UUID.
     pub fn counts_from_resync(&self) -> bool {
         let (bitmap, history) = (self.0[BITMAP] & !1, self.0[HISTORY[0]] & !1);
         bitmap != 0 && (history == JUST_CREATED || history.wrapping_add(NEW_BITMAP_OFFSET) & !1 == bitmap)
     }
 
-    /// Whether who goes on alone must begin a generation: not if it did already, and has not met its peer since.
+    /// Whether a node that continues without its peer must start a new generation. It need not if it has
+    /// already done so since the last resync.
     pub fn needs_another(&self) -> bool {
         self.0[BITMAP] == 0 || self.counts_from_resync()
     }
 
-    /// The source of a resync goes on alone: a new generation begins, but the bitmap still counts from that resync. The
-    /// former current identifier becomes history, so that a target that has it is known to be older.
-    /// (Upstream keeps the current identifier, and does not notice if the finished target goes on, too.)
+    /// Starts a new generation on a sync source that has lost its target. The bitmap UUID stays, and the
+    /// previous current UUID moves to the history, so that a target that adopted it is recognized as older.
+    /// (Upstream keeps the current UUID, and misses the split brain if a finished target also continues.)
     ///
-    /// `target` is what the target had when it was met last, 0 if nobody knows: that stays in the history, or a target that
-    /// never began would be taken for the other side of a split brain.
+    /// `target` is the target's last known current UUID, or 0. It stays in the history; otherwise a target
+    /// that never started the resync would look like one side of a split brain.
     pub fn leave_target(&mut self, random: u64, role: Role, target: u64) {
         if target == 0 || self.0[3] & !1 != target & !1 {
             self.0[3] = self.0[2];
@@ -75,7 +76,7 @@ impl Generations {
         self.set_current(random, role);
     }
 
-    /// The bitmap is empty again: its identifier becomes history.
+    /// Moves the bitmap UUID into the history.
     pub fn bitmap_done(&mut self) {
         if self.0[BITMAP] != 0 {
             self.0[3] = self.0[2];
@@ -84,8 +85,9 @@ impl Generations {
         }
     }
 
-    /// As a sync source, the identifier of this resync (`drbd_gen_and_send_sync_uuid`): also the new bitmap identifier. The
-    /// target's current one stays in the history if it is there.
+    /// Generates the sync UUID for a resync from this node, and makes it the bitmap UUID
+    /// (`drbd_gen_and_send_sync_uuid`). If the target's current UUID is among the older UUIDs, it stays in
+    /// the history.
     pub fn begin_sync(&mut self, random: u64, target: u64) -> u64 {
         let is_targets = |&v: &u64| v & !1 == target & !1 && v & !1 > JUST_CREATED;
         let known = self.0[BITMAP..].iter().copied().find(is_targets);
@@ -104,9 +106,10 @@ impl Generations {
         uuid
     }
 
-    /// As a sync target that has reached the source (`peer` as it was told): its identifiers are ours.
+    /// Adopts the source's UUIDs on a sync target that has finished its resync.
     pub fn adopt(&mut self, peer: &Uuids, role: Role) {
-        // Our own current one, the sync identifier, ends up in the history before the peer's former ones.
+        // The sync UUID, which is the current one so far, enters the history ahead of the source's older
+        // UUIDs.
         let sync_uuid = self.0[CURRENT];
         let bitmap = if peer.bitmap == 0 { ancestor(sync_uuid) } else { peer.bitmap };
         self.0 = [sync_uuid, bitmap, peer.history[0], peer.history[1]];
@@ -117,30 +120,32 @@ impl Generations {
     }
 }
 
-/// Who must sync from whom.
+/// The result of comparing both nodes' UUIDs: the direction and extent of the resync.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verdict {
-    /// Nothing to do.
+    /// No resync is needed.
     InSync,
-    /// We send what the bitmaps say.
+    /// This node is the source of a bitmap-based resync.
     Source,
-    /// We send everything.
+    /// This node is the source of a full resync.
     SourceFull,
-    /// We receive what the bitmaps say.
+    /// This node is the target of a bitmap-based resync.
     Target,
-    /// We receive everything.
+    /// This node is the target of a full resync.
     TargetFull,
-    /// Both changed since they parted; automatic recovery may be tried.
+    /// Both nodes have changed their data since they were last connected. The `after-sb` policies may resolve
+    /// this.
     SplitBrain,
-    /// As before, but the common ancestor is only in the histories: nothing is solved automatically.
+    /// A split brain whose common ancestor appears only in the histories. The policies apply only with
+    /// `always-asbp`.
     SplitBrainDistant,
-    /// The two have nothing in common.
+    /// The two disks share no UUID.
     Unrelated,
-    /// The rule that would decide needs a newer peer.
+    /// The rule that would decide requires a newer protocol version or feature.
     NeedsNewerPeer {
-        /// Its version of the protocol.
+        /// The minimum protocol version.
         protocol: u32,
-        /// Its features; 0: any.
+        /// The required feature flags, or 0.
         features: u32,
     },
 }
@@ -148,25 +153,23 @@ pub enum Verdict {
 const NEEDS_91: Verdict = Verdict::NeedsNewerPeer { protocol: 91, features: 0 };
 const NEEDS_WRITE_SAME: Verdict = Verdict::NeedsNewerPeer { protocol: 101, features: Features::WSAME };
 
-/// Facts beside the identifiers.
+/// The inputs to the UUID comparison other than the UUIDs.
 #[derive(Clone, Copy, Debug)]
 pub struct Circumstances {
-    /// Agreed protocol.
+    /// The negotiated protocol version.
     pub protocol: u32,
-    /// Agreed features.
+    /// The negotiated feature flags.
     pub features: u32,
-    /// Our role.
     pub role: Role,
-    /// The peer's role.
     pub peer_role: Role,
-    /// We were primary when we crashed.
+    /// This node crashed while it was Primary.
     pub crashed_primary: bool,
-    /// We resolve conflicts (the side whose meta socket was accepted).
+    /// This node breaks ties, because it accepted the meta socket (`RESOLVE_CONFLICTS`).
     pub resolves_conflicts: bool,
 }
 
-/// Compares our identifiers with the peer's; corrects both for a resync whose last message was lost. Returns the rule's
-/// number for the log beside the verdict.
+/// Compares the local UUIDs with the peer's. Returns the verdict and, for the log, the number of upstream's
+/// matching rule. Corrects either set if a resync's start or end was not recorded on both nodes.
 pub fn compare(own: &mut Generations, peer: &mut Uuids, facts: Circumstances) -> (Verdict, u32) {
     let id = |v: u64| v & !1;
     let (self_current, peer_current) = (id(own.0[CURRENT]), id(peer.current));
@@ -235,26 +238,28 @@ pub fn compare(own: &mut Generations, peer: &mut Uuids, facts: Circumstances) ->
     (Verdict::Unrelated, 100)
 }
 
-/// Whether an identifier of ours and one of the peer's come from the same generation. Resyncs that began move the bitmap's
-/// identifier on by [`NEW_BITMAP_OFFSET`] and push what was common out of the histories; the lower 48 bits stay. Their
-/// targets have such an identifier as their current one, which a source that crashed may not remember.
-/// (Upstream looks at equal histories only, and calls such a pair unrelated: then not even an administrator can solve it.)
+/// Whether a local UUID and one of the peer's descend from the same generation.
+///
+/// Each resync attempt adds [`NEW_BITMAP_OFFSET`] to the bitmap UUID and can push the common UUID out of the
+/// histories, but the low 48 bits stay. A target has such a UUID as its current one, and a source that
+/// crashed may have lost it. (Upstream checks only for equal history entries and reports unrelated data,
+/// which even an administrator cannot resolve.)
 fn share_a_lineage(own: &Generations, peer: &Uuids) -> bool {
     let lineage = |v: u64| v & (NEW_BITMAP_OFFSET - 1) & !1;
     let theirs = [peer.current, peer.bitmap, peer.history[0], peer.history[1]].map(lineage);
     own.0.iter().map(|&v| lineage(v)).any(|l| l > JUST_CREATED && theirs.contains(&l))
 }
 
-/// Both are of the same generation.
+/// Decides the case in which both current UUIDs are equal.
 fn compare_equal(own: &mut Generations, peer: &mut Uuids, facts: Circumstances) -> (Verdict, u32) {
     let id = |v: u64| v & !1;
     if peer.bitmap == 0 && own.0[BITMAP] != 0 {
         if facts.protocol < 91 {
             return (NEEDS_91, 34);
         }
-        // We were source, and the message that the resync had finished did not reach us. What was written since is in the
-        // bitmap only: its identifier stays until the next resync begins. (Upstream drops it here, and takes the two for
-        // equal if that resync does not come about.)
+        // This node was the source and missed the end of the resync. Only the bitmap records what was written
+        // since, so its UUID stays until the next resync starts. (Upstream drops it here, and considers the
+        // disks in sync if that resync never happens.)
         let missed = id(own.0[BITMAP]) == id(peer.history[0]) && id(own.0[2]) == id(peer.history[1]);
         return (Verdict::Source, if missed { 34 } else { 36 });
     }
@@ -306,13 +311,14 @@ mod tests {
         Uuids { current, bitmap, history: [h0, h1], dirty_bits: 0, flags: UuidFlags(0) }
     }
 
-    /// Both sides' verdicts.
+    /// Returns the verdicts that the two nodes reach.
     fn meet(a: Generations, b: Generations) -> (Verdict, Verdict) {
         let (mut own_a, mut own_b) = (a, b);
         (compare(&mut own_a, &mut told(b), FACTS).0, compare(&mut own_b, &mut told(a), FACTS).0)
     }
 
-    /// The source once its resync has begun, and the target then and when it has finished.
+    /// Returns the UUIDs of the source after the resync has started, of the target at that time, and of the
+    /// target at the end.
     fn resync(before: Generations, target: Generations) -> (Generations, Generations, Generations) {
         let mut source = before;
         let uuid = source.begin_sync(0xaaaa_0000_0000_0000, target.current());
@@ -324,7 +330,8 @@ mod tests {
         (source, begun, finished)
     }
 
-    /// A source without bitmap identifier, one that had gone on alone, and one whose peer is new.
+    /// Pairs of source and target: a source without a bitmap UUID, one that wrote while disconnected, and one
+    /// with a new peer.
     fn beginnings() -> [(Generations, Generations); 3] {
         let (own, common, old) = (0x1111_0000_0000_0000, 0x2222_0000_0000_0000, 0x3333_0000_0000_0000);
         [
@@ -376,13 +383,14 @@ mod tests {
         let loser = Generations([0x4444_0000_0000_5550, common, old, JUST_CREATED]);
         assert_eq!(meet(winner, loser), (Verdict::SplitBrain, Verdict::SplitBrain));
         for round in 1..4_u64 {
-            // The loser gives up, but leaves before it hears of the resync; the winner goes on alone.
+            // The split-brain victim discards its data but disconnects before the resync starts. The survivor
+            // continues alone.
             winner.begin_sync(0, loser.current());
             winner.leave_target(round << 56 | 0x6666_0000_0000, Role::Primary, loser.current());
             let distant = (Verdict::SplitBrainDistant, Verdict::SplitBrainDistant);
             assert_eq!(meet(winner, loser), distant, "after {round}: {winner:x?}");
         }
-        // A source that crashed has forgotten that its resync began.
+        // A source that crashed has no record of the resync's start.
         let source = Generations([0x1111_0000_0000_4440, common, old, JUST_CREATED]);
         let (_, begun, _) = resync(source, Generations([0x5555_0000_0000_0000, 0, old, 0]));
         assert_eq!(meet(source, begun).0, Verdict::SplitBrainDistant, "one is inconsistent: a full sync");

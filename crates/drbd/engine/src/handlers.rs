@@ -1,8 +1,9 @@
-//! Programs of the administrator that are run when something happens, and what waits for their exit codes.
+//! Runs the programs of the `handlers` section, and continues the work that depends on their exit status.
 //!
-//! Upstream: `drbd_khelper`, `conn_khelper` (drbd_nl.c): the kernel runs `drbdadm NAME minor-N` or `drbdadm NAME RESOURCE`,
-//! which looks the program up in its configuration. A program may run for minutes: nothing here waits for one, what depends
-//! on its word goes on when that comes.
+//! A handler may run for minutes, so the engine never blocks on one.
+//!
+//! Upstream: `drbd_khelper`, `conn_khelper` (drbd_nl.c). The kernel runs `drbdadm NAME minor-N` or `drbdadm
+//! NAME RESOURCE`, and drbdadm looks the program up in its configuration.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,43 +13,44 @@ use crate::event::{Action, Level};
 use crate::fencing::FenceFor;
 use crate::resource::Resource;
 
-/// Programs under way at most. A peer that comes and goes starts new ones each time, while an old one may hang.
+/// The maximum number of running handlers. A flapping peer starts new ones each time, while old ones may
+/// hang.
 const RUNS_MAX: usize = 32;
 
-/// The kernel's default `usermode_helper`; it is in its messages.
+/// The kernel's default `usermode_helper`. Used only to reproduce its log messages.
 const HELPER: &str = "/sbin/drbdadm";
 
-/// The `handlers` section's names.
+/// The events for which the `handlers` section can name a program.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Handler {
-    /// A primary has no current data within reach any more.
+    /// A Primary has lost access to UpToDate data.
     PriOnInconDegr,
-    /// A primary must become the target of a resync.
+    /// A Primary would have to become a sync target.
     PriLost,
-    /// A primary has lost a split brain.
+    /// A Primary was chosen as the victim of a split brain.
     PriLostAfterSb,
-    /// The peer is lost: it must be kept from becoming primary.
+    /// The peer is lost and must be kept from becoming Primary.
     FencePeer,
-    /// The peer is equal again.
+    /// The peer is in sync again, so its fencing can be lifted.
     UnfencePeer,
     /// The backing device has failed.
     LocalIoError,
-    /// A resync to this node will begin; not 0: it may not, and the connection is dropped.
+    /// Runs before this node becomes a sync target. A non-zero exit status drops the connection.
     BeforeResyncTarget,
-    /// A resync to this node has ended.
+    /// A resync to this node has finished.
     AfterResyncTarget,
-    /// A resync from this node will begin; neither 0 nor 3: it may not, and the connection is dropped.
+    /// Runs before this node becomes a sync source. An exit status other than 0 or 3 drops the connection.
     BeforeResyncSource,
-    /// Both have written alone; it is not yet known whether a policy solves that.
+    /// A split brain was detected. Runs before the recovery policies are tried.
     InitialSplitBrain,
-    /// Both have written alone, and no policy solves it.
+    /// A split brain was detected and remains unresolved.
     SplitBrain,
     /// An online verify has found differences.
     OutOfSync,
 }
 
 impl Handler {
-    /// As in the configuration and on drbdadm's command line.
+    /// Returns the name used in the configuration and on drbdadm's command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::PriOnInconDegr => "pri-on-incon-degr",
@@ -67,16 +69,16 @@ impl Handler {
     }
 }
 
-/// One run of a program, until its end is reported.
+/// Identifies one execution of a handler until the driver reports its exit.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct HandlerRun(pub u64);
 
-/// What a handler is about.
+/// The object that a handler is run for.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Subject {
-    /// A device, by its number.
+    /// The device with this minor number.
     Minor(u32),
-    /// The resource of this name.
+    /// The resource with this name.
     Resource(String),
 }
 
@@ -89,31 +91,29 @@ impl fmt::Display for Subject {
     }
 }
 
-/// Order to run a program.
+/// A request to the driver to run a handler.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct HandlerCall {
-    /// To be named when it has ended.
+    /// The identifier to report when the handler exits.
     pub run: HandlerRun,
-    /// Which.
     pub handler: Handler,
-    /// About what.
     pub subject: Subject,
-    /// The peer's address, if one is configured: `DRBD_PEER_AF` and `DRBD_PEER_ADDRESS`.
+    /// The peer's address if one is configured, for `DRBD_PEER_AF` and `DRBD_PEER_ADDRESS`.
     pub peer: Option<IpAddr>,
 }
 
-/// What goes on when a program has ended.
+/// The work that continues when a handler exits.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum After {
-    /// Nothing waits for it.
+    /// Nothing depends on the handler.
     Nothing,
-    /// The resync of a volume, if it still stands where it stood.
+    /// Start the volume's resync, unless its connection state has changed since.
     Resync { volume: u16 },
-    /// What the peer is worth now; `met` counts its visits.
+    /// Apply the result of `fence-peer`. `connect_count` detects whether the peer has reconnected since.
     Fence { met: u64, purpose: FenceFor },
 }
 
-/// A program that runs.
+/// A handler that has not exited yet.
 #[derive(Debug)]
 struct Running {
     handler: Handler,
@@ -121,7 +121,7 @@ struct Running {
     after: After,
 }
 
-/// Programs that run.
+/// The running handlers of a resource.
 #[derive(Debug, Default)]
 pub(crate) struct Handlers {
     made: u64,
@@ -129,12 +129,13 @@ pub(crate) struct Handlers {
 }
 
 impl Resource {
-    /// Has a program run for a volume; nothing waits for it.
+    /// Starts a handler for a volume and ignores its result.
     pub(crate) fn call_handler(&mut self, handler: Handler, volume: u16) {
         self.call_handler_then(handler, Some(volume), After::Nothing);
     }
 
-    /// Has a program run for a volume, or for the resource, and goes on when it has ended. None: too many run already.
+    /// Starts a handler for a volume, or for the resource if `volume` is `None`, and runs `after` when it
+    /// exits. Returns `None` if too many handlers are running.
     pub(crate) fn call_handler_then(
         &mut self,
         handler: Handler,
@@ -149,7 +150,7 @@ impl Resource {
             let name = handler.name();
             self.turn.log(
                 Level::Error,
-                format_args!("{name} is not called for {subject}: {RUNS_MAX} handlers have not ended"),
+                format_args!("{name} is not called for {subject}: {RUNS_MAX} handlers are still running"),
             );
             return None;
         }
@@ -163,7 +164,7 @@ impl Resource {
         Some(run)
     }
 
-    /// A program has ended.
+    /// Logs a handler's exit and continues the work that waited for it.
     pub(crate) fn handler_ended(&mut self, run: HandlerRun, status: u8) {
         let Some(Running { handler, subject, after }) = self.handlers.runs.remove(&run) else { return };
         let level = if status == 0 { Level::Info } else { Level::Warning };

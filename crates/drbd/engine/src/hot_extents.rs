@@ -1,8 +1,10 @@
-//! The activity log in memory: which 4 MiB extents may differ between the disks if this node crashes.
+//! The in-memory activity log: the 4 MiB extents that may differ between the disks if this node crashes.
 //!
-//! An extent is hot while it has a slot. Writes hold a reference until both disks have them stable; only extents without
-//! references give up their slot, and only by a transaction that is stable before the new extent's first write.
-//! Upstream: `lru_cache`, `drbd_actlog.c`.
+//! An extent is active ("hot") while it has a slot. A write references its extents until it is durable on
+//! both disks. Only unreferenced extents are evicted, and the transaction that activates an extent is durable
+//! before the first write to it.
+//!
+//! Upstream: `lru_cache`, drbd_actlog.c.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,39 +17,42 @@ use crate::time::Instant;
 struct Slot {
     extent: u32,
     references: u32,
-    /// Its place in `idle`: when the last reference went.
+    /// The slot's key in `idle`: the logical time at which its last reference was released.
     idle_since: u64,
 }
 
-/// An extent that nothing has touched for so long is cold: after a crash it would only be synced in vain.
+/// An extent that has been idle this long is dropped from the log, so that it is not needlessly resynced
+/// after a crash.
 const COLD_AFTER: Duration = Duration::from_secs(5);
 
-/// Cooling costs a transaction; so often at most.
+/// The minimum interval between two transactions that only drop idle extents.
 const COOLING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A change of slots that is being written.
+/// The transaction that is being written, and the waiters that it admits.
 #[derive(Debug)]
 struct Planned<T> {
     updates: Vec<(u16, u32)>,
     admitted: Vec<T>,
 }
 
-/// What must be written before more extents are hot.
+/// An activity log transaction that the caller must write.
 #[derive(Debug, PartialEq)]
 pub struct Plan {
-    /// The transaction.
     pub transaction: Transaction,
-    /// Extents that lose their slot: their bits must be stable before the transaction is.
+    /// The extents that lose their slot. Their bitmap bits must be durable before the transaction is written.
     pub evicted: Vec<u32>,
 }
 
-/// The hot extents, and who waits for one to become hot.
+/// An LRU set of active extents, with a queue of waiters of type `T` whose extents are not active yet.
+///
+/// At most one transaction is in flight: the caller gets it from `plan`, writes it, and then calls
+/// `committed`.
 #[derive(Debug)]
 pub struct HotExtents<T> {
     slots: Vec<Slot>,
     by_extent: BTreeMap<u32, u16>,
     free: Vec<u16>,
-    /// Idle slots in the order they became idle, and when.
+    /// The unreferenced slots, least recently used first, each with the time at which it became idle.
     idle: BTreeMap<u64, (u16, Instant)>,
     clock: u64,
     cooled_at: Instant,
@@ -58,7 +63,8 @@ pub struct HotExtents<T> {
 }
 
 impl<T> HotExtents<T> {
-    /// No extent is hot. `slots` is `al-extents`, `next_number` that of the next transaction.
+    /// Creates an empty log with `slots` slots (`al-extents`). `next_number` is the number of the next
+    /// transaction.
     pub fn new(slots: u16, next_number: u32) -> Self {
         Self {
             slots: vec![Slot { extent: EXTENT_FREE, references: 0, idle_since: 0 }; usize::from(slots)],
@@ -92,7 +98,8 @@ impl<T> HotExtents<T> {
         transaction
     }
 
-    /// Transactions without updates that fill a ring of `blocks`, so that nothing older in it counts.
+    /// Returns `blocks` transactions without updates, enough to overwrite every older transaction in the
+    /// on-disk ring.
     pub fn fresh_ring(&mut self, blocks: u32) -> Vec<Transaction> {
         (0..blocks).map(|_| self.transaction(Vec::new())).collect()
     }
@@ -105,7 +112,8 @@ impl<T> HotExtents<T> {
         slot.references += 1;
     }
 
-    /// References the extents if all are hot; otherwise `who` waits until `committed` returns it.
+    /// References `extents` and returns `waiter` if all are active. Otherwise queues `waiter` until
+    /// `committed` returns it.
     pub fn take(&mut self, extents: &[u32], who: T) -> Option<T> {
         let all_hot = extents.iter().all(|e| self.by_extent.contains_key(e));
         if all_hot && self.waiting.is_empty() && !self.being_written(extents) {
@@ -118,12 +126,12 @@ impl<T> HotExtents<T> {
         None
     }
 
-    /// Whether no extent is hot.
+    /// Whether no extent is active.
     pub fn is_empty(&self) -> bool {
         self.by_extent.is_empty()
     }
 
-    /// Extents that writes refer to.
+    /// Returns the number of extents that writes currently reference.
     pub fn referenced(&self) -> usize {
         self.slots.len() - self.free.len() - self.idle.len()
     }
@@ -132,8 +140,8 @@ impl<T> HotExtents<T> {
         self.planned.as_ref().is_some_and(|p| p.updates.iter().any(|(_, e)| extents.contains(e)))
     }
 
-    /// What to write next so that the first waiters may go on; none if nobody waits, if a transaction is under way, or if
-    /// every slot is referenced (see `starves`).
+    /// Builds the transaction that admits the first waiters. Returns `None` if there are no waiters, a
+    /// transaction is in flight, or all slots are referenced (see `is_starving`).
     pub fn plan(&mut self) -> Option<Plan> {
         if self.planned.is_some() || self.waiting.is_empty() {
             return None;
@@ -153,13 +161,13 @@ impl<T> HotExtents<T> {
             if cold.len() > room || updates.len() + cold.len() > UPDATES_MAX {
                 break;
             }
-            let (extents, who) = self.waiting.pop_front().expect("there is a front");
+            let (extents, who) = self.waiting.pop_front().expect("the queue has a first waiter");
             for &extent in extents.iter().filter(|e| !cold.contains(e)) {
                 self.reference(extent);
             }
             for extent in cold {
                 let slot = self.free.pop().unwrap_or_else(|| {
-                    let (_, (slot, _)) = self.idle.pop_first().expect("room was counted");
+                    let (_, (slot, _)) = self.idle.pop_first().expect("enough idle slots were counted");
                     let old = self.slots[usize::from(slot)].extent;
                     self.by_extent.remove(&old);
                     evicted.push(old);
@@ -179,8 +187,7 @@ impl<T> HotExtents<T> {
         Some(Plan { transaction, evicted })
     }
 
-    /// What to write so that extents that have been idle for long are cold, if there are any and nothing else is to be
-    /// written. It costs a transaction a second at most.
+    /// Builds a transaction that drops the extents that have been idle for [`COLD_AFTER`], if one is due.
     pub fn plan_cooling(&mut self, now: Instant) -> Option<Plan> {
         if self.next_cooling()? > now {
             return None;
@@ -208,8 +215,8 @@ impl<T> HotExtents<T> {
         Some(Plan { transaction, evicted })
     }
 
-    /// When `plan_cooling` will have something to write. None while a transaction is under way or somebody waits for one:
-    /// what ends that is an event of its own, and an instant that has passed would have the timer run for nothing.
+    /// Returns when `plan_cooling` will next have work. Returns `None` while a transaction is in flight or a
+    /// write waits: that ends with an event of its own, and a deadline in the past would make the timer spin.
     pub fn next_cooling(&self) -> Option<Instant> {
         if self.planned.is_some() || !self.waiting.is_empty() {
             return None;
@@ -218,12 +225,13 @@ impl<T> HotExtents<T> {
         Some((*oldest + COLD_AFTER).max(self.cooled_at + COOLING_INTERVAL))
     }
 
-    /// The planned transaction is stable: these may go on, their extents referenced.
+    /// Records that the planned transaction is durable. Returns the admitted waiters, whose extents are now
+    /// referenced.
     pub fn committed(&mut self) -> Vec<T> {
         self.planned.take().map_or_else(Vec::new, |p| p.admitted)
     }
 
-    /// Gives up one reference to each extent.
+    /// Releases one reference to each of `extents`.
     pub fn release(&mut self, extents: &[u32], now: Instant) {
         for extent in extents {
             let index = self.by_extent[extent];
@@ -238,12 +246,13 @@ impl<T> HotExtents<T> {
         }
     }
 
-    /// Somebody waits and only released references can help.
+    /// Whether writes wait although no transaction is in flight, so that only releasing references can admit
+    /// them.
     pub fn starves(&self) -> bool {
         self.planned.is_none() && !self.waiting.is_empty()
     }
 
-    /// Withdraws everybody who waits and is not yet part of a transaction.
+    /// Removes and returns all waiters that are not part of the transaction in flight.
     pub fn withdraw(&mut self) -> Vec<T> {
         std::mem::take(&mut self.waiting).into_iter().map(|(_, who)| who).collect()
     }
@@ -283,7 +292,7 @@ mod tests {
         assert_eq!((plan.evicted, plan.transaction.updates), (vec![1], vec![(3, EXTENT_FREE)]));
         assert_eq!(hot.take(&[1], 'c'), None, "cold");
         assert_eq!(hot.committed(), vec![]);
-        assert_eq!(hot.next_cooling(), None, "somebody waits");
+        assert_eq!(hot.next_cooling(), None, "a write waits");
         assert_eq!(hot.plan().map(|p| p.transaction.updates), Some(vec![(3, 1)]));
         hot.committed();
         assert_eq!(hot.next_cooling(), Some(at(11)));

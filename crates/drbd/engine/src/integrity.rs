@@ -1,7 +1,8 @@
-//! `data-integrity-alg`: a digest in front of the bytes of writes, and of answers to reads.
+//! `data-integrity-alg`: a digest that precedes the data of writes and read replies.
 //!
-//! The shell computes and compares; here it is decided which digest counts from when on, and what follows if bytes and
-//! digest do not go together. Upstream: `integrity_tfm`, `peer_integrity_tfm`, `receive_protocol`, `read_in_block`.
+//! The driver computes and checks the digests. This module decides which algorithm applies from which packet
+//! on, and handles a mismatch. Upstream: `integrity_tfm`, `peer_integrity_tfm`, `receive_protocol`,
+//! `read_in_block`.
 
 use drbd_format::auth::Digest;
 use drbd_format::names::ConnectionState as C;
@@ -11,20 +12,22 @@ use crate::event::{Action, Integrity, Level, SocketId};
 use crate::resource::Resource;
 
 impl Resource {
-    /// Before the first packet that could carry a digest: what we send has one if so configured; what the peer sends is
-    /// known when its settings have come.
+    /// Enables the configured digest for outgoing packets of a new connection. The digest of incoming packets
+    /// is set when the peer's `P_PROTOCOL` arrives.
     pub(crate) fn begin_integrity(&mut self) {
         let sent = Digest::by_name(&self.link.options().data_integrity_alg);
         self.set_integrity(Integrity { sent, received: None });
     }
 
-    /// What we send has another digest from now on; the peer was told just before.
+    /// Switches outgoing packets to the newly configured digest. The caller has just announced it to the
+    /// peer.
     pub(crate) fn change_sent_integrity(&mut self) {
         let sent = Digest::by_name(&self.link.options().data_integrity_alg);
         self.set_integrity(Integrity { sent, ..self.link.integrity });
     }
 
-    /// The peer's packets carry this digest from the next one on. False: we cannot compute it, and part.
+    /// Adopts the digest that the peer announced for its packets. If it is unsupported, goes StandAlone and
+    /// returns false.
     pub(crate) fn peer_integrity(&mut self, theirs: &Protocol) -> bool {
         let name = &theirs.integrity_alg;
         let received = Digest::by_name(name);
@@ -46,8 +49,8 @@ impl Resource {
         self.turn.out.push(Action::Integrity(integrity));
     }
 
-    /// Bytes came that are not what the peer computed its digest of. Nothing on this connection is believed any more: what
-    /// the peer has no acknowledgement for it marks, and sends again in a resync.
+    /// Drops the connection after a digest mismatch. The peer marks its unacknowledged writes out of sync and
+    /// resends them in the next resync.
     pub(crate) fn altered(&mut self, socket: SocketId, volume: u16, packet: &Packet, bytes: u32) {
         if self.link.data != Some(socket) {
             return;

@@ -1,4 +1,4 @@
-//! What the peer says of itself: its generation identifiers and its state.
+//! Handles the peer's UUIDs and state (`receive_uuids`, `receive_state`).
 
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{StateWord, UuidFlags, Uuids};
@@ -10,7 +10,7 @@ use crate::protocol_version::SKIPS_INITIAL_SYNC;
 use crate::resource::Resource;
 use crate::state::State;
 
-/// The peer waits to be synced to, and lacks what its source has.
+/// Whether `word` describes a node that is about to be a sync target and still has its stale data.
 fn is_old_target(word: StateWord) -> bool {
     let is_target =
         matches!(word.conn(), C::StartingSyncT | C::WFBitMapT | C::WFSyncUUID | C::PausedSyncT | C::Behind);
@@ -18,7 +18,8 @@ fn is_old_target(word: StateWord) -> bool {
 }
 
 impl Resource {
-    /// A diskless Primary leaves a peer whose data are not of the generation that its front has seen.
+    /// Disconnects a diskless Primary from a peer whose data is not the generation that applications have
+    /// seen.
     fn refuse_other_data(&mut self, exposed: u64) {
         self.turn
             .log(Level::Error, format_args!("Can only connect to data with current UUID={exposed:016X}"));
@@ -27,10 +28,11 @@ impl Resource {
 
     pub(crate) fn uuids_received(&mut self, volume: u16, uuids: Uuids) {
         let Some(device) = self.devices.get_mut(&volume) else {
-            return self.misbehaved("a volume that is not configured here");
+            return self.misbehaved("packet for a volume that is not configured on this node");
         };
         let diskless_primary = device.state.disk < D::Inconsistent && device.state.role == Role::Primary;
-        // A peer that leaves may yet begin a generation for what we wrote to its disk.
+        // A peer that is disconnecting may still generate a new UUID for the writes that it received from
+        // this node.
         let introducing = (device.state.conn < C::Connected && device.state.conn != C::TearDown)
             || device.state.pdsk == D::Diskless;
         if diskless_primary && introducing && device.exposed & !1 != uuids.current & !1 && device.exposed != 0
@@ -46,13 +48,13 @@ impl Resource {
         device.peer_uuids_answer = true;
         let holds_our_data = !matches!(device.state.pdsk, D::Inconsistent | D::Outdated);
         if diskless_primary && holds_our_data {
-            // The peer has begun a generation for what we write to its disk.
+            // The peer has generated a new UUID for the writes that it receives from this node.
             device.is_overtaken &= device.exposed & !1 == uuids.current & !1;
             device.exposed = uuids.current;
         }
         if skip {
             let state = device.state;
-            // Of both disks there is no bitmap identifier from here on.
+            // Neither disk has a bitmap UUID from now on.
             device.peer_uuids = Some(Uuids { bitmap: 0, ..uuids });
             if let Some(disk) = &mut device.disk {
                 let size = device.size_sectors;
@@ -64,7 +66,7 @@ impl Resource {
             device.write_bitmap(&mut self.turn, crate::device::Purpose::BitmapPages);
             self.turn.info("Accepted new current UUID, preparing to skip initial sync");
             self.transition(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
-            // What the peer hears last may be a state from before.
+            // The last state that the peer received may predate this change.
             let Self { devices, turn, link, .. } = self;
             if let Some(device) = devices.get(&volume) {
                 device.send_state(turn, link);
@@ -72,16 +74,17 @@ impl Resource {
         }
     }
 
-    /// What the peer says of itself (`receive_state`).
+    /// Handles the peer's `P_STATE`, and compares the UUIDs if that is due (`receive_state`).
     pub(crate) fn state_received(&mut self, volume: u16, word: StateWord) {
         let Some(device) = self.devices.get_mut(&volume) else {
-            return self.misbehaved("a volume that is not configured here");
+            return self.misbehaved("packet for a volume that is not configured on this node");
         };
         let os = device.state;
         if os.conn <= C::TearDown {
             return;
         }
-        // Our disk may have failed since the identifiers of the peer's new one came: then nothing has compared them.
+        // The local disk may have failed since the UUIDs of the peer's new disk arrived. Then nothing has
+        // compared them yet.
         let exposed = device.exposed;
         if os.role == Role::Primary
             && os.disk <= D::Failed
@@ -103,10 +106,10 @@ impl Resource {
             && os.disk == D::UpToDate
         {
             if word.conn() > C::Connected && word.conn() < C::SyncSource {
-                // The target still prepares: its disk will be inconsistent as soon as it begins.
+                // The target is still preparing. Its disk becomes Inconsistent as soon as the resync starts.
                 peer_disk = D::Inconsistent;
             } else if os.conn >= C::SyncSource && word.conn() == C::Connected {
-                // The target says that it is done.
+                // The target reports that the resync has finished.
                 if let Some(resync) = &mut device.resync {
                     resync.target_is_done = true;
                 }
@@ -118,7 +121,7 @@ impl Resource {
             && word.conn() == C::Connected
             && peer_disk == D::UpToDate
         {
-            // Ended before the end of the device.
+            // The source has stopped the verify before the end of the device.
             return self.verify_finished(volume);
         }
         if os.pdsk == D::UpToDate
@@ -133,8 +136,9 @@ impl Resource {
             peer_disk = D::Inconsistent;
         }
         if os.conn == C::Connected && os.disk <= D::Failed && is_old_target(word) {
-            // On its way when our disk failed, with what was to be synced to it. It must not become current as what is
-            // Outdated does in a connection (upstream lets it): the front would read what was overwritten long ago.
+            // This state was in flight when the local disk failed, so the peer never got its resync. It must
+            // not become UpToDate the way a connected Outdated disk does (upstream allows that): applications
+            // would read stale data.
             peer_disk = D::Inconsistent;
         }
         let both = |disk: D, peer: D, state: D| disk == state && peer == state;
@@ -142,8 +146,8 @@ impl Resource {
             && both(os.disk, os.pdsk, D::UpToDate)
             && both(word.disk(), word.pdsk(), D::Inconsistent)
         {
-            // It was on its way when the first sync was declared unnecessary. Upstream believes it, and does not replicate
-            // until the next state comes.
+            // This state was in flight when the initial sync was skipped. Upstream believes it, and stops
+            // replicating until the next state arrives.
             peer_disk = D::UpToDate;
         }
         let mut ns = os;
@@ -151,9 +155,9 @@ impl Resource {
             ns.conn = C::Connected;
         }
         if word.conn() == C::Ahead {
-            // Congested, it goes on alone and only names what it writes.
+            // The peer is congested and now sends only the ranges of its writes.
             ns.conn = C::Behind;
-            // A resync that was about to begin will not.
+            // Cancel a resync that was about to start.
             device.asked_handler = None;
             device.named_resync = None;
         }
@@ -161,15 +165,16 @@ impl Resource {
             || (os.conn == C::Connected && (word.disk() == D::Negotiating || os.disk == D::Negotiating))
             || (device.consider_resync && os.conn <= C::Connected)
             || (os.conn == C::Connected && word.conn() >= C::StartingSyncS && word.conn() <= C::WFBitMapT);
-        // Both attach at once. Until the peer hears of our disk it may go on with its own, in a new generation, and the two
-        // would compare different identifiers. It repeats them, and its state, when it hears.
+        // Both nodes attach at the same time. Until the peer learns of this disk it may start a new
+        // generation on its own, and the nodes would compare different UUIDs. The peer sends its UUIDs and
+        // state again once it knows.
         let crossed = both(os.disk, word.disk(), D::Negotiating)
             && os.pdsk <= D::Negotiating
             && word.pdsk() == D::Diskless;
         if crossed {
             peer_disk = D::Negotiating;
         }
-        // Sent before the peer heard that we have another disk now: what it says of its own may be long past.
+        // The peer sent this before it learned of the newly attached disk, so its UUIDs may be stale.
         let premature = crossed
             || os.disk == D::Negotiating && word.disk() >= D::Negotiating && !device.peer_uuids_answer;
         let comparable = !premature
@@ -184,14 +189,15 @@ impl Resource {
                 None if word.disk() == D::Negotiating => {
                     self.turn.log(Level::Error, "Disk attach process on the peer node was aborted.");
                     peer_disk = D::Diskless;
-                    // It comes to the same, and lets its disk go, once it has our word (for which upstream's waits for ever).
+                    // The peer reaches the same result and detaches once it has these packets. (An upstream
+                    // peer waits for them forever.)
                     let Self { devices, turn, link, .. } = self;
                     if let Some(device) = devices.get_mut(&volume) {
                         device.send_uuids(turn, link);
                         device.send_state(turn, link);
                     }
                 }
-                // It looks for us again when it means it.
+                // After a dry run, the peer will connect again for real.
                 None if self.link.peer_is_tentative => return self.lose(C::ProtocolError),
                 None => return self.leave(),
             }
@@ -208,7 +214,7 @@ impl Resource {
             ns.disk = disk.negotiated;
             let same = device.holds_what_was_seen(disk.generations.current());
             if ns.conn == C::Connected && ns.role == Role::Primary && !same {
-                // Nobody can bring it to what the front has seen.
+                // No resync can bring this disk up to the data that applications have seen.
                 ns.disk = D::Failed;
             }
         }
@@ -216,8 +222,9 @@ impl Resource {
         let may_have_crashed = matches!(peer_disk, D::Consistent | D::Outdated);
         let counts_as_equal = ns.conn == C::Connected && os.conn < C::Connected;
         if may_have_crashed && is_due && counts_as_equal {
-            // Only a peer that was cut off for a while has what it acknowledged; this one was without power. (Or it was
-            // only outdated, by a handler whose word came too late: upstream believes in that, and loses what it lost.)
+            // Only a peer that merely lost the network still has all writes that it acknowledged. This one
+            // may have lost power. (Or a late handler only outdated it. Upstream assumes that, and loses the
+            // writes if it is wrong.)
             self.turn.log(Level::Error, "Aborting Connect, can not thaw IO with an only Consistent peer");
             self.suspended.user = false;
             let lost = std::mem::take(&mut self.frozen);
@@ -228,8 +235,9 @@ impl Resource {
         let differs = device.disk.as_ref().is_some_and(|disk| disk.bitmap.count() != 0);
         let waited_for_disk = self.suspended.no_data && os.role == Role::Primary && os.disk >= D::Consistent;
         if may_have_crashed && counts_as_equal && waited_for_disk && differs {
-            // Our disk was lost before the peer, and is back: it has what the peer acknowledged and lost with its power.
-            // (Upstream takes the two for equal, as the front's writes are sent again; but not those that had ended.)
+            // The local disk failed before the peer did, and is back. It has writes that the peer
+            // acknowledged and then lost with its power. (Upstream considers the disks in sync because it
+            // resends the pending writes, but it misses the completed ones.)
             self.turn.log(Level::Error, "Aborting Connect, the peer may lack what it acknowledged");
             self.new_generation(volume);
             return self.lose(C::ProtocolError);
@@ -249,8 +257,9 @@ impl Resource {
         if ns.disk == D::Failed {
             self.drop_disk(volume);
         }
-        // (A target whose source is done before it has only the identifier of the resync, which is nobody's soon: upstream
-        // tells it all the same, and the source takes it over should it become a target.)
+        // A target whose source finished first has only the sync UUID, which is about to become obsolete, so
+        // it sends nothing. (Upstream sends that UUID, and the source adopts it if it later becomes a
+        // target.)
         let told_to_sync = os.conn > C::WFReportParams
             && ns.conn > C::Connected
             && !matches!(ns.conn, C::SyncTarget | C::PausedSyncT)

@@ -1,8 +1,11 @@
-//! DRBD's decisions: a state machine without IO.
+//! The DRBD 8.4 replication logic, as a state machine that performs no I/O.
 //!
-//! [`Resource::handle`] takes one event and appends actions; it never blocks, never fails, knows no clock, no socket and
-//! no byte of data. Payload travels as handles. The order of durability is in the actions: a meta-data job is a list of
-//! steps, and what must wait for one waits for its completion.
+//! A driver (the daemon, or the simulation) calls [`Resource::handle`] with one event and executes the
+//! actions that it appends. The call never blocks and never fails. The engine reads no clock, owns no socket
+//! and sees no user data: the driver passes the time in, and buffers are referred to by handle.
+//!
+//! Write ordering is explicit in the actions. A metadata job is a list of writes and flushes that the driver
+//! runs in order, and the engine starts dependent work only after the job has completed.
 
 pub mod admin;
 mod application;

@@ -1,4 +1,4 @@
-//! The connection to the peer: its sockets, what was agreed on them, and what is under way on them.
+//! The state of the connection to the peer: its sockets, the negotiated settings, and the epochs in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -15,88 +15,77 @@ use crate::time::Instant;
 use crate::transfer_log::TransferLog;
 use crate::turn::Turn;
 
-/// What `Connect` brought.
+/// The network configuration from the `Connect` command.
 #[derive(Clone, Debug)]
 pub struct Configuration {
-    /// Our end.
     pub local: SocketAddr,
-    /// The peer's.
     pub peer: SocketAddr,
-    /// The net section.
     pub options: NetOptions,
-    /// For the next handshake only.
+    /// Applies to the next handshake only.
     pub meeting: Meeting,
 }
 
-/// A packet that waits.
+/// A received packet whose processing waits for a resize.
 #[derive(Debug)]
 pub struct Deferred {
-    /// Volume of its header.
+    /// The volume number from the packet header.
     pub volume: u16,
-    /// What.
     pub packet: Packet,
-    /// Bytes after the body that are not released yet.
+    /// The packet's data and its length. The payload must be released eventually.
     pub payload: Option<(Payload, u32)>,
 }
 
-/// How far the handshake has come.
+/// The progress of the connection handshake.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Stage {
-    /// The sockets are not both there.
+    /// The data socket, the meta socket or both are still missing.
     Sockets,
-    /// Waiting for the peer's features.
+    /// Waiting for the peer's `P_CONNECTION_FEATURES`.
     Features,
-    /// Waiting for the peer's challenge.
+    /// Waiting for the peer's authentication challenge.
     Challenge,
-    /// Waiting for the peer's response.
+    /// Waiting for the peer's authentication response.
     Response,
-    /// Authenticated; parameters and states are exchanged.
+    /// The handshake is complete, and all other packets may be exchanged.
     Open,
 }
 
-/// Whose data are no longer to be relied upon when two nodes part in order.
+/// The disk that a clean disconnect marks as Outdated.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Outdates {
-    /// Nobody's.
     Nobody,
-    /// The peer's: we are primary, and fence.
+    /// The peer's disk, because this node is Primary and has a fencing policy.
     Peer,
-    /// Ours: the peer wants that.
+    /// The local disk, because the peer refused to disconnect otherwise.
     Us,
 }
 
-/// A change of state that the peer is asked to agree to.
+/// A state change that waits for the peer's consent (`P_STATE_CHG_REQ`, `P_CONN_ST_CHG_REQ`).
 #[derive(Clone, Debug)]
 pub enum Asked {
-    /// Become primary.
+    /// A promotion to Primary.
     Primary(Promotion),
-    /// Begin a full resync.
+    /// The start of a full resync or of an online verify.
     Resync {
-        /// Whom to answer.
         ticket: Ticket,
-        /// Of which volume.
         volume: u16,
-        /// `StartingSyncS` or `StartingSyncT`, seen from here; `VerifyS`: not a resync, but a verify.
+        /// The requested local state: `StartingSyncS`, `StartingSyncT`, or `VerifyS` for a verify.
         side: ConnectionState,
     },
-    /// Let a disk go.
+    /// A detach of the local disk.
     Detach {
-        /// Whom to answer.
         ticket: Ticket,
-        /// Of which volume.
         volume: u16,
     },
-    /// Leave.
+    /// A clean disconnect.
     Disconnect {
-        /// Whom to answer.
         ticket: Ticket,
-        /// Who is outdated by it.
         outdates: Outdates,
     },
 }
 
 impl Asked {
-    /// Whether this and a change of a volume that the peer asks for at the same time exclude each other.
+    /// Whether this change conflicts with a concurrent request from the peer for `volume`.
     pub fn concerns(&self, volume: u16) -> bool {
         match self {
             Self::Primary(Promotion { volume: asked, .. })
@@ -107,43 +96,44 @@ impl Asked {
     }
 }
 
-/// An epoch of the peer's writes.
+/// The writes that the peer sent between two barriers.
 #[derive(Debug, Default)]
 pub struct PeerEpoch {
-    /// Its barrier, once it came.
+    /// The number of the barrier that closed the epoch, or `None` while it is open.
     pub barrier: Option<u32>,
-    /// Writes received.
+    /// The number of writes received.
     pub count: u32,
-    /// Writes not yet on the disk.
+    /// The number of writes that have not completed on the disk.
     pub active: u32,
 }
 
-/// How long the flush for an epoch that is merely full may wait for more of them. So much of what was written last is synced
-/// again when the connection is lost.
+/// How long the flush for a full epoch may wait for further epochs. Up to this much of the latest writes is
+/// resynced needlessly if the connection is lost.
 const FLUSH_DELAY: Duration = Duration::from_secs(1);
 
-/// Epochs at most whose flush waits.
+/// The maximum number of epochs that wait for one flush.
 const FLUSH_EPOCHS_MAX: usize = 64;
 
-/// The peer's epochs that we have not acknowledged, oldest first; the last one is open.
+/// The peer's epochs that this node has not confirmed with `P_BARRIER_ACK`, oldest first. The last one is
+/// open.
 #[derive(Debug)]
 pub struct PeerEpochs {
-    /// Number of the first in `epochs`.
+    /// The local number of the first entry in `epochs`.
     pub first: u64,
-    /// Never empty.
+    /// Always holds at least the open epoch.
     pub epochs: VecDeque<PeerEpoch>,
-    /// Epochs below this number are covered by the flush under way.
+    /// The flush in flight covers the epochs below this number.
     pub flushing: Option<u64>,
-    /// Volumes whose flush is not yet done.
+    /// The number of volumes whose flush has not completed.
     pub flushes_left: u32,
-    /// The peer waits for the epochs below this number.
+    /// The peer is waiting for the epochs below this number, so their flush must not be delayed.
     urged_below: u64,
-    /// Since when a flush waits for more epochs.
+    /// When the pending flush was first delayed.
     delayed_since: Option<Instant>,
 }
 
 impl PeerEpochs {
-    /// Nothing received.
+    /// Creates the list with one empty, open epoch.
     pub fn new() -> Self {
         Self {
             first: 0,
@@ -155,39 +145,40 @@ impl PeerEpochs {
         }
     }
 
-    /// Nothing received on a new connection; numbers go on, so that late writes of the old one name no epoch.
+    /// Creates the list for a new connection. The numbering continues, so that late writes of the old
+    /// connection match no epoch.
     pub fn after(old: &Self) -> Self {
         Self { first: old.open() + 1, ..Self::new() }
     }
 
-    /// Number of the open epoch.
+    /// Returns the number of the open epoch.
     pub fn open(&self) -> u64 {
         self.first + self.epochs.len() as u64 - 1
     }
 
-    /// The epoch of this number, unless it is acknowledged.
+    /// Returns the epoch with this number, unless it was confirmed or belongs to an earlier connection.
     pub fn get_mut(&mut self, number: u64) -> Option<&mut PeerEpoch> {
         number.checked_sub(self.first).and_then(|i| self.epochs.get_mut(i as usize))
     }
 
-    /// Whether there are writes that the peer does not yet know to be on stable storage here.
+    /// Whether any received write has not been confirmed to the peer as durable.
     pub fn hold_writes(&self) -> bool {
         self.epochs.iter().any(|epoch| epoch.count > 0)
     }
 
-    /// One past the newest epoch that is closed and whose writes are all on the disk, with all before it.
+    /// Returns the number of the first epoch that is still open or has writes in flight.
     pub fn complete_below(&self) -> u64 {
         let complete = self.epochs.iter().take_while(|e| e.barrier.is_some() && e.active == 0).count();
         self.first + complete as u64
     }
 
-    /// The peer waits for what it has written so far.
+    /// Records that the peer is waiting for all closed epochs (`P_UNPLUG_REMOTE`).
     pub fn urge(&mut self) {
         self.urged_below = self.open();
     }
 
-    /// Whether the flush for the epochs below this number is to wait for more of them, so that one does for many: each has
-    /// ended because it had `length` writes, and the peer waits for none.
+    /// Whether to delay the flush for the epochs below `below`, so that one flush covers more epochs. That is
+    /// allowed only if each was closed for reaching `length` writes and the peer waits for none of them.
     pub fn delays_flush(&mut self, below: u64, length: usize, now: Instant) -> bool {
         let count = (below - self.first) as usize;
         let may_wait = self.urged_below <= self.first
@@ -201,7 +192,7 @@ impl PeerEpochs {
         delays
     }
 
-    /// When a flush has waited for long enough.
+    /// Returns when a delayed flush must be issued.
     pub fn flush_due(&self) -> Option<Instant> {
         self.delayed_since.map(|since| since + FLUSH_DELAY)
     }
@@ -213,96 +204,95 @@ impl Default for PeerEpochs {
     }
 }
 
-/// A socket that has not said which it is.
+/// An accepted socket that has not sent `P_INITIAL_DATA` or `P_INITIAL_META` yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Unnamed {
-    /// Its name.
     pub socket: SocketId,
-    /// When it was accepted.
+    /// When the socket was accepted.
     pub since: Instant,
 }
 
-/// The connection of a resource.
+/// The connection of a resource to its peer (`struct drbd_connection`).
 #[derive(Debug)]
 pub struct Link {
-    /// None: no network configuration, StandAlone.
+    /// `None` while the resource is StandAlone.
     pub configuration: Option<Configuration>,
-    /// What counts without one.
+    /// The options that apply without a configuration.
     defaults: NetOptions,
-    /// State of the connection as a whole, at most `Connected`.
+    /// The state of the connection as a whole. Never above `Connected`: resync states are per device.
     pub state: ConnectionState,
-    /// The data socket.
     pub data: Option<SocketId>,
-    /// The meta socket.
     pub meta: Option<SocketId>,
-    /// Counts the handshakes that led to a connection.
+    /// The number of handshakes that reached `Connected` (`connect_cnt`).
     pub met: u64,
-    /// Accepted, first packet not yet seen; the oldest first.
+    /// Accepted sockets whose initial packet is still missing, oldest first.
     pub unnamed: Vec<Unnamed>,
-    /// Which of our sockets we dialled ourselves.
+    /// The sockets that this node initiated.
     pub dialled: Vec<SocketId>,
-    /// Sockets that take no more bytes.
+    /// The sockets whose send queue is blocked.
     pub stalls: Vec<Stall>,
-    /// Bytes of answers that were sent since the data socket takes no more.
+    /// The bytes of replies queued since the data socket became blocked.
     pub unsent_reply_bytes: u64,
-    /// Answers to pings that were sent since the meta socket takes no more.
+    /// The number of `P_PING_ACK`s queued since the meta socket became blocked.
     pub unread_ping_acks: u32,
     /// When the last barrier was sent.
     pub barrier_sent_at: Instant,
-    /// Counts the connections that were lost.
+    /// Incremented whenever the connection is dropped, to recognize the completions of requests from an
+    /// earlier one.
     pub connection: u64,
-    /// How far the handshake is.
     pub stage: Stage,
-    /// The peer's features, if they came before the meta socket had its name: the two sockets are not ordered.
+    /// The peer's features, if they arrived before the meta socket was identified. The two sockets are not
+    /// ordered.
     pub early_features: Option<Features>,
-    /// The highest version that we offer.
+    /// The highest protocol version that this node offers.
     pub protocol_max: u32,
-    /// What is spoken.
+    /// The negotiated protocol version and features.
     pub agreed: Agreed,
-    /// Digests in front of bytes.
     pub integrity: Integrity,
-    /// Ours, while we authenticate.
+    /// The authentication challenge that was sent to the peer.
     pub challenge: [u8; 64],
-    /// Our meta socket was accepted, not dialled.
+    /// This node accepted the meta socket, and therefore resolves conflicts and breaks ties
+    /// (`RESOLVE_CONFLICTS`).
     pub resolves_conflicts: bool,
-    /// When to dial again.
+    /// The time of the next connection attempt.
     pub dial_at: Option<Instant>,
-    /// A dial is under way.
+    /// A connection attempt is in progress.
     pub dialling: bool,
-    /// Since when both sockets are there and nothing was said on them.
+    /// When both sockets became available, as long as the handshake has not started.
     pub complete_since: Option<Instant>,
-    /// When the handshake must have come further.
+    /// When the current handshake stage times out.
     pub stage_deadline: Option<Instant>,
-    /// The two do not go together: nothing but pings is answered any more, and this is when we leave for good.
+    /// After a failed handshake, the time to go StandAlone. Until then only pings are answered.
     pub leaving_at: Option<Instant>,
-    /// When something came from the peer last.
+    /// When the last packet arrived from the peer.
     pub heard_at: Instant,
-    /// When a ping went out that is not yet answered.
+    /// When the unanswered ping was sent, if there is one.
     pub pinged_at: Option<Instant>,
-    /// Our writes at the peer.
+    /// The writes sent to the peer and not confirmed as durable.
     pub log: TransferLog,
-    /// When the open epoch was last written to.
+    /// When the last write was added to the open epoch.
     pub epoch_touched_at: Instant,
-    /// A write of the open epoch has completed to the front (protocols A and B): the next one opens another.
+    /// A write of the open epoch has completed to the application (protocols A and B), so the next write
+    /// starts a new epoch.
     pub epoch_has_completed: bool,
-    /// The newest epoch that the peer was told to flush at once.
+    /// The newest epoch that the peer was asked to flush at once.
     urged: Option<u32>,
-    /// The peer's writes here.
+    /// The epochs of the writes received from the peer.
     pub peer_epochs: PeerEpochs,
-    /// Running number of our writes and acknowledgements, for each volume (`packet_seq`).
+    /// The last sequence number used for writes and acknowledgements, per volume (`packet_seq`).
     sequences: BTreeMap<u16, u32>,
-    /// The peer wants to know who would sync from whom, and no more (`CONN_DRY_RUN`).
+    /// The peer connects with `--tentative`, only to learn the resync direction (`CONN_DRY_RUN`).
     pub peer_is_tentative: bool,
-    /// The peer was fenced: no handshake until the next `Connect`.
+    /// The cluster has fenced the peer. No handshake takes place until the next `Connect`.
     pub fenced: bool,
-    /// A change the peer is asked for.
+    /// The state change that waits for the peer's consent.
     pub asked: Option<Asked>,
-    /// What came on the data socket while a size that the peer told was being taken.
+    /// Packets from the data socket that wait until a resize caused by the peer has finished.
     pub deferred: VecDeque<Deferred>,
 }
 
 impl Link {
-    /// StandAlone.
+    /// Creates an unconfigured connection in state StandAlone.
     pub fn new() -> Self {
         Self {
             configuration: None,
@@ -345,41 +335,45 @@ impl Link {
         }
     }
 
-    /// The net section, or its defaults.
+    /// Returns the configured net options, or the defaults while StandAlone.
     pub fn options(&self) -> &NetOptions {
         self.configuration.as_ref().map_or(&self.defaults, |c| &c.options)
     }
 
-    /// Whether both primaries are allowed.
+    /// Whether `allow-two-primaries` is set. True without a network configuration.
     pub fn two_primaries(&self) -> bool {
         self.configuration.as_ref().is_none_or(|c| c.options.allow_two_primaries)
     }
 
-    /// Features that packets of changes may use. With a digest `P_ZEROES` is none of them: upstream's receiver looks for one
-    /// behind its body (`read_in_block`), its sender writes none, and the connection breaks. A discard says it as well.
+    /// Returns the features that write packets may use.
+    ///
+    /// `P_ZEROES` is excluded if `data-integrity-alg` is set: upstream's receiver expects a digest after it
+    /// (`read_in_block`) while its sender writes none, which breaks the connection. A discard is sent
+    /// instead.
     pub fn data_features(&self) -> u32 {
         let without = if self.integrity.sent.is_some() { Features::WZEROES } else { 0 };
         self.agreed.features & !without
     }
 
-    /// Whether packets of devices may be sent.
+    /// Whether the handshake is complete, so that device packets may be sent.
     pub fn is_open(&self) -> bool {
         self.stage == Stage::Open && self.data.is_some() && self.meta.is_some()
     }
 
-    /// The handshake has begun and is not done: roles and disks stand still.
+    /// Whether the initial state exchange is in progress (`WFReportParams`). Roles and disk states must not
+    /// change meanwhile.
     pub fn is_introducing(&self) -> bool {
         self.state == ConnectionState::WFReportParams
     }
 
-    /// Sends on the data socket.
+    /// Sends a packet on the data socket, if there is one.
     pub fn send(&self, turn: &mut Turn, volume: u16, packet: Packet, data: Option<Slice>) {
         if let Some(socket) = self.data {
             turn.out.push(Action::Send { socket, volume, packet, data });
         }
     }
 
-    /// Sends on the meta socket; an acknowledgement gets the volume's next running number.
+    /// Sends a packet on the meta socket. An acknowledgement gets the volume's next sequence number.
     pub fn send_meta(&mut self, turn: &mut Turn, volume: u16, mut packet: Packet) {
         if let Some(ack) = numbered_mut(&mut packet) {
             ack.seq_num = self.next_sequence(volume);
@@ -389,53 +383,53 @@ impl Link {
         }
     }
 
-    /// The next running number of a volume. Writes and acknowledgements share it, so that the peer can tell in which order
-    /// they left here although they travel on two sockets.
+    /// Allocates the volume's next sequence number. Writes and acknowledgements share the sequence, so that
+    /// the peer can order them although they use different sockets.
     pub fn next_sequence(&mut self, volume: u16) -> u32 {
         let sequence = self.sequences.entry(volume).or_default();
         *sequence = sequence.wrapping_add(1);
         *sequence
     }
 
-    /// A connection stands: everything is numbered from 1 on.
+    /// Restarts the sequence numbers at 1 for a new connection.
     pub fn number_anew(&mut self) {
         self.sequences.clear();
     }
 
-    /// An acknowledgement; its number comes when it is sent.
+    /// Builds an acknowledgement. `send_meta` fills in its sequence number.
     pub fn ack(&self, sector: u64, blksize: u32, block_id: u64) -> BlockAck {
         BlockAck { sector, block_id, blksize, seq_num: 0 }
     }
 
-    /// Whether a socket has not said which it is.
+    /// Whether `socket` was accepted and has not sent its initial packet.
     pub fn is_unnamed(&self, socket: SocketId) -> bool {
         self.unnamed.iter().any(|unnamed| unnamed.socket == socket)
     }
 
-    /// It has, or is gone; false if it had before.
+    /// Removes `socket` from the unidentified sockets. Returns false if it was not among them.
     pub fn forget_unnamed(&mut self, socket: SocketId) -> bool {
         let before = self.unnamed.len();
         self.unnamed.retain(|unnamed| unnamed.socket != socket);
         self.unnamed.len() < before
     }
 
-    /// Writes in an epoch at most.
+    /// Returns `max-epoch-size`.
     pub fn epoch_writes_max(&self) -> usize {
         self.options().max_epoch_size as usize
     }
 
-    /// Closes the open epoch, if it holds something, because its confirmation is waited for.
+    /// Closes the open epoch, unless it is empty, and makes sure that the peer confirms it without delay.
     pub fn close_epoch(&mut self, turn: &mut Turn) {
         self.end_epoch(turn);
         let newest = self.log.newest_closed();
-        // One that is full might have ended for that alone, and the peer's flush wait for more.
+        // The peer delays the flush for a full epoch unless it is told that a request waits.
         if newest != self.urged && self.log.newest_closed_len() >= self.epoch_writes_max() {
             self.urged = newest;
             self.send(turn, 0, Packet::UnplugRemote, None);
         }
     }
 
-    /// Closes the open epoch, if it holds something, because the next write belongs to another.
+    /// Closes the open epoch, unless it is empty, by sending a barrier.
     pub fn end_epoch(&mut self, turn: &mut Turn) {
         self.epoch_has_completed = false;
         if let Some(barrier) = self.log.close() {
@@ -444,13 +438,13 @@ impl Link {
         }
     }
 
-    /// When two sockets that are there have stood long enough (`socket-check-timeout`). Upstream waits for a `ping-timeout`
-    /// where that is not set; here a socket that ends meanwhile is noticed as well.
+    /// Returns when both sockets will have been open for `socket-check-timeout`. If that option is unset,
+    /// upstream waits for `ping-timeout`. Lockstep does not, because it notices a closed socket at any stage.
     pub fn introduction_at(&self) -> Option<Instant> {
         self.complete_since.map(|since| since + crate::time::tenths(self.options().socket_check_timeout_ds))
     }
 
-    /// How long a handshake packet may take: four ping timeouts, as upstream.
+    /// Returns the timeout for each handshake packet: four times `ping-timeout`, as upstream.
     pub fn handshake_patience(&self) -> Duration {
         crate::time::tenths(self.options().ping_timeout_ds) * 4
     }
@@ -462,7 +456,8 @@ impl Default for Link {
     }
 }
 
-/// The part of an acknowledgement that carries a running number (`update_peer_seq` is called for each of them).
+/// Returns the body of an acknowledgement that carries a sequence number (those for which upstream calls
+/// `update_peer_seq`).
 pub fn numbered_mut(packet: &mut Packet) -> Option<&mut BlockAck> {
     match packet {
         Packet::RecvAck(ack)

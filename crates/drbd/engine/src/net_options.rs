@@ -1,6 +1,7 @@
-//! Options of the connection: which may be given, and which may be changed while it stands.
+//! Validation of the net options, and changing them on an established connection.
 //!
-//! Upstream: `check_net_options`, `alloc_crypto`, `drbd_adm_net_opts` (drbd_nl.c), `receive_SyncParam` (drbd_receiver.c).
+//! Upstream: `check_net_options`, `alloc_crypto`, `drbd_adm_net_opts` (drbd_nl.c), `receive_SyncParam`
+//! (drbd_receiver.c).
 
 use drbd_format::auth::{CramHmac, Digest};
 use drbd_format::names::ConnectionState as C;
@@ -13,13 +14,13 @@ use crate::event::{Level, Ticket};
 use crate::resource::Resource;
 use crate::state::{code, refused};
 
-/// The protocol that can say within a connection that its settings change.
+/// The first protocol version with `P_PROTOCOL_UPDATE`.
 const SETTINGS_CHANGE: u32 = 100;
 
-/// From this protocol on `SyncParam` names the digest of verify; one later also that of checksums.
+/// The first protocol version whose `P_SYNC_PARAM` carries `verify-alg`. The next version adds `csums-alg`.
 const NAMES_VERIFY_ALG: u32 = 88;
 
-/// Why nobody could connect with these options.
+/// Returns the error code if `options` are invalid in themselves.
 pub(crate) fn fault(options: &NetOptions) -> Option<i32> {
     if options.allow_two_primaries && options.protocol != ReplicationProtocol::C {
         return Some(code::NOT_PROTO_C);
@@ -41,7 +42,7 @@ pub(crate) fn fault(options: &NetOptions) -> Option<i32> {
 }
 
 impl Resource {
-    /// `net-options`: all of them, of a connection that is configured.
+    /// Handles the `net-options` command, which replaces all options of a configured connection.
     pub(crate) fn change_net_options(&mut self, ticket: Ticket, options: NetOptions) {
         let Some(old) = self.link.configuration.as_ref().map(|c| c.options.clone()) else {
             return self.answer(ticket, Err(refused(code::NO_NET_CONFIG)));
@@ -57,7 +58,7 @@ impl Resource {
         self.answer(ticket, Ok(Vec::new()));
     }
 
-    /// Why these options may not take the place of the old ones now.
+    /// Returns the error code if `new` cannot replace `old` in the current state.
     fn change_fault(&self, old: &NetOptions, new: &NetOptions) -> Option<i32> {
         let agreed_upon = old.protocol != new.protocol
             || old.allow_two_primaries != new.allow_two_primaries
@@ -76,7 +77,7 @@ impl Resource {
         None
     }
 
-    /// Says to the peer what it must know of changed options.
+    /// Sends the peer the changed options that concern it.
     fn tell_net_options(&mut self, old: &NetOptions) {
         let Some(configuration) = &self.link.configuration else { return };
         let options = configuration.options.clone();
@@ -93,7 +94,8 @@ impl Resource {
         }
     }
 
-    /// The peer's digests of verify and checksums must be ours when the two meet; later we follow.
+    /// Handles `P_SYNC_PARAM`. During the handshake the peer's `verify-alg` and `csums-alg` must match. Later
+    /// changes are adopted.
     pub(crate) fn sync_param_received(&mut self, volume: u16, theirs: &SyncParam) {
         let Some(conn) = self.devices.get(&volume).map(|d| d.state.conn) else { return };
         let protocol = self.link.agreed.protocol;

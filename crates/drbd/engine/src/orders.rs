@@ -1,4 +1,4 @@
-//! What the administrator orders: attach, connect.
+//! Dispatches administrative commands, and implements `attach`.
 
 use drbd_format::activity_log::CONTEXT_MAX;
 use drbd_format::meta::{AlSize, Magic, MetaFlags};
@@ -18,10 +18,10 @@ use crate::roles::Promotion;
 use crate::sizes::new_size;
 use crate::state::{State, code, refused};
 
-/// `DRBD_AL_EXTENTS_MAX`: numbers of slots have 16 bits.
+/// `DRBD_AL_EXTENTS_MAX`. The limit exists because slot numbers have 16 bits.
 const AL_EXTENTS_MAX: u64 = 65534;
 
-/// Sectors of an activity-log extent.
+/// The size of an activity log extent.
 const EXTENT_SECTORS: u64 = drbd_format::activity_log::EXTENT_SECTORS;
 
 impl Resource {
@@ -61,7 +61,7 @@ impl Resource {
                 }
                 let unfenced = self.devices.values().any(|d| d.fencing() == DONT_CARE);
                 if options.allow_two_primaries && unfenced {
-                    let text = "two primaries are allowed, and neither is fenced when they lose each other";
+                    let text = "allow-two-primaries is set without a fencing policy: a lost connection causes a split brain";
                     self.turn.log(Level::Warning, text);
                 }
                 self.link.fenced = false;
@@ -91,7 +91,7 @@ impl Resource {
         }
     }
 
-    /// The introduction is over: what waited for its end is done.
+    /// Runs the commands that waited for the initial state exchange, once it is complete.
     pub(crate) fn give_delayed_orders(&mut self) {
         while !self.is_introducing()
             && let Some((ticket, order)) = self.delayed.pop_front()
@@ -100,7 +100,7 @@ impl Resource {
         }
     }
 
-    /// Takes a disk into use whose meta-data the shell has read.
+    /// Attaches a disk whose metadata the driver has read.
     fn attach(&mut self, ticket: Ticket, volume: u16, found: FoundDisk, options: DiskOptions) {
         let connected = self.link.state >= C::Connected;
         let Some(device) = self.devices.get_mut(&volume) else { return };
@@ -112,7 +112,7 @@ impl Resource {
             Ok(size) => size,
             Err(refusal) => return self.answer(ticket, Err(refusal)),
         };
-        // The new part of a device that grew while this disk was away.
+        // The device may have grown while this disk was detached. Then the new space needs a resync.
         let grew = found.superblock.la_size_sectors != 0 && size > found.superblock.la_size_sectors;
         device.resync_after_negotiation |= grew;
         let own_generation = found.superblock.uuids[0];
@@ -122,16 +122,17 @@ impl Resource {
         {
             return self.answer(ticket, Err(refused(code::DATA_NOT_CURRENT)));
         }
-        // A disk that was primary's and was not let go in order: its hot extents may differ from the peer's.
+        // If the disk belonged to a Primary that did not shut down cleanly, its active extents may differ
+        // from the peer's.
         let was_primary = flags.has(MetaFlags::PRIMARY_IND) || flags.has(MetaFlags::CRASHED_PRIMARY);
-        // Its front has waited for it.
+        // This Primary did not crash: its I/O was suspended until the disk came back.
         let serves_on = device.state.role == Role::Primary && self.suspended.no_data;
         let mut bitmap = found.bitmap.resized(size);
         if flags.has(MetaFlags::FULL_SYNC) || (was_primary && flags.has(MetaFlags::AL_DISABLED)) {
             bitmap.set_all();
         }
         let before = bitmap.count();
-        // Who was not primary at the end has let go in order: its log vouches for nothing (`need_to_apply_al`).
+        // The activity log matters only if the node was still Primary when it stopped (`need_to_apply_al`).
         if flags.has(MetaFlags::PRIMARY_IND) {
             for &extent in &found.hot_extents {
                 let start = u64::from(extent) * EXTENT_SECTORS;
@@ -148,7 +149,7 @@ impl Resource {
             (false, _) => D::Inconsistent,
         };
         let pdsk = if flags.has(MetaFlags::PEER_OUT_DATED) { D::Outdated } else { device.state.pdsk };
-        // Without fencing nobody else could have become newer with our knowledge.
+        // Consistent data counts as UpToDate if the peer is outdated, or if there is no fencing policy.
         if decided == D::Consistent && (pdsk == D::Outdated || options.fencing == DONT_CARE) {
             decided = D::UpToDate;
         }
@@ -197,7 +198,7 @@ impl Resource {
                 "drbd{minor}: Marked additional {marked_kib} KB as out-of-sync based on AL."
             ));
         }
-        // The bits must be stable before the log that vouched for them is started anew.
+        // The bits taken from the activity log must be durable before the log is reinitialized.
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         device.write_bitmap(turn, Purpose::BitmapPages);
@@ -222,8 +223,8 @@ impl Resource {
         self.when_stable(volume, Then::Answer { ticket, warnings: Vec::new() });
     }
 
-    /// A primary that gets its disk back goes on alone with it, if nobody is there: the peer that served it meanwhile may
-    /// have begun a generation of which we were not told.
+    /// Starts a new generation on a disconnected Primary that gets its disk back. The peer that served its
+    /// I/O meanwhile may have started a generation that this node never learned of.
     fn begin_generation_alone(&mut self, volume: u16) {
         let Some(device) = self.devices.get(&volume) else { return };
         let state = device.state;
@@ -235,14 +236,14 @@ impl Resource {
     }
 }
 
-/// Slots of the activity log: as many as asked for and as the contexts of all transactions but one can tell
+/// Limits `al-extents` to what the contexts of all on-disk transactions but one can describe
 /// (`drbd_al_extents_max`).
 fn al_slots(asked: u32, al: AlSize) -> u16 {
     let told = (al.blocks() - 1).saturating_mul(CONTEXT_MAX as u64).min(AL_EXTENTS_MAX);
     u64::from(asked).clamp(7, told) as u16
 }
 
-/// Size of the device when a disk is attached, or why it is not (`drbd_adm_attach`).
+/// Returns the device size for a disk that is being attached, or the reason to refuse it (`drbd_adm_attach`).
 fn attach_size(found: &FoundDisk, options: &DiskOptions, device: &Device) -> Result<u64, Refusal> {
     let (own, known) = (found.layout.usable_sectors, found.superblock.la_size_sectors);
     if own < options.size_sectors || own < device.size_sectors {

@@ -1,12 +1,12 @@
-//! Whether tools have something new to tell of a resource.
+//! Cheap detection of state changes, for the daemon's event stream.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::resource::Resource;
 
 impl Resource {
-    /// A number for all states of the resource, its connection and its volumes: another number, another state. Counters
-    /// and progress do not count.
+    /// Returns a hash of the states of the resource, its connection and its volumes. Counters and progress
+    /// are excluded, so a different hash means a state change.
     pub fn state_digest(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         let suspended = self.suspended;

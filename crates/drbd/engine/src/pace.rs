@@ -1,8 +1,9 @@
-//! How fast the target of a resync asks for blocks.
+//! The resync rate controller, which runs on the sync target and on the verify source.
 //!
-//! With `c-plan-ahead` 0 at a fixed rate. Otherwise a controller keeps `c-fill-target` sectors under way, or what comes in
-//! within `c-delay-target`, and spreads each correction over the turns that it plans ahead; never faster than
-//! `c-max-rate`. While somebody uses the device the resync goes no faster than `c-min-rate`.
+//! With `c-plan-ahead` 0 the rate is fixed. Otherwise the controller keeps `c-fill-target` sectors in flight,
+//! or as many as arrive within `c-delay-target`. It spreads each correction over the planning horizon and
+//! never exceeds `c-max-rate`. While applications use the device, the resync is throttled to `c-min-rate`.
+//!
 //! Upstream: `drbd_rs_controller`, `drbd_rs_number_requests`, `drbd_rs_c_min_rate_throttle`.
 
 use std::collections::VecDeque;
@@ -12,45 +13,47 @@ use crate::admin::DiskOptions;
 use crate::device::{BLOCK_SECTORS, Device};
 use crate::time::Instant;
 
-/// Time between two decisions (`SLEEP_TIME`).
+/// The interval between two steps of the controller (`SLEEP_TIME`).
 pub const TURN: Duration = Duration::from_millis(100);
 
-/// Turns in a second.
 const TURNS_PER_S: i64 = 10;
 
-/// Sectors of others' requests within a turn that still count as an idle device.
+/// The device counts as idle with up to this much application I/O between two checks.
 const IDLE_SECTORS: u64 = 64;
 
-/// Blocks that one request may have when so many sectors are allowed. Where the controller decides, what ends a turn is one
-/// block longer than that: `make_resync_request` counts the block that a request begins with only after those that follow
-/// it. As the controller asks for what has come and a little more, nearly half of its rise is that block.
+/// Returns the maximum length of a request in blocks, given the remaining allowance.
+///
+/// With the controller enabled this is one block more than the allowance, because upstream's
+/// `make_resync_request` counts a request's first block last. The controller requests slightly more than has
+/// arrived, so that block accounts for nearly half of its ramp-up.
 pub fn longest_blocks(allowed_sectors: u64, options: &DiskOptions) -> u64 {
     allowed_sectors / BLOCK_SECTORS + u64::from(options.c_plan_ahead_ds != 0)
 }
 
-/// The controller, and the allowance that came of its last decision.
+/// The state of the resync controller, and the request allowance from its last step.
 #[derive(Debug)]
 pub struct Pace {
-    /// Sectors that came since the last turn.
+    /// The sectors received since the last step.
     arrived: i64,
-    /// Sectors asked for that had not come at the last turn.
+    /// The sectors requested, minus those that had arrived by the last step.
     in_flight: i64,
-    /// Corrections of the turns to come, the next one first.
+    /// The planned corrections for the coming steps, nearest first.
     plan: VecDeque<i64>,
     turn_at: Instant,
-    /// Sectors that may still be asked for in this turn.
+    /// The sectors that may still be requested in this step.
     allowed: u64,
-    /// KiB per second as of the last turn.
+    /// The target rate in KiB per second, as of the last step.
     wanted: u64,
-    /// Somebody uses the device, and the resync is fast enough.
+    /// The resync is throttled in this step, in favour of application I/O.
     held: bool,
-    /// Fixed rate: sectors since then, and how many of them were asked for.
+    /// With a fixed rate, the start of the accounting period. `fixed_requested` counts the sectors requested
+    /// since.
     fixed_from: Instant,
     fixed_asked: u64,
 }
 
 impl Pace {
-    /// Nothing asked for; the first turn is due.
+    /// Creates a controller with nothing in flight. Its first step is due at once.
     pub fn new(now: Instant) -> Self {
         Self {
             arrived: 0,
@@ -65,29 +68,29 @@ impl Pace {
         }
     }
 
-    /// KiB per second that the resync aims at.
+    /// Returns the rate that the controller currently aims at.
     pub fn wanted_kib_per_s(&self) -> u64 {
         self.wanted
     }
 
-    /// Sectors that were asked for have come, or will not.
+    /// Accounts for requested sectors that have arrived or were refused.
     pub fn came(&mut self, sectors: u64) {
         self.arrived += sectors as i64;
     }
 
-    /// So many sectors are asked for.
+    /// Accounts for a new request.
     pub fn asked(&mut self, sectors: u64) {
         self.in_flight += sectors as i64;
         self.allowed = self.allowed.saturating_sub(sectors);
         self.fixed_asked += sectors;
     }
 
-    /// Whether a decision is due.
+    /// Whether the next step is due.
     pub fn is_due(&self, now: Instant) -> bool {
         now >= self.turn_at
     }
 
-    /// When there is something to decide.
+    /// Returns when the resync should next try to send requests.
     pub fn deadline(&self, now: Instant, is_fixed: bool) -> Instant {
         let fixed = now + Duration::from_millis(20);
         match (is_fixed && !self.held, self.turn_at > now) {
@@ -97,8 +100,8 @@ impl Pace {
         }
     }
 
-    /// Decides for the next turn. `held`: others use the device and the resync is fast enough; `buffers` limits what is
-    /// under way, in pages.
+    /// Runs one step of the controller. `throttled` allows no requests in this step. `buffers` is
+    /// `max-buffers`, which limits the data in flight.
     pub fn decide(&mut self, now: Instant, options: &DiskOptions, buffers: u32, held: bool) {
         self.turn_at = now + TURN;
         self.held = held;
@@ -114,7 +117,7 @@ impl Pace {
         self.allowed = if held { 0 } else { sectors.min(room).max(0) as u64 };
     }
 
-    /// Sectors to ask for in this turn, after so many have come in the last.
+    /// Returns the sectors to request in this step, given that `arrived` sectors came in during the last one.
     fn controlled(&mut self, options: &DiskOptions, arrived: i64) -> i64 {
         let steps = i64::from(options.c_plan_ahead_ds);
         if self.plan.len() as i64 != steps {
@@ -138,12 +141,12 @@ impl Pace {
         (arrived + now).clamp(0, per_turn(options.c_max_rate_kib_per_s))
     }
 
-    /// Sectors that may be asked for at this moment.
+    /// Returns the number of sectors that may be requested now.
     pub fn allowance(&mut self, now: Instant, options: &DiskOptions) -> u64 {
         if options.c_plan_ahead_ds != 0 || self.held {
             return if self.held { 0 } else { self.allowed };
         }
-        // An allowance that was not used does not pile up beyond a tenth of a second.
+        // Unused allowance accumulates for at most a tenth of a second.
         let rate = u64::from(options.resync_rate_kib_per_s) * 2;
         let since_ms = now.since(self.fixed_from).as_millis() as u64;
         let mut allowed = rate.saturating_mul(since_ms + 50) / 1000;
@@ -157,8 +160,8 @@ impl Pace {
 }
 
 impl Device {
-    /// Somebody has used the device since this was asked last, and the resync runs faster than `c-min-rate`: it should
-    /// not go on now.
+    /// Whether the resync should pause, because applications have used the device since the last check and
+    /// the resync is faster than `c-min-rate`.
     pub(crate) fn resync_should_wait(&mut self, now: Instant) -> bool {
         let (progress, left) = match (&self.verify, &self.resync) {
             (Some(verify), _) => (&verify.progress, verify.left),
@@ -183,7 +186,7 @@ mod tests {
         DiskOptions { c_plan_ahead_ds: 20, resync_rate_kib_per_s: 30 << 10, ..DiskOptions::default() }
     }
 
-    /// Sectors asked for in each turn if everything comes within the turn.
+    /// Returns the sectors requested in each step, if every request is answered within its step.
     fn course(options: &DiskOptions, turns: u64) -> Vec<u64> {
         let mut pace = Pace::new(Instant(0));
         let mut course = Vec::new();
@@ -202,7 +205,7 @@ mod tests {
 
     #[test]
     fn it_begins_with_the_rate_and_goes_on_with_the_fill_target() {
-        // 30 MiB/s are 6144 sectors a turn. (Capture 01a: 65496 KB in 1.7 to 2.1 s.)
+        // 30 MiB/s is 6144 sectors per step. (Capture 01a: 65496 KB in 1.7 to 2.1 s.)
         let course = course(&options(), 600);
         assert_eq!(course[..4], [6144, 6456, 6776, 7120]);
         let first_20_kib = course[..20].iter().sum::<u64>() / 2;
@@ -210,8 +213,8 @@ mod tests {
         assert!(course.iter().all(|&sectors| sectors <= 20480), "at most 100 MiB/s: {course:?}");
     }
 
-    /// Two kernels needed 42.6 s for 512 MiB at the defaults, and nothing but the controller held them back. (Their turns
-    /// were a little longer: they end at a tick.)
+    /// Two kernel nodes took 42.6 s for 512 MiB with the default options, limited only by the controller.
+    /// (Their steps were slightly longer, because they end on a timer tick.)
     #[test]
     fn at_the_defaults_it_rises_as_upstreams() {
         let options = DiskOptions::default();
@@ -242,7 +245,7 @@ mod tests {
             let sectors = pace.allowance(now, &options);
             pace.asked(sectors);
             under_way += sectors;
-            // The link carries 400 sectors a turn.
+            // The link carries 400 sectors per step.
             let came = under_way.min(400);
             pace.came(came);
             under_way -= came;

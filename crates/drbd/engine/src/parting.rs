@@ -1,4 +1,4 @@
-//! Two nodes part in order, so that neither takes the other's leaving for a failure.
+//! The clean disconnect, which both nodes agree on so that neither treats it as a failure.
 //!
 //! Upstream: `conn_try_disconnect` (drbd_nl.c), `receive_req_conn_state` (drbd_receiver.c).
 
@@ -10,15 +10,16 @@ use crate::link::{Asked, Outdates};
 use crate::resource::Resource;
 use crate::state::{State, code, mirrored, refused};
 
-/// Places of the disks in a state word.
+/// The bit position of the local disk state in a state word.
 const DISK_SHIFT: u32 = 9;
 const PEER_DISK_SHIFT: u32 = 13;
 
-/// All bits of a disk state.
+/// The mask of a disk state, before shifting.
 const DISK_MASK: u32 = 15;
 
 impl Resource {
-    /// Asks the peer whether we may go. A primary that fences wants to see it outdated.
+    /// Asks the peer for consent to disconnect. A Primary with a fencing policy also asks it to outdate its
+    /// disk.
     pub(crate) fn leave_fencing(&mut self, ticket: Ticket) {
         match self.parting_fault(|state| State { conn: C::Disconnecting, ..state }) {
             None => self.ask_to_leave(ticket, Outdates::Nobody),
@@ -27,8 +28,8 @@ impl Resource {
         }
     }
 
-    /// Why some volume must not part from the peer like this, if so: nobody takes the last current data from a Primary
-    /// (`conn_is_valid_transition`).
+    /// Returns the error code if the disconnect is invalid for any volume, for example because a Primary
+    /// would lose its last UpToDate disk (`conn_is_valid_transition`).
     fn parting_fault(&self, after: impl Fn(State) -> State) -> Option<i32> {
         let primaries = self.primaries();
         let states = self.devices.values().map(|d| d.state);
@@ -50,7 +51,7 @@ impl Resource {
         self.send_leave_request(StateWord(mask), StateWord(val));
     }
 
-    /// The peer leaves in order.
+    /// Handles the peer's request to disconnect.
     pub(crate) fn connection_change_asked(&mut self, mask: StateWord, val: StateWord) {
         let leaving = val.conn() == C::Disconnecting;
         let (mask, val) = (mirrored(mask), mirrored(val));
@@ -76,7 +77,7 @@ impl Resource {
         }
     }
 
-    /// The peer agrees to our leaving, or not.
+    /// Handles the peer's reply to a disconnect request.
     pub(crate) fn connection_change_answered(&mut self, reply: i32) {
         let Some(Asked::Disconnect { ticket, outdates }) = self.link.asked else { return };
         self.link.asked = None;
@@ -89,7 +90,8 @@ impl Resource {
                 let Some(state) = self.devices.get(&volume).map(|d| d.state) else { continue };
                 let next = match outdates {
                     Outdates::Us => State { disk: state.disk.min(D::Outdated), ..state },
-                    // A peer without a disk, too: it would be unknown, and to be fenced, as soon as we are apart.
+                    // This includes a diskless peer: after the disconnect its disk would be DUnknown and need
+                    // fencing.
                     _ if state.pdsk != D::Inconsistent => State { pdsk: D::Outdated, ..state },
                     _ => state,
                 };
@@ -100,7 +102,7 @@ impl Resource {
         self.answer(ticket, Ok(Vec::new()));
     }
 
-    /// The peer probably wants to see us outdated.
+    /// Retries a refused disconnect with the local disk outdated, which is usually what the peer requires.
     fn leaving_refused(&mut self, ticket: Ticket, outdates: Outdates) {
         if outdates != Outdates::Nobody {
             return self.answer(ticket, Err(refused(code::CW_FAILED_BY_PEER)));

@@ -1,6 +1,8 @@
-//! How long the peer may take: for the handshake, for an answer to a ping, for a request, for room in its socket.
+//! Network timeouts: handshake, ping (`ping-int`, `ping-timeout`), unanswered requests and a full send buffer
+//! (`timeout`, `ko-count`).
 //!
-//! Upstream: `drbd_ack_receiver`, `request_timer_fn`, `net_timeout_reached` and `we_should_drop_the_connection`.
+//! Upstream: `drbd_ack_receiver`, `request_timer_fn`, `net_timeout_reached` and
+//! `we_should_drop_the_connection`.
 
 use std::time::Duration;
 
@@ -14,27 +16,28 @@ use crate::link::{Link, Stage};
 use crate::resource::Resource;
 use crate::time::{Instant, tenths};
 
-/// Answers to pings at most that a socket without room is given.
+/// The maximum number of `P_PING_ACK`s to queue on a blocked meta socket.
 const UNREAD_PING_ACKS_MAX: u32 = 1000;
 
-/// What one of `max-buffers` holds.
+/// The size of one of the buffers that `max-buffers` counts.
 const PAGE_BYTES: u64 = 4096;
 
-/// What a packet that waits to be sent holds beside its data.
+/// The assumed memory overhead of a queued packet, on top of its data.
 const WAITING_PACKET_BYTES: u64 = 256;
 
-/// A socket that takes no more bytes.
+/// A socket whose send queue is blocked.
 #[derive(Clone, Copy, Debug)]
 pub struct Stall {
     socket: SocketId,
-    /// When it last took some, or when the last `timeout` of waiting ended.
+    /// When the socket last accepted data, or when the last `timeout` period expired.
     since: Instant,
-    /// How often `timeout` has passed since.
+    /// The number of `timeout` periods that have expired without progress.
     periods: u32,
 }
 
 impl Link {
-    /// How long a request may take that the peer has; none: for ever.
+    /// Returns how long the peer may take for a request (`timeout` times `ko-count`), or `None` if there is
+    /// no limit.
     fn request_patience(&self) -> Option<Duration> {
         let options = &self.configuration.as_ref()?.options;
         (options.ko_count != 0).then(|| tenths(options.timeout_ds) * options.ko_count)
@@ -46,36 +49,36 @@ impl Link {
 }
 
 impl Device {
-    /// When the oldest of our changes was sent that the peer has not acknowledged.
+    /// Returns when the oldest write that the peer has not acknowledged was sent.
     fn oldest_unacknowledged(&self) -> Option<Instant> {
-        // Parts are in the order of their tags, which is almost that of sending.
+        // Fragments are ordered by tag, which is close to the order of sending.
         self.parts.values().find(|part| part.remote == Leg::Pending).map(|part| part.begun_at)
     }
 }
 
 impl Link {
-    /// Whether a socket takes no more bytes.
+    /// Whether the send queue of `socket` is blocked.
     fn stalls(&self, socket: Option<SocketId>) -> bool {
         self.stalls.iter().any(|stall| Some(stall.socket) == socket)
     }
 
-    /// Whether what is sent now has to wait.
+    /// Whether the data socket's send queue is blocked.
     pub fn is_full(&self) -> bool {
         self.stalls(self.data)
     }
 
-    /// `max-buffers`, in bytes of what the peer has under way here.
+    /// Returns `max-buffers` in bytes: the memory that the peer's requests may occupy.
     pub fn buffers_bytes(&self) -> u64 {
         u64::from(self.options().max_buffers) * PAGE_BYTES
     }
 
-    /// Whether the peer takes what it asks for: if it reads no answers, no more questions are read.
+    /// Whether the peer is reading its replies. If not, no further requests are read from it.
     pub fn peer_takes_answers(&self, buffers_bytes: u64) -> bool {
         let is_behind = self.stalls(self.data) && self.unsent_reply_bytes >= buffers_bytes;
         !is_behind && !self.stalls(self.meta)
     }
 
-    /// An answer goes out, with so many bytes of data.
+    /// Accounts for a reply with `bytes` of data, if it has to wait in the send queue.
     pub fn replies(&mut self, bytes: u64) {
         if self.stalls(self.data) {
             self.unsent_reply_bytes += bytes + WAITING_PACKET_BYTES;
@@ -84,10 +87,11 @@ impl Link {
 }
 
 impl Resource {
-    /// A ping of the peer is answered; one that pings and reads no answers is not.
+    /// Answers the peer's ping. Drops the connection if the peer keeps pinging without reading the answers.
     pub(crate) fn pinged(&mut self) {
         if self.link.stage == Stage::Sockets {
-            // It takes us for connected, and one of its two sockets is none of ours: without an answer it finds out.
+            // The peer believes that it is connected, but one of its sockets is unknown here. The missing
+            // answer makes it reconnect.
             return;
         }
         self.link.unread_ping_acks =
@@ -98,12 +102,12 @@ impl Resource {
         self.link.send_meta(&mut self.turn, 0, Packet::PingAck);
     }
 
-    /// Whether what is sent in several calls is to go in full segments (`tcp-cork`).
+    /// Whether the driver should merge consecutive sends into full segments (`tcp-cork`).
     pub fn corks(&self) -> bool {
         self.link.configuration.as_ref().is_none_or(|c| c.options.tcp_cork)
     }
 
-    /// Asks for a sign of life.
+    /// Sends a ping, unless one is already unanswered.
     pub(crate) fn ping(&mut self) {
         if self.link.pinged_at.is_none() {
             self.link.pinged_at = Some(self.turn.now);
@@ -111,7 +115,7 @@ impl Resource {
         }
     }
 
-    /// A socket takes no more bytes, though it may just have taken some; or it has taken all.
+    /// Records that a socket's send queue is blocked, which restarts its timeout, or that the queue is empty.
     pub(crate) fn sending(&mut self, socket: SocketId, waits: bool) {
         self.link.stalls.retain(|stall| stall.socket != socket);
         let is_ours = self.link.data == Some(socket) || self.link.is_meta(socket);
@@ -124,7 +128,7 @@ impl Resource {
         }
     }
 
-    /// Whether the peer still answers, and whether to dial.
+    /// Runs the connection's timers: connection attempts, handshake, pings, and request timeouts.
     pub(crate) fn keep_time(&mut self) {
         let now = self.turn.now;
         self.promote_again_if_due();
@@ -140,7 +144,7 @@ impl Resource {
             self.introduce_if_complete();
         }
         if self.link.stage_deadline.is_some_and(|at| at <= now) {
-            self.turn.log(Level::Error, "the peer did not answer in the handshake");
+            self.turn.log(Level::Error, "handshake timed out: the peer did not answer; reconnecting");
             return self.lose(C::NetworkFailure);
         }
         if !self.link.is_open() {
@@ -150,7 +154,7 @@ impl Resource {
         let ping_timeout = tenths(options.ping_timeout_ds);
         let ping_interval = Duration::from_secs(u64::from(options.ping_int_s));
         if let Some(pinged) = self.link.pinged_at {
-            // Anything heard since the ping is a sign of life, too.
+            // Any packet received since the ping also shows that the peer is alive.
             if now.since(pinged.max(self.link.heard_at)) >= ping_timeout {
                 self.turn.log(Level::Error, "PingAck did not arrive in time.");
                 return self.lose(C::NetworkFailure);
@@ -168,7 +172,7 @@ impl Resource {
         }
     }
 
-    /// The oldest of our requests, or of our barriers where no request waits.
+    /// Whether the oldest unacknowledged write has timed out or, if there is none, the last barrier.
     fn is_request_overdue(&mut self) -> bool {
         let Some(patience) = self.link.request_patience() else { return false };
         let now = self.turn.now;
@@ -195,7 +199,8 @@ impl Resource {
         self.turn.log(Level::Warning, format_args!("Remote failed to {what} within {ms}ms > {limit}"));
     }
 
-    /// A data socket may be full for `ko-count` times `timeout`, if the peer answers pings meanwhile; the other for one.
+    /// Whether a blocked socket has timed out. The data socket may block for `ko-count` times `timeout` while
+    /// the peer answers pings, the meta socket for one `timeout`.
     fn is_socket_stuck(&mut self) -> bool {
         let NetOptions { timeout_ds, ko_count, .. } = *self.link.options();
         let (now, timeout) = (self.turn.now, tenths(timeout_ds));
@@ -212,7 +217,7 @@ impl Resource {
             self.turn.log(Level::Error, "msock_sendmsg time expired");
             return true;
         }
-        // Upstream counts down, and a count that starts at 0 never gets there.
+        // Upstream counts down to 0, so a `ko-count` of 0 never expires.
         let left = ko_count.wrapping_sub(stall.periods);
         if left == 0 {
             return true;
@@ -222,7 +227,7 @@ impl Resource {
         false
     }
 
-    /// Whoever connects must say which socket it is as soon as upstream's receiver wants to know.
+    /// Closes accepted sockets that have not sent their initial packet within the handshake timeout.
     fn close_silent_sockets(&mut self) {
         let (now, patience) = (self.turn.now, self.link.handshake_patience());
         while let Some(first) = self.link.unnamed.first().filter(|s| now.since(s.since) >= patience) {
@@ -232,7 +237,7 @@ impl Resource {
         }
     }
 
-    /// When time alone brings something to do for the connection.
+    /// Returns when the next of the connection's timers expires.
     pub(crate) fn link_deadline(&self) -> Option<Instant> {
         let link = &self.link;
         let patience = link.handshake_patience();

@@ -1,4 +1,5 @@
-//! What the peer asks of our disk: its writes and its barriers.
+//! The receiving side of replication: applies the peer's writes and confirms its barriers. Upstream:
+//! `receive_Data`, `receive_Barrier`.
 
 use drbd_format::names::{DiskState as D, Role};
 use drbd_format::wire::{Data, DataFlags, Packet};
@@ -13,19 +14,20 @@ use crate::link::PeerEpoch;
 use crate::protocol_version::CONNECTION_HAS_VOLUMES;
 use crate::resource::{Resource, Then};
 
-/// `ID_SYNCER`: the block id of resync requests.
+/// The block ID that marks resync requests and their acknowledgements (`ID_SYNCER`).
 pub const ID_SYNCER: u64 = u64::MAX;
 
-/// Largest request of a peer in bytes (`DRBD_MAX_BIO_SIZE`).
+/// The largest request accepted from the peer (`DRBD_MAX_BIO_SIZE`).
 pub(crate) const REQUEST_BYTES_MAX: u64 = 1 << 20;
 
-/// Largest discard of a peer in bytes (`DRBD_MAX_BATCH_BIO_SIZE`).
+/// The largest discard accepted from the peer (`DRBD_MAX_BATCH_BIO_SIZE`).
 const DISCARD_BYTES_MAX: u64 = 128 << 20;
 
-/// The peer's requests under way at most, before its socket is left unread.
+/// The data socket is not read while this many of the peer's requests are in flight.
 const PEER_REQUESTS_MAX: usize = 4096;
 
-/// The range a packet names, if a device of this size has it.
+/// Validates the position and length from a packet. Returns `None` if the range is empty, unaligned, too long
+/// or beyond the device.
 pub(crate) fn checked_range(
     sector: u64,
     bytes: u64,
@@ -38,7 +40,7 @@ pub(crate) fn checked_range(
 }
 
 impl Device {
-    /// Bytes of the peer's changes, and of its reads that have begun (`pp_in_use`).
+    /// Returns the buffer memory held by the peer's writes and by its reads that have started (`pp_in_use`).
     fn peer_buffer_bytes(&self) -> u64 {
         let writes = self.peer_writes.values().filter(|write| write.payload.is_some());
         let slowed = self.slowed_reads.iter().filter_map(|tag| self.peer_reads.get(tag));
@@ -49,7 +51,8 @@ impl Device {
 }
 
 impl Resource {
-    /// Whether the data socket should be read: bounds what a peer can have under way here.
+    /// Whether the driver should read the data socket. This is the back pressure that limits the peer's
+    /// requests in flight.
     pub fn wants_data(&self) -> bool {
         let of_verify = |d: &Device| d.verify.as_ref().map_or(0, |verify| verify.answered());
         let under_way = |d: &Device| d.peer_writes.len() + d.peer_reads.len() + of_verify(d);
@@ -60,12 +63,12 @@ impl Resource {
         requests < PEER_REQUESTS_MAX && fits && self.link.peer_takes_answers(buffers_bytes) && !self.defers()
     }
 
-    /// Whether this socket carries acknowledgements; it is always read.
+    /// Whether `socket` is the meta socket, which carries acknowledgements and must always be read.
     pub fn is_meta_socket(&self, socket: SocketId) -> bool {
         self.link.meta == Some(socket)
     }
 
-    /// The peer writes, discards or zeroes.
+    /// Handles a write, discard or zeroing request from the peer.
     pub(crate) fn peer_changes(
         &mut self,
         volume: u16,
@@ -84,7 +87,7 @@ impl Resource {
             if let Some(payload) = release {
                 self.turn.out.push(Action::Release { payload });
             }
-            return self.misbehaved("a write beyond the device, or of an odd length");
+            return self.misbehaved("write request beyond the end of the device or with an invalid length");
         };
         let change = match size {
             None => Change::Write { fua: data.flags.has(DataFlags::FUA) },
@@ -138,8 +141,10 @@ impl Resource {
         self.peer_write_in_turn(volume, tag);
     }
 
-    /// The peer's write comes after everything that it sent before. What only our disk will have must survive a crash as
-    /// such: the superblock must say that the activity log counts, and then the log must name the extents.
+    /// Continues a peer write once it is in sequence.
+    ///
+    /// A write from a diskless peer must be marked out of sync even after a crash. So it waits until the
+    /// superblock says that the activity log applies, and then until the log contains its extents.
     pub(crate) fn admit_peer_write(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get(&volume) else { return };
         if device.has_usable_disk() && device.peer_writes.get(&tag).is_some_and(|write| write.alone) {
@@ -149,7 +154,7 @@ impl Resource {
         }
     }
 
-    /// No own change may begin in the range from now on.
+    /// Takes the range lock for a peer write, which keeps local writes out of the range.
     pub(crate) fn lock_peer_write(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(range) = device.peer_writes.get(&tag).map(|write| write.range) else { return };
@@ -158,7 +163,7 @@ impl Resource {
         }
     }
 
-    /// The superblock says that the activity log counts.
+    /// Takes the activity log extents for a diskless peer's write, now that the superblock is durable.
     pub(crate) fn make_peer_write_hot(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.has_usable_disk()
@@ -173,7 +178,8 @@ impl Resource {
         self.lock_peer_write(volume, tag);
     }
 
-    /// Which acknowledgements a write asks for: by its flags since protocol 100, by the connection before.
+    /// Returns whether a write needs a receive acknowledgement and a write acknowledgement. From protocol
+    /// version 100 on its flags decide; before that, the replication protocol.
     fn acks_wanted(&self, flags: DataFlags) -> (bool, bool) {
         if self.link.agreed.protocol >= CONNECTION_HAS_VOLUMES {
             return (flags.has(DataFlags::SEND_RECEIVE_ACK), flags.has(DataFlags::SEND_WRITE_ACK));
@@ -182,7 +188,7 @@ impl Resource {
         (protocol == ReplicationProtocol::B, protocol == ReplicationProtocol::C)
     }
 
-    /// Nothing stands in the way: write, or first flush.
+    /// Submits a peer write to the disk, or first the flush that must precede it.
     pub(crate) fn start_peer_write(&mut self, volume: u16, tag: Tag) {
         let resolves_conflicts = self.link.resolves_conflicts;
         let Self { devices, turn, link, .. } = self;
@@ -197,7 +203,8 @@ impl Resource {
         }
         let is_orphaned = link.peer_epochs.get_mut(write.epoch).is_none();
         if is_orphaned && device.state.role == Role::Primary {
-            // Its connection is lost, and our own front may have written there since. The block is out of sync already.
+            // The write's connection is lost, and a local application may have written the range since. The
+            // range is already out of sync.
             return self.end_peer_write(volume, tag);
         }
         let purpose = || Purpose::PeerWrite { write: tag };
@@ -211,7 +218,8 @@ impl Resource {
         let pieces = without(write.range, &ours);
         let is_whole = pieces.iter().map(|piece| piece.count).sum::<u64>() == write.range.count;
         if !is_whole && matches!(write.change, Change::Write { fua: true }) {
-            // What is there instead must be as durable; it is on the disk, for the range was free.
+            // The local write that replaces part of this FUA write must be durable too. It has completed,
+            // because the range lock was free.
             write.steps_left += 1;
             let tag = turn.tag();
             device.operations.insert(tag, purpose());
@@ -238,7 +246,7 @@ impl Resource {
         }
     }
 
-    /// Our disk has ended a step of a peer's write.
+    /// Handles the completion of one of a peer write's disk operations.
     pub(crate) fn peer_write_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(write) = device.peer_writes.get_mut(&tag) else { return };
@@ -254,7 +262,7 @@ impl Resource {
         }
     }
 
-    /// A peer's write is on our disk, or will not be.
+    /// Finishes a peer write: acknowledges it and releases its extents, payload and range lock.
     fn end_peer_write(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(write) = device.peer_writes.remove(&tag) else { return };
@@ -266,7 +274,7 @@ impl Resource {
         if let Some(payload) = write.payload {
             turn.out.push(Action::Release { payload });
         }
-        // Epoch numbers are never reused: an epoch of a lost connection is simply gone.
+        // Epoch numbers are never reused, so a write from a lost connection finds no epoch.
         if let Some(epoch) = link.peer_epochs.get_mut(write.epoch) {
             epoch.active -= 1;
             let ack = link.ack(write.range.start, write.range.bytes() as u32, write.block_id);
@@ -282,11 +290,11 @@ impl Resource {
         }
     }
 
-    /// The peer closes its epoch.
+    /// Handles `P_BARRIER`: closes the peer's open epoch.
     pub(crate) fn barrier_received(&mut self, barrier: u32) {
         let epochs = &mut self.link.peer_epochs.epochs;
         if epochs.len() > PEER_REQUESTS_MAX {
-            return self.misbehaved("more barriers than can be open");
+            return self.misbehaved("too many unconfirmed barriers");
         }
         if let Some(open) = epochs.back_mut() {
             open.barrier = Some(barrier);
@@ -294,7 +302,8 @@ impl Resource {
         epochs.push_back(PeerEpoch::default());
     }
 
-    /// Flushes once for all epochs of the peer whose writes are on the disk; acknowledges them when that is done.
+    /// Issues one flush for all of the peer's epochs whose writes have completed. They are confirmed when the
+    /// flush completes.
     pub(crate) fn acknowledge_epochs(&mut self) {
         let Self { devices, turn, link, .. } = self;
         if link.peer_epochs.flushing.is_some() {
@@ -320,10 +329,11 @@ impl Resource {
         }
     }
 
-    /// One volume is flushed for the peer's epochs.
+    /// Handles the completion of one volume's flush for the peer's epochs.
     pub(crate) fn epoch_flush_done(&mut self, volume: u16, connection: u64, outcome: Result<(), IoFault>) {
         if outcome.is_err() {
-            // Unconfirmed epochs stay so; a node that cannot flush is no mirror, and its connection goes with its disk.
+            // The epochs stay unconfirmed. Dropping the disk also drops the connection, so the peer marks
+            // their writes out of sync.
             return self.disk_failed(volume);
         }
         if connection != self.link.connection {

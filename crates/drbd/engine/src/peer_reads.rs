@@ -1,7 +1,7 @@
-//! What the peer reads of our disk, for its front, its resync or its verify, and what it is answered.
+//! Serves the peer's read requests: application reads, resync and online verify.
 //!
-//! Upstream: `receive_DataRequest` (drbd_receiver.c), `w_e_end_data_req`, `w_e_end_rsdata_req`, `w_e_end_csum_rs_req`,
-//! `w_e_end_ov_req` (drbd_worker.c).
+//! Upstream: `receive_DataRequest` (drbd_receiver.c), `w_e_end_data_req`, `w_e_end_rsdata_req`,
+//! `w_e_end_csum_rs_req`, `w_e_end_ov_req` (drbd_worker.c).
 
 use drbd_format::auth::Digest;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
@@ -17,7 +17,7 @@ use crate::resource::Resource;
 use crate::turn::Turn;
 
 impl Resource {
-    /// The peer reads: for its front, for its resync or a verify.
+    /// Validates a read request from the peer, and starts or queues it.
     pub(crate) fn peer_reads(&mut self, volume: u16, ask: BlockRequest, kind: ReadKind) {
         let longest = reply_bytes_max(&self.link.agreed);
         let range = self.devices.get(&volume).and_then(|device| {
@@ -27,7 +27,7 @@ impl Resource {
             if let ReadKind::Checksum(payload) = kind {
                 self.turn.out.push(Action::Release { payload });
             }
-            return self.misbehaved("a read beyond the device, or of an odd length");
+            return self.misbehaved("read request beyond the end of the device or with an invalid length");
         };
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let tag = self.turn.tag();
@@ -41,8 +41,9 @@ impl Resource {
         self.resume_slowed_reads(volume);
     }
 
-    /// Lets the peer's resync reads go on, one in a while as long as others use the disk (upstream: `receive_DataRequest`
-    /// sleeps). A primary target would read slowly by that: it holds back itself.
+    /// Starts the peer's queued resync reads, only one per controller step while applications use the disk
+    /// (upstream sleeps in `receive_DataRequest`). A Primary peer is not throttled here, because that would
+    /// slow its reads; it throttles itself.
     pub(crate) fn resume_slowed_reads(&mut self, volume: u16) {
         let now = self.turn.now;
         while let Some(device) = self.devices.get_mut(&volume) {
@@ -62,7 +63,8 @@ impl Resource {
         }
     }
 
-    /// A read that is not for a front excludes writes until its answer is queued, so that no newer write overtakes it.
+    /// Takes the range lock for a resync or verify read. It is held until the reply is queued, so that no
+    /// newer write overtakes the reply.
     pub(crate) fn lock_peer_read(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(read) = device.peer_reads.get_mut(&tag) else { return };
@@ -72,7 +74,7 @@ impl Resource {
         }
     }
 
-    /// The connection is lost: nobody waits for the resync reads that had not begun.
+    /// Drops the peer's throttled reads after the connection was lost.
     pub(crate) fn drop_slowed_reads(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         for tag in std::mem::take(&mut device.slowed_reads) {
@@ -83,7 +85,7 @@ impl Resource {
         device.slowed_until = self.turn.now;
     }
 
-    /// Nothing stands in the way of a peer's read.
+    /// Submits a peer read to the disk, or refuses it if the disk is not UpToDate.
     pub(crate) fn start_peer_read(&mut self, volume: u16, tag: Tag) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -96,7 +98,7 @@ impl Resource {
         turn.out.push(Action::Read { tag, volume, range });
     }
 
-    /// Our disk has answered a read of the peer.
+    /// Handles the disk's completion of a peer read.
     pub(crate) fn peer_read_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         let question = self.question_about(volume, tag, outcome);
         let asked = self.devices.get(&volume).and_then(|d| d.peer_reads.get(&tag));
@@ -116,7 +118,7 @@ impl Resource {
         }
     }
 
-    /// What must be known of the bytes before they are answered with.
+    /// Returns the inspection that the data needs before the reply can be sent, if any.
     fn question_about(&self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) -> Option<Question> {
         let read = self.devices.get(&volume)?.peer_reads.get(&tag)?;
         let digest = |name: &str| Digest::by_name(name);
@@ -134,7 +136,7 @@ impl Resource {
         }
     }
 
-    /// It is known what there was to be known of the bytes.
+    /// Replies to a peer read according to the result of its inspection.
     pub(crate) fn peer_read_inspected(&mut self, volume: u16, tag: Tag, finding: Finding) {
         let Some(read) = self.devices.get(&volume).and_then(|d| d.peer_reads.get(&tag)) else { return };
         let answer = match (read.kind, finding) {
@@ -146,7 +148,8 @@ impl Resource {
         self.end_peer_read(volume, tag, Some(answer));
     }
 
-    /// Answers a read of the peer, and lets go what it held. None: it cannot be read.
+    /// Replies to a peer read and releases its payloads and locks. `reply` is `None` if the data could not be
+    /// read.
     fn end_peer_read(&mut self, volume: u16, tag: Tag, answer: Option<PeerAnswer>) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -155,7 +158,7 @@ impl Resource {
         if is_awaited {
             device.answer_peer_read(turn, link, tag, &read, answer);
         }
-        // Of bytes that could not be read there is no payload, and letting go of none does nothing.
+        // A failed read has no buffer, but releasing an unknown handle is harmless.
         turn.out.push(Action::Release { payload: Payload(tag.0) });
         if let ReadKind::Checksum(payload) = read.kind {
             turn.out.push(Action::Release { payload });
@@ -177,16 +180,16 @@ impl Resource {
     }
 }
 
-/// What a read of the peer is answered with.
+/// The kinds of positive reply to a peer read.
 #[derive(Clone, Copy, Debug)]
 enum PeerAnswer {
-    /// The bytes.
+    /// The data that was read.
     Data,
-    /// Their digest, and its length.
+    /// The payload with the data's digest, and its length in bytes.
     Digest(Payload, u32),
-    /// There are only zeroes.
+    /// The range holds only zeroes.
     Zeroes,
-    /// The peer has the same.
+    /// The peer's checksum matches, so no data is sent.
     InSync,
 }
 
@@ -203,7 +206,7 @@ impl Device {
         let is_front = read.kind == ReadKind::Front;
         let is_synced = !matches!(read.kind, ReadKind::Front | ReadKind::Verify);
         if is_synced && self.state.conn == C::Ahead {
-            // What is read now may be old before it arrives, and nobody would say so.
+            // In state Ahead the data could be overwritten before it arrives, and the peer would not be told.
             let ack = link.ack(sector, blksize, read.block_id);
             return link.send_meta(turn, volume, Packet::RsCancel(ack));
         }

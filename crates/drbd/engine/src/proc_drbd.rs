@@ -1,7 +1,7 @@
-//! The text of /proc/drbd.
+//! Renders the text of /proc/drbd.
 //!
-//! Upstream: `drbd_seq_show` and `drbd_syncer_progress` of drbd_proc.c in 8.4.11. The 8.3.11 of 2013 has other version
-//! lines, and no line break after a progress in megabytes.
+//! Upstream: `drbd_seq_show` and `drbd_syncer_progress` (drbd_proc.c in 8.4.11). Version 8.3.11, from 2013,
+//! has different version lines, and no line break after a progress in megabytes.
 
 use std::fmt::{self, Write};
 
@@ -14,22 +14,22 @@ const VERSION_8_4: &str = "version: 8.4.11 (api:1/proto:86-101)\nsrcversion: 059
 
 const VERSION_8_3: &str = "version: 8.3.11 (api:88/proto:86-96)\nsrcversion: 71955441799F513ACA6DA60 \n";
 
-/// Progress of more than this is shown in MiB.
+/// The progress of a larger resync is shown in MiB instead of KiB.
 const KIB_SHOWN_MAX: u64 = 4 << 20;
 
-/// The whole text, devices in the order of their minors.
+/// Renders the whole file, with the devices sorted by minor. `era2013` selects the format of DRBD 8.3.11.
 pub fn render(resources: &[ResourceStatus], era2013: bool) -> String {
     let mut text = String::from(if era2013 { VERSION_8_3 } else { VERSION_8_4 });
     let mut devices: Vec<_> = resources.iter().flat_map(|r| r.devices.iter().map(move |d| (r, d))).collect();
     devices.sort_by_key(|(_, device)| device.minor);
     let mut expected = 0;
     for (resource, device) in devices {
-        // A gap in the numbers shows as an empty line.
+        // A gap in the minor numbers shows as an empty line.
         if device.minor != expected {
             text.push('\n');
         }
         expected = device.minor.saturating_add(1);
-        render_device(&mut text, resource, device, era2013).expect("a String takes every text");
+        render_device(&mut text, resource, device, era2013).expect("writing to a String cannot fail");
     }
     text
 }
@@ -77,7 +77,7 @@ fn flags_text(flags: DeviceFlags) -> String {
         shown(flags.resync_after, 'a'),
         shown(flags.resync_paused_by_peer, 'p'),
         shown(flags.resync_paused_by_user, 'u'),
-        // Congestion of a backing device; the kernel itself does not report it any more.
+        // The flag for a congested backing device, which the kernel no longer reports either.
         '-',
         shown(flags.al_suspended, 's'),
     ]
@@ -109,7 +109,7 @@ fn render_counters(out: &mut String, counters: &Counters) -> fmt::Result {
     )
 }
 
-/// The word before the percentage, in states that show a progress.
+/// Returns the label before the percentage, or `None` in states that show no progress.
 fn progress_kind(connection: ConnectionState) -> Option<&'static str> {
     match connection {
         ConnectionState::SyncSource | ConnectionState::SyncTarget => Some("sync'ed"),
@@ -118,7 +118,7 @@ fn progress_kind(connection: ConnectionState) -> Option<&'static str> {
     }
 }
 
-/// The lines below a device that is in a resync or a verify; none in other states.
+/// Returns the progress lines of a device in resync or verify, or `None` in other states.
 pub(crate) fn progress_text(
     connection: ConnectionState,
     progress: &SyncProgress,
@@ -126,7 +126,7 @@ pub(crate) fn progress_text(
 ) -> Option<String> {
     let mut text = String::new();
     render_progress(&mut text, progress_kind(connection)?, connection, progress, era2013)
-        .expect("a String takes every text");
+        .expect("writing to a String cannot fail");
     Some(text)
 }
 
@@ -161,7 +161,8 @@ fn render_progress(
     writeln!(out, " K/sec{stalled}")
 }
 
-/// Thousandths that are done, with the kernel's rounding: it counts in bits of 4 KiB and shifts before it divides.
+/// Returns the progress in thousandths, with the kernel's rounding: it counts 4 KiB blocks and shifts before
+/// it divides.
 fn per_mille_done(progress: &SyncProgress) -> u64 {
     let (left, total) = (progress.left_kib / 4, progress.total_kib / 4);
     if left > total {
@@ -171,7 +172,7 @@ fn per_mille_done(progress: &SyncProgress) -> u64 {
     1000 - (left >> shift) * 1000 / (1 + (total >> shift))
 }
 
-/// Thousands apart: `1,296`.
+/// Formats a number with thousands separators: `1,296`.
 fn grouped(value: u64) -> String {
     if value >= 1_000_000 {
         let rest = value % 1_000_000;

@@ -1,45 +1,45 @@
-//! How far a resync or an online verify has come, and how fast.
+//! Tracks the progress and speed of a resync or an online verify.
 
 use std::time::Duration;
 
 use crate::status::SyncProgress;
 use crate::time::Instant;
 
-/// Upstream keeps eight marks three seconds apart to tell the recent speed (`DRBD_SYNC_MARKS`, `DRBD_SYNC_MARK_STEP`).
+/// The interval between the samples that give the recent speed (`DRBD_SYNC_MARK_STEP`).
 const MARK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Number of those marks.
+/// The number of samples that are kept (`DRBD_SYNC_MARKS`).
 const MARKS: usize = 8;
 
-/// Blocks done against time, pauses apart.
+/// Samples of the remaining blocks over time, and the time spent paused.
 #[derive(Debug)]
 pub struct Progress {
-    /// Blocks when it began (`rs_total`).
+    /// The number of blocks to process at the start (`rs_total`).
     pub total: u64,
-    /// When it began (`rs_start`).
+    /// The start time (`rs_start`).
     pub began: Instant,
-    /// When and with how many blocks left the recent speed is measured from.
+    /// The recent samples of time and remaining blocks, oldest first.
     marks: Vec<(Instant, u64)>,
-    /// Since when it is paused, and how long it was before.
+    /// When the current pause started. `paused` is the total of the earlier pauses.
     paused_since: Option<Instant>,
     paused: Duration,
 }
 
 impl Progress {
-    /// Nothing of `total` blocks is done.
+    /// Starts tracking `total` blocks.
     pub fn new(now: Instant, total: u64) -> Self {
         Self { total, began: now, marks: vec![(now, total)], paused_since: None, paused: Duration::ZERO }
     }
 
-    /// Blocks a second since `mark`, 0 if nothing moved.
+    /// Returns the blocks per second since `mark`.
     fn speed(mark: (Instant, u64), now: Instant, left: u64) -> u64 {
         let done = mark.1.saturating_sub(left);
         let nanos = u64::try_from(now.since(mark.0).as_nanos()).unwrap_or(u64::MAX).max(1_000_000);
         ((u128::from(done) * 1_000_000_000) / u128::from(nanos)) as u64
     }
 
-    /// What tools are told while `left` blocks are left, in the kernel's arithmetic (`drbd_syncer_progress`): whole
-    /// seconds, of late since the last mark but six.
+    /// Returns the progress for status output, with `left` blocks remaining. It uses the kernel's arithmetic
+    /// (`drbd_syncer_progress`): whole seconds, and the recent speed over the last seven samples.
     pub fn shown(&self, now: Instant, left: u64, wanted_kib_per_s: Option<u64>) -> SyncProgress {
         const STALLED_S: u64 = 180;
         let oldest = self.marks.len().saturating_sub(MARKS - 1);
@@ -59,7 +59,7 @@ impl Progress {
         }
     }
 
-    /// Whether it is paused from now on.
+    /// Records the start or end of a pause.
     pub fn paused(&mut self, now: Instant, is_paused: bool) {
         match (self.paused_since, is_paused) {
             (None, true) => self.paused_since = Some(now),
@@ -71,13 +71,13 @@ impl Progress {
         }
     }
 
-    /// KiB per second over the last two marks, about.
+    /// Returns the speed since the second-newest sample.
     pub fn late_speed_kib_per_s(&self, now: Instant, left: u64) -> u64 {
         let late = self.marks.iter().rev().nth(1).or(self.marks.first());
         Self::speed(late.copied().unwrap_or((self.began, self.total)), now, left) * 4
     }
 
-    /// Moves the mark that the recent speed is measured from.
+    /// Adds a sample if the newest one is at least [`MARK_INTERVAL`] old.
     pub fn mark(&mut self, now: Instant, left: u64) {
         if self.marks.last().is_none_or(|(at, _)| now.since(*at) >= MARK_INTERVAL) {
             self.marks.push((now, left));
@@ -87,8 +87,8 @@ impl Progress {
         }
     }
 
-    /// The numbers of the line that says that `blocks` are done: seconds in all, seconds paused of them, KiB per second of
-    /// the others, which are at least one.
+    /// Returns the figures for the final log line: total seconds, paused seconds, and KiB per second over the
+    /// active time, which counts as at least one second.
     pub fn summary(&self, now: Instant, blocks: u64) -> (u64, u64, u64) {
         let paused = self.paused.as_secs();
         let active = now.since(self.began).as_secs().saturating_sub(paused).max(1);
@@ -106,8 +106,9 @@ mod tests {
     use crate::proc_drbd::progress_text;
     use crate::time::Instant;
 
-    /// What the kernel's `drbd_syncer_progress` printed: state, milliseconds of the begin and blocks in all; then
-    /// milliseconds and blocks left, the last pair of which is now; the pace that is wanted; the lines.
+    /// Compares with output of the kernel's `drbd_syncer_progress`. Each case has a line with the state,
+    /// start time (ms) and total blocks; a line of time:remaining pairs, the last of which is the present;
+    /// the target rate; and the expected text.
     #[test]
     fn progress_is_shown_as_the_kernel_shows_it() {
         let at = |millis: &str| Instant(0) + Duration::from_millis(millis.parse().unwrap());

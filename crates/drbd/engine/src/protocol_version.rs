@@ -1,5 +1,5 @@
-//! What depends on the version of the protocol that both ends settled on. docs/drbd-protocol.md is the whole table; what
-//! concerns layouts is the codec's.
+//! Behaviour that depends on the negotiated protocol version. docs/drbd-protocol.md has the full table.
+//! Differences in packet layout are handled in `drbd_format`.
 
 use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::{Agreed, DataFlags, Features, PROTOCOL_MAX, PROTOCOL_MIN, Packet, StateWord};
@@ -7,30 +7,32 @@ use drbd_format::wire::{Agreed, DataFlags, Features, PROTOCOL_MAX, PROTOCOL_MIN,
 use crate::event::Level;
 use crate::resource::Resource;
 
-/// From here on the source of a resync waits for the target's word that it has finished.
+/// The first protocol version in which the sync source waits for the target to report the end of a resync.
 pub(crate) const TARGET_SAYS_WHEN_DONE: u32 = 96;
 
-/// From here on the first resync can be skipped (`new-current-uuid --clear-bitmap`).
+/// The first protocol version that can skip the initial resync (`new-current-uuid --clear-bitmap`).
 pub(crate) const SKIPS_INITIAL_SYNC: u32 = 90;
 
-/// From here on two nodes may meet only to say who would sync from whom (`connect --tentative`).
+/// The first protocol version that supports `connect --tentative`.
 pub(crate) const MEETS_TENTATIVELY: u32 = 92;
 
-/// From here on writes say themselves whether they are flushes or discards.
+/// The first protocol version with the FUA, flush and discard flags on writes.
 const WRITES_HAVE_KINDS: u32 = 95;
 
-/// From here on there are volumes, requests about the connection as a whole, settings that change while connected, and
-/// writes that say which acknowledgement they want.
+/// The first protocol version with volumes, connection-wide state change requests, online changes of
+/// settings, and per-write acknowledgement flags.
 pub(crate) const CONNECTION_HAS_VOLUMES: u32 = 100;
 
-/// What we offer with this highest version. Features came with the newest one: who pretends to be older has none.
+/// Builds the `P_CONNECTION_FEATURES` packet. Feature flags are offered only together with the newest
+/// protocol version.
 pub(crate) fn offer(protocol_max: u32) -> Features {
     let all = Features::TRIM | Features::THIN_RESYNC | Features::WSAME | Features::WZEROES;
     let feature_flags = if protocol_max >= PROTOCOL_MAX { all } else { 0 };
     Features { protocol_min: PROTOCOL_MIN, feature_flags, protocol_max }
 }
 
-/// Flags of a write as this version knows them (`bio_flags_to_wire`, `drbd_send_dblock`).
+/// Removes the write flags that the negotiated version does not define (`bio_flags_to_wire`,
+/// `drbd_send_dblock`).
 pub(crate) fn known_flags(flags: DataFlags, agreed: &Agreed) -> DataFlags {
     let mut known = DataFlags::MAY_SET_IN_SYNC.0 | DataFlags::SYNC.0;
     if agreed.protocol >= WRITES_HAVE_KINDS {
@@ -42,9 +44,9 @@ pub(crate) fn known_flags(flags: DataFlags, agreed: &Agreed) -> DataFlags {
     DataFlags(flags.0 & known)
 }
 
-/// The longest read of a peer that an answer of this version can carry, in bytes.
+/// Returns the size of the largest read reply that the negotiated version can carry.
 pub(crate) fn reply_bytes_max(agreed: &Agreed) -> u64 {
-    // Between 95 and 99 what is asked is bounded, but the header has room for anything.
+    // Versions 95 to 99 limit the size of requests, but their header can describe any reply.
     if agreed.protocol < WRITES_HAVE_KINDS {
         u64::from(agreed.bio_bytes_max())
     } else {
@@ -53,12 +55,13 @@ pub(crate) fn reply_bytes_max(agreed: &Agreed) -> u64 {
 }
 
 impl Resource {
-    /// The highest version that is offered from the next handshake on, between [`PROTOCOL_MIN`] and [`PROTOCOL_MAX`].
+    /// Limits the protocol version offered in future handshakes. The value is clamped to [`PROTOCOL_MIN`] and
+    /// [`PROTOCOL_MAX`].
     pub fn limit_protocol(&mut self, protocol_max: u32) {
         self.link.protocol_max = protocol_max.clamp(PROTOCOL_MIN, PROTOCOL_MAX);
     }
 
-    /// Whether all our volumes can be told apart in the agreed version; says so if not.
+    /// Whether the negotiated version can address all configured volumes. Logs an error if not.
     pub(crate) fn volumes_fit_protocol(&mut self) -> bool {
         let protocol = self.link.agreed.protocol;
         let fit = protocol >= CONNECTION_HAS_VOLUMES || self.devices.keys().all(|&volume| volume == 0);
@@ -69,7 +72,8 @@ impl Resource {
         fit
     }
 
-    /// Asks the peer to agree that we leave (`conn_send_state_req`).
+    /// Sends a disconnect request in the packet type that the negotiated version uses
+    /// (`conn_send_state_req`).
     pub(crate) fn send_leave_request(&mut self, mask: StateWord, val: StateWord) {
         let packet = if self.link.agreed.protocol >= CONNECTION_HAS_VOLUMES {
             Packet::ConnStChgReq { mask, val }
@@ -79,12 +83,14 @@ impl Resource {
         self.link.send(&mut self.turn, 0, packet, None);
     }
 
-    /// Whether a request about a device is one about the connection, as older versions have no other.
+    /// Whether a `P_STATE_CHG_REQ` is really a disconnect request, for which older versions have no packet of
+    /// their own.
     pub(crate) fn concerns_connection(&self, val: StateWord) -> bool {
         self.link.agreed.protocol < CONNECTION_HAS_VOLUMES && val.conn() == C::Disconnecting
     }
 
-    /// Answers a request about the connection (`conn_send_sr_reply`).
+    /// Replies to a disconnect request in the packet type that the negotiated version uses
+    /// (`conn_send_sr_reply`).
     pub(crate) fn answer_about_connection(&mut self, reply: i32) {
         let packet = if self.link.agreed.protocol >= CONNECTION_HAS_VOLUMES {
             Packet::ConnStChgReply(reply)

@@ -1,11 +1,12 @@
-//! Which sectors are being changed. Overlapping operations take their turns in the order they came.
+//! Exclusive locks on sector ranges, which serialize overlapping operations in arrival order.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 
 use units::SectorRange;
 
-/// Locks on ranges of sectors: held ranges are disjoint; who cannot have one waits, first come first served.
+/// A table of exclusive range locks with waiters of type `T`. Held ranges are disjoint, and a waiter never
+/// overtakes an earlier one that it overlaps.
 #[derive(Debug, Default)]
 pub struct RangeLocks<T> {
     held: BTreeMap<u64, u64>,
@@ -13,7 +14,6 @@ pub struct RangeLocks<T> {
 }
 
 impl<T> RangeLocks<T> {
-    /// No range is held.
     pub fn new() -> Self {
         Self { held: BTreeMap::new(), waiting: VecDeque::new() }
     }
@@ -22,7 +22,8 @@ impl<T> RangeLocks<T> {
         self.held.range(..range.end()).next_back().is_some_and(|(_, &end)| end > range.start)
     }
 
-    /// Takes the range if nobody holds or waits for any of it; otherwise `who` waits and gets it from `unlock`.
+    /// Locks `range` and returns `owner`, if no holder or waiter overlaps it. Otherwise queues `owner` until
+    /// `unlock` returns it.
     pub fn lock(&mut self, range: SectorRange, who: T) -> Option<T> {
         if self.is_held(range) || self.waiting.iter().any(|(w, _)| w.overlaps(range)) {
             self.waiting.push_back((range, who));
@@ -32,7 +33,7 @@ impl<T> RangeLocks<T> {
         Some(who)
     }
 
-    /// Takes the range only if it is free at once.
+    /// Locks `range` only if that is possible without waiting.
     pub fn try_lock(&mut self, range: SectorRange) -> bool {
         let free = !self.is_held(range) && !self.waiting.iter().any(|(w, _)| w.overlaps(range));
         if free {
@@ -41,10 +42,10 @@ impl<T> RangeLocks<T> {
         free
     }
 
-    /// Lets the range go; returns those whose turn has come, their ranges now held by them.
+    /// Unlocks `range`. Returns the waiters that this admits, which now hold their ranges.
     ///
     /// # Panics
-    /// If the range is not held as it was taken: two writers in one place would follow.
+    /// If exactly this range is not held. Continuing could let two writers into the same range.
     pub fn unlock(&mut self, range: SectorRange) -> Vec<T> {
         assert_eq!(self.held.remove(&range.start), Some(range.end()), "range {range:?} was not held");
         self.admit()
@@ -70,7 +71,7 @@ impl<T> RangeLocks<T> {
         admitted
     }
 
-    /// Withdraws those who wait and satisfy the predicate; returns them, and whose turn has come by that.
+    /// Removes the waiters that match the predicate. Returns them, and the waiters that their removal admits.
     pub fn withdraw(&mut self, mut gone: impl FnMut(&T) -> bool) -> (Vec<T>, Vec<T>) {
         let mut withdrawn = Vec::new();
         let mut still = VecDeque::with_capacity(self.waiting.len());
@@ -85,7 +86,7 @@ impl<T> RangeLocks<T> {
         (withdrawn, self.admit())
     }
 
-    /// Whether nothing is held.
+    /// Whether there are no holders and no waiters.
     pub fn is_idle(&self) -> bool {
         self.held.is_empty() && self.waiting.is_empty()
     }
@@ -106,7 +107,7 @@ mod tests {
         assert_eq!(locks.lock(r(8, 8), 'b'), Some('b'));
         assert_eq!(locks.lock(r(4, 8), 'c'), None, "overlaps a and b");
         assert_eq!(locks.lock(r(10, 2), 'd'), None, "overlaps b and waits behind c");
-        assert_eq!(locks.lock(r(16, 8), 'e'), Some('e'), "touches nobody");
+        assert_eq!(locks.lock(r(16, 8), 'e'), Some('e'), "overlaps no other range");
         assert_eq!(locks.unlock(r(8, 8)), vec![], "c still waits for a, d for c");
         assert_eq!(locks.unlock(r(0, 8)), vec!['c']);
         assert_eq!(locks.unlock(r(4, 8)), vec!['d']);

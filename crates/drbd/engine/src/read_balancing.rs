@@ -1,4 +1,4 @@
-//! Which of two current disks a read of the front goes to: `read-balancing`.
+//! `read-balancing`: chooses the node that serves an application read when both disks are UpToDate.
 //!
 //! Upstream: `remote_due_to_read_balancing` (drbd_req.c).
 
@@ -6,21 +6,22 @@ use units::SectorRange;
 
 use crate::device::{Device, Leg};
 
-/// `enum drbd_read_balancing`; 0 prefers our disk, as `when-congested-remote` does with kernels that tell no congestion.
+/// The values of `enum drbd_read_balancing`. 0 prefers the local disk. So does `when-congested-remote`,
+/// because current kernels do not report congestion.
 mod policy {
     pub(super) const PREFER_REMOTE: u32 = 1;
     pub(super) const ROUND_ROBIN: u32 = 2;
     pub(super) const LEAST_PENDING: u32 = 3;
-    /// Stripes of 32 KiB; each policy after it has twice as large ones.
+    /// Alternate between the nodes in 32 KiB stripes. Each following value doubles the stripe size.
     pub(super) const STRIPES_32K: u32 = 5;
     pub(super) const STRIPES_1M: u32 = 10;
 }
 
-/// Sectors of 32 KiB.
+/// The smallest stripe size, 32 KiB.
 const STRIPE_SECTORS: u64 = 64;
 
 impl Device {
-    /// Whether the peer is to read this, where both could.
+    /// Whether the policy sends this read to the peer.
     pub(crate) fn prefers_peer(&mut self, range: SectorRange) -> bool {
         match self.disk.as_ref().map_or(0, |disk| disk.options.read_balancing) {
             policy::PREFER_REMOTE => true,

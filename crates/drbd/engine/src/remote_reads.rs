@@ -1,4 +1,4 @@
-//! Reads of the front that the peer answers, because our disk cannot.
+//! Application reads that the peer serves, because the local disk cannot or because of `read-balancing`.
 
 use drbd_format::names::DiskState as D;
 use drbd_format::wire::{BlockAck, BlockRequest, Data, Packet};
@@ -9,7 +9,7 @@ use crate::event::{Action, FrontFault, FrontId, Payload, Slice, Tag};
 use crate::replication::pieces;
 use crate::resource::Resource;
 
-/// What came of a question to the peer.
+/// The state of one `P_DATA_REQUEST`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Answer {
     Awaited,
@@ -17,14 +17,14 @@ enum Answer {
     Refused,
 }
 
-/// A read that the peer is asked for, in as many pieces as the agreed version needs.
+/// A read sent to the peer, split into as many requests as the negotiated protocol version requires.
 #[derive(Debug)]
 pub struct RemoteRead {
     pieces: Vec<(SectorRange, Answer)>,
 }
 
 impl RemoteRead {
-    /// The answer to one piece; false if that was not asked for.
+    /// Records the reply for one piece. Returns false if no such piece is pending.
     fn take(&mut self, sector: u64, bytes: u64, answer: Answer) -> bool {
         let asked = self.pieces.iter_mut().find(|(range, answer)| {
             range.start == sector && range.bytes() == bytes && *answer == Answer::Awaited
@@ -40,7 +40,7 @@ impl RemoteRead {
         self.pieces.iter().any(|(_, answer)| *answer == Answer::Refused)
     }
 
-    /// What came, in the order of the sectors.
+    /// Returns the data received so far, in sector order.
     fn slices(&self) -> impl Iterator<Item = Slice> {
         self.pieces.iter().filter_map(|(range, answer)| match answer {
             Answer::Came(payload) => Some(Slice { payload: *payload, offset: 0, len: range.bytes() as u32 }),
@@ -50,7 +50,7 @@ impl RemoteRead {
 }
 
 impl Resource {
-    /// Asks the peer for a read of the front.
+    /// Sends an application read to the peer.
     pub(crate) fn ask_peer_to_read(&mut self, volume: u16, tag: Tag, request: FrontId, range: SectorRange) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -66,7 +66,7 @@ impl Resource {
         );
     }
 
-    /// The peer has answered a read of the front.
+    /// Handles `P_DATA_REPLY`.
     pub(crate) fn data_replied(&mut self, volume: u16, reply: Data, payload: Option<(Payload, u32)>) {
         let Some((payload, len)) = payload else { return self.misbehaved("DataReply without data") };
         let tag = Tag(reply.block_id);
@@ -80,7 +80,7 @@ impl Resource {
         self.misbehaved("DataReply to a request that was not made");
     }
 
-    /// The peer could not answer a read of the front.
+    /// Handles `P_NEG_DREPLY`: the peer could not read the data.
     pub(crate) fn data_refused(&mut self, volume: u16, ack: BlockAck) {
         let tag = Tag(ack.block_id);
         let asked = self.devices.get_mut(&volume).and_then(|d| d.reads.get_mut(&tag)?.remote.as_mut());
@@ -100,7 +100,7 @@ impl Resource {
         let slices: Vec<Slice> = answers.slices().collect();
         match slices.as_slice() {
             _ if answers.is_refused() && device.state.disk == D::UpToDate => {
-                // It was asked to spare our disk (`read-balancing`).
+                // The read went to the peer only because of `read-balancing`, so the local disk can serve it.
                 self.release(&slices);
                 let tag = self.turn.tag();
                 self.read_here(volume, tag, read.request, read.range);
@@ -125,7 +125,7 @@ impl Resource {
         self.turn.out.extend(payloads.map(|payload| Action::Release { payload }));
     }
 
-    /// Reads that the lost peer was asked for are tried here.
+    /// Restarts the reads that were pending on the peer when the connection was lost.
     pub(crate) fn retry_remote_reads(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let lost: Vec<Tag> =

@@ -1,4 +1,4 @@
-//! What the peer is told of a change of the front, in packets that the agreed version can carry.
+//! Encodes application writes as the packets that the negotiated protocol version supports.
 
 use drbd_format::wire::{Agreed, Data, DataFlags, Features, Packet};
 use units::SectorRange;
@@ -11,7 +11,7 @@ use crate::protocol_version::known_flags;
 use crate::transfer_log::Sent;
 use crate::turn::Turn;
 
-/// Which packet tells of a change.
+/// The packet type that carries a write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Kind {
     Data,
@@ -19,20 +19,20 @@ enum Kind {
     Zeroes,
 }
 
-/// A change as the peer is told.
+/// The wire representation of a write fragment.
 #[derive(Debug)]
 pub(crate) struct Message {
     kind: Kind,
     block_id: u64,
     flags: DataFlags,
-    /// The bytes are zeroes, which the peer cannot be told otherwise.
+    /// The packet carries explicit zeroes, because the peer supports neither `P_ZEROES` nor `P_TRIM`.
     is_blank: bool,
-    /// Sectors that one packet tells of at most.
+    /// The maximum length of one packet's range.
     sectors_max: u64,
 }
 
 impl Message {
-    /// About a part of a change of the front.
+    /// Chooses the packet type and flags for a fragment.
     pub(crate) fn about(
         part: &Part,
         tag: Tag,
@@ -58,7 +58,7 @@ impl Message {
             Change::Discard | Change::Zeroes { .. } if agreed.has(Features::TRIM) => {
                 (Kind::Trim, flags.with(DataFlags::DISCARD))
             }
-            // A range that is discarded reads as zeroes here: it has to there.
+            // A discarded range reads as zeroes on this node, so it must on the peer too.
             Change::Discard | Change::Zeroes { .. } => (Kind::Data, flags),
         };
         let is_blank = kind == Kind::Data && !matches!(part.change, Change::Write { .. });
@@ -76,7 +76,7 @@ impl Message {
         }
     }
 
-    /// Sends it, with the bytes of a write, and counts what is to be acknowledged.
+    /// Sends the fragment, records it in the transfer log, and counts the acknowledgements to expect.
     pub(crate) fn send(
         &self,
         turn: &mut Turn,
@@ -96,7 +96,7 @@ impl Message {
         if link.epoch_has_completed || link.log.open_len() >= link.epoch_writes_max() {
             link.end_epoch(turn);
         }
-        // All in one epoch: what the peer says of one of them it says of that.
+        // All packets of a fragment go into one epoch, so that one barrier acknowledgement covers them.
         for piece in pieces(part.range, self.sectors_max) {
             part.acks_left += 1;
             let is_last = piece.end() == part.range.end();
@@ -116,7 +116,7 @@ impl Message {
     }
 }
 
-/// Cuts a range into pieces of so many sectors at most.
+/// Splits a range into pieces of at most `sectors_max` sectors.
 pub(crate) fn pieces(range: SectorRange, sectors_max: u64) -> impl Iterator<Item = SectorRange> {
     let mut start = range.start;
     std::iter::from_fn(move || {

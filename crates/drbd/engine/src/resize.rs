@@ -1,7 +1,8 @@
-//! A size that changes while the device is in use: `resize`, and a peer that tells another size.
+//! Online resize, caused by the `resize` command or by a new size from the peer.
 //!
-//! While the meta-data are written anew they say that everything is out of sync, as at no instant the old ones are right
-//! for the new place or size: a crash in between costs a full resync and nothing else.
+//! While the metadata is rewritten, the superblock marks everything as out of sync. The old metadata is not
+//! valid for the new size or location, so a crash in between costs a full resync but no data.
+//!
 //! Upstream: `drbd_adm_resize`, `drbd_determine_dev_size` (drbd_nl.c).
 
 use drbd_format::meta::{AlSize, Layout, MetaFlags};
@@ -15,66 +16,66 @@ use crate::resource::Resource;
 use crate::sizes::new_size;
 use crate::state::{code, refused};
 
-/// `enum dds_flags`.
+/// The flags of a resize, also sent in `P_SIZES` (`enum dds_flags`).
 pub(crate) mod flags {
-    /// `DDSF_FORCED`.
+    /// `--assume-peer-has-space` (`DDSF_FORCED`).
     pub const FORCED: u16 = 1;
-    /// `DDSF_NO_RESYNC`.
+    /// `--assume-clean` (`DDSF_NO_RESYNC`).
     pub const NO_RESYNC: u16 = 2;
 }
 
-/// The protocol that can do without a resync of what is new.
+/// The first protocol version that supports `--assume-clean`.
 const ASSUMES_CLEAN: u32 = 93;
 
-/// What is to change.
+/// The size and metadata layout that a resize switches to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     size: u64,
     layout: Layout,
-    /// What is new is marked as out of sync.
+    /// Mark the added space as out of sync.
     marks_new: bool,
 }
 
-/// What the peer told, as far as the answer needs it.
+/// The fields of the peer's `P_SIZES` that are needed after the resize has finished.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Told {
     pub c_size: u64,
     pub flags: u16,
-    /// Number of the connection on which it came.
+    /// The incarnation of the connection that delivered the packet.
     pub connection: u64,
 }
 
-/// Who wants it.
+/// What triggered a resize.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Cause {
     Ordered { ticket: Ticket, flags: u16 },
     Told(Told),
 }
 
-/// A change of the size under way.
+/// A resize in progress.
 #[derive(Debug)]
 pub struct Resizing {
     plan: Plan,
     cause: Cause,
     before: u64,
-    /// The meta-data are being written.
+    /// The metadata job, once it has been issued.
     job: Option<Tag>,
 }
 
 impl Resizing {
-    /// Whether new requests of the front wait: what they are for may be gone.
+    /// Whether new application requests must wait, because the device shrinks and their range may disappear.
     pub fn holds_requests(&self) -> bool {
         self.plan.size < self.before
     }
 }
 
 impl Resource {
-    /// `resize`.
+    /// Handles the `resize` command.
     pub(crate) fn resize(&mut self, ticket: Ticket, volume: u16, wish: SizeWish) {
         let protocol = self.link.agreed.protocol;
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.resizing.is_some() {
-            // One after the other, as with upstream's lock on the meta-data.
+            // Resizes run one at a time, as they do under upstream's metadata lock.
             return device.resize_orders.push_back((ticket, wish));
         }
         if let Err(number) = device.may_resize(&wish, protocol) {
@@ -98,7 +99,8 @@ impl Resource {
         }
     }
 
-    /// What must change for the size that both disks and the administrators allow now; none: nothing.
+    /// Computes the size and layout that both disks and the configured size allow. Returns `None` if nothing
+    /// changes.
     pub(crate) fn determine_size(
         &mut self,
         volume: u16,
@@ -144,7 +146,7 @@ impl Resource {
         self.resize_if_quiet(volume);
     }
 
-    /// Writes the meta-data for the new size. A device that shrinks is quiet before: nothing is under way beyond its end.
+    /// Writes the metadata for the new size. A shrinking device first waits until no request is in flight.
     pub(crate) fn resize_if_quiet(&mut self, volume: u16) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -165,7 +167,7 @@ impl Resource {
         turn.info(format_args!("Writing the whole bitmap, size changed or md moved ({} sectors)", plan.size));
     }
 
-    /// The meta-data for the new size are stable.
+    /// Handles the completion of a resize's metadata job.
     pub(crate) fn resize_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         if outcome.is_err() {
             self.disk_failed(volume);
@@ -195,27 +197,28 @@ impl Resource {
         }
     }
 
-    /// The order is carried out here; the peer is told, and says then what it has become there.
+    /// Finishes a `resize` command and sends the new size to the peer, which replies with its own.
     fn order_taken(&mut self, volume: u16, ticket: Ticket, flags: u16, grew: bool) {
         let Self { devices, turn, link, .. } = self;
         if let Some(device) = devices.get_mut(&volume).filter(|d| d.state.conn == C::Connected) {
             device.resize_pending |= grew;
             device.send_uuids(turn, link);
             let mut sizes = device.sizes(&link.agreed, flags);
-            // No present size: the peer answers with its own.
+            // A current size of 0 makes the peer reply with its own size.
             sizes.c_size = 0;
             link.send(turn, volume, drbd_format::wire::Packet::Sizes(sizes), None);
         }
         self.answer(ticket, Ok(Vec::new()));
     }
 
-    /// Whether packets of the data socket wait: they follow a size that is not taken yet, or others that wait.
+    /// Whether packets from the data socket must be queued, behind a resize that the peer caused or behind
+    /// other queued packets.
     pub(crate) fn defers(&self) -> bool {
         let takes = |d: &Device| d.resizing.as_ref().is_some_and(|r| matches!(r.cause, Cause::Told(_)));
         !self.link.deferred.is_empty() || self.devices.values().any(takes)
     }
 
-    /// Takes what came while a size was being taken.
+    /// Processes the packets that were queued during a resize.
     pub(crate) fn take_deferred(&mut self) {
         let takes = |d: &Device| d.resizing.as_ref().is_some_and(|r| matches!(r.cause, Cause::Told(_)));
         while !self.devices.values().any(takes) {
@@ -224,7 +227,7 @@ impl Resource {
         }
     }
 
-    /// The connection is lost, and with it what came on it.
+    /// Discards the queued packets and pending resize notifications of a lost connection.
     pub(crate) fn forget_deferred(&mut self) {
         for payload in std::mem::take(&mut self.link.deferred).into_iter().filter_map(|d| d.payload) {
             self.turn.out.push(Action::Release { payload: payload.0 });
@@ -236,7 +239,7 @@ impl Resource {
 }
 
 impl Device {
-    /// Upstream's refusals, in its order.
+    /// Checks the preconditions of `resize`, in upstream's order.
     fn may_resize(&self, wish: &SizeWish, protocol: u32) -> Result<(), i32> {
         let Some(disk) = &self.disk else { return Err(code::NO_DISK) };
         if self.state.conn > C::Connected {
@@ -262,7 +265,8 @@ impl Device {
         Ok(())
     }
 
-    /// Takes size and layout over in memory; what must be written, in which order. None without a disk.
+    /// Applies the new size and layout in memory, and returns the metadata job that makes them durable.
+    /// Returns `None` without a disk.
     fn resized(&mut self, plan: Plan) -> Option<Vec<MetaStep>> {
         self.disk.as_ref()?;
         self.size_sectors = plan.size;

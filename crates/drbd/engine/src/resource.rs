@@ -1,4 +1,4 @@
-//! A resource: its connection, its volumes. One event in, actions out.
+//! [`Resource`], the engine's entry point, and its event loop.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,10 +17,10 @@ use crate::time::Instant;
 use crate::transfer_log::Sent;
 use crate::turn::{Entropy, Turn};
 
-/// Until when writes may complete to the front.
+/// The cluster's write lease. Application writes start and complete only while it is valid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Permit {
-    /// None: for ever.
+    /// `None` never expires.
     pub until: Option<Instant>,
 }
 
@@ -30,7 +30,7 @@ impl Permit {
     }
 }
 
-/// What waits until a volume's superblock is stable in a version.
+/// Work that is deferred until `version` of a volume's superblock is durable.
 #[derive(Debug)]
 pub(crate) struct WhenStable {
     pub volume: u16,
@@ -38,22 +38,33 @@ pub(crate) struct WhenStable {
     pub then: Then,
 }
 
-/// What is done then.
+/// The work to do once a superblock is durable.
 #[derive(Debug)]
 pub(crate) enum Then {
-    /// Answer an administrator.
+    /// Reply to an administrative command.
     Answer { ticket: Ticket, warnings: Vec<String> },
-    /// Complete a write of the front.
+    /// Complete an application write.
     Complete { request: FrontId },
-    /// Go on with a write of a peer that has no disk.
+    /// Continue a write from a diskless peer.
     PeerWrite { tag: Tag },
-    /// Begin a resync as its source, if nothing has happened to the connection since.
+    /// Start a resync as its source, unless the connection state has changed since.
     BeginResync { attempt: Tag },
-    /// Let the disk go, and answer an administrator.
+    /// Detach the disk and reply to the command.
     Detach { ticket: Ticket },
 }
 
-/// The engine of one resource.
+/// The replication state machine of one DRBD resource: a connection and its volumes.
+///
+/// The driver feeds it events through [`handle`](Self::handle) and executes the resulting actions in order.
+/// After each call it rearms its timer from [`deadline`](Self::deadline), and reads the data socket only
+/// while [`wants_data`](Self::wants_data) is true.
+///
+/// Invariants:
+/// - A local write starts only when its extents are durable in the activity log (unless `al-updates` is off).
+/// - A write that the peer may lack stays in the activity log or the bitmap until the peer confirms it as
+///   durable.
+/// - A write that only this node has completes only after the new current UUID is durable.
+/// - No write completes while I/O is suspended or after the write lease has expired.
 #[derive(Debug)]
 pub struct Resource {
     pub(crate) name: String,
@@ -62,33 +73,33 @@ pub struct Resource {
     pub(crate) devices: BTreeMap<u16, Device>,
     pub(crate) permit: Permit,
     pub(crate) when_stable: Vec<WhenStable>,
-    /// A demotion under way.
+    /// The demotion in progress.
     pub(crate) demoting: Option<Demotion>,
-    /// Orders that wait until two nodes have introduced themselves.
+    /// Commands that wait for the initial state exchange with the peer.
     pub(crate) delayed: VecDeque<(Ticket, Order)>,
-    /// Why the front waits.
+    /// The reasons why application I/O is suspended.
     pub(crate) suspended: Suspended,
-    /// Writes that the lost peer did not confirm, while the front waits for it.
+    /// Writes that the lost peer did not confirm, kept while I/O is suspended for fencing.
     pub(crate) frozen: Vec<Sent>,
-    /// Whether the front is told of failures where it would have to wait.
+    /// Whether suspended I/O waits or fails.
     pub(crate) patience: Patience,
-    /// A promotion waits for the peer to be fenced.
+    /// A promotion waits for the `fence-peer` handler.
     pub(crate) promoting: bool,
-    /// A promotion that found a Primary, and when it is tried again.
+    /// A promotion that was refused because the peer is Primary, and the time of its retry.
     pub(crate) second_promotion: Option<(Instant, Promotion)>,
-    /// Programs of the administrator that run.
     pub(crate) handlers: Handlers,
     pub(crate) turn: Turn,
 }
 
 impl Resource {
-    /// Whether what is done may not be told yet. Who has given up waits for no permit either: his writes fail.
+    /// Whether completions must be withheld, because I/O is suspended or the write lease has expired. Once
+    /// suspended I/O is being failed, the lease no longer delays it.
     pub(crate) fn is_held(&self) -> bool {
         let is_permitted = self.permit.allows(self.turn.now) || self.patience == Patience::Lost;
         !is_permitted || self.suspended.any()
     }
 
-    /// A resource without volumes, secondary, not connected, permitted to write for ever.
+    /// Creates a resource that has no volumes, is Secondary and StandAlone, and has an unlimited write lease.
     pub fn new(name: &str, entropy: Entropy) -> Self {
         Self {
             name: name.to_owned(),
@@ -109,7 +120,7 @@ impl Resource {
         }
     }
 
-    /// Adds a volume; false if the number is taken.
+    /// Adds a volume. Returns false if the volume number is in use.
     pub fn add_volume(&mut self, volume: u16, minor: u32) -> bool {
         if self.devices.contains_key(&volume) {
             return false;
@@ -120,8 +131,8 @@ impl Resource {
         true
     }
 
-    /// Forgets a volume; false if it is not there, has a disk, is Primary, or something of it is under way
-    /// (`adm_del_minor`).
+    /// Removes a volume (`adm_del_minor`). Returns false if it does not exist, has a disk, is Primary, or has
+    /// requests in flight.
     pub fn remove_volume(&mut self, volume: u16) -> bool {
         let is_removable = self.devices.get(&volume).is_some_and(|device| {
             device.state.role == Role::Secondary && device.disk.is_none() && device.leftovers().is_none()
@@ -132,17 +143,16 @@ impl Resource {
         is_removable
     }
 
-    /// Whether a volume has a disk.
+    /// Whether the volume exists and has a disk attached.
     pub fn has_disk(&self, volume: u16) -> bool {
         self.devices.get(&volume).is_some_and(|device| device.disk.is_some())
     }
 
-    /// The resource's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// One turn: takes an event, appends what is to be done. Total: it never blocks and never fails.
+    /// Processes one event and appends the resulting actions to `out`. Never blocks and never fails.
     pub fn handle(&mut self, now: Instant, event: Event, out: &mut Actions) {
         self.turn.now = now;
         self.turn.out = std::mem::take(out);
@@ -173,7 +183,7 @@ impl Resource {
         *out = std::mem::take(&mut self.turn.out);
     }
 
-    /// What any turn may have made possible or due.
+    /// Runs after every event: starts all work that the event has unblocked or whose time has come.
     fn settle(&mut self) {
         self.keep_time();
         self.thaw_if_due();
@@ -207,7 +217,7 @@ impl Resource {
         self.run_when_stable();
     }
 
-    /// A handshake has begun, and not all volumes have met the peer's: what they may do depends on that.
+    /// Whether the connection or any volume is still in the initial state exchange (`WFReportParams`).
     pub(crate) fn is_introducing(&self) -> bool {
         self.link.is_introducing() || self.devices.values().any(|d| d.state.conn == C::WFReportParams)
     }
@@ -220,7 +230,8 @@ impl Resource {
         self.turn.out.push(Action::Answer { ticket, outcome });
     }
 
-    /// How the order of the peer's writes is kept, the same for all volumes (`drbd_bump_write_ordering`).
+    /// Returns the strongest write ordering method that the options of all disks allow
+    /// (`drbd_bump_write_ordering`).
     fn write_ordering(&self) -> WriteOrdering {
         let all = |has: fn(&DiskOptions) -> bool| {
             self.devices.values().filter_map(|d| d.disk.as_ref()).all(|disk| has(&disk.options))
@@ -232,12 +243,12 @@ impl Resource {
         }
     }
 
-    /// The state of a volume.
+    /// Returns a volume's state, or `None` if the volume does not exist.
     pub fn state(&self, volume: u16) -> Option<State> {
         self.devices.get(&volume).map(|device| device.state)
     }
 
-    /// Plain data for tools, metrics and tests.
+    /// Returns a snapshot of the state and counters, for tools, metrics and tests.
     pub fn status(&self) -> ResourceStatus {
         let write_ordering = self.write_ordering();
         ResourceStatus {
@@ -259,13 +270,14 @@ impl Resource {
         }
     }
 
-    /// What is still held or under way, for a check that a quiet resource holds nothing; none if so.
+    /// Describes a lock, socket or request that is still outstanding. Tests use it to check that an idle
+    /// resource leaks nothing.
     pub fn leftovers(&self) -> Option<String> {
-        let link = (!self.link.unnamed.is_empty()).then(|| "an unnamed socket".to_owned());
+        let link = (!self.link.unnamed.is_empty()).then(|| "an unidentified socket".to_owned());
         let link = link.or_else(|| (!self.link.log.is_empty()).then(|| "unconfirmed epochs".to_owned()));
         let link = link.or_else(|| (!self.frozen.is_empty()).then(|| "frozen writes".to_owned()));
         let waiting =
-            (!self.when_stable.is_empty()).then(|| "somebody who waits for a superblock".to_owned());
+            (!self.when_stable.is_empty()).then(|| "work that waits for a superblock write".to_owned());
         link.or(waiting).or_else(|| {
             self.devices
                 .values()
@@ -273,7 +285,7 @@ impl Resource {
         })
     }
 
-    /// Whether the resource can be forgotten: not connected, no disk, secondary.
+    /// Whether the resource may be removed: it is Secondary, StandAlone and has no disk.
     pub fn is_unconfigured(&self) -> bool {
         self.role() == Role::Secondary
             && self.link.state == C::StandAlone

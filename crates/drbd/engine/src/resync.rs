@@ -1,8 +1,9 @@
-//! Copying what differs from the source to the target.
+//! Resynchronization: copies the out-of-sync blocks from the sync source to the sync target.
 //!
-//! The target asks for blocks that its bitmap marks, writes them, and says so; both clear their bits. On the target a bit
-//! is cleared on the disk only after its block is stable, and nothing is asked for before the disk is marked
-//! inconsistent: a crash at any point leaves bits, never a false claim.
+//! The target requests the blocks that its bitmap marks, writes them and acknowledges them. Both nodes then
+//! clear the bits. The target requests nothing before its superblock says Inconsistent, and clears a bit on
+//! disk only after the block is durable. A crash can therefore leave extra bits set, but never a stale block
+//! marked as in sync.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,25 +24,25 @@ use crate::resync_savings::Savings;
 use crate::state::State;
 use crate::time::Instant;
 
-/// Longest request in blocks: 512 KiB.
+/// The maximum length of a resync request, 512 KiB.
 const REQUEST_BLOCKS_MAX: u64 = 128;
 
-/// Requests under way at most, in sectors: 8 MiB.
+/// The maximum amount of resync data in flight, 8 MiB.
 const IN_FLIGHT_SECTORS_MAX: u64 = 16 << 10;
 
-/// How often the target writes its bitmap while it syncs.
+/// How often the target writes its bitmap during a resync.
 const BITMAP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A request for a block on its way.
+/// A resync request that the target has not finished.
 #[derive(Debug)]
 struct Asked {
     range: SectorRange,
     payload: Option<Payload>,
-    /// The source says that there are only zeroes.
+    /// The source replied that the range holds only zeroes.
     is_zero: bool,
-    /// Our read for its checksum, then that itself.
+    /// The local read or the digest computation in progress, for checksum-based resync.
     checksum: Option<Tag>,
-    /// Its answer is being written.
+    /// The disk write of the reply, once it is submitted.
     writing: Option<Tag>,
 }
 
@@ -55,29 +56,31 @@ impl Asked {
     }
 }
 
-/// A resync under way, on either side.
+/// The state of a running resync, on the source or the target.
 #[derive(Debug)]
 pub struct Resync {
-    /// How blocks are asked for, and what that saved.
+    /// Whether the resync is checksum-based or thin, and how many blocks that saved.
     pub(crate) savings: Savings,
-    /// What it had to do when it began, and how fast that goes.
     pub(crate) progress: Progress,
-    /// Blocks that could not be synced.
+    /// The number of blocks that could not be resynced (`rs_failed`).
     pub failed: u64,
-    /// Source: the target has said that it is done. Its last acknowledgements may come after that, on the other socket.
+    /// Source: the target has reported the end. Its last acknowledgements may still follow on the meta
+    /// socket.
     pub(crate) target_is_done: bool,
-    /// Target: our bitmap is stable, blocks may be asked for once the superblock of this version is stable, too.
+    /// Target: set once the bitmap is durable. Requests may start when this superblock version is durable
+    /// too.
     ready_at: Option<u64>,
-    /// Target: next bit to look at.
+    /// Target: the next bitmap bit to examine.
     position: u64,
     in_flight: BTreeMap<u64, Asked>,
     in_flight_sectors: u64,
-    /// Target: how fast blocks are asked for.
+    /// Target: limits the request rate.
     pub(crate) pace: Pace,
     bitmap_written: Instant,
-    /// The end is being made stable.
+    /// Target: the metadata job that makes the finished resync durable.
     ending: Option<Tag>,
-    /// Target: the write of our bitmap before the first question; that of an earlier resync does not count.
+    /// Target: the bitmap write that precedes the first request. Completions from an earlier resync are
+    /// ignored.
     preparing: Option<Tag>,
 }
 
@@ -101,24 +104,26 @@ impl Resync {
 }
 
 impl Resync {
-    /// Number of runs that were asked for and have not come.
+    /// Returns the number of requests that the source has not answered.
     pub(crate) fn asked(&self) -> usize {
         self.in_flight.values().filter(|asked| !asked.has_come()).count()
     }
 
-    /// The read for a checksum begins, or its computation.
+    /// Records `tag` as the current checksum step, read or digest, of the request at `sector`.
     pub(crate) fn checksum_begins(&mut self, sector: u64, tag: Tag) {
         if let Some(asked) = self.in_flight.get_mut(&sector) {
             asked.checksum = Some(tag);
         }
     }
 
-    /// Whether this step is that of a block of ours, and not one of a resync that was abandoned.
+    /// Whether `tag` is the current checksum step of the request at `sector`, rather than one of an aborted
+    /// resync.
     pub(crate) fn awaits_checksum(&self, sector: u64, tag: Tag) -> bool {
         self.in_flight.get(&sector).is_some_and(|asked| asked.checksum == Some(tag))
     }
 
-    /// A block that was asked for need not come; its range.
+    /// Removes a pending request that needs no data. Returns its range, or `None` if no such request is
+    /// pending.
     pub(crate) fn need_not_come(&mut self, sector: u64, bytes: u32) -> Option<SectorRange> {
         let asked = self.in_flight.get(&sector)?;
         if asked.has_come() || asked.range.bytes() != u64::from(bytes) {
@@ -130,7 +135,8 @@ impl Resync {
         Some(range)
     }
 
-    /// Zeroes have come for a block that was asked for; its range.
+    /// Records that a pending request was answered with zeroes. Returns its range, or `None` if no such
+    /// request is pending.
     pub(crate) fn zeroes_came(&mut self, sector: u64, bytes: u32) -> Option<SectorRange> {
         let asked = self.in_flight.get_mut(&sector)?;
         if asked.has_come() || asked.range.bytes() != u64::from(bytes) {
@@ -143,7 +149,7 @@ impl Resync {
 }
 
 impl Device {
-    /// When the target of a resync has something to do even if nothing happens.
+    /// Returns when a sync target should next try to send requests.
     pub(crate) fn resync_deadline(&self, now: Instant) -> Option<Instant> {
         let resync = self.resync.as_ref().filter(|_| self.state.conn == C::SyncTarget)?;
         let is_fixed = self.disk.as_ref().is_none_or(|disk| disk.options.c_plan_ahead_ds == 0);
@@ -152,8 +158,9 @@ impl Device {
 }
 
 impl Resource {
-    /// Makes our bits stable and has them sent then, once no change of the front is under way: one that the peer refuses
-    /// would set bits that the peer never learns of. New ones wait for the resync (upstream: `drbd_queue_bitmap_io`).
+    /// Writes the source's bitmap so that it can be sent, once no application write is in flight. A write
+    /// that fails on the peer would set bits that the peer never learns of. New writes wait until the resync
+    /// starts (upstream: `drbd_queue_bitmap_io`).
     pub(crate) fn exchange_bitmap_if_due(&mut self, volume: u16) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -177,7 +184,8 @@ impl Resource {
         }
     }
 
-    /// Both bitmaps are joined: begins the resync on this side, if the administrator's handler does not mind.
+    /// Runs the `before-resync-source` or `before-resync-target` handler. The resync starts if the handler
+    /// allows it.
     pub(crate) fn begin_resync(&mut self, volume: u16, side: C) {
         let handler = match side {
             C::SyncTarget => Handler::BeforeResyncTarget,
@@ -190,7 +198,8 @@ impl Resource {
         }
     }
 
-    /// The handler that may refuse a resync has ended (`drbd_start_resync`).
+    /// Starts the resync or drops the connection, according to the exit status of the `before-resync-*`
+    /// handler (`drbd_start_resync`).
     pub(crate) fn resync_permitted(&mut self, volume: u16, run: HandlerRun, handler: Handler, status: u8) {
         let Some(device) = self.devices.get_mut(&volume).filter(|d| d.asked_handler == Some(run)) else {
             return;
@@ -216,8 +225,9 @@ impl Resource {
         }
     }
 
-    /// A new identifier for a resync from here. It is stable before the target has it (`drbd_gen_and_send_sync_uuid`): a
-    /// source that crashed and did not know it would be taken for another side of a split brain.
+    /// Generates the sync UUID on the source, and makes it durable before the target gets it
+    /// (`drbd_gen_and_send_sync_uuid`). A source that lost the UUID in a crash would otherwise see a split
+    /// brain.
     fn name_resync(&mut self, volume: u16) {
         let random = self.turn.random_u64();
         let attempt = self.turn.tag();
@@ -230,7 +240,7 @@ impl Resource {
         self.when_stable(volume, Then::BeginResync { attempt });
     }
 
-    /// The identifier of a resync is stable: it begins, if nothing has happened to the connection since.
+    /// Starts the resync now that its sync UUID is durable, unless the connection state has changed since.
     pub(crate) fn resync_is_named(&mut self, volume: u16, attempt: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.named_resync.take_if(|named| *named == attempt).is_some() && device.disk.is_some() {
@@ -240,7 +250,7 @@ impl Resource {
     }
 
     fn resync_begins(&mut self, volume: u16, side: C) {
-        // One that was broken off because the source pulled ahead.
+        // An earlier resync may be left over from before the source pulled ahead.
         self.abandon_resync(volume);
         let now = self.turn.now;
         let Some(device) = self.devices.get_mut(&volume) else { return };
@@ -269,12 +279,13 @@ impl Resource {
         }
     }
 
-    /// The target's bitmap is stable: blocks may be asked for once the superblock says Inconsistent.
+    /// Handles the completion of the target's initial bitmap write. Requests may start once the superblock
+    /// says Inconsistent.
     pub(crate) fn resync_may_begin(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         if outcome.is_err() {
             return self.disk_failed(volume);
         }
-        // The superblock of the state change is at least as old as this version.
+        // This superblock version includes the change to Inconsistent.
         self.write_superblock(volume);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let version = device.disk.as_ref().map_or(0, |disk| disk.version);
@@ -283,7 +294,7 @@ impl Resource {
         }
     }
 
-    /// Asks for the next blocks, as many as the rate and the window allow.
+    /// Target: requests the next out-of-sync blocks, as many as the rate and the in-flight limit allow.
     pub(crate) fn request_resync_blocks(&mut self, volume: u16) {
         let Self { devices, turn, link, .. } = self;
         let now = turn.now;
@@ -316,7 +327,7 @@ impl Resource {
             };
             let mut end = first + 1;
             let answerable = u64::from(link.agreed.bio_bytes_max()) / 512 / BLOCK_SECTORS;
-            // A run of zeroes is asked for as a whole, whatever is allowed.
+            // A thin request always covers a whole discard granule, even beyond the allowance.
             let longest = REQUEST_BLOCKS_MAX
                 .min(pace::longest_blocks(allowed, &disk.options))
                 .max(resync.savings.thin_blocks)
@@ -348,7 +359,7 @@ impl Resource {
         }
     }
 
-    /// A block of the resync has arrived: write it.
+    /// Target: handles `P_RS_DATA_REPLY` by writing the block.
     pub(crate) fn resync_data(&mut self, volume: u16, reply: Data, payload: Option<(Payload, u32)>) {
         let Some((payload, len)) = payload else { return self.misbehaved("RSDataReply without data") };
         let Self { devices, turn, .. } = self;
@@ -369,14 +380,14 @@ impl Resource {
             }
             Some(_) => {
                 turn.out.push(Action::Release { payload });
-                self.misbehaved("RSDataReply of another length than was asked for");
+                self.misbehaved("RSDataReply does not match the length of its request");
             }
-            // Asked for before the disk was lost: nobody needs it.
+            // The request belongs to a resync that was aborted, for example because the disk failed.
             None => turn.out.push(Action::Release { payload }),
         }
     }
 
-    /// No change of the peer is under way where a block of the resync goes.
+    /// Target: submits the write of a resync block that has acquired its range lock.
     pub(crate) fn start_resync_write(&mut self, volume: u16, sector: u64) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -397,7 +408,7 @@ impl Resource {
         });
     }
 
-    /// A block of the resync is on our disk.
+    /// Target: handles the completion of a resync write. Clears the bits and acknowledges the block.
     pub(crate) fn resync_written(
         &mut self,
         volume: u16,
@@ -438,7 +449,8 @@ impl Resource {
         }
     }
 
-    /// The source could not read a block, or not now.
+    /// Target: handles a refused request. `is_permanent` is set for a read error (`P_NEG_RS_DREPLY`) and
+    /// clear for `P_RS_CANCEL`.
     pub(crate) fn resync_refused(&mut self, volume: u16, ack: BlockAck, for_good: bool) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(resync) = &mut device.resync else { return };
@@ -454,14 +466,14 @@ impl Resource {
         self.leave_gate(volume, asked.range);
     }
 
-    /// The target has written a block of the resync, or could not.
+    /// Source: counts the target's positive or negative acknowledgement of a resync block.
     pub(crate) fn resync_answered_by(&mut self, volume: u16, ack: BlockAck) {
         if let Some(device) = self.devices.get_mut(&volume).filter(|_| ack.block_id == ID_SYNCER) {
             device.resync_unanswered = device.resync_unanswered.saturating_sub(1);
         }
     }
 
-    /// The target has a block: it is in sync.
+    /// Source: clears the bits of a range that the target has acknowledged.
     pub(crate) fn block_in_sync(&mut self, volume: u16, ack: BlockAck) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
@@ -470,14 +482,14 @@ impl Resource {
             return self.misbehaved("an acknowledgement beyond the device");
         }
         let now = self.turn.now;
-        // The word of a target that was given up comes too late: the block may have been written here since.
+        // Ignore a late acknowledgement from an aborted resync: the block may have been written here since.
         if let (Some(disk), Some(resync)) = (&mut device.disk, &mut device.resync) {
             disk.bitmap.clear_range(range);
             resync.progress.mark(now, disk.bitmap.count());
         }
     }
 
-    /// Ends the resync when no block is left.
+    /// Finishes the resync if only failed blocks remain out of sync.
     pub(crate) fn finish_resync_if_done(&mut self, volume: u16) {
         let says_when_done = self.link.agreed.protocol >= TARGET_SAYS_WHEN_DONE;
         let leaves = self.is_detaching(volume);
@@ -488,16 +500,18 @@ impl Resource {
             return;
         }
         match device.state.conn {
-            // A source that has agreed to our detaching no longer writes here: this disk will not be its equal.
+            // A source that has agreed to a detach no longer replicates to this disk, so it must not become
+            // UpToDate.
             C::SyncTarget | C::PausedSyncT if leaves => {}
             C::SyncTarget | C::PausedSyncT if resync.ready_at.is_some() => {
-                // Data first, then the bits that vouch for it; the superblock follows when this is done.
+                // Flush the data first, then write the cleared bits. The superblock follows when this job
+                // completes.
                 let job = device.write_bitmap(&mut self.turn, Purpose::ResyncEnd);
                 if let Some(resync) = &mut device.resync {
                     resync.ending = job;
                 }
             }
-            // The target says itself when everything is stable there; until then it is no copy to rely on.
+            // The target reports when everything is durable. Until then its disk does not count as UpToDate.
             C::SyncSource | C::PausedSyncS
                 if resync.failed != 0 || resync.target_is_done || !says_when_done =>
             {
@@ -507,7 +521,7 @@ impl Resource {
         }
     }
 
-    /// Everything the resync wrote is stable, and its bitmap too.
+    /// Target: finishes the resync once its data and bitmap are durable.
     pub(crate) fn resync_end_stable(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         if outcome.is_err() {
             return self.disk_failed(volume);
@@ -516,14 +530,15 @@ impl Resource {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let syncing = matches!(device.state.conn, C::SyncTarget | C::PausedSyncT);
         match device.resync.as_mut().filter(|resync| syncing && resync.ending == Some(tag)) {
-            // Should the peer refuse that, it ends then.
+            // If the peer refuses the detach, the resync finishes afterwards.
             Some(resync) if leaves => resync.ending = None,
             Some(_) => self.resync_finished(volume),
             None => {}
         }
     }
 
-    /// The two are equal: generations and states say so (`drbd_resync_finished`).
+    /// Updates the UUIDs and disk states at the end of a resync, and runs the handlers
+    /// (`drbd_resync_finished`).
     pub(crate) fn resync_finished(&mut self, volume: u16) {
         let now = self.turn.now;
         let Some(device) = self.devices.get_mut(&volume) else { return };
@@ -570,11 +585,11 @@ impl Resource {
         }
     }
 
-    /// The resync cannot go on: what was asked for will not come.
+    /// Aborts the resync, and releases the locks and payloads of its pending requests.
     pub(crate) fn abandon_resync(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(resync) = &mut device.resync else { return };
-        // Blocks being written keep their place until the disk is done with them.
+        // Blocks that are being written keep their locks until the disk completes them.
         let (kept, gone): (BTreeMap<u64, Asked>, BTreeMap<u64, Asked>) =
             std::mem::take(&mut resync.in_flight).into_iter().partition(|(_, a)| a.writing.is_some());
         let orphans = kept;

@@ -1,35 +1,36 @@
-//! Whose resync waits for whose: `resync-after`. The devices of one server name each other by minor, whatever resource they
-//! belong to.
+//! `resync-after`: dependencies between the resyncs of a node's devices. Devices are identified by minor,
+//! across resources.
 //!
-//! Upstream: `_drbd_may_sync_now`, `drbd_pause_after`, `drbd_resume_next`, `drbd_resync_after_valid` (drbd_worker.c).
+//! Upstream: `_drbd_may_sync_now`, `drbd_pause_after`, `drbd_resume_next`, `drbd_resync_after_valid`
+//! (drbd_worker.c).
 
 use std::collections::BTreeMap;
 
 use crate::admin::Refusal;
 use crate::state::{code, refused};
 
-/// `DRBD_MINOR_NUMBER_MAX`.
+/// The highest valid minor number (`DRBD_MINOR_NUMBER_MAX`).
 const MINOR_MAX: u32 = (1 << 20) - 1;
 
-/// What those go by that wait for a device.
+/// The part of a device's state that decides whether dependent devices may resync.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Standing {
-    /// Without a disk it waits for nobody itself.
+    /// A disk is attached. A diskless device depends on no other device.
     pub has_disk: bool,
-    /// It syncs, or would if it were not paused.
+    /// A resync is running or paused.
     pub syncs: bool,
-    /// It verifies. That keeps a resync from beginning, but does not pause one.
+    /// An online verify is running. That keeps a dependent resync from starting, but does not pause a running
+    /// one.
     pub verifies: bool,
-    /// An administrator, here or at its peer, has paused its resyncs.
+    /// An administrator has paused resyncs, on this node or on the peer.
     pub is_paused: bool,
 }
 
-/// A device that has to wait from now on, or no longer.
+/// Tells a device to pause or resume its resync.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Notice {
-    /// Which.
     pub minor: u32,
-    /// Its resync is paused.
+    /// True to pause, false to resume.
     pub waits: bool,
 }
 
@@ -40,17 +41,17 @@ struct Place {
     waits: bool,
 }
 
-/// The devices of a server.
+/// The `resync-after` dependencies of all devices on a node. The graph never contains a cycle.
 #[derive(Debug, Default)]
 pub struct ResyncOrder {
     places: BTreeMap<u32, Place>,
 }
 
 impl ResyncOrder {
-    /// The resyncs of a device come after those of another, or after nobody's. That one need not be there.
+    /// Makes `minor` depend on `after`, or on no device. The device `after` need not exist yet.
     ///
     /// # Errors
-    /// If it is no minor, or itself waits for this one; nothing has changed then.
+    /// If `after` is not a valid minor or the dependency would form a cycle. Nothing is changed then.
     pub fn depend(&mut self, minor: u32, after: Option<u32>) -> Result<Vec<Notice>, Refusal> {
         let mut next = after;
         while let Some(at) = next {
@@ -66,7 +67,7 @@ impl ResyncOrder {
         Ok(self.notices(true))
     }
 
-    /// A device stands otherwise than before.
+    /// Records a device's new activity, and returns the devices that must pause or may resume.
     pub fn stands(&mut self, minor: u32, standing: Standing) -> Vec<Notice> {
         let place = self.places.entry(minor).or_default();
         let before = std::mem::replace(&mut place.standing, standing);
@@ -77,13 +78,13 @@ impl ResyncOrder {
         self.notices(pauses)
     }
 
-    /// A device is no more.
+    /// Removes a device, and returns the devices that may resume.
     pub fn forget(&mut self, minor: u32) -> Vec<Notice> {
         self.places.remove(&minor);
         self.notices(false)
     }
 
-    /// Whose turn has come, and if `pauses` also who has to wait from now on.
+    /// Returns the devices that may resume and, if `pauses` is set, those that must pause.
     fn notices(&mut self, pauses: bool) -> Vec<Notice> {
         let must_wait: Vec<(u32, bool)> =
             self.places.keys().map(|&minor| (minor, !self.may_sync(minor))).collect();
@@ -98,7 +99,8 @@ impl ResyncOrder {
         notices
     }
 
-    /// Nobody that comes before it is at it. No chain leads back to where it began ([`Self::depend`]).
+    /// Whether no device in the dependency chain of `minor` is busy. The loop ends because [`Self::depend`]
+    /// rejects cycles.
     fn may_sync(&self, minor: u32) -> bool {
         let mut place = self.places.get(&minor);
         while let Some(at) = place.filter(|place| place.standing.has_disk) {
@@ -118,7 +120,7 @@ mod tests {
     const IDLE: Standing = Standing { has_disk: true, syncs: false, verifies: false, is_paused: false };
     const SYNCS: Standing = Standing { syncs: true, ..IDLE };
 
-    /// Minors 0 to `count - 1`, each after the one before it.
+    /// Builds the minors 0 to `count - 1`, each of which depends on the previous one.
     fn chain(count: u32) -> ResyncOrder {
         let mut order = ResyncOrder::default();
         for minor in 0..count {
@@ -169,6 +171,6 @@ mod tests {
         assert_eq!(order.depend(0, Some(7)), Ok(Vec::new()), "it may come later");
         assert_eq!(order.depend(7, Some(2)), cycle);
         assert_eq!(order.stands(2, Standing::default()), []);
-        assert_eq!(order.depend(7, Some(2)), Ok(Vec::new()), "a detached one waits for nobody");
+        assert_eq!(order.depend(7, Some(2)), Ok(Vec::new()), "a detached device has no dependency");
     }
 }

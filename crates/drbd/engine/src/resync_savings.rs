@@ -1,7 +1,7 @@
-//! What a resync need not send: blocks with the same checksum on both sides, and zeroes.
+//! Checksum-based and thin resync, which avoid sending blocks that are already equal or hold only zeroes.
 //!
-//! Upstream: `read_for_csum`, `w_e_send_csum`, `use_checksum_based_resync`, `make_resync_request` (drbd_worker.c),
-//! `got_IsInSync`, `receive_rs_deallocated` (drbd_receiver.c).
+//! Upstream: `read_for_csum`, `w_e_send_csum`, `use_checksum_based_resync`, `make_resync_request`
+//! (drbd_worker.c), `got_IsInSync`, `receive_rs_deallocated` (drbd_receiver.c).
 
 use drbd_format::auth::Digest;
 use drbd_format::wire::{BlockAck, BlockRequest, Features, Packet};
@@ -15,25 +15,25 @@ use crate::resource::Resource;
 use crate::time::Instant;
 use crate::turn::Turn;
 
-/// From this protocol on there are checksums in a resync.
+/// The first protocol version with checksum-based resync.
 const HAS_CHECKSUMS: u32 = 89;
 
-/// One checksum covers so many blocks at most: 128 KiB, all of which are sent if one byte differs.
+/// The most that one checksum covers, 128 KiB. All of it is sent if a single byte differs.
 const CHECKSUM_BLOCKS_MAX: u64 = 32;
 
-/// How blocks are asked for, and what that saved.
+/// The request types that a resync uses, and the number of blocks that checksums saved.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Savings {
-    /// The target says what it has: a word is enough if that is right.
+    /// Requests carry the target's checksum, and the source sends data only if its own differs.
     pub checksums: bool,
-    /// Blocks that were equal (`rs_same_csum`).
+    /// The number of blocks with equal checksums (`rs_same_csum`).
     pub equal: u64,
-    /// Zeroes are asked for in runs of so many blocks; 0: not at all.
+    /// The length of a thin request in blocks, or 0 if thin resync is off.
     pub thin_blocks: u64,
 }
 
-/// Blocks in a run of zeroes that is asked for, where `rs-discard-granularity` is `asked_bytes` and the disk gives back
-/// `own_bytes` at once; 0: none is (`sanitize_disk_conf`).
+/// Rounds `rs-discard-granularity` up to the disk's discard granularity, and returns it in blocks. Returns 0
+/// if either is 0 (`sanitize_disk_conf`).
 fn thin_blocks(asked_bytes: u32, own_bytes: u32) -> u64 {
     if asked_bytes == 0 || own_bytes == 0 {
         return 0;
@@ -43,7 +43,7 @@ fn thin_blocks(asked_bytes: u32, own_bytes: u32) -> u64 {
 }
 
 impl Savings {
-    /// For the target of a resync that begins now.
+    /// Chooses the request types for a resync that starts now with this device as its target.
     pub fn of(device: &Device, link: &Link) -> Self {
         let options = link.options();
         let Some(disk) = &device.disk else { return Self::default() };
@@ -55,8 +55,8 @@ impl Savings {
         Self { checksums, equal: 0, thin_blocks: if is_thin { thin_blocks(asked, own) } else { 0 } }
     }
 
-    /// Longest run of blocks to ask for at once from `first` on: checksums cover the same blocks each time, and a run of
-    /// zeroes does not begin or end in the middle of what the disk can give back.
+    /// Returns the maximum length in blocks of a request that starts at block `first`. Checksum requests are
+    /// aligned so that they always cover the same blocks, and thin requests to the discard granularity.
     pub fn longest(&self, first: u64) -> u64 {
         if self.checksums {
             let aligned = first.checked_ilog2().map_or(u64::MAX, |_| 1 << first.trailing_zeros());
@@ -72,7 +72,7 @@ impl Savings {
         self.thin_blocks != 0 && range.count == self.thin_blocks * BLOCK_SECTORS
     }
 
-    /// The line at the end of a resync of `total` blocks, if there is something to say.
+    /// Returns the log line for the end of a checksum-based resync of `total` blocks.
     pub fn summary(&self, total: u64) -> Option<String> {
         if !self.checksums || total == 0 {
             return None;
@@ -87,7 +87,7 @@ impl Savings {
 }
 
 impl Device {
-    /// Both have the same bytes there, by their digest: nothing needs to travel.
+    /// Marks a range as in sync because the checksums of both nodes match.
     pub(crate) fn equal_checksum(&mut self, now: Instant, range: SectorRange) {
         let Some(disk) = &mut self.disk else { return };
         disk.bitmap.clear_range(range);
@@ -101,7 +101,7 @@ impl Device {
 }
 
 impl Resource {
-    /// Target: asks for a run of blocks whose gate is ours, in the way that saves most.
+    /// Target: sends a checksum, thin or plain request for a range whose gate it holds.
     pub(crate) fn ask_for_blocks(&mut self, volume: u16, range: SectorRange) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -120,8 +120,8 @@ impl Resource {
         }
     }
 
-    /// Target: what we have of a block is here. Changes of the peer need not be kept out: whatever of them the source knows
-    /// and this does not is on its way to us.
+    /// Target: computes the checksum of a block that has been read. No lock against peer writes is needed:
+    /// any write that the source has and this read missed is already in flight to this node.
     pub(crate) fn read_for_checksum(
         &mut self,
         volume: u16,
@@ -149,7 +149,7 @@ impl Resource {
         }
     }
 
-    /// Target: our checksum is known.
+    /// Target: sends `P_CSUM_RS_REQUEST` with the computed checksum.
     pub(crate) fn checksum_known(
         &mut self,
         volume: u16,
@@ -173,7 +173,7 @@ impl Resource {
         turn.out.push(Action::Release { payload });
     }
 
-    /// Target: the source has the same.
+    /// Target: handles `P_RS_IS_IN_SYNC`, the reply to a matching checksum.
     pub(crate) fn checksum_is_equal(&mut self, volume: u16, ack: BlockAck) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let asked = device.resync.as_mut().and_then(|r| r.need_not_come(ack.sector, ack.blksize));
@@ -182,7 +182,7 @@ impl Resource {
         self.leave_gate(volume, range);
     }
 
-    /// Target: there are only zeroes in a block that was asked for.
+    /// Target: handles `P_RS_DEALLOCATED` by zeroing the requested range.
     pub(crate) fn resync_zeroes(&mut self, volume: u16, sector: u64, blksize: u32) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let usable = device.has_usable_disk();
@@ -193,7 +193,7 @@ impl Resource {
         }
     }
 
-    /// What the checksums saved, for the log.
+    /// Logs how much data the checksums saved.
     pub(crate) fn report_savings(turn: &mut Turn, minor: u32, savings: Savings, total: u64) {
         if let Some(line) = savings.summary(total) {
             turn.info(format_args!("drbd{minor}: {line}"));

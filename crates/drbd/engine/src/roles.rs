@@ -1,4 +1,4 @@
-//! Who is primary: each volume by itself. Upstream: `drbd_set_role` (drbd_nl.c).
+//! Promotion and demotion. Each volume has its own role. Upstream: `drbd_set_role` (drbd_nl.c).
 
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{Packet, StateWord};
@@ -10,20 +10,21 @@ use crate::resource::{Resource, Then};
 use crate::state::{Primaries, State, code, refused};
 use crate::time::tenths;
 
-/// A promotion that was asked for.
+/// A `primary` command in progress.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Promotion {
     /// Whom to answer.
     pub ticket: Ticket,
     /// Of which volume.
     pub volume: u16,
-    /// With our data declared current.
+    /// Declare the local data UpToDate if necessary (`--force`).
     pub force: bool,
-    /// There was a Primary already: perhaps its death had not been noticed yet.
+    /// This is the retry after the peer was found to be Primary. The delay gives a dead peer time to be
+    /// detected.
     pub is_second_try: bool,
 }
 
-/// A demotion waits until nothing of the volume is under way and everything is stable.
+/// A `secondary` command, which waits until the volume has no request in flight and has been flushed.
 #[derive(Debug)]
 pub(crate) struct Demotion {
     ticket: Ticket,
@@ -31,29 +32,29 @@ pub(crate) struct Demotion {
     flushing: bool,
 }
 
-/// Of roles the one that says most; `least` where there is none.
+/// Returns the highest of `least` and `roles`, in the order Unknown, Secondary, Primary.
 fn highest(least: Role, roles: impl Iterator<Item = Role>) -> Role {
     let rank = |role: &Role| [Role::Unknown, Role::Secondary, Role::Primary].iter().position(|r| r == role);
     roles.chain([least]).max_by_key(rank).unwrap_or(least)
 }
 
 impl Resource {
-    /// The highest role of our volumes (`conn_highest_role`).
+    /// Returns Primary if any local volume is Primary, and otherwise Secondary (`conn_highest_role`).
     pub fn role(&self) -> Role {
         highest(Role::Secondary, self.devices.values().map(|device| device.state.role))
     }
 
-    /// The highest role of the peer's (`conn_highest_peer`).
+    /// Returns the highest role among the peer's volumes (`conn_highest_peer`).
     pub(crate) fn peer_role(&self) -> Role {
         highest(Role::Unknown, self.devices.values().map(|device| device.state.peer))
     }
 
-    /// What a promotion here is held against.
+    /// Returns the resource-wide facts that a state check needs to detect two Primaries.
     pub(crate) fn primaries(&self) -> Primaries {
         Primaries { two_allowed: self.link.two_primaries(), peer_role: self.peer_role() }
     }
 
-    /// Whether a volume is about to become secondary.
+    /// Whether a demotion of `volume` is in progress.
     pub(crate) fn is_demoting(&self, volume: u16) -> bool {
         self.demoting.as_ref().is_some_and(|demotion| demotion.volume == volume)
     }
@@ -73,14 +74,15 @@ impl Resource {
         self.promote_after_fencing(promotion, Fenced::Unasked);
     }
 
-    /// Tries a promotion once more that found a Primary.
+    /// Retries a promotion that was refused because the peer was Primary, once its delay has passed.
     pub(crate) fn promote_again_if_due(&mut self) {
         if let Some((_, promotion)) = self.second_promotion.take_if(|(at, _)| *at <= self.turn.now) {
             self.promote_after_fencing(promotion, Fenced::Unasked);
         }
     }
 
-    /// Becomes primary with what `fence-peer` has come to; calls it if that is what is missing.
+    /// Continues a promotion with the given fencing result. Runs `fence-peer` first if only that is missing,
+    /// and asks a connected peer for consent.
     pub(crate) fn promote_after_fencing(&mut self, promotion: Promotion, fenced: Fenced) {
         let Promotion { ticket, volume, .. } = promotion;
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
@@ -115,7 +117,7 @@ impl Resource {
         self.link.asked = Some(Asked::Primary(promotion));
     }
 
-    /// The peer agrees, or not.
+    /// Handles the peer's reply to a promotion request.
     pub(crate) fn promotion_answered(&mut self, promotion: Promotion, reply: i32) {
         if reply < code::SUCCESS {
             return self.answer(promotion.ticket, Err(refused(reply)));
@@ -123,12 +125,12 @@ impl Resource {
         self.promote_now(promotion, Fenced::Unasked);
         let Self { devices, turn, link, .. } = self;
         if let Some(device) = devices.get(&promotion.volume).filter(|d| d.state.role != Role::Primary) {
-            // The peer takes us for Primary, and learns that we are not.
+            // The promotion failed locally after all, and the peer already considers this node Primary.
             device.send_state(turn, link);
         }
     }
 
-    /// Nobody objects.
+    /// Promotes the volume, once the peer has agreed or is not connected.
     fn promote_now(&mut self, Promotion { ticket, volume, force, .. }: Promotion, fenced: Fenced) {
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
         let (ns, is_forced) = match self.as_primary(os, force, fenced) {
@@ -165,8 +167,8 @@ impl Resource {
         self.when_stable(volume, Then::Answer { ticket, warnings: Vec::new() });
     }
 
-    /// The state of a volume as primary, and whether that declares its data current. It may have to say that the peer is
-    /// outdated.
+    /// Returns the volume's state after a promotion, and whether that forces its data to UpToDate. A forced
+    /// promotion may also declare the peer Outdated.
     fn as_primary(&self, os: State, force: bool, fenced: Fenced) -> Result<(State, bool), i32> {
         let (primaries, introducing) = (self.primaries(), self.is_introducing());
         let check = |wanted: State| os.check(State::sanitized(wanted), primaries, introducing);
@@ -199,8 +201,8 @@ impl Resource {
         self.demoting = Some(Demotion { ticket, volume, flushing: false });
     }
 
-    /// Demotes once nothing is under way and everything is stable on both disks: only then may our meta-data stop to say
-    /// that we were primary.
+    /// Completes the demotion once no request is in flight and both disks are flushed. Only then may the
+    /// superblock drop the Primary flag.
     pub(crate) fn finish_demotion(&mut self) {
         let Some(demotion) = &mut self.demoting else { return };
         let volume = demotion.volume;

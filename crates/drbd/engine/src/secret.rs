@@ -1,16 +1,16 @@
-//! A text that must not be seen.
+//! A string that is hidden from debug output.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// `shared-secret`: nothing that prints it for a person, a log or a panic shows it.
+/// The `shared-secret` option. Its `Debug` output hides the value, so that logs and panics cannot leak it.
 #[derive(Clone, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct Secret(String);
 
 impl Secret {
-    /// The bytes, for the proof that one has them.
+    /// Returns the secret, for computing an HMAC.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }

@@ -1,4 +1,4 @@
-//! The size of a device, as both disks and the administrators allow it.
+//! Negotiates the device size from the capacity of both disks and the configured size.
 //!
 //! Upstream: `drbd_new_dev_size` (drbd_nl.c), `receive_sizes`, `resync_after_online_grow` (drbd_receiver.c).
 
@@ -13,40 +13,43 @@ use crate::resource::Resource;
 use crate::state::State;
 use crate::turn::Turn;
 
-/// The smaller of two of which 0 says nothing.
+/// Returns the smaller value, treating 0 as unset.
 fn min_not_zero(a: u64, b: u64) -> u64 {
     if a == 0 || (b != 0 && b < a) { b } else { a }
 }
 
-/// The size that two disks allow (0: unknown), that was agreed before and that is asked for (0: nothing).
+/// Computes the device size from the two disks' capacities, the last agreed size and the configured size. 0
+/// means unknown or unset.
 pub(crate) fn new_size(own: u64, peer: u64, agreed: u64, asked: u64) -> u64 {
     let possible = match (own, peer, agreed) {
         (own, peer, _) if own != 0 && peer != 0 => own.min(peer),
         (own, peer, agreed) if agreed != 0 => min_not_zero(agreed, min_not_zero(own, peer)),
         (own, peer, _) => own.max(peer),
     };
-    // More than there is cannot be had; upstream says so and goes on without.
+    // A configured size that is too large is ignored. Upstream logs it and does the same.
     if asked == 0 || asked > possible { possible } else { asked }
 }
 
 impl Disk {
-    /// Largest usable size in sectors, as the peer is told (`drbd_get_max_capacity`).
+    /// Returns the usable size of the backing device, as reported to the peer (`drbd_get_max_capacity`).
     pub fn capacity_sectors(&self) -> u64 {
         self.layout.usable_sectors
     }
 
-    /// Where everything would be now that the disks have the size they have; as it is where they are too small for that.
+    /// Returns the metadata layout for the disks' latest measured sizes, or the current layout if they are
+    /// too small for one.
     pub(crate) fn present_layout(&self) -> Layout {
         Layout::of(self.placement, self.sizes, self.layout.al_size()).unwrap_or(self.layout)
     }
 }
 
-/// Whether a device can have blocks of so many bytes.
+/// Whether `bytes` is a valid logical block size.
 fn is_block_size(bytes: u32) -> bool {
     bytes.is_power_of_two() && (512..=4096).contains(&bytes)
 }
 
-/// Sizes that ask for a look at the configuration (`warn_if_differ_considerably`).
+/// Warns if two sizes differ by more than an eighth, which suggests a configuration error
+/// (`warn_if_differ_considerably`).
 fn warn_if_far_apart(turn: &mut Turn, what: &str, theirs: u64, ours: u64) {
     let apart = theirs.abs_diff(ours);
     if theirs != 0 && ours != 0 && (apart > theirs >> 3 || apart > ours >> 3) {
@@ -55,7 +58,8 @@ fn warn_if_far_apart(turn: &mut Turn, what: &str, theirs: u64, ours: u64) {
 }
 
 impl Resource {
-    /// How large the disks are. External meta-data stay where they are: their disk's capacity counts at once.
+    /// Records the measured disk sizes. External metadata never moves, so the new capacity then applies at
+    /// once.
     pub(crate) fn disk_measured(&mut self, volume: u16, sizes: DiskSizes) {
         let Some(disk) = self.devices.get_mut(&volume).and_then(|d| d.disk.as_mut()) else { return };
         disk.sizes = sizes;
@@ -64,10 +68,10 @@ impl Resource {
         }
     }
 
-    /// `P_SIZES`.
+    /// Handles the peer's `P_SIZES`.
     pub(crate) fn sizes_received(&mut self, volume: u16, sizes: Sizes) {
         let Some(device) = self.devices.get_mut(&volume) else {
-            return self.misbehaved("a volume that is not configured here");
+            return self.misbehaved("packet for a volume that is not configured on this node");
         };
         device.peer_disk_sectors = sizes.d_size;
         if let Some(limits) = sizes.limits.filter(|limits| is_block_size(limits.logical_block_size)) {
@@ -89,7 +93,8 @@ impl Resource {
         warn_if_far_apart(turn, "lower level device sizes", sizes.d_size, own);
         warn_if_far_apart(turn, "user requested size", sizes.u_size, asked);
         let introducing = state.conn == C::WFReportParams;
-        // Later than at the first meeting the peer's word is an administrator's.
+        // After the handshake, a size from the peer comes from a `resize` command there and overrides the
+        // local one.
         let u_size = if introducing { min_not_zero(asked, sizes.u_size) } else { sizes.u_size };
         let new = new_size(own, sizes.d_size, known, u_size);
         let meets_data = state.conn < C::Connected || state.pdsk == D::Diskless;
@@ -104,7 +109,8 @@ impl Resource {
             disk.options.size_sectors = u_size;
             turn.info(format_args!("Peer sets u_size to {u_size} sectors (old: {asked})"));
         }
-        // What the peer's DRBD can take, not only its disk (`drbd_reconsider_queue_parameters`).
+        // Record the limit of the peer's DRBD, not only that of its disk
+        // (`drbd_reconsider_queue_parameters`).
         let peer_bio = sizes.max_bio_size.max(link.agreed.bio_bytes_max());
         if std::mem::replace(&mut disk.superblock.peer_max_bio_bytes, peer_bio) != peer_bio {
             disk.changed();
@@ -117,7 +123,8 @@ impl Resource {
         }
     }
 
-    /// Without a disk the peer's present size counts, not its disk's: ours may have been the smaller one all along.
+    /// A diskless node adopts the peer's device size, not its disk's capacity: the detached local disk may be
+    /// the smaller one.
     fn sizes_received_diskless(&mut self, volume: u16, sizes: Sizes) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let (role, known) = (device.state.role, device.size_sectors);
@@ -144,7 +151,8 @@ impl Resource {
         self.size_taken(volume, told, false);
     }
 
-    /// Our size is what the peer's word makes it: tell it if it does not know, and sync what both have gained.
+    /// Finishes handling the peer's `P_SIZES`: replies with the local size if it differs, and resyncs any
+    /// added space.
     pub(crate) fn size_taken(&mut self, volume: u16, told: Told, grew: bool) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -172,7 +180,7 @@ impl Resource {
         }
     }
 
-    /// Both have grown and marked what is new: the primary's is the copy that counts.
+    /// Starts the resync of the added space after both nodes have grown. The Primary is the source.
     pub(crate) fn resync_after_growth(&mut self, volume: u16) {
         let Some(state) = self.devices.get(&volume).map(|d| d.state) else { return };
         self.turn.info("Resync of new storage after online grow");
@@ -185,7 +193,7 @@ impl Resource {
         }
     }
 
-    /// Goes on where a disk was away while the device grew, once both disks are there.
+    /// Starts the resync of space that was added while a disk was detached, once both disks are attached.
     pub(crate) fn resync_after_negotiation(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let both = |d: D| d > D::Negotiating && d != D::DUnknown;
@@ -198,7 +206,7 @@ impl Resource {
         }
     }
 
-    /// The device has this size from now on; who has it open must know.
+    /// Sets the device size and reports it to the driver.
     pub(crate) fn set_size(&mut self, volume: u16, sectors: u64) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         device.size_sectors = sectors;
@@ -214,7 +222,7 @@ impl Resource {
 }
 
 impl Device {
-    /// Whether what the meta-data say must move or change for this size and layout.
+    /// Whether `size` or `layout` differs from the current one, so that the metadata must be rewritten.
     pub(crate) fn differs(&self, size: u64, layout: &Layout) -> bool {
         self.size_sectors != size || self.disk.as_ref().is_some_and(|disk| disk.layout != *layout)
     }
@@ -229,7 +237,7 @@ mod tests {
         for (own, peer, agreed, asked, expected) in [
             (100, 80, 0, 0, 80),
             (80, 100, 50, 0, 80),
-            // Without the peer's word what was agreed stays, unless the disk has shrunk.
+            // Without the peer's capacity the agreed size stays, unless the local disk has shrunk.
             (100, 0, 80, 0, 80),
             (70, 0, 80, 0, 70),
             (0, 90, 80, 0, 80),

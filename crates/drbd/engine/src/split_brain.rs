@@ -1,38 +1,39 @@
-//! Who gives way when both have written alone.
+//! Automatic split-brain recovery: the `after-sb-*` policies choose the node whose changes are discarded.
 //!
-//! Upstream: `drbd_asb_recover_0p`, `_1p`, `_2p`, `convert_after_sb` (drbd_receiver.c). Both nodes decide for themselves,
-//! from facts that both know, and must come to opposite results.
+//! Each node decides on its own from facts that both know, and the two must reach opposite results.
+//!
+//! Upstream: `drbd_asb_recover_0p`, `_1p`, `_2p`, `convert_after_sb` (drbd_receiver.c).
 
 use drbd_format::names::Role;
 
 use crate::admin::NetOptions;
 use crate::generations::Verdict;
 
-/// `enum drbd_after_sb_p`: the numbers of the policies on the wire; 0 is to disconnect.
+/// The wire values of `enum drbd_after_sb_p`. 0 is `disconnect`.
 pub mod policy {
-    /// Who became primary later gives way.
+    /// Discard the changes of the node that became Primary later.
     pub const DISCARD_YOUNGER_PRIMARY: u32 = 1;
-    /// Who was primary first gives way.
+    /// Discard the changes of the node that became Primary first.
     pub const DISCARD_OLDER_PRIMARY: u32 = 2;
-    /// Who has changed nothing gives way.
+    /// If one node has no changes, that node becomes the sync target.
     pub const DISCARD_ZERO_CHANGES: u32 = 3;
-    /// Who has changed less gives way.
+    /// Discard the changes of the node that changed fewer blocks.
     pub const DISCARD_LEAST_CHANGES: u32 = 4;
-    /// We give way.
+    /// Discard this node's changes.
     pub const DISCARD_LOCAL: u32 = 5;
-    /// The peer gives way.
+    /// Discard the peer's changes.
     pub const DISCARD_REMOTE: u32 = 6;
-    /// As without primaries, if that is the secondary.
+    /// Follow `after-sb-0pri` if it discards the Secondary's changes, and otherwise disconnect.
     pub const CONSENSUS: u32 = 7;
-    /// The secondary gives way.
+    /// Discard the Secondary's changes.
     pub const DISCARD_SECONDARY: u32 = 8;
-    /// As without primaries; a primary is asked to step down.
+    /// Follow `after-sb-0pri`. If that chooses a Primary, run its `pri-lost-after-sb` handler.
     pub const CALL_HELPER: u32 = 9;
-    /// As without primaries, whatever that means for a primary.
+    /// Follow `after-sb-0pri`, even if that overwrites a Primary's data.
     pub const VIOLENTLY: u32 = 10;
 }
 
-/// The peer's word for a policy, seen from here: its local is our remote.
+/// Converts the peer's policy to the local point of view, by swapping `discard-local` and `discard-remote`.
 pub fn seen_from_here(theirs: u32) -> u32 {
     match theirs {
         policy::DISCARD_LOCAL => policy::DISCARD_REMOTE,
@@ -41,26 +42,25 @@ pub fn seen_from_here(theirs: u32) -> u32 {
     }
 }
 
-/// What both know.
+/// The inputs to the recovery policies. Both nodes know the same values.
 #[derive(Clone, Copy, Debug)]
 pub struct Sides {
-    /// Our role.
     pub role: Role,
-    /// The peer's role.
     pub peer_role: Role,
-    /// Our bitmap identifier; its lowest bit says that we were primary when we parted.
+    /// The local bitmap UUID. Its lowest bit is set if this node was Primary when the connection was lost.
     pub bitmap: u64,
-    /// The peer's.
+    /// The peer's bitmap UUID.
     pub peer_bitmap: u64,
-    /// Blocks we have changed, as we told the peer.
+    /// The number of locally changed blocks, as reported to the peer.
     pub changes: u64,
-    /// Blocks the peer has changed, as it told us.
+    /// The number of changed blocks that the peer reported.
     pub peer_changes: u64,
-    /// One of the two, the same for both: who decides where nothing else does.
+    /// The tie-breaker, which is true on exactly one of the nodes.
     pub resolves_conflicts: bool,
 }
 
-/// What a policy comes to: `Source` or `Target`, or `SplitBrain` if it decides nothing.
+/// Applies the configured policy. Returns `Source` or `Target`, or `SplitBrain` if the policy does not
+/// decide.
 pub fn recover(options: &NetOptions, sides: Sides) -> Verdict {
     let is_primary = sides.role == Role::Primary;
     let without = || without_primaries(options.after_sb_0pri, sides);
@@ -83,7 +83,7 @@ pub fn recover(options: &NetOptions, sides: Sides) -> Verdict {
     }
 }
 
-/// Whether a policy wants us to be the target, and us, who are primary, to step down for that.
+/// Whether this node is Primary and the `call-pri-lost-after-sb` policy chooses it as the victim.
 pub fn steps_down(options: &NetOptions, sides: Sides) -> bool {
     let chosen = match sides.peer_role {
         Role::Primary => options.after_sb_2pri,
@@ -94,8 +94,9 @@ pub fn steps_down(options: &NetOptions, sides: Sides) -> bool {
         && without_primaries(options.after_sb_0pri, sides) == Verdict::Target
 }
 
-/// A primary cannot step down while its front is open, and here it is open as long as it is primary. (Upstream tries, and
-/// calls `pri-lost-after-sb` where somebody has the device open.)
+/// Leaves the split brain unresolved if the victim is Primary. It cannot be demoted here, because its device
+/// is open for as long as it is Primary. (Upstream tries to demote, and runs `pri-lost-after-sb` if the
+/// device is open.)
 fn unless_we_must_step_down(verdict: Verdict, is_primary: bool) -> Verdict {
     if is_primary && verdict == Verdict::Target { Verdict::SplitBrain } else { verdict }
 }
@@ -187,7 +188,7 @@ mod tests {
                 let theirs = NetOptions { after_sb_0pri: seen_from_here(after_sb_0pri), ..options.clone() };
                 for sides in all_sides() {
                     let (ours, peers) = (recover(&options, sides), recover(&theirs, mirrored(sides)));
-                    // Where only one of the two gives up, it drops the connection, and nothing has happened.
+                    // If only one node finds no resolution, it drops the connection and no data changes.
                     let agree = peers == opposite(ours)
                         || ours == Verdict::SplitBrain
                         || peers == Verdict::SplitBrain;
@@ -197,7 +198,7 @@ mod tests {
         }
     }
 
-    /// Captures 05c and 05d.
+    /// Reproduces the outcomes of captures 05c and 05d.
     #[test]
     fn the_captured_scenarios_end_as_captured() {
         let secondary = Sides {
@@ -232,6 +233,6 @@ mod tests {
         let by = |after_sb_0pri| recover(&NetOptions { after_sb_0pri, ..NetOptions::default() }, older);
         assert_eq!(by(policy::DISCARD_YOUNGER_PRIMARY), Verdict::Source);
         assert_eq!(by(policy::DISCARD_OLDER_PRIMARY), Verdict::Target);
-        assert_eq!(by(policy::DISCARD_LEAST_CHANGES), Verdict::Source, "who resolves conflicts gives way");
+        assert_eq!(by(policy::DISCARD_LEAST_CHANGES), Verdict::Source, "on a tie the conflict resolver is the victim");
     }
 }

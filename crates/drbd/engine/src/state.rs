@@ -1,6 +1,7 @@
-//! The state of one device, and which states may follow which.
+//! The state of one device, and the rules for valid states and transitions.
 //!
-//! Upstream: `union drbd_state`, `sanitize_state`, `is_valid_state`, `is_valid_soft_transition` (drbd_state.c).
+//! Upstream: `union drbd_state`, `sanitize_state`, `is_valid_state`, `is_valid_soft_transition`
+//! (drbd_state.c).
 
 use drbd_format::names::{ConnectionState, DiskState, Role};
 use drbd_format::wire::StateWord;
@@ -8,150 +9,148 @@ use drbd_format::wire::StateWord;
 use crate::admin::Refusal;
 use crate::resync_order::Standing;
 
-/// `SS_*`: numbers of refusals that concern states.
+/// DRBD's result codes: `enum drbd_state_rv` (`SS_*`, up to 2) and `enum drbd_ret_code` (`ERR_*`, above 100).
 pub mod code {
-    /// Multiple primaries not allowed by config.
+    /// Both nodes would be Primary without `allow-two-primaries`.
     pub const TWO_PRIMARIES: i32 = -1;
-    /// Need access to UpToDate data.
+    /// The requested state needs access to UpToDate data.
     pub const NO_UP_TO_DATE_DISK: i32 = -2;
-    /// Can not resync without local disk.
+    /// A resync needs a local disk.
     pub const NO_LOCAL_DISK: i32 = -4;
-    /// Can not resync without remote disk.
+    /// A resync needs a disk on the peer.
     pub const NO_REMOTE_DISK: i32 = -5;
-    /// Refusing to be Outdated while Connected.
+    /// A connected disk cannot be Outdated.
     pub const CONNECTED_OUTDATES: i32 = -6;
-    /// Refusing to be Primary while peer is not outdated.
+    /// The fencing policy forbids being Primary while the peer is not outdated.
     pub const PRIMARY_NOP: i32 = -7;
-    /// Can not start OV/resync since it is already active.
+    /// A resync or an online verify is already running.
     pub const RESYNC_RUNNING: i32 = -8;
-    /// Can not disconnect a StandAlone device.
+    /// The device is already StandAlone.
     pub const ALREADY_STANDALONE: i32 = -9;
-    /// State change was refused by peer node.
+    /// The peer refused the state change.
     pub const CW_FAILED_BY_PEER: i32 = -10;
-    /// Device is diskless, the requested operation requires a disk.
+    /// The operation needs a disk, and the device is Diskless.
     pub const IS_DISKLESS: i32 = -11;
-    /// Device is held open by someone.
+    /// The device is open and cannot be demoted.
     pub const DEVICE_IN_USE: i32 = -12;
-    /// Have no net/connection configuration.
+    /// The resource has no network configuration.
     pub const NO_NET_CONFIG: i32 = -13;
-    /// Need a verify algorithm to start online verify.
+    /// Online verify needs `verify-alg`.
     pub const NO_VERIFY_ALG: i32 = -14;
-    /// Need a connection to start verify or resync.
+    /// A resync or an online verify needs a connection.
     pub const NEED_CONNECTION: i32 = -15;
-    /// Disk state is lower than outdated.
+    /// A disk state below Outdated cannot be changed to Outdated.
     pub const LOWER_THAN_OUTDATED: i32 = -16;
-    /// Peer does not support protocol.
+    /// The peer's protocol version does not support the operation.
     pub const NOT_SUPPORTED: i32 = -17;
-    /// In transient state, retry after next state change.
+    /// The state is transient; retry after the next state change.
     pub const IN_TRANSIENT_STATE: i32 = -18;
-    /// Concurrent state changes detected and aborted.
+    /// Another state change is in progress.
     pub const CONCURRENT_STATE_CHANGE: i32 = -19;
-    /// Other vol primary on peer not allowed by config.
+    /// Another volume is Primary on the peer, and `allow-two-primaries` is not set.
     pub const OTHER_VOLUME_PEER_PRIMARY: i32 = -20;
-    /// Success, as a reply on the wire (`SS_SUCCESS`).
+    /// The state change succeeded (`SS_SUCCESS`).
     pub const SUCCESS: i32 = 1;
-    /// Nothing to do (`SS_NOTHING_TO_DO`).
+    /// The device already has the requested state (`SS_NOTHING_TO_DO`).
     pub const NOTHING_TO_DO: i32 = 2;
-    /// `ERR_NET_CONFIGURED`.
+    /// The resource already has a network configuration.
     pub const NET_CONFIGURED: i32 = 125;
-    /// `ERR_DISK_CONFIGURED`.
+    /// The device already has a disk attached.
     pub const DISK_CONFIGURED: i32 = 124;
-    /// `ERR_DISK_TOO_SMALL`.
+    /// The backing device is smaller than the device size.
     pub const DISK_TOO_SMALL: i32 = 111;
-    /// `ERR_IO_MD_DISK`.
+    /// An I/O error occurred on the metadata device.
     pub const IO_MD_DISK: i32 = 118;
-    /// `ERR_MD_DISK_TOO_SMALL`.
+    /// The metadata device is too small.
     pub const MD_DISK_TOO_SMALL: i32 = 112;
-    /// `ERR_RESIZE_RESYNC`.
+    /// A resize is not allowed during a resync.
     pub const RESIZE_RESYNC: i32 = 130;
-    /// `ERR_NO_PRIMARY`.
+    /// A resize needs one Primary node.
     pub const NO_PRIMARY: i32 = 131;
-    /// `ERR_NEED_APV_93`.
+    /// `--assume-clean` needs protocol version 93.
     pub const NEED_APV_93: i32 = 153;
-    /// `ERR_MD_LAYOUT_CONNECTED`.
+    /// Changing the activity log's layout needs a connection, or `--assume-peer-has-space`.
     pub const MD_LAYOUT_CONNECTED: i32 = 166;
-    /// `ERR_MD_LAYOUT_TOO_BIG`.
+    /// The requested activity log is too large.
     pub const MD_LAYOUT_TOO_BIG: i32 = 167;
-    /// `ERR_MD_LAYOUT_TOO_SMALL`.
+    /// The requested activity log is too small.
     pub const MD_LAYOUT_TOO_SMALL: i32 = 168;
-    /// `ERR_MD_LAYOUT_NO_FIT`.
+    /// The requested metadata layout does not fit on the device.
     pub const MD_LAYOUT_NO_FIT: i32 = 169;
-    /// `ERR_IMPLICIT_SHRINK`.
+    /// The operation would shrink the device without an explicit size.
     pub const IMPLICIT_SHRINK: i32 = 170;
-    /// `ERR_RESYNC_AFTER`.
+    /// `resync-after` names an invalid minor.
     pub const RESYNC_AFTER: i32 = 132;
-    /// `ERR_RESYNC_AFTER_CYCLE`.
+    /// `resync-after` would form a dependency cycle.
     pub const RESYNC_AFTER_CYCLE: i32 = 133;
-    /// `ERR_PAUSE_IS_SET`.
+    /// The resync is already paused.
     pub const PAUSE_IS_SET: i32 = 134;
-    /// `ERR_PAUSE_IS_CLEAR`.
+    /// The resync is not paused.
     pub const PAUSE_IS_CLEAR: i32 = 135;
-    /// `ERR_NO_DISK`.
+    /// The command needs an attached disk.
     pub const NO_DISK: i32 = 138;
-    /// `ERR_CONNECTED`.
+    /// The command is allowed only while StandAlone.
     pub const CONNECTED: i32 = 151;
-    /// `ERR_CONG_NOT_PROTO_A`.
+    /// An `on-congestion` policy other than `block` needs protocol A.
     pub const CONG_NOT_PROTO_A: i32 = 155;
-    /// `ERR_PIC_AFTER_DEP`.
+    /// The resync is paused by a `resync-after` dependency, not by `pause-sync`.
     pub const PIC_AFTER_DEP: i32 = 156;
-    /// `ERR_PIC_PEER_DEP`.
+    /// The resync is paused by the peer, not by this node.
     pub const PIC_PEER_DEP: i32 = 157;
-    /// `ERR_DATA_NOT_CURRENT`.
+    /// The disk's data is not the generation that this Primary has exposed.
     pub const DATA_NOT_CURRENT: i32 = 150;
-    /// `ERR_INTEGRITY_ALG`.
+    /// `data-integrity-alg` names an unknown digest.
     pub const INTEGRITY_ALG: i32 = 141;
-    /// `ERR_CSUMS_ALG`.
+    /// `csums-alg` names an unknown digest.
     pub const CSUMS_ALG: i32 = 144;
-    /// `ERR_VERIFY_ALG`.
+    /// `verify-alg` names an unknown digest.
     pub const VERIFY_ALG: i32 = 146;
-    /// `ERR_CSUMS_RESYNC_RUNNING`.
+    /// `csums-alg` cannot change during a resync.
     pub const CSUMS_RESYNC_RUNNING: i32 = 148;
-    /// `ERR_VERIFY_RUNNING`.
+    /// `verify-alg` cannot change during an online verify.
     pub const VERIFY_RUNNING: i32 = 149;
-    /// `ERR_NEED_APV_100`.
+    /// Changing this option while connected needs protocol version 100.
     pub const NEED_APV_100: i32 = 163;
-    /// `ERR_AUTH_ALG`.
+    /// `cram-hmac-alg` names an unknown digest.
     pub const AUTH_ALG: i32 = 120;
-    /// `ERR_STONITH_AND_PROT_A`.
+    /// `fencing resource-and-stonith` is not allowed with protocol A (`ERR_STONITH_AND_PROT_A`).
     pub const STONITH_AND_PROTOCOL_A: i32 = 154;
-    /// `ERR_NOT_PROTO_C`.
+    /// `allow-two-primaries` needs protocol C.
     pub const NOT_PROTO_C: i32 = 139;
 }
 
-/// A refusal by its number alone.
+/// Builds a refusal with an error code and no detail text.
 pub fn refused(code: i32) -> Refusal {
     Refusal { code, detail: String::new() }
 }
 
-/// What a primary is held against, beside its own volume.
+/// The resource-wide facts that a state check needs to detect two Primaries.
 #[derive(Clone, Copy, Debug)]
 pub struct Primaries {
-    /// `allow-two-primaries`; without a peer it does not matter.
+    /// `allow-two-primaries` is set, or there is no network configuration.
     pub two_allowed: bool,
-    /// The highest role of the peer's volumes.
+    /// The highest role among the peer's volumes.
     pub peer_role: Role,
 }
 
-/// `union drbd_state`.
+/// The roles, connection state and disk states of one device (`union drbd_state`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct State {
-    /// Our role.
+    /// The local role.
     pub role: Role,
-    /// The peer's role.
     pub peer: Role,
-    /// The connection.
     pub conn: ConnectionState,
-    /// Our disk.
+    /// The state of the local disk.
     pub disk: DiskState,
-    /// The peer's disk.
+    /// The state of the peer's disk.
     pub pdsk: DiskState,
-    /// Resync paused until others of this server have ended theirs (`resync-after`).
+    /// The resync is paused by a `resync-after` dependency.
     pub aftr_isp: bool,
-    /// Resync paused here.
+    /// The resync is paused by `pause-sync` on this node.
     pub user_isp: bool,
-    /// Resync paused by the peer.
+    /// The resync is paused by the peer.
     pub peer_isp: bool,
-    /// `fencing` of our disk: a primary must know the peer outdated before it is without it.
+    /// The disk has a fencing policy: a disconnected Primary requires the peer to be outdated.
     pub fences: bool,
 }
 
@@ -159,7 +158,7 @@ use ConnectionState as C;
 use DiskState as D;
 
 impl State {
-    /// A device that was just made.
+    /// The state of a newly created device.
     pub const NEW: Self = Self {
         role: Role::Secondary,
         peer: Role::Unknown,
@@ -172,7 +171,7 @@ impl State {
         fences: false,
     };
 
-    /// As it travels.
+    /// Encodes the state for `P_STATE`.
     pub fn word(self) -> StateWord {
         let mut word = StateWord::new(self.role, self.peer, self.conn, self.disk, self.pdsk);
         if self.peer_isp {
@@ -187,7 +186,7 @@ impl State {
         word
     }
 
-    /// What the single fields imply for each other, on the way from `self` to `next`.
+    /// Adjusts the fields of `next` to be consistent with each other (`sanitize_state`).
     pub fn sanitized(mut next: Self) -> Self {
         if next.conn < C::Connected {
             next.peer_isp = false;
@@ -198,15 +197,15 @@ impl State {
         }
         if next.conn > C::Connected && (next.disk <= D::Failed || next.pdsk <= D::Failed) {
             next.conn = C::Connected;
-            // What was to be synced from a disk that is gone is old. It must not become current with the next rule
-            // (upstream lets it), or the front would read what was overwritten long ago.
+            // A disk whose sync source has failed holds stale data. The next rule must not make it UpToDate
+            // (upstream allows that), or applications would read stale data.
             for disk in [&mut next.disk, &mut next.pdsk] {
                 if matches!(*disk, D::Consistent | D::Outdated) {
                     *disk = D::Inconsistent;
                 }
             }
         }
-        // Consistent and Outdated vanish when we get connected.
+        // Consistent and Outdated disks become UpToDate when the nodes connect without a resync.
         if next.conn >= C::Connected && next.conn < C::Ahead {
             if matches!(next.disk, D::Consistent | D::Outdated) {
                 next.disk = D::UpToDate;
@@ -229,7 +228,7 @@ impl State {
         next
     }
 
-    /// Why this state must not be, if so.
+    /// Returns the error code if this state is invalid (`is_valid_state`).
     pub fn fault(self, primaries: Primaries) -> Option<i32> {
         let primary = self.role == Role::Primary;
         let alone_without_data = self.conn < C::Connected && self.disk < D::UpToDate;
@@ -262,7 +261,8 @@ impl State {
         }
     }
 
-    /// Whether the step from `self` to `next` is refused although `next` may be.
+    /// Returns the error code if the transition to `next` is invalid, even though `next` itself may be valid
+    /// (`is_valid_soft_transition`).
     pub fn step_fault(self, next: Self, handshake_under_way: bool) -> Option<i32> {
         if next.conn == C::Disconnecting && self.conn == C::StandAlone {
             return Some(code::ALREADY_STANDALONE);
@@ -285,7 +285,7 @@ impl State {
         if handshake_under_way && !connecting {
             return Some(code::IN_TRANSIENT_STATE);
         }
-        // Do not promote during the handshake of a resync that the peer's `primary --force` began.
+        // Do not promote during the handshake of a resync that the peer's `primary --force` started.
         if self.role != Role::Primary
             && next.role == Role::Primary
             && next.pdsk == D::UpToDate
@@ -298,10 +298,10 @@ impl State {
         None
     }
 
-    /// The whole check of a change that is asked for, not forced: `Err` with the number if refused.
+    /// Validates a requested (not forced) change to `next`. Returns the error code if it is refused.
     pub fn check(self, next: Self, primaries: Primaries, handshake_under_way: bool) -> Result<(), i32> {
         if let Some(code) = next.fault(primaries) {
-            // A fault that is there already does not forbid a step that leaves it there.
+            // A violation that already exists does not block a change that leaves it as it is.
             if self.fault(primaries) != Some(code) {
                 return Err(code);
             }
@@ -309,18 +309,18 @@ impl State {
         self.step_fault(next, handshake_under_way).map_or(Ok(()), Err)
     }
 
-    /// `drbd_should_do_remote`: writes go to the peer too.
+    /// Whether writes are sent to the peer (`drbd_should_do_remote`).
     pub fn replicates(self) -> bool {
         self.pdsk == D::UpToDate
             || (self.pdsk >= D::Inconsistent && self.conn >= C::WFBitMapT && self.conn < C::Ahead)
     }
 
-    /// The peer's front writes to our disk only.
+    /// Whether the peer is a diskless Primary, whose writes reach only the local disk.
     pub fn serves_diskless_primary(self) -> bool {
         self.pdsk < D::Inconsistent && self.peer == Role::Primary
     }
 
-    /// What those go by whose resync comes after this one's.
+    /// Returns the part of the state that `resync-after` dependencies look at.
     pub fn standing(self) -> Standing {
         Standing {
             has_disk: self.disk != D::Diskless,
@@ -330,13 +330,13 @@ impl State {
         }
     }
 
-    /// Some disk within reach holds current data.
+    /// Whether the local disk, or a connected peer's disk, is UpToDate.
     pub fn has_current_data(self) -> bool {
         self.disk == D::UpToDate || (self.conn >= C::Connected && self.pdsk == D::UpToDate)
     }
 }
 
-/// Which disk states a connection state implies: `((disk min, max), (pdsk min, max))`.
+/// Returns the disk states that a connection state allows: `((disk min, max), (pdsk min, max))`.
 fn disk_limits(conn: ConnectionState) -> ((DiskState, DiskState), (DiskState, DiskState)) {
     match conn {
         C::WFBitMapT | C::PausedSyncT | C::StartingSyncT | C::WFSyncUUID | C::Behind => {
@@ -353,7 +353,7 @@ fn disk_limits(conn: ConnectionState) -> ((DiskState, DiskState), (DiskState, Di
     }
 }
 
-/// What the peer's state word means seen from here (`convert_state`).
+/// Converts the peer's state word to the local point of view (`convert_state`).
 pub fn mirrored(peer: StateWord) -> State {
     State {
         role: peer.peer(),

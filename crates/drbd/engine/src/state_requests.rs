@@ -1,4 +1,4 @@
-//! State changes that one node asks the other for.
+//! Cluster-wide state changes, which need the peer's consent (`P_STATE_CHG_REQ`, `P_STATE_CHG_REPLY`).
 
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{Packet, StateWord};
@@ -11,7 +11,7 @@ use crate::state::{State, code, mirrored};
 use crate::verify::is_verifying;
 
 impl Resource {
-    /// The peer wants to change its state and asks whether we agree (`receive_req_state`).
+    /// Validates and applies a state change that the peer requests, and replies (`receive_req_state`).
     pub(crate) fn state_change_asked(&mut self, volume: u16, mask: StateWord, val: StateWord) {
         if self.concerns_connection(val) {
             return self.connection_change_asked(mask, val);
@@ -36,12 +36,13 @@ impl Resource {
         if mask.conn != C::StandAlone {
             ns.conn = val.conn;
         }
-        // A peer may declare what we have outdated, or order a full resync or a verify; nothing else of ours.
+        // The peer may outdate the local disk, or start a full resync or a verify. It may change no other
+        // local state.
         let orders = matches!(val.conn, C::StartingSyncS | C::StartingSyncT | C::VerifyT);
         let verify_fault = is_verifying(val.conn).then(|| self.verify_fault(os, val.conn)).flatten();
         let not_served =
             (mask.conn != C::StandAlone && !orders) || (mask.disk != D::Diskless && val.disk != D::Outdated);
-        // The peer counts ours as equal, or it would not ask.
+        // The peer wrongly considers the local disk UpToDate, or it would not ask to detach.
         let takes_last_data = os.peer == Role::Primary
             && os.disk < D::UpToDate
             && os.pdsk == D::UpToDate
@@ -72,7 +73,7 @@ impl Resource {
         {
             return self.connection_change_answered(reply);
         }
-        // Why the peer refuses is for the log; whoever asked learns that it does (`got_RqSReply`).
+        // The peer's reason goes to the log. The command only reports that the peer refused (`got_RqSReply`).
         let reply = if reply < code::SUCCESS {
             let text = format!("Requested state change failed by peer: ({reply})");
             self.turn.log(Level::Error, text);

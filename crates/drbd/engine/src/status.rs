@@ -1,4 +1,4 @@
-//! The state of a resource as plain data, for tools, metrics and tests.
+//! Snapshots of a resource's state, for tools, metrics and tests.
 
 use std::net::SocketAddr;
 
@@ -7,151 +7,145 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::ReplicationProtocol;
 
-/// One resource.
+/// The state of one resource and its volumes.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct ResourceStatus {
-    /// Its name.
     pub name: String,
-    /// The highest role of our volumes.
+    /// Primary if any local volume is Primary.
     pub role: Role,
-    /// The highest role of the peer's.
+    /// The highest role among the peer's volumes.
     pub peer_role: Role,
-    /// State of the connection as a whole (never a sync state).
+    /// The state of the connection as a whole. Resync states appear only per device.
     pub connection: ConnectionState,
-    /// None: no network configuration.
+    /// `None` if the resource has no network configuration.
     pub protocol: Option<ReplicationProtocol>,
-    /// Our end and the peer's, if configured.
+    /// The local and the peer's address, if the network is configured.
     pub addresses: Option<(SocketAddr, SocketAddr)>,
-    /// Sorted by number.
+    /// Sorted by volume number.
     pub devices: Vec<DeviceStatus>,
 }
 
-/// One volume of a resource on this node.
+/// The state and counters of one volume on this node.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct DeviceStatus {
-    /// Number within the resource.
+    /// The volume number within the resource.
     pub volume: u16,
-    /// Number of the device.
+    /// The N in /dev/drbdN.
     pub minor: u32,
-    /// Our role.
     pub role: Role,
-    /// The peer's role.
     pub peer_role: Role,
-    /// Connection state, with sync states.
+    /// The connection state, including the resync and verify states.
     pub connection: ConnectionState,
-    /// Our disk.
     pub disk: DiskState,
-    /// The peer's disk.
     pub peer_disk: DiskState,
-    /// Sectors; 0 while unknown.
+    /// The device size, or 0 while it is unknown.
     pub size_sectors: u64,
-    /// Smallest request that both disks take, in bytes.
+    /// The logical block size: the larger of the two disks' block sizes.
     #[serde(default)]
     pub block_bytes: u32,
-    /// Path of the backing device, empty if none.
+    /// The path of the backing device, or empty if there is none.
     pub backing: String,
-    /// Generation identifiers: current, bitmap, two of history.
+    /// The generation UUIDs: current, bitmap, and two history entries.
     pub uuids: [u64; 4],
-    /// Meta-data flags (`MDF_*`).
+    /// The metadata flags (`MDF_*`).
     pub md_flags: u32,
-    /// Flags behind the protocol letter in /proc/drbd.
+    /// The flags that follow the protocol letter in /proc/drbd.
     pub flags: DeviceFlags,
-    /// Counters of /proc/drbd.
     pub counters: Counters,
-    /// A running resync.
+    /// The progress of a running resync or online verify.
     pub sync: Option<SyncProgress>,
-    /// Whether the meta-data said at the attach that this node was Primary without a peer when it went down; the shell
-    /// fills it in.
+    /// At attach time, the metadata showed that this node had stopped as a Primary without a peer. Set by the
+    /// daemon.
     #[serde(default)]
     pub was_degraded: bool,
-    /// It was Primary under the daemon's previous worker, and its users wait until it is again; the shell fills it in.
+    /// The device was Primary under the daemon's previous worker, and its I/O waits until it is promoted
+    /// again. Set by the daemon.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_recovering: bool,
 }
 
-/// Why IO or resync does not run, as /proc/drbd shows it.
+/// The reasons why I/O or a resync is suspended, as /proc/drbd shows them.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 pub struct DeviceFlags {
-    /// `s` instead of `r`.
+    /// Application I/O is suspended or the write lease has expired (`s` instead of `r`).
     pub io_suspended: bool,
-    /// Because of an order.
+    /// I/O is suspended by `suspend-io`.
     #[serde(default)]
     pub suspended_user: bool,
-    /// Because there are no current data.
+    /// I/O is suspended because no UpToDate data is reachable.
     #[serde(default)]
     pub suspended_no_data: bool,
-    /// Because the peer is not yet fenced.
+    /// I/O is suspended until the lost peer is fenced.
     #[serde(default)]
     pub suspended_fencing: bool,
-    /// `a`.
+    /// The resync waits for a `resync-after` dependency (flag `a`).
     pub resync_after: bool,
-    /// `p`.
+    /// The peer has paused the resync (flag `p`).
     pub resync_paused_by_peer: bool,
-    /// `u`.
+    /// `pause-sync` on this node has paused the resync (flag `u`).
     pub resync_paused_by_user: bool,
-    /// `s` in the last place.
+    /// Activity log updates are suspended (the final flag `s`).
     pub al_suspended: bool,
 }
 
-/// Counters of /proc/drbd.
+/// The per-device counters of /proc/drbd.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 pub struct Counters {
-    /// `ns`: KiB sent.
+    /// `ns`: data sent to the peer.
     pub sent_kib: u64,
-    /// `nr`: KiB received.
+    /// `nr`: data received from the peer.
     pub received_kib: u64,
-    /// `dw`: KiB written to the disk.
+    /// `dw`: data written to the local disk.
     pub disk_written_kib: u64,
-    /// `dr`: KiB read from the disk.
+    /// `dr`: data read from the local disk.
     pub disk_read_kib: u64,
-    /// `al`: activity-log updates.
+    /// `al`: activity log transactions written.
     pub al_writes: u64,
-    /// `bm`: bitmap updates.
+    /// `bm`: bitmap pages written.
     pub bm_writes: u64,
-    /// `lo`: requests at the local disk.
+    /// `lo`: operations pending on the local disk.
     pub local_count: u64,
-    /// `pe`: requests the peer has not answered.
+    /// `pe`: requests that the peer has not answered.
     pub pending: u64,
-    /// `ua`: the peer's requests we have not answered.
+    /// `ua`: requests from the peer that this node has not answered.
     pub unacked: u64,
-    /// `ap`: requests of the front not yet completed.
+    /// `ap`: application requests in flight.
     pub application_pending: u64,
-    /// `ep`: epochs.
+    /// `ep`: epochs that the peer has not confirmed; at least 1.
     pub epochs: u64,
-    /// `wo`: `f` flush, `d` drain, `n` none.
+    /// `wo`: the write ordering method.
     pub write_ordering: WriteOrdering,
-    /// `oos`: KiB out of sync.
+    /// `oos`: data marked as out of sync.
     pub out_of_sync_kib: u64,
 }
 
-/// How the order of writes is kept on the disk.
+/// The method that keeps the peer's epochs in order on the local disk.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 pub enum WriteOrdering {
-    /// By flushes.
+    /// The disk is flushed between epochs.
     #[default]
     Flush,
-    /// By draining.
+    /// Each epoch's writes complete before it is confirmed, without a flush.
     Drain,
-    /// Not at all.
+    /// No ordering is enforced.
     None,
 }
 
-/// Progress of a resync or verify.
+/// The progress of a resync or an online verify.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub struct SyncProgress {
-    /// KiB when it began.
+    /// The amount to process at the start.
     pub total_kib: u64,
-    /// KiB still to do.
     pub left_kib: u64,
-    /// KiB per second of late.
+    /// The speed over roughly the last 20 seconds.
     pub speed_kib_per_s: u64,
-    /// KiB per second since it began.
+    /// The average speed since the start, without pauses.
     pub average_kib_per_s: u64,
-    /// KiB per second the target asks for; only on the target.
+    /// The rate that the resync controller aims at. Set only on a sync target or verify source.
     pub wanted_kib_per_s: Option<u64>,
-    /// Seconds until done, as far as the speed of late tells.
+    /// The estimated seconds until completion, at the recent speed.
     pub finish_s: u64,
-    /// Whether nothing has moved for minutes.
+    /// There has been no progress for three minutes.
     pub is_stalled: bool,
 }
 
@@ -196,7 +190,7 @@ impl crate::device::Device {
                 resync_after: self.state.aftr_isp,
                 resync_paused_by_peer: self.state.peer_isp,
                 resync_paused_by_user: self.state.user_isp,
-                // As the kernel prints it for a disk that no peer has seen.
+                // Matches what the kernel prints for a disconnected disk that is fully out of sync.
                 al_suspended: disk.is_some()
                     && self.state.conn < ConnectionState::Connected
                     && self.fully_dirty(),
@@ -219,7 +213,7 @@ impl crate::device::Device {
         Some(verify.progress.shown(now, verify.left, wanted))
     }
 
-    /// Every block is out of sync: then the activity log has nothing to add (`AL_SUSPENDED`).
+    /// Whether every block is out of sync, so that the activity log adds no information (`AL_SUSPENDED`).
     fn fully_dirty(&self) -> bool {
         self.disk.as_ref().is_some_and(|d| d.bitmap.bits() > 0 && d.bitmap.count() == d.bitmap.bits())
     }

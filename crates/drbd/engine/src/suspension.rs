@@ -1,7 +1,9 @@
-//! Times in which the front waits: by order, while nobody has current data, and until the lost peer is fenced.
+//! Suspension of application I/O: by command, while no UpToDate data is reachable, and until a lost peer is
+//! fenced.
 //!
-//! Upstream: `susp`, `susp_nod`, `susp_fen` of a resource; `RQ_COMPLETION_SUSP`; what `_tl_restart` does with requests that
-//! were under way (drbd_req.c): `RESEND`, `RESTART_FROZEN_DISK_IO`, `FAIL_FROZEN_DISK_IO`, `CONNECTION_LOST_WHILE_PENDING`.
+//! Upstream: the resource's `susp`, `susp_nod` and `susp_fen`; `RQ_COMPLETION_SUSP`; and the events that
+//! `_tl_restart` applies to requests in flight (drbd_req.c): `RESEND`, `RESTART_FROZEN_DISK_IO`,
+//! `FAIL_FROZEN_DISK_IO`, `CONNECTION_LOST_WHILE_PENDING`.
 
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 
@@ -14,26 +16,26 @@ use crate::transfer_log::Sent;
 /// `on-no-data-accessible suspend-io` (`OND_SUSPEND_IO`).
 pub(crate) const SUSPEND_IO: u32 = 1;
 
-/// Why the front waits.
+/// The reasons why application I/O is suspended. Several may apply at once.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Suspended {
-    /// By order.
+    /// The administrator ran `suspend-io`.
     pub user: bool,
-    /// No current data within reach.
+    /// No UpToDate data is reachable, and `on-no-data-accessible` is `suspend-io`.
     pub no_data: bool,
-    /// The peer is lost and not yet known to be kept from going on alone.
+    /// The peer is lost and has not been fenced yet.
     pub fencing: bool,
 }
 
-/// What becomes of requests that have to wait.
+/// What happens to application requests while I/O is suspended.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum Patience {
-    /// They wait.
+    /// Requests wait until I/O resumes.
     #[default]
     Endless,
-    /// They fail as soon as there are any.
+    /// Requests fail as soon as they would have to wait.
     None,
-    /// Some have failed, and so does everything after them.
+    /// Requests have been failed, so all later ones fail too.
     Lost,
 }
 
@@ -43,22 +45,22 @@ impl Suspended {
     }
 }
 
-/// Primary, and the peer may go on alone.
+/// Whether this node is a disconnected Primary whose peer is not outdated and could be promoted.
 fn may_diverge(state: State) -> bool {
     state.role == Role::Primary && state.conn < C::Connected && state.pdsk > D::Outdated
 }
 
-/// Primary without current data.
+/// Whether this node is Primary and neither disk is UpToDate.
 fn is_blind(state: State) -> bool {
     state.role == Role::Primary && state.disk < D::UpToDate && state.pdsk < D::UpToDate
 }
 
 impl Resource {
-    /// A volume goes from one state to another: whether the front must wait from now on (`sanitize_state`).
+    /// Suspends I/O if a volume's change from `os` to `ns` requires it (`sanitize_state`).
     pub(crate) fn suspend_if_due(&mut self, volume: u16, os: State, ns: State) {
         if self.is_demoting(volume) {
-            // Upstream is Secondary from the order on. The device is closed: a demotion that waited for data or for the
-            // lost peer would protect nobody, and might wait for ever.
+            // Upstream is Secondary as soon as the command arrives. The device is closed, so waiting for data
+            // or for fencing would protect nothing, and the demotion might never finish.
             return;
         }
         let before = self.suspended;
@@ -73,7 +75,8 @@ impl Resource {
         self.tell_of_suspension(before);
     }
 
-    /// The connection is about to be lost: whether the front must wait, before what was under way is judged.
+    /// Suspends I/O, if the policies require it, before the requests in flight on a lost connection are
+    /// cleaned up.
     pub(crate) fn suspend_before_loss(&mut self, why: C) {
         for volume in self.volumes() {
             let Some(os) = self.devices.get(&volume).map(|d| d.state) else { continue };
@@ -88,7 +91,8 @@ impl Resource {
         }
     }
 
-    /// Writes that the lost peer may not have on stable storage: out of sync, or kept to be judged when the front goes on.
+    /// Handles the writes that a lost peer did not confirm. They are frozen while I/O is suspended for
+    /// fencing, and otherwise marked out of sync.
     pub(crate) fn writes_lost(&mut self, lost: Vec<Sent>) {
         if self.suspended.fencing {
             return self.frozen.extend(lost);
@@ -96,7 +100,7 @@ impl Resource {
         self.writes_went(lost);
     }
 
-    /// Writes that the peer does not have.
+    /// Marks writes that the peer does not have as out of sync, and releases their activity log extents.
     pub(crate) fn writes_went(&mut self, lost: Vec<Sent>) {
         for sent in lost {
             let Some(device) = self.devices.get_mut(&sent.volume) else { continue };
@@ -107,12 +111,13 @@ impl Resource {
         }
     }
 
-    /// A part whose peer is lost, or that nobody could do: whether it stays until the front goes on.
+    /// Freezes a fragment that reached no UpToDate disk while I/O is suspended for lack of data. Returns
+    /// whether the fragment is frozen.
     pub(crate) fn freeze(&mut self, volume: u16, tag: Tag) -> bool {
         let suspended = self.suspended;
         let Some(device) = self.devices.get_mut(&volume) else { return false };
         let is_current = device.state.disk == D::UpToDate;
-        // A peer that is still to be filled from here loses it again to whatever disk comes back.
+        // A peer that is not UpToDate will be overwritten by a resync from whichever disk returns.
         let is_peer_current = device.state.pdsk == D::UpToDate;
         let Some(part) = device.parts.get_mut(&tag) else { return false };
         let kept = (part.local == Leg::Done && is_current) || (part.remote == Leg::Done && is_peer_current);
@@ -120,12 +125,12 @@ impl Resource {
         part.frozen
     }
 
-    /// Whether parts that the lost peer was to do wait for it.
+    /// Whether writes for a lost peer are frozen instead of failed.
     pub(crate) fn waits_for_peer(&self) -> bool {
         self.suspended.fencing
     }
 
-    /// What any turn may have brought: the peer or a disk is back, or the peer is known to be outdated.
+    /// Resumes I/O if its reason for suspension is gone: the peer or a disk is back, or the peer is outdated.
     pub(crate) fn thaw_if_due(&mut self) {
         if !self.suspended.any() || self.devices.is_empty() {
             return;
@@ -138,7 +143,7 @@ impl Resource {
         if is_connected {
             self.suspended.fencing = false;
             self.suspended.no_data &= !has_data;
-            // With the peer's disk the two go on where they were: no generation of our own has begun.
+            // The peer is back with its disk, so both continue in the same generation.
             for device in self.devices.values_mut().filter(|d| d.state.pdsk >= D::Inconsistent) {
                 device.new_generation_due = false;
             }
@@ -148,15 +153,17 @@ impl Resource {
             }
         } else {
             if before.fencing && is_peer_outdated {
-                // Also while the front waits for something else: the peer may come back from a loss of power. And before the
-                // generation begins: should that fail with its disk, the peer must not be taken for one that has all.
+                // Mark the writes even if I/O stays suspended for another reason, because the peer may return
+                // from a power failure. Mark them before the new UUID: if the disk fails first, the peer must
+                // not count as complete.
                 let lost = std::mem::take(&mut self.frozen);
                 self.writes_went(lost);
                 self.begin_due_generations();
                 self.suspended.fencing = false;
             }
             self.suspended.no_data &= !has_data;
-            // Whatever else the front waits for: who resumes it must find the writes on the disk that is back.
+            // Do this even if I/O stays suspended for another reason: after `resume-io` the writes must be on
+            // the returned disk.
             if before.no_data && !self.suspended.no_data {
                 self.restart_failed();
             }
@@ -167,8 +174,8 @@ impl Resource {
         self.tell_of_suspension(before);
     }
 
-    /// The peer is back, and was never without power: what it did not acknowledge goes to it again (`RESEND`). What it did
-    /// is on its disk, unless that is gone meanwhile.
+    /// Resends the unacknowledged writes to a peer that has reconnected without losing power (`RESEND`). It
+    /// still has the acknowledged writes, unless it has lost its disk.
     fn begin_frozen_anew(&mut self) {
         let has_disk = |device: &Device| device.state.pdsk >= D::Inconsistent;
         let (kept, lost) = std::mem::take(&mut self.frozen)
@@ -186,7 +193,7 @@ impl Resource {
         self.epochs_moved();
     }
 
-    /// Parts that wait begin once more.
+    /// Resubmits all frozen fragments.
     fn restart_failed(&mut self) {
         for volume in self.volumes() {
             for tag in self.frozen_parts(volume) {
@@ -204,7 +211,8 @@ impl Resource {
         }
     }
 
-    /// The front goes on without the peer: what that may not have differs (`CONNECTION_LOST_WHILE_PENDING`).
+    /// Continues without the peer: marks the frozen writes out of sync and finishes them
+    /// (`CONNECTION_LOST_WHILE_PENDING`).
     pub(crate) fn give_up_frozen(&mut self) {
         let lost = std::mem::take(&mut self.frozen);
         self.writes_went(lost);
@@ -224,7 +232,7 @@ impl Resource {
         parts.into_iter().flatten().filter(|(_, part)| part.frozen).map(|(&tag, _)| tag).collect()
     }
 
-    /// Generations that were to begin when contact was lost.
+    /// Generates the new UUIDs that were postponed while I/O was suspended for fencing.
     pub(crate) fn begin_due_generations(&mut self) {
         for volume in self.volumes() {
             let Some(device) = self.devices.get_mut(&volume).filter(|d| d.new_generation_due) else {
@@ -245,8 +253,9 @@ impl Resource {
         }
     }
 
-    /// What is written from here on is ours only. A disk that came back while the front waited for data has the generation
-    /// that the lost peer has, too. (Upstream keeps it, and takes the two for equal when they meet.)
+    /// Starts a new generation on each Primary volume that still shares its UUID with the lost peer, such as
+    /// a disk that returned while I/O was suspended. (Upstream keeps the UUID, and considers the disks in
+    /// sync when they reconnect.)
     fn go_on_alone(&mut self) {
         for volume in self.volumes() {
             let is_shared = |device: &Device| {
@@ -260,7 +269,8 @@ impl Resource {
         }
     }
 
-    /// The front is to let go (as DRBD 9's `secondary --force` has it): from now on nothing waits.
+    /// Makes suspended I/O fail from now on, so that applications can close the device. Similar to DRBD 9's
+    /// `secondary --force`.
     pub(crate) fn give_up(&mut self, ticket: Ticket) {
         if self.role() == Role::Primary && self.patience == Patience::Endless {
             self.patience = Patience::None;
@@ -268,7 +278,8 @@ impl Resource {
         self.answer(ticket, Ok(Vec::new()));
     }
 
-    /// What any turn may have made wait. Some of it is on our disk and not on the peer's: as after a crash, the next handshake finds out.
+    /// Fails the suspended requests if the policy says so. Some may be on the local disk only, so the next
+    /// handshake treats this node like a crashed Primary.
     pub(crate) fn fail_what_waits(&mut self) {
         if self.role() != Role::Primary {
             self.patience = Patience::Endless;
@@ -280,10 +291,10 @@ impl Resource {
         self.patience = Patience::Lost;
         for volume in self.volumes() {
             let Some(device) = self.devices.get_mut(&volume) else { continue };
-            // Nothing that is written from here on is ever known outside.
+            // No write succeeds from now on, so no new generation is needed.
             device.new_generation_due = false;
             device.writes.values_mut().for_each(|write| write.failed = true);
-            // With the peer there everything under way is on both disks.
+            // While connected, every write in flight reaches both disks.
             let is_cut_off = device.state.conn < C::Connected;
             if let Some(disk) = device.disk.as_mut().filter(|_| is_cut_off) {
                 disk.crashed_primary = true;
@@ -297,7 +308,7 @@ impl Resource {
         self.tell_of_suspension(before);
     }
 
-    /// `suspend-io`.
+    /// Handles the `suspend-io` command.
     pub(crate) fn suspend_io(&mut self, ticket: Ticket) {
         let before = self.suspended;
         self.suspended.user = true;
@@ -305,7 +316,8 @@ impl Resource {
         self.answer(ticket, Ok(Vec::new()));
     }
 
-    /// `resume-io`: whatever the reason, the front goes on with what there is.
+    /// Handles the `resume-io` command: clears every reason for suspension and continues with the data that
+    /// is available.
     pub(crate) fn resume_io(&mut self, ticket: Ticket, volume: u16) {
         let before = self.suspended;
         self.begin_due_generations();

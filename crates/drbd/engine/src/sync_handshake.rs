@@ -1,4 +1,4 @@
-//! Who syncs from whom when two disks meet (`drbd_sync_handshake`).
+//! Decides the direction of the resync when two disks connect (`drbd_sync_handshake`).
 
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::UuidFlags;
@@ -12,7 +12,8 @@ use crate::split_brain::{Sides, policy, recover, steps_down};
 use crate::turn::Turn;
 
 impl Resource {
-    /// Who syncs from whom; none: the two do not go together (`drbd_sync_handshake`).
+    /// Compares the UUIDs and runs the handlers that the result calls for. Returns the next connection state,
+    /// or `None` if the nodes must not connect.
     pub(crate) fn sync_handshake(&mut self, volume: u16, peer_role: Role, peer_disk: D) -> Option<C> {
         let mut calls = Vec::new();
         let conn = self.compare_data(volume, peer_role, peer_disk, &mut calls);
@@ -22,7 +23,7 @@ impl Resource {
         conn
     }
 
-    /// The same; whom the administrator wants to be told by is in `calls`.
+    /// Makes the decision for [`Self::sync_handshake`], and appends the handlers to run to `calls`.
     fn compare_data(
         &mut self,
         volume: u16,
@@ -94,7 +95,8 @@ impl Resource {
                 peer_changes: peer.dirty_bits,
                 resolves_conflicts: link.resolves_conflicts,
             };
-            // A disk that is attached while the other serves the front must not win: what was written meanwhile is there.
+            // The policies apply only to a new connection. A disk that is attached while the other one serves
+            // I/O must not win, because it lacks the latest writes.
             let options = link.options();
             let meet = device.state.conn < C::Connected;
             let options = if meet { options } else { &without_policies(options) };
@@ -155,14 +157,14 @@ impl Resource {
     }
 }
 
-/// The same, but nothing is solved automatically.
+/// Returns `options` with all `after-sb` policies set to `disconnect`.
 fn without_policies(options: &NetOptions) -> NetOptions {
     NetOptions { after_sb_0pri: 0, after_sb_1pri: 0, after_sb_2pri: 0, ..options.clone() }
 }
 
-/// A split brain that the policies solve, or the administrator by giving up one side (`discards`: ours, the peer's); none
-/// if it stays one. Where the bitmaps count from different generations they do not name all that differs: then everything
-/// is synced.
+/// Resolves a split brain by policy, or by `--discard-my-data` (`discards` is local, peer). Returns `None` if
+/// it stays unresolved. If the bitmaps track different generations they are incomplete, so the resync is a
+/// full one.
 fn solved(
     turn: &mut Turn,
     options: &NetOptions,

@@ -1,4 +1,5 @@
-//! Orders about the resync: pause and resume it, begin a full one, do without the first.
+//! The commands that control resyncs: `pause-sync`, `resume-sync`, `invalidate`, `invalidate-remote` and
+//! `new-current-uuid`.
 //!
 //! Upstream: `drbd_adm_pause_sync`, `drbd_adm_invalidate`, `drbd_adm_invalidate_peer`, `drbd_adm_new_c_uuid`
 //! (drbd_nl.c), `abw_start_sync` (drbd_state.c).
@@ -16,7 +17,7 @@ use crate::resource::{Resource, Then};
 use crate::state::{State, code, refused};
 
 impl Resource {
-    /// `pause-sync` and `resume-sync`.
+    /// Handles the `pause-sync` and `resume-sync` commands.
     pub(crate) fn pause_sync(&mut self, ticket: Ticket, volume: u16, paused: bool) {
         let Some(state) = self.devices.get(&volume).map(|d| d.state) else { return };
         if state.user_isp == paused {
@@ -37,15 +38,15 @@ impl Resource {
         self.answer(ticket, Ok(Vec::new()));
     }
 
-    /// Others of this server come first, or are done (`aftr_isp`).
+    /// Pauses or resumes the resync because of a `resync-after` dependency (`aftr_isp`).
     pub(crate) fn wait_for_others(&mut self, volume: u16, waits: bool) {
         if let Some(state) = self.devices.get(&volume).map(|d| d.state) {
             self.transition(volume, State { aftr_isp: waits, ..state });
         }
     }
 
-    /// `invalidate` (our data give way, `side` is `StartingSyncT`) and `invalidate-remote` (`StartingSyncS`). Without a
-    /// connection the next one will find that everything differs; otherwise the peer is asked.
+    /// Handles `invalidate` (`side` is `StartingSyncT`) and `invalidate-remote` (`StartingSyncS`). A
+    /// connected node asks the peer. A StandAlone node marks everything out of sync for the next connection.
     pub(crate) fn invalidate(&mut self, ticket: Ticket, volume: u16, side: C) {
         let Some(device) = self.devices.get(&volume) else { return };
         if device.disk.is_none() {
@@ -68,7 +69,7 @@ impl Resource {
         if ns.conn == side {
             return self.ask_for_resync(ticket, volume, side);
         }
-        // Bits before the state: a crash in between leaves bits that nobody needs.
+        // Write the bits before the state: a crash in between then only leaves extra bits set.
         let Self { devices, turn, .. } = self;
         if let Some(device) = devices.get_mut(&volume) {
             device.set_all_out_of_sync();
@@ -88,12 +89,13 @@ impl Resource {
         self.link.send(&mut self.turn, volume, Packet::StateChgReq { mask, val }, None);
     }
 
-    /// The peer agrees to a full resync, or not.
+    /// Handles the peer's reply to a request for a full resync.
     pub(crate) fn resync_answered(&mut self, ticket: Ticket, volume: u16, side: C, reply: i32) {
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
         let primaries = self.primaries();
         let ns = State::sanitized(State { conn: side, ..os });
-        // A handshake that came to the same between question and answer gives way: the peer sends no bitmap for it.
+        // If a handshake started a resync in the same direction meanwhile, the full resync replaces it: the
+        // peer will send no bitmap.
         let overtaken = matches!(
             (side, os.conn),
             (C::StartingSyncT, C::WFBitMapT | C::WFSyncUUID) | (C::StartingSyncS, C::WFBitMapS)
@@ -110,7 +112,7 @@ impl Resource {
         self.answer(ticket, Ok(Vec::new()));
     }
 
-    /// A full resync was agreed upon: our bits must be stable before it begins.
+    /// Sets all bits and writes the bitmap, which must be durable before an agreed full resync starts.
     pub(crate) fn mark_everything(&mut self, volume: u16) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -118,7 +120,8 @@ impl Resource {
         device.bitmap_job = device.write_bitmap(turn, Purpose::BitmapBeforeFullSync);
     }
 
-    /// All bits are stable: the source begins, the target waits to hear of it.
+    /// Continues a full resync once its bitmap is durable. The source starts it, and the target waits for the
+    /// sync UUID.
     pub(crate) fn everything_is_marked(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         if outcome.is_err() {
             return self.disk_failed(volume);
@@ -140,8 +143,8 @@ impl Resource {
         }
     }
 
-    /// `new-current-uuid`, with `clear_bitmap` also: both disks are declared equal. In a connection that only makes sense
-    /// before the first resync, which it spares.
+    /// Handles `new-current-uuid`. `clear_bitmap` also declares both disks identical. While connected, the
+    /// command is allowed only to skip the initial resync.
     pub(crate) fn new_current_uuid(&mut self, ticket: Ticket, volume: u16, clear_bitmap: bool) {
         let Some(device) = self.devices.get(&volume) else { return };
         let Some(disk) = &device.disk else { return self.answer(ticket, Err(refused(code::NO_DISK))) };

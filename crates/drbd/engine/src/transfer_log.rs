@@ -1,21 +1,19 @@
-//! What the peer may lose if its power fails: writes it has, but has not yet said to be stable.
+//! The transfer log: the writes sent to the peer that it could still lose in a power failure.
 //!
-//! A write that is sent belongs to the current epoch. A barrier closes the epoch; the peer's barrier acknowledgement says
-//! that all its writes are on stable storage. Until then their extents stay hot, and if the connection is lost they are
-//! out of sync. Upstream: `tl_release`, `tl_clear` (drbd_main.c).
+//! Each write belongs to the open epoch. A barrier closes the epoch, and the peer's barrier acknowledgement
+//! confirms that all its writes are durable. Until then their activity log extents stay referenced, and they
+//! are marked out of sync if the connection is lost. Upstream: `tl_release`, `tl_clear` (drbd_main.c).
 
 use std::collections::{BTreeMap, VecDeque};
 
 use units::SectorRange;
 
-/// A write in an epoch.
+/// A write that was sent to the peer and is not confirmed as durable.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sent {
-    /// Of which volume.
     pub volume: u16,
-    /// Where.
     pub range: SectorRange,
-    /// Activity-log extents it references here, empty without a local disk.
+    /// The activity log extents that the write references. Empty without a local disk.
     pub extents: Vec<u32>,
 }
 
@@ -23,7 +21,7 @@ pub struct Sent {
 struct Epoch {
     number: u32,
     writes: Vec<Sent>,
-    /// Writes that the peer did not take because of its own in the same place.
+    /// The number of writes that the peer rejected because of a write conflict.
     contested: usize,
 }
 
@@ -32,62 +30,63 @@ impl Epoch {
         Self { number, ..Self::default() }
     }
 
-    /// Whether a confirmation with this count is of this epoch: peers differ in whether they count what they did not take.
+    /// Whether `count` is a valid write count for this epoch. Peers differ in whether they count rejected
+    /// writes.
     fn has(&self, count: usize) -> bool {
         (self.writes.len() - self.contested..=self.writes.len()).contains(&count)
     }
 }
 
-/// The peer acknowledged what it was not asked, or in another order.
+/// The error for a barrier acknowledgement with an unexpected number or write count.
 #[derive(Debug, PartialEq)]
 pub struct WrongBarrier {
-    /// What was expected: number and writes of the oldest closed epoch.
+    /// The number and write count of the oldest closed epoch, if there is one.
     pub expected: Option<(u32, usize)>,
 }
 
-/// Epochs that the peer has not confirmed, oldest first; the last one is open.
+/// The epochs that the peer has not confirmed: the closed ones, oldest first, and the open one.
 #[derive(Debug)]
 pub struct TransferLog {
     closed: VecDeque<Epoch>,
     open: Epoch,
-    /// Of all of them, by volume.
+    /// The total length of the unconfirmed writes, per volume.
     sectors: BTreeMap<u16, u64>,
 }
 
 impl TransferLog {
-    /// Nothing was sent.
+    /// Creates an empty log whose first epoch has number 1.
     pub fn new() -> Self {
         Self { closed: VecDeque::new(), open: Epoch::new(1), sectors: BTreeMap::new() }
     }
 
-    /// Number of writes in the open epoch.
+    /// Returns the number of writes in the open epoch.
     pub fn open_len(&self) -> usize {
         self.open.writes.len()
     }
 
-    /// Number of unconfirmed epochs that hold something.
+    /// Returns the number of unconfirmed epochs that contain writes.
     pub fn len(&self) -> usize {
         self.closed.len() + usize::from(!self.open.writes.is_empty())
     }
 
-    /// Whether every write is confirmed.
+    /// Whether the peer has confirmed every write.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// A write goes out now; the number of its epoch.
+    /// Adds a write to the open epoch, and returns the epoch's number.
     pub fn sent(&mut self, write: Sent) -> u32 {
         *self.sectors.entry(write.volume).or_default() += write.range.count;
         self.open.writes.push(write);
         self.open.number
     }
 
-    /// Sectors of a volume that the peer has not confirmed (`ap_in_flight`).
+    /// Returns the total length of a volume's unconfirmed writes (`ap_in_flight`).
     pub fn sectors_of(&self, volume: u16) -> u64 {
         self.sectors.get(&volume).copied().unwrap_or(0)
     }
 
-    /// The peer did not take a write of this epoch.
+    /// Records that the peer rejected a write of epoch `number` because of a conflict.
     pub fn contested(&mut self, number: u32) {
         let epochs = self.closed.iter_mut().chain([&mut self.open]);
         if let Some(epoch) = epochs.into_iter().find(|epoch| epoch.number == number) {
@@ -95,7 +94,7 @@ impl TransferLog {
         }
     }
 
-    /// Closes the open epoch; the number to send in the barrier, none if it is empty.
+    /// Closes the open epoch and returns its barrier number. Returns `None` if the epoch is empty.
     pub fn close(&mut self) -> Option<u32> {
         if self.open.writes.is_empty() {
             return None;
@@ -106,23 +105,23 @@ impl TransferLog {
         Some(number)
     }
 
-    /// Whether there is a closed epoch that the peer is to confirm.
+    /// Whether a barrier acknowledgement is expected for any closed epoch.
     pub fn awaits_confirmation(&self) -> bool {
         self.closed.iter().any(|epoch| epoch.contested == 0)
     }
 
-    /// The newest closed epoch that is not confirmed.
+    /// Returns the number of the newest closed epoch that is not confirmed.
     pub fn newest_closed(&self) -> Option<u32> {
         self.closed.back().map(|epoch| epoch.number)
     }
 
-    /// Number of writes in it; 0 if there is none.
+    /// Returns the number of writes in the newest closed epoch, or 0 if there is none.
     pub fn newest_closed_len(&self) -> usize {
         self.closed.back().map_or(0, |epoch| epoch.writes.len())
     }
 
-    /// Whether nothing more will be heard of the epoch: it is confirmed (or was never there), or it and what is left before
-    /// it contain writes that the peer did not take. DRBD 8.4 never confirms such an epoch, and goes on with the next.
+    /// Whether no acknowledgement is expected for epoch `number` any more. Either it is not in the log, or it
+    /// and all epochs before it contain rejected writes. DRBD 8.4 never confirms such an epoch.
     pub fn is_settled(&self, number: u32) -> bool {
         match self.closed.iter().position(|epoch| epoch.number == number) {
             Some(at) => self.closed.iter().take(at + 1).all(|epoch| epoch.contested > 0),
@@ -130,10 +129,11 @@ impl TransferLog {
         }
     }
 
-    /// The peer confirms an epoch: its writes are stable there, and those of the epochs before that it will not confirm.
+    /// Handles a barrier acknowledgement. Removes and returns the writes of the epoch, and of earlier epochs
+    /// that the peer skipped because of rejected writes.
     ///
     /// # Errors
-    /// If another should have come first, or the count differs: the two sides no longer agree on what was sent.
+    /// If another epoch is due first or the write count differs. The nodes then disagree about what was sent.
     pub fn confirmed(&mut self, number: u32, count: u32) -> Result<Vec<Sent>, WrongBarrier> {
         let skipped = self.closed.iter().take_while(|e| e.number != number && e.contested > 0).count();
         match self.closed.get(skipped) {
@@ -149,14 +149,15 @@ impl TransferLog {
         }
     }
 
-    /// The writes of closed epochs that the peer may never confirm: their extents are needed, and given back with this.
+    /// Takes the extents from the oldest closed epochs that the peer may never confirm, so that the caller
+    /// can release them.
     pub fn give_up_extents(&mut self) -> Vec<Sent> {
         let epochs = self.closed.iter_mut().take_while(|epoch| epoch.contested > 0);
         let writes = epochs.flat_map(|epoch| &mut epoch.writes).filter(|sent| !sent.extents.is_empty());
         writes.map(|sent| Sent { extents: std::mem::take(&mut sent.extents), ..*sent }).collect()
     }
 
-    /// The disk of a volume is gone, and its activity log with it.
+    /// Clears a volume's extent references, because its disk and activity log are gone.
     pub fn forget_extents(&mut self, volume: u16) {
         let epochs = self.closed.iter_mut().chain([&mut self.open]);
         for sent in epochs.flat_map(|e| &mut e.writes).filter(|w| w.volume == volume) {
@@ -164,7 +165,7 @@ impl TransferLog {
         }
     }
 
-    /// The connection is lost: everything unconfirmed, which is out of sync from now on.
+    /// Empties the log after the connection was lost, and returns all unconfirmed writes.
     pub fn lost(&mut self) -> Vec<Sent> {
         let next = Epoch::new(self.open.number.wrapping_add(1));
         let open = std::mem::replace(&mut self.open, next);
@@ -205,7 +206,8 @@ mod tests {
         assert!(log.is_empty() && log.sectors_of(0) == 0);
     }
 
-    /// Capture 04b: the kernel confirmed #271 where #269 was expected. It had not taken all writes of #269 and #270.
+    /// Capture 04b: the kernel confirmed #271 where #269 was expected, because it had rejected writes of #269
+    /// and #270.
     #[test]
     fn an_epoch_with_writes_that_were_not_taken_is_confirmed_by_a_later_one() {
         let mut log = TransferLog::new();
@@ -215,7 +217,7 @@ mod tests {
         let second = log.sent(write(16));
         log.close();
         log.contested(first);
-        assert!(log.is_settled(first), "nobody will confirm it");
+        assert!(log.is_settled(first), "the peer will never confirm it");
         assert!(!log.is_settled(second));
         assert_eq!(log.confirmed(second, 1).map(|sent| sent.len()), Ok(3));
         let third = log.sent(write(24));

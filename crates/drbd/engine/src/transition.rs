@@ -1,4 +1,5 @@
-//! Every change of a device's state, and what follows from it. Upstream: `_drbd_set_state`, `after_state_ch`.
+//! Applies state changes to a device, with all their side effects. Upstream: `_drbd_set_state`,
+//! `after_state_ch`.
 
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 
@@ -10,14 +11,15 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::verify::{can_stop, is_verifying};
 
-/// The peer's copy of the data was within reach and no longer is (`lost_contact_to_peer_data`).
+/// Whether a change of the peer's disk state means that its data is no longer reachable
+/// (`lost_contact_to_peer_data`).
 fn lost_contact(before: D, after: D) -> bool {
     let had = before >= D::Inconsistent && before != D::DUnknown && before != D::Outdated;
     let gone = after < D::Inconsistent || after == D::DUnknown || after == D::Outdated;
     had && gone
 }
 
-/// The kernel's line about a change of state.
+/// Logs a state change in the kernel's format.
 fn describe(turn: &mut Turn, minor: u32, os: State, ns: State) {
     let mut text = String::new();
     let mut field = |name: &str, a: &dyn std::fmt::Display, b: &dyn std::fmt::Display| {
@@ -53,8 +55,9 @@ fn describe(turn: &mut Turn, minor: u32, os: State, ns: State) {
 }
 
 impl Device {
-    /// Who lost the peer before it said what our new disk is worth must decide alone: the disk is what its meta-data say,
-    /// unless a front has seen another generation. True: it has, and the disk must be let go.
+    /// Decides the state of a Negotiating disk when the connection is lost: the disk gets the state that its
+    /// metadata implies. The returned flag is set if applications have seen another generation, so that the
+    /// disk must be detached.
     fn without_negotiation(&self, next: State) -> (State, bool) {
         let Some(disk) =
             self.disk.as_ref().filter(|_| next.conn < C::Connected && next.disk == D::Negotiating)
@@ -69,7 +72,7 @@ impl Device {
 }
 
 impl Device {
-    /// Whether data of this generation hold all that the front has seen.
+    /// Whether a disk with the current UUID `current` holds all data that applications have seen.
     pub(crate) fn holds_what_was_seen(&self, current: u64) -> bool {
         let unseen = self.begun_unseen.is_some_and(|(begun, followed)| {
             begun & !1 == current & !1 && followed & !1 == self.exposed & !1
@@ -77,8 +80,8 @@ impl Device {
         !self.is_overtaken && (self.exposed == 0 || self.exposed & !1 == current & !1 || unseen)
     }
 
-    /// Who agreed to be overwritten and lost the peer before that began has data that no longer count: the next handshake
-    /// finds equal generations, and must not take the two for equal.
+    /// Makes the disk Inconsistent if the connection is lost between agreeing to a full resync and starting
+    /// it. The next handshake would otherwise find equal UUIDs and skip the resync.
     fn without_full_sync(&mut self, next: State) -> State {
         self.gives_way &= !matches!(next.conn, C::Connected | C::SyncTarget | C::PausedSyncT);
         if self.gives_way && next.conn < C::Connected {
@@ -91,7 +94,7 @@ impl Device {
 }
 
 impl Resource {
-    /// Takes a volume into a state, sanitized first, and does what that entails.
+    /// Sanitizes `next`, makes it the volume's state, and performs the side effects of the change.
     pub(crate) fn transition(&mut self, volume: u16, next: State) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let os = device.state;
@@ -115,7 +118,7 @@ impl Resource {
             device.consider_resync = true;
         }
         if os.serves_diskless_primary() && !ns.serves_diskless_primary() {
-            // Before the superblock stops to say that the activity log counts.
+            // The bitmap must be written before the superblock stops saying that the activity log applies.
             self.write_changed_bitmap(volume);
         }
         let Some(device) = self.devices.get_mut(&volume) else { return };
@@ -168,7 +171,7 @@ impl Resource {
         }
     }
 
-    /// The identifier of this resync goes to the peer before any state.
+    /// Sends the sync UUID, which must reach the peer before the new state.
     fn send_sync_uuid(&mut self, volume: u16) {
         let Self { devices, turn, link, .. } = self;
         if let Some(disk) = devices.get(&volume).and_then(|device| device.disk.as_ref()) {
@@ -183,7 +186,7 @@ impl Resource {
         if os.conn != C::WFBitMapS && ns.conn == C::WFBitMapS {
             device.bitmap_receiver = drbd_format::bitmap::BitmapReceiver::new();
             device.bitmap_due = Some(BitmapDue::AfterChanges);
-            // That of an exchange which was broken off does not have the changes since.
+            // A bitmap write from an aborted exchange lacks the changes made since.
             device.bitmap_job = None;
         }
         if os.conn != C::WFBitMapT && ns.conn == C::WFBitMapT {
@@ -194,7 +197,7 @@ impl Resource {
             device.named_resync = None;
         }
         if ns.conn == C::Connected {
-            // Of blocks that its disk did not live to see the peer says nothing.
+            // A target that lost its disk never acknowledges the remaining blocks.
             device.resync_unanswered = 0;
         }
         if let Some(resync) = &mut device.resync {
@@ -218,21 +221,22 @@ impl Resource {
         }
     }
 
-    /// Whoever goes on alone with current data starts a new generation: what it writes from now on is its own.
+    /// Starts a new generation if this UpToDate disk now receives writes that the peer's disk does not.
     fn rotate_generation_if_alone(&mut self, volume: u16, os: State, ns: State) {
         let Some(device) = self.devices.get(&volume) else { return };
         let Some(disk) = &device.disk else { return };
         let alone = disk.generations.needs_another() && ns.disk >= D::UpToDate;
         let has_primary = ns.role == Role::Primary || ns.peer == Role::Primary;
-        // Another Primary may go on, whatever has become of its disk by our account: that it was to be a resync's target may
-        // not have reached it. (Upstream goes by the account, and a split brain is taken for an old copy.)
+        // Another Primary may keep writing whatever its disk state is here: it may never have learned that it
+        // was to become a sync target. (Upstream relies on the disk state, and mistakes a split brain for an
+        // old copy.)
         let parts = |a: State, b: State| a.conn >= C::Connected && b.conn < C::Connected;
         let leaves_primary = os.role == Role::Primary && os.peer == Role::Primary && parts(os, ns);
         let lost = (lost_contact(os.pdsk, ns.pdsk) || leaves_primary) && has_primary;
         let peer_promoted_diskless =
             ns.pdsk < D::Inconsistent && os.peer != Role::Primary && ns.peer == Role::Primary;
-        // A disk comes back where the other is lost, and a primary on either node has gone on or goes on with this one alone.
-        // The same holds if the connection is lost first, and the peer's disk is unknown.
+        // A disk is attached while the other one is missing, and a Primary on either node uses this disk
+        // alone. The same applies if the connection was lost first and the peer's disk is unknown.
         let is_only_disk = ns.pdsk < D::Inconsistent || ns.conn < C::Connected;
         let got_disk_alone = os.disk == D::Negotiating && has_primary && is_only_disk;
         if alone && lost && self.suspended.fencing {
@@ -248,7 +252,8 @@ impl Resource {
         }
     }
 
-    /// `drbd_uuid_new_current`; changes complete to the front only once it is stable.
+    /// Generates a new current UUID (`drbd_uuid_new_current`). Application writes do not complete until it is
+    /// durable.
     pub(crate) fn new_generation(&mut self, volume: u16) {
         let random = self.turn.random_u64();
         let Some(device) = self.devices.get_mut(&volume) else { return };
@@ -260,7 +265,8 @@ impl Resource {
             disk.generations.rotate(random, role);
         }
         if disk.stable >= disk.completions_after {
-            // What the peer may have lost was seen by the front: then only this generation will do.
+            // If applications have seen writes that the peer may lack, only the new generation can serve
+            // them.
             let peer_has_all = disk.bitmap.count() == 0;
             let current = disk.generations.current();
             disk.exposed_until_then = if peer_has_all { device.exposed } else { current };
@@ -268,7 +274,8 @@ impl Resource {
         disk.changed();
         disk.completions_after = disk.version;
         device.exposed = disk.generations.current();
-        // One that was to begin later is this one: after a second the bitmap would not count from what the peer has.
+        // This replaces a postponed new UUID. After a second rotation the bitmap UUID would no longer match
+        // the peer's data.
         device.new_generation_due = false;
         let [current, bitmap, h0, h1] = disk.generations.0;
         let minor = device.minor;
@@ -290,12 +297,12 @@ impl Resource {
         let target_done = os.disk < D::UpToDate && os.conn >= C::SyncSource && ns.conn == C::Connected;
         let disk_gone = (os.disk != D::Failed && ns.disk == D::Failed)
             || (os.disk != D::Diskless && ns.disk == D::Diskless);
-        // A target that prepared may count as equal with its source, whose disk is gone.
+        // A target that was still preparing may count as UpToDate on its source, whose disk has failed.
         let left_old = os.disk > D::Inconsistent && os.conn > C::Connected && ns.conn == C::Connected;
         let damaged = ns.disk == D::Inconsistent && (os.disk == D::UpToDate || left_old);
         let introduced = os.conn == C::WFReportParams;
         let paused = (os.user_isp, os.aftr_isp) != (ns.user_isp, ns.aftr_isp);
-        // The target does not know where a verify stops, and that may have changed since it began.
+        // The target does not know the verify's stop sector, which may also have changed since the start.
         let verified = os.conn == C::VerifyS && ns.conn == C::Connected && can_stop(link);
         if attaching {
             device.send_sizes(turn, link);
@@ -317,7 +324,8 @@ impl Resource {
         }
     }
 
-    /// Lets the disk of a volume go.
+    /// Detaches a volume's disk, through the states Failed and Diskless, and continues the writes that waited
+    /// for its activity log.
     pub(crate) fn drop_disk(&mut self, volume: u16) {
         let attached = self.devices.get(&volume).filter(|d| d.disk.is_some());
         let Some(state) = attached.map(|d| d.state) else { return };
@@ -335,7 +343,8 @@ impl Resource {
             write.extents.clear();
         }
         if let Some(disk) = device.disk.as_ref().filter(|disk| disk.stable < disk.completions_after) {
-            // Nobody has seen the generation that fails with its disk: a peer with the one before may serve the front.
+            // Applications never saw the generation that is lost with the disk, so a peer with the previous
+            // one may serve them.
             device.exposed = disk.exposed_until_then;
             device.begun_unseen = Some((disk.generations.current(), device.exposed));
         }
@@ -344,8 +353,8 @@ impl Resource {
             && device.state.pdsk == D::UpToDate
             && let Some(peer) = &device.peer_uuids
         {
-            // The front goes on with the peer's: that may have begun a generation when it agreed to our detaching, and
-            // told us while our disk was still there.
+            // I/O continues on the peer's disk. The peer may have generated a new UUID when it agreed to the
+            // detach, and sent it while the local disk was still attached.
             device.exposed = peer.current;
         }
         let waiting = device.disk.as_mut().map(|disk| disk.hot.withdraw()).unwrap_or_default();
@@ -359,8 +368,8 @@ impl Resource {
             self.extents_gained(volume, tag);
         }
         if self.link.peer_epochs.hold_writes() {
-            // The peer's writes can no longer be flushed. Its barriers must not be acknowledged, nor may its flushes wait
-            // for ever: a lost connection is what makes it mark such writes as out of sync.
+            // The peer's writes can no longer be flushed. Its barriers must not be confirmed, but its flushes
+            // must not wait forever. Losing the connection makes it mark those writes out of sync.
             self.lose(C::NetworkFailure);
         }
     }

@@ -1,16 +1,16 @@
-//! What one event's handling shares: the time, the tags, the randomness, and where actions go.
+//! The context that all code shares while the engine handles one event.
 
 use crate::event::{Action, Actions, Level, Tag};
 use crate::time::Instant;
 
-/// Where random bytes come from: the shell gives the system's, the simulator a seeded stream.
+/// A source of random bytes. The daemon passes the system's generator, the simulation a seeded one.
 pub type Entropy = Box<dyn FnMut(&mut [u8]) + Send>;
 
-/// Context of the turn under way.
+/// The current time, the output list, and the sources of tags and randomness.
 pub struct Turn {
-    /// The time of the event.
+    /// The time of the event that is being handled.
     pub now: Instant,
-    /// What is to be done.
+    /// The actions that the event has produced so far.
     pub out: Actions,
     next_tag: u64,
     entropy: Entropy,
@@ -18,37 +18,37 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// For the resource of this name.
+    /// Creates a context whose log messages start with the resource name `name`.
     pub fn new(name: &str, entropy: Entropy) -> Self {
         Self { now: Instant(0), out: Vec::new(), next_tag: 1, entropy, prefix: name.to_owned() }
     }
 
-    /// A tag that was never used.
+    /// Allocates a tag that is unique within the resource.
     pub fn tag(&mut self) -> Tag {
         let tag = Tag(self.next_tag);
         self.next_tag += 1;
         tag
     }
 
-    /// Fills an array with random bytes.
+    /// Returns `N` random bytes.
     pub fn random<const N: usize>(&mut self) -> [u8; N] {
         let mut bytes = [0; N];
         (self.entropy)(&mut bytes);
         bytes
     }
 
-    /// A random generation identifier.
+    /// Returns a random number for use as a UUID.
     pub fn random_u64(&mut self) -> u64 {
         u64::from_ne_bytes(self.random())
     }
 
-    /// Says something to the log, in DRBD's words.
+    /// Emits a log message, prefixed with the resource name.
     pub fn log(&mut self, level: Level, text: impl std::fmt::Display) {
         let text = format!("{}: {text}", self.prefix);
         self.out.push(Action::Log { level, text });
     }
 
-    /// Says what happens.
+    /// Emits a log message at level `Info`.
     pub fn info(&mut self, text: impl std::fmt::Display) {
         self.log(Level::Info, text);
     }
@@ -56,6 +56,6 @@ impl Turn {
 
 impl std::fmt::Debug for Turn {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Turn(at {:?}, {} actions)", self.now, self.out.len())
+        write!(f, "Context(at {:?}, {} actions)", self.now, self.out.len())
     }
 }

@@ -1,9 +1,10 @@
-//! Online verify: are both disks the same, block by block?
+//! Online verify, which compares both disks block by block.
 //!
-//! The source asks for a digest of each block, compares it with its own, and says how that came out; both mark what
-//! differs. While a block is being compared no front may change it on either node: the source holds its gate from the
-//! question on, the target from the question to the result. What the target's front wrote before has reached the source
-//! before the digest does, by the same socket; nothing else can come between the two reads.
+//! The source requests the digest of each block, compares it with its own data, and sends the result. Both
+//! nodes mark a differing block as out of sync. No application may write a block during its comparison, so
+//! each node holds the block's resync gate from the request until the result. Earlier writes on the target
+//! reach the source before the digest, because they use the same socket.
+//!
 //! Upstream: `make_ov_request`, `w_e_end_ov_req`, `w_e_end_ov_reply`, `got_OVResult`, `set_ov_position`.
 
 use std::collections::BTreeMap;
@@ -23,62 +24,64 @@ use crate::state::State;
 use crate::time::Instant;
 use crate::turn::Turn;
 
-/// `ID_IN_SYNC`: the digests were equal.
+/// The block ID in `P_OV_RESULT` for equal digests.
 pub(crate) const ID_IN_SYNC: u64 = 4711;
 
-/// `ID_OUT_OF_SYNC`: they were not.
+/// The block ID in `P_OV_RESULT` for differing digests.
 pub(crate) const ID_OUT_OF_SYNC: u64 = 4712;
 
-/// From this protocol on a verify may begin anywhere, and the target learns where by the first question.
+/// The first protocol version in which a verify may start at any sector. The target learns the sector from
+/// the first request.
 pub(crate) const BEGINS_ANYWHERE: u32 = 90;
 
-/// Whether the target understands that a verify ends before the device does (`verify_can_do_stop_sector`).
+/// Whether the peer supports a verify that stops before the end of the device (`verify_can_do_stop_sector`).
 pub(crate) fn can_stop(link: &Link) -> bool {
     link.agreed.protocol >= 97 && link.agreed.protocol != 100
 }
 
-/// Whether the device is being verified.
+/// Whether `conn` is `VerifyS` or `VerifyT`.
 pub(crate) fn is_verifying(conn: C) -> bool {
     matches!(conn, C::VerifyS | C::VerifyT)
 }
 
-/// A block that the source has asked for.
+/// A block whose digest the source has requested.
 #[derive(Debug)]
 pub(crate) struct Compared {
     pub range: SectorRange,
-    /// The target's digest, once it is here.
+    /// The target's digest, once it has arrived.
     pub digest: Option<Payload>,
-    /// Our read, then its comparison: those of a verify that was broken off say nothing of this one.
+    /// The local read or comparison in progress. Completions from an aborted verify are ignored.
     pub step: Option<Tag>,
 }
 
-/// How the source ends: the target must have all results before it hears of the end by the other socket.
+/// The source's steps at the end of a verify. A ping ensures that the target has all results before the new
+/// state arrives on the data socket.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Ending {
     NotYet,
-    /// Everything is compared; an answer to an older ping would say nothing of the last results.
+    /// All blocks are compared. A new ping is needed, because an older one does not cover the last results.
     Due,
     Pinged,
 }
 
-/// A verify under way, on either side.
+/// The state of a running online verify, on the source or the target.
 #[derive(Debug)]
 pub struct Verify {
     pub(crate) progress: Progress,
-    /// Blocks that are not compared (`ov_left`).
+    /// The number of blocks still to compare (`ov_left`).
     pub left: u64,
-    /// Source: where the next question begins, in sectors.
+    /// Source: the first sector of the next request.
     pub(crate) position: u64,
     pub(crate) asked: BTreeMap<u64, Compared>,
-    /// Source: the block at `position` waits for our own changes there.
+    /// Source: the next block, while it waits at the resync gate for local writes.
     pub(crate) waiting: Option<(Tag, SectorRange)>,
     pub(crate) pace: Pace,
     pub(crate) ending: Ending,
-    /// Target: blocks whose result is awaited.
+    /// Target: the blocks whose digest was sent and whose result has not arrived.
     pub(crate) answered: BTreeMap<u64, SectorRange>,
-    /// Target: nothing was asked for yet.
+    /// No request has been sent or received yet.
     pub(crate) is_fresh: bool,
-    /// What was found to differ last, not yet reported.
+    /// The latest run of differing blocks, which has not been logged yet.
     differs: Option<SectorRange>,
 }
 
@@ -99,22 +102,22 @@ impl Verify {
         }
     }
 
-    /// Number of blocks whose result is awaited.
+    /// Target: returns the number of blocks whose result has not arrived.
     pub fn answered(&self) -> usize {
         self.answered.len()
     }
 
-    /// Number of blocks that were asked for.
+    /// Source: returns the number of blocks in flight.
     pub fn asked(&self) -> usize {
         self.asked.len()
     }
 
-    /// Nothing is asked for, or about to be.
+    /// Source: whether no block is in flight or waits at the gate.
     pub(crate) fn is_idle(&self) -> bool {
         self.asked.is_empty() && self.waiting.is_none()
     }
 
-    /// Where the next verify goes on if this one ends here.
+    /// Returns the sector at which a later verify should continue if this one stops now.
     fn reached(&self, blocks: u64) -> u64 {
         let counted = (blocks - self.left.min(blocks)) * BLOCK_SECTORS;
         self.asked.keys().next().map_or(counted, |&first| first.min(counted))
@@ -122,17 +125,17 @@ impl Verify {
 }
 
 impl Device {
-    /// Where the source of a verify asks no further, in sectors.
+    /// Returns the sector at which the source stops. `stops` tells whether the peer supports a stop sector.
     pub(crate) fn verify_end(&self, stops: bool) -> u64 {
         if stops { self.verify_stop.min(self.size_sectors) } else { self.size_sectors }
     }
 
-    /// Number of blocks of the device.
+    /// Returns the device size in bitmap blocks, or 0 without a disk.
     pub(crate) fn blocks(&self) -> u64 {
         self.disk.as_ref().map_or(0, |disk| disk.bitmap.bits())
     }
 
-    /// When the source of a verify has something to ask even if nothing happens.
+    /// Returns when a verify source should next try to send requests.
     pub(crate) fn verify_deadline(&self, now: Instant) -> Option<Instant> {
         let verify = self
             .verify
@@ -142,8 +145,8 @@ impl Device {
         Some(verify.pace.deadline(now, is_fixed))
     }
 
-    /// A block differs, or does not: what differs is marked, and told to the log run by run (`drbd_ov_out_of_sync_found`,
-    /// `ov_out_of_sync_print`).
+    /// Records the result for a block. A differing block is marked out of sync, and adjacent ones are logged
+    /// together (`drbd_ov_out_of_sync_found`, `ov_out_of_sync_print`).
     pub(crate) fn note_compared(&mut self, turn: &mut Turn, range: SectorRange, is_equal: bool) {
         if !is_equal {
             self.set_out_of_sync(range);
@@ -171,7 +174,7 @@ impl Device {
         }
     }
 
-    /// One block less to compare.
+    /// Counts one block as compared, and updates the progress.
     pub(crate) fn count_compared(&mut self, now: Instant) {
         if let Some(verify) = &mut self.verify {
             verify.left = verify.left.saturating_sub(1);
@@ -185,7 +188,7 @@ impl Resource {
         self.link.configuration.as_ref().and_then(|c| Digest::by_name(&c.options.verify_alg))
     }
 
-    /// The state says that a verify runs from now on (`set_ov_position`).
+    /// Initializes the verify when the device enters `VerifyS` or `VerifyT` (`set_ov_position`).
     pub(crate) fn begin_verify(&mut self, volume: u16, conn: C) {
         let anywhere = self.link.agreed.protocol >= BEGINS_ANYWHERE;
         let now = self.turn.now;
@@ -204,7 +207,7 @@ impl Resource {
         }
     }
 
-    /// The gate is ours: somebody of a verify may have waited for it.
+    /// Continues a verify request, on the source or the target, that has acquired the resync gate.
     pub(crate) fn verify_gate_passed(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let waited = device.verify.as_mut().and_then(|v| v.waiting.take_if(|(waiting, _)| *waiting == tag));
@@ -214,7 +217,8 @@ impl Resource {
         self.lock_peer_read(volume, tag);
     }
 
-    /// All that was to be compared is (`drbd_resync_finished`).
+    /// Finishes the verify: logs the result, returns to Connected, and runs the `out-of-sync` handler if
+    /// blocks differ (`drbd_resync_finished`).
     pub(crate) fn verify_finished(&mut self, volume: u16) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -240,7 +244,8 @@ impl Resource {
         }
     }
 
-    /// The verify is over, one way or another: nothing waits for it any more.
+    /// Cleans up after a finished or aborted verify: releases its locks and payloads, and records where to
+    /// continue.
     pub(crate) fn leave_verify(&mut self, volume: u16) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };

@@ -1,7 +1,8 @@
-//! `verify`: what must hold for it, here and at the peer.
+//! The `verify` command and its preconditions on both nodes.
 //!
-//! Upstream: `drbd_adm_start_ov` (drbd_nl.c), `is_valid_state`, `is_valid_soft_transition` (drbd_state.c). There a verify of
-//! disks that are not both up to date makes them so (`sanitize_state`); here it is refused.
+//! Upstream: `drbd_adm_start_ov` (drbd_nl.c), `is_valid_state`, `is_valid_soft_transition` (drbd_state.c).
+//! Upstream's `sanitize_state` makes both disks UpToDate when a verify starts. Lockstep refuses the verify
+//! unless they already are.
 
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Packet, StateWord};
@@ -12,11 +13,11 @@ use crate::link::Asked;
 use crate::resource::Resource;
 use crate::state::{State, code, refused};
 
-/// From this protocol on there is online verify.
+/// The first protocol version with online verify.
 const VERIFIES: u32 = 88;
 
 impl Resource {
-    /// Why the device cannot be verified in this state, from `os` on.
+    /// Returns the error code if a device in state `os` cannot enter the verify state `conn`.
     pub(crate) fn verify_fault(&self, os: State, conn: C) -> Option<i32> {
         if os.conn < C::Connected {
             return Some(code::NEED_CONNECTION);
@@ -34,7 +35,7 @@ impl Resource {
         (!is_whole).then_some(code::NO_UP_TO_DATE_DISK)
     }
 
-    /// `verify`, with where it begins and ends if that is said. One that runs already gets another end.
+    /// Handles the `verify` command. If a verify is already running, it gets the new stop sector.
     pub(crate) fn verify(&mut self, ticket: Ticket, volume: u16, start: Option<u64>, stop: Option<u64>) {
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
         if let Some(number) = self.verify_fault(os, C::VerifyS) {
@@ -58,13 +59,13 @@ impl Resource {
         self.link.send(&mut self.turn, volume, Packet::StateChgReq { mask, val }, None);
     }
 
-    /// The peer agrees to a verify, or not.
+    /// Handles the peer's reply to a verify request.
     pub(crate) fn verify_answered(&mut self, ticket: Ticket, volume: u16, reply: i32) {
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
         let refusal = if reply < code::SUCCESS { Some(reply) } else { self.verify_fault(os, C::VerifyS) };
         if let Some(number) = refusal {
             let Self { devices, turn, link, .. } = self;
-            // A peer that agreed is verifying, and learns that we are not.
+            // A peer that agreed is already in `VerifyT`, and must learn that the verify did not start.
             if let Some(device) = devices.get(&volume).filter(|_| reply >= code::SUCCESS) {
                 device.send_state(turn, link);
             }

@@ -1,4 +1,4 @@
-//! The source of an online verify: it asks, compares, and says how that came out.
+//! The source side of online verify: requests digests, compares them and sends the results.
 //!
 //! Upstream: `make_ov_request`, `w_e_end_ov_reply` (drbd_worker.c).
 
@@ -12,11 +12,11 @@ use crate::peer_io::ID_SYNCER;
 use crate::resource::Resource;
 use crate::verify::{Compared, Ending, ID_IN_SYNC, ID_OUT_OF_SYNC, can_stop};
 
-/// Blocks asked for at most, in sectors: 8 MiB.
+/// The maximum amount of data under comparison at a time, 8 MiB.
 const IN_FLIGHT_SECTORS_MAX: u64 = 16 << 10;
 
 impl Resource {
-    /// Asks for the next digests, as many as the rate and the window allow.
+    /// Requests the next digests, as many as the rate and the in-flight limit allow.
     pub(crate) fn request_digests(&mut self, volume: u16) {
         let now = self.turn.now;
         let stops = can_stop(&self.link);
@@ -61,7 +61,8 @@ impl Resource {
         }
     }
 
-    /// The gate is ours. Not before: a peer that answers what it was not asked must not open it for us.
+    /// Sends `P_OV_REQUEST` for a block whose gate is held. The request is registered only now, so that an
+    /// unsolicited reply cannot release a gate that is not held.
     pub(crate) fn ask_for_digest(&mut self, volume: u16, range: SectorRange) {
         let verify = self.devices.get_mut(&volume).and_then(|device| device.verify.as_mut());
         let Some(verify) = verify else { return };
@@ -71,7 +72,7 @@ impl Resource {
         self.link.send(&mut self.turn, volume, Packet::OvRequest(ask), None);
     }
 
-    /// Source: the target's digest of a block has come.
+    /// Handles `P_OV_REPLY`, which carries the target's digest of a block.
     pub(crate) fn digest_received(
         &mut self,
         volume: u16,
@@ -93,7 +94,7 @@ impl Resource {
                     self.read_to_compare(volume, range.start);
                 }
             }
-            // Asked for before the verify was broken off; the target waits for the result all the same.
+            // The request belongs to an aborted verify. The target still waits for a result.
             _ => {
                 turn.out.push(Action::Release { payload: digest });
                 let ack = link.ack(reply.sector, reply.blksize, ID_IN_SYNC);
@@ -102,7 +103,7 @@ impl Resource {
         }
     }
 
-    /// Source: no change of the peer is under way in a block whose digest has come.
+    /// Reads the local copy of a block whose digest has arrived and whose range lock is held.
     pub(crate) fn read_to_compare(&mut self, volume: u16, sector: u64) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -114,7 +115,7 @@ impl Resource {
         turn.out.push(Action::Read { tag, volume, range });
     }
 
-    /// Source: our own block is here.
+    /// Compares the local copy of a block with the target's digest, once it has been read.
     pub(crate) fn read_for_verify(
         &mut self,
         volume: u16,
@@ -146,7 +147,7 @@ impl Resource {
                     turn.out.push(Action::Release { payload });
                 }
                 if digest.is_some() {
-                    // What cannot be read cannot be said to be equal.
+                    // A block that cannot be read counts as different.
                     self.compared(volume, range, false);
                 }
                 if outcome.is_err() {
@@ -156,7 +157,7 @@ impl Resource {
         }
     }
 
-    /// Source: the digests are equal, or not.
+    /// Handles the result of comparing a block with the target's digest.
     pub(crate) fn block_inspected(
         &mut self,
         volume: u16,
@@ -186,7 +187,8 @@ impl Resource {
         self.leave_gate(volume, range);
     }
 
-    /// Source: the target cannot read a block. True: it was one of a verify.
+    /// Skips a block that the target could not read. Returns false if `sector` is not a pending verify
+    /// request.
     pub(crate) fn digest_refused(&mut self, volume: u16, sector: u64) -> bool {
         let Some(device) = self.devices.get_mut(&volume) else { return false };
         let Some(verify) = &mut device.verify else { return false };
@@ -200,7 +202,7 @@ impl Resource {
         true
     }
 
-    /// Source: ends when everything is compared, once the target has all results.
+    /// Finishes the verify once all blocks are compared and the target has received all results.
     pub(crate) fn finish_verify_if_done(&mut self, volume: u16) {
         let stops = can_stop(&self.link);
         let Some(device) = self.devices.get_mut(&volume) else { return };

@@ -1,4 +1,4 @@
-//! The target of an online verify: it answers with digests, and hears how their comparison came out.
+//! The target side of online verify: replies with digests and receives the results.
 //!
 //! Upstream: `receive_DataRequest`, `got_OVResult` (drbd_receiver.c).
 
@@ -11,7 +11,7 @@ use crate::resource::Resource;
 use crate::verify::{BEGINS_ANYWHERE, ID_OUT_OF_SYNC, Verify};
 
 impl Resource {
-    /// Target: a question has come.
+    /// Handles `P_OV_REQUEST`. The first request also sets the verify's start sector.
     pub(crate) fn digest_asked(&mut self, volume: u16, ask: BlockRequest) {
         if self.verify_alg().is_none() {
             return self.misbehaved("OVRequest, and no verify-alg is configured");
@@ -32,7 +32,7 @@ impl Resource {
         self.peer_reads(volume, ask, ReadKind::Verify);
     }
 
-    /// Target: the digest is sent; nothing of ours may change the block until the result is here.
+    /// Records a digest as sent. The block's gate stays held until the result arrives.
     pub(crate) fn digest_sent(&mut self, volume: u16, range: SectorRange) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         match device.verify.as_mut().filter(|_| device.state.conn == C::VerifyT) {
@@ -43,7 +43,7 @@ impl Resource {
         }
     }
 
-    /// Target: how the comparison of a block came out.
+    /// Handles `P_OV_RESULT`, the outcome of comparing one block.
     pub(crate) fn result_received(&mut self, volume: u16, ack: BlockAck) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);

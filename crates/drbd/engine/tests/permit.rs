@@ -1,4 +1,4 @@
-//! The cluster's word over writes: a permit that runs out, and a peer that was fenced.
+//! Tests of the cluster's control over writes: the write lease, and a fenced peer.
 
 mod fresh_disk;
 
@@ -13,7 +13,7 @@ use crate::fresh_disk::fresh_disk;
 
 const DISK_BYTES: u64 = 16 << 20;
 
-/// A resource whose disk does at once whatever it is asked, and what came of that.
+/// A single resource whose disk completes every operation at once, with a record of the engine's actions.
 struct Node {
     engine: Resource,
     now: Instant,
@@ -24,7 +24,7 @@ struct Node {
 }
 
 impl Node {
-    /// Primary on its own disk, alone.
+    /// Creates a StandAlone Primary with a disk.
     fn primary() -> Self {
         let mut counter = 0_u8;
         let entropy = Box::new(move |bytes: &mut [u8]| {
@@ -55,7 +55,7 @@ impl Node {
     }
 
     fn write(&mut self, request: u64) {
-        // Zeroing changes data and needs no bytes.
+        // Zeroing modifies data and needs no payload.
         let op = FrontOp::WriteZeroes { range: SectorRange::new(8 * request, 8), may_unmap: false };
         self.happens(Event::Submit { volume: 0, request: FrontId(request), op, payload: None });
     }
@@ -96,7 +96,7 @@ fn no_write_completes_after_the_permit() {
     assert_eq!(node.completed, [(FrontId(1), Ok(()))]);
     node.now = Instant(1_001);
     node.write(2);
-    assert_eq!(node.completed.len(), 1, "the permit is out");
+    assert_eq!(node.completed.len(), 1, "the lease has expired");
     node.happens(Event::Permit { until: Some(Instant(5_000)) });
     assert_eq!(node.completed[1..], [(FrontId(2), Ok(()))]);
     node.now = Instant(9_000);
@@ -107,7 +107,8 @@ fn no_write_completes_after_the_permit() {
     assert_eq!(node.completed[2..], [(FrontId(3), Ok(()))]);
 }
 
-/// A node that is to stop what runs on it gets no permit any more: whoever writes has to be let go.
+/// A node that must stop its services gets no more leases, so blocked writes must fail for the services to
+/// exit.
 #[test]
 fn who_gives_up_does_not_wait_for_a_permit() {
     let mut node = Node::primary();
@@ -125,7 +126,7 @@ fn who_gives_up_does_not_wait_for_a_permit() {
 fn a_write_under_way_when_the_permit_ends_is_withheld() {
     let mut node = Node::primary();
     node.happens(Event::Permit { until: Some(Instant(1_000)) });
-    // The disk answers late: after the permit.
+    // The disk completes the write after the lease has expired.
     let op = FrontOp::WriteZeroes { range: SectorRange::new(0, 8), may_unmap: false };
     let mut actions = Vec::new();
     let submit = Event::Submit { volume: 0, request: FrontId(1), op, payload: None };
@@ -138,7 +139,7 @@ fn a_write_under_way_when_the_permit_ends_is_withheld() {
             let now = if late { Instant(2_000) } else { node.now };
             node.engine.handle(now, Event::IoDone { tag, outcome: Ok(()) }, &mut actions);
         }
-        assert!(!matches!(action, Action::Complete { .. }), "completed after the permit");
+        assert!(!matches!(action, Action::Complete { .. }), "completed after the lease expired");
     }
     assert!(written, "it did reach the disk");
 }
@@ -158,10 +159,10 @@ fn a_fenced_peer_is_refused_until_the_next_connect() {
     node.happens(Event::DialFailed);
     node.happens(Event::PeerFenced);
     node.happens(Event::Opened { socket: SocketId(7), outgoing: false });
-    assert_eq!(node.closed, [SocketId(7)], "it may not come back by itself");
+    assert_eq!(node.closed, [SocketId(7)], "a fenced peer may not reconnect");
     node.now = Instant(60_000_000_000);
     node.happens(Event::Timeout);
-    assert_eq!(node.dialled, 1, "and is not looked for");
+    assert_eq!(node.dialled, 1, "no connection to a fenced peer is attempted");
     node.order(4, Order::Disconnect { force: false });
     node.order(5, connect());
     assert_eq!(node.dialled, 2);

@@ -1,12 +1,12 @@
-//! /proc/drbd against what the kernel's 8.4.11 printed (tests/proc_drbd/devices.txt, texts of devices separated by
-//! empty lines) and against the tutorial's text of 8.3.11.
+//! Compares the rendered /proc/drbd with output of the 8.4.11 kernel module (tests/proc_drbd/devices.txt, one
+//! device per paragraph) and with the tutorial's output of 8.3.11.
 
 use drbd_engine::admin::ReplicationProtocol;
 use drbd_engine::proc_drbd::render;
 use drbd_engine::status::{Counters, DeviceFlags, DeviceStatus, ResourceStatus, SyncProgress, WriteOrdering};
 use drbd_format::names::{ConnectionState, DiskState, Role};
 
-/// Reads the text of one device back.
+/// Parses one device's lines of /proc/drbd into a status.
 fn parse(text: &str) -> ResourceStatus {
     let value = |key: &str| {
         let (_, rest) = text.split_once(&format!("{key}:")).unwrap_or(("", "0"));

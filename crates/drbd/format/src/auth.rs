@@ -1,43 +1,38 @@
-//! Digests: the shared secret's proof at the handshake, and checksums over data.
+//! Digests for challenge-response authentication and for data checksums.
 //!
-//! Upstream takes any algorithm of the kernel's crypto API; these are the ones in use. Names are the kernel's, as in
-//! `cram-hmac-alg`, `data-integrity-alg`, `csums-alg` and `verify-alg` of drbd.conf(5).
+//! Upstream accepts any algorithm of the kernel's crypto API; this module has the common ones. The names are
+//! the kernel's, as used for `cram-hmac-alg`, `data-integrity-alg`, `csums-alg` and `verify-alg` in
+//! drbd.conf(5).
 
 use hmac::{Hmac, KeyInit, Mac};
 use md5::Md5;
 use sha1::Sha1;
 use sha2::{Digest as _, Sha224, Sha256, Sha384, Sha512};
 
-/// A checksum over a block's data.
+/// A digest algorithm for data blocks.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Digest {
-    /// Castagnoli's CRC, its four bytes in little-endian order; not for secrets.
+    /// CRC-32C (Castagnoli), in little-endian byte order. Not suitable for authentication.
     Crc32c,
-    /// MD5.
     Md5,
-    /// SHA-1.
     Sha1,
-    /// SHA-2 with 224 bits.
     Sha224,
-    /// SHA-2 with 256 bits.
     Sha256,
-    /// SHA-2 with 384 bits.
     Sha384,
-    /// SHA-2 with 512 bits.
     Sha512,
 }
 
 impl Digest {
-    /// All of them, for messages that say what would be right.
+    /// All supported algorithms, for listing them in error messages.
     pub const ALL: [Self; 7] =
         [Self::Crc32c, Self::Md5, Self::Sha1, Self::Sha224, Self::Sha256, Self::Sha384, Self::Sha512];
 
-    /// The algorithm of a name.
+    /// Looks an algorithm up by its name in the kernel's crypto API.
     pub fn by_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|digest| digest.name() == name)
     }
 
-    /// The name of the algorithm.
+    /// Returns the algorithm's name in the kernel's crypto API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Crc32c => "crc32c",
@@ -50,7 +45,7 @@ impl Digest {
         }
     }
 
-    /// Length of the digest.
+    /// Returns the length of a digest in bytes.
     pub const fn bytes(self) -> usize {
         match self {
             Self::Crc32c => 4,
@@ -63,7 +58,7 @@ impl Digest {
         }
     }
 
-    /// The digest of some data.
+    /// Computes the digest of `data`.
     pub fn of(self, data: &[u8]) -> Vec<u8> {
         match self {
             Self::Crc32c => crc32c::crc32c(data).to_le_bytes().to_vec(),
@@ -77,25 +72,25 @@ impl Digest {
     }
 }
 
-/// The proof that the peer knows the shared secret: a HMAC over the challenge it was sent.
+/// The HMAC algorithm with which a node proves that it knows the shared secret (`cram-hmac-alg`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct CramHmac(Digest);
 
 impl CramHmac {
-    /// The HMAC of a digest's name; there is none of `crc32c`.
+    /// Looks an HMAC up by the name of its digest. Returns `None` for an unknown name and for `crc32c`.
     pub fn by_name(name: &str) -> Option<Self> {
         Digest::by_name(name).filter(|&digest| digest != Digest::Crc32c).map(Self)
     }
 
-    /// Length of a response.
+    /// Returns the length of a response in bytes.
     pub const fn bytes(self) -> usize {
         self.0.bytes()
     }
 
-    /// The response to a challenge.
+    /// Computes the HMAC of `challenge`, keyed with `secret`.
     pub fn response(self, secret: &[u8], challenge: &[u8]) -> Vec<u8> {
         match self.0 {
-            Digest::Crc32c => unreachable!("`by_name` gives no HMAC of it"),
+            Digest::Crc32c => unreachable!("`by_name` rejects crc32c"),
             Digest::Md5 => hmac::<Hmac<Md5>>(secret, challenge),
             Digest::Sha1 => hmac::<Hmac<Sha1>>(secret, challenge),
             Digest::Sha224 => hmac::<Hmac<Sha224>>(secret, challenge),
@@ -105,7 +100,7 @@ impl CramHmac {
         }
     }
 
-    /// Whether a peer's response to our challenge is right. Takes the same time wherever the first difference is.
+    /// Whether `response` is the correct answer to `challenge`. The comparison takes constant time.
     pub fn accepts(self, secret: &[u8], challenge: &[u8], response: &[u8]) -> bool {
         let right = self.response(secret, challenge);
         let difference = right.iter().zip(response).fold(0, |seen, (a, b)| seen | (a ^ b));

@@ -1,7 +1,9 @@
-//! The bitmap: one bit for every 4 KiB of the device, set = out of sync.
+//! The out-of-sync bitmap, with one bit for each 4 KiB block of the device.
 //!
-//! On disk and on the wire it is the same: little-endian words of 64 bits, block 0 in the lowest bit of word 0.
-//! Upstream: `drbd_bitmap.c`, `__drbd_change_sync` of drbd_actlog.c.
+//! The layout is the same on disk and on the wire: little-endian 64-bit words, with block 0 in the lowest bit
+//! of word 0.
+//!
+//! Upstream: drbd_bitmap.c, `__drbd_change_sync` (drbd_actlog.c).
 
 mod run_length;
 mod transfer;
@@ -13,7 +15,7 @@ use crate::Malformed;
 pub use run_length::RunLengthCode;
 pub use transfer::{BitmapReceiver, BitmapSender};
 
-/// Sectors that one bit stands for (`BM_SECT_PER_BIT`).
+/// The number of sectors that one bit covers (`BM_SECT_PER_BIT`).
 pub const SECTORS_PER_BIT: u64 = 8;
 
 /// The unit in which the bitmap is written to disk.
@@ -21,10 +23,10 @@ pub const PAGE_BYTES: usize = 4096;
 
 const WORDS_PER_PAGE: usize = PAGE_BYTES / 8;
 
-/// A device's bitmap, and which of its pages changed since they were last taken for writing.
+/// A device's out-of-sync bitmap, which also tracks the pages that must be written to disk.
 ///
-/// Invariants: bits from `bits` on are zero; `set` is the number of ones; a page that differs from its last
-/// `load_page` or `take_dirty_page` is marked in `dirty`.
+/// Invariants: the bits from `bits` on are zero; `set` is the number of set bits; a page that has changed
+/// since its last `load_page` or `take_dirty_page` is marked in `dirty`.
 #[derive(Clone)]
 pub struct Bitmap {
     words: Vec<u64>,
@@ -32,7 +34,7 @@ pub struct Bitmap {
     device_sectors: u64,
     set: u64,
     dirty: Vec<bool>,
-    /// No page before this one is dirty.
+    /// No page before this index is dirty.
     dirty_from: usize,
 }
 
@@ -43,12 +45,12 @@ impl std::fmt::Debug for Bitmap {
 }
 
 impl Bitmap {
-    /// An all-clear bitmap of so many bits, for a device that is a multiple of 4 KiB.
+    /// Creates a clear bitmap with `bits` bits, for a device whose size is a multiple of 4 KiB.
     pub fn new(bits: u64) -> Self {
         Self::of_device(bits * SECTORS_PER_BIT)
     }
 
-    /// An all-clear bitmap for a device of so many sectors. The last block may be a partial one.
+    /// Creates a clear bitmap for a device of `sectors` sectors. The last block may be partial.
     pub fn of_device(sectors: u64) -> Self {
         let bits = sectors.div_ceil(SECTORS_PER_BIT);
         let words = bits.div_ceil(64) as usize;
@@ -57,37 +59,37 @@ impl Bitmap {
         Self { words: vec![0; words], bits, device_sectors: sectors, set: 0, dirty, dirty_from: pages }
     }
 
-    /// Number of bits.
+    /// Returns the length of the bitmap, which is the device size in 4 KiB blocks.
     pub fn bits(&self) -> u64 {
         self.bits
     }
 
-    /// Number of 64-bit words.
+    /// Returns the length of the bitmap in 64-bit words.
     pub fn words(&self) -> u64 {
         self.words.len() as u64
     }
 
-    /// Number of set bits: blocks out of sync.
+    /// Returns the number of set bits, that is, of blocks that are out of sync.
     pub fn count(&self) -> u64 {
         self.set
     }
 
-    /// Whether a block is out of sync; false beyond the end.
+    /// Whether block `bit` is out of sync. False beyond the end of the device.
     pub fn is_set(&self, bit: u64) -> bool {
         self.words.get((bit / 64) as usize).is_some_and(|word| word >> (bit % 64) & 1 != 0)
     }
 
-    /// The first set bit not before `from`.
+    /// Returns the first set bit at or after `from`.
     pub fn next_set(&self, from: u64) -> Option<u64> {
         self.next(from, 0)
     }
 
-    /// The first clear bit not before `from`.
+    /// Returns the first clear bit at or after `from`.
     pub fn next_clear(&self, from: u64) -> Option<u64> {
         self.next(from, !0)
     }
 
-    /// The first one after exclusive-or with `invert`.
+    /// Returns the first bit at or after `from` that is set after XOR with `invert`.
     fn next(&self, from: u64, invert: u64) -> Option<u64> {
         if from >= self.bits {
             return None;
@@ -103,7 +105,7 @@ impl Bitmap {
         Some(at as u64 * 64 + u64::from(word.trailing_zeros())).filter(|&bit| bit < self.bits)
     }
 
-    /// Marks every block that the range touches. Returns how many were in sync.
+    /// Sets the bit of every block that `range` touches. Returns the number of bits that changed.
     pub fn set_range(&mut self, range: SectorRange) -> u64 {
         let end = range.start.saturating_add(range.count).min(self.device_sectors);
         if range.start >= end {
@@ -112,20 +114,21 @@ impl Bitmap {
         self.set_bits(range.start / SECTORS_PER_BIT, end.div_ceil(SECTORS_PER_BIT))
     }
 
-    /// Unmarks the blocks that the range covers completely; the device's last block may be a partial one.
-    /// Returns how many were out of sync.
+    /// Clears the bits of the blocks that `range` covers completely, where the device's last block may be
+    /// partial. Returns the number of bits that changed.
     pub fn clear_range(&mut self, range: SectorRange) -> u64 {
         let end = range.start.saturating_add(range.count);
         let end_bit = if end >= self.device_sectors { self.bits } else { end / SECTORS_PER_BIT };
         self.change_bits(range.start.div_ceil(SECTORS_PER_BIT), end_bit, |word, mask| word & !mask)
     }
 
-    /// Marks the bits from `from` up to but not including `to`.
+    /// Sets the bits in `from..to`, and returns the number that changed.
     fn set_bits(&mut self, from: u64, to: u64) -> u64 {
         self.change_bits(from, to, |word, mask| word | mask)
     }
 
-    /// Applies `change` to the words of a run of bits and returns how many bits differ afterwards.
+    /// Applies `change(word, mask)` to each word of the bit range, and returns the number of bits that
+    /// changed.
     fn change_bits(&mut self, from: u64, to: u64, change: impl Fn(u64, u64) -> u64) -> u64 {
         let to = to.min(self.bits);
         if from >= to {
@@ -141,7 +144,7 @@ impl Bitmap {
         changed
     }
 
-    /// Puts a word in place, keeps the invariants and returns how many bits differ.
+    /// Replaces a word, updates the count and the dirty marks, and returns the number of bits that changed.
     fn replace(&mut self, at: usize, word: u64) -> u64 {
         let old = std::mem::replace(&mut self.words[at], word);
         let changed = u64::from((old ^ word).count_ones());
@@ -152,12 +155,12 @@ impl Bitmap {
         changed
     }
 
-    /// Marks everything: a full sync.
+    /// Marks the whole device as out of sync.
     pub fn set_all(&mut self) {
         self.set_bits(0, self.bits);
     }
 
-    /// Marks what the other has marked, as far as both reach.
+    /// Sets every bit that is set in `other`, up to the length of the shorter bitmap.
     pub fn merge(&mut self, other: &Self) {
         for at in 0..self.words.len().min(other.words.len()) {
             self.or_word(at, other.words[at]);
@@ -168,23 +171,23 @@ impl Bitmap {
         self.replace(at, self.words[at] | word & self.valid(at));
     }
 
-    /// The bits of a word that lie on the device.
+    /// Returns the mask of the bits in word `at` that lie within the device.
     fn valid(&self, at: usize) -> u64 {
         let beyond = ((at as u64 + 1) * 64).saturating_sub(self.bits);
         !0 >> beyond
     }
 
-    /// Number of pages.
+    /// Returns the length of the bitmap in 4 KiB pages.
     pub fn pages(&self) -> u64 {
         self.dirty.len() as u64
     }
 
-    /// Pages that must be written, in order.
+    /// Returns the indexes of the pages that must be written, in ascending order.
     pub fn dirty_pages(&self) -> impl Iterator<Item = u64> {
         self.dirty.iter().enumerate().filter(|(_, dirty)| **dirty).map(|(page, _)| page as u64)
     }
 
-    /// The first page that must be written; from now on it counts as written.
+    /// Returns the first dirty page and marks it clean.
     pub fn take_dirty_page(&mut self) -> Option<u64> {
         self.dirty_from += self.dirty[self.dirty_from..].iter().take_while(|&&dirty| !dirty).count();
         let page = self.dirty_from;
@@ -192,29 +195,30 @@ impl Bitmap {
         Some(page as u64)
     }
 
-    /// Whether this page must be written; from now on it counts as written.
+    /// Marks `page` clean, and returns whether it was dirty.
     pub fn take_dirty(&mut self, page: u64) -> bool {
         self.dirty.get_mut(page as usize).is_some_and(std::mem::take)
     }
 
-    /// Whether any block that the range touches is marked.
+    /// Whether any block that `range` touches is out of sync.
     pub fn any_set(&self, range: SectorRange) -> bool {
         let end = range.end().div_ceil(SECTORS_PER_BIT);
         self.next_set(range.start / SECTORS_PER_BIT).is_some_and(|bit| bit < end)
     }
 
-    /// The same marks for a device of another size: what is new is marked, what is gone forgotten, every page dirty.
+    /// Returns a copy for a device of `sectors` sectors. Added blocks are out of sync, and all pages are
+    /// dirty.
     pub fn resized(&self, sectors: u64) -> Self {
         let mut new = Self::of_device(sectors);
         new.set_all();
         let kept = self.words.len().min(new.words.len());
-        // The last old word may hold the last old block and the first new ones.
+        // The last old word may cover both old and added blocks.
         for (at, &word) in self.words[..kept].iter().enumerate() {
             let beyond_old = !self.valid(at);
             new.replace(at, (word | beyond_old) & new.valid(at));
         }
         if self.device_sectors < sectors && self.bits > 0 {
-            // A last block that was partial has grown.
+            // If the last block was partial, it has grown.
             let tail = self.device_sectors / SECTORS_PER_BIT * SECTORS_PER_BIT;
             if tail < self.device_sectors {
                 new.set_range(SectorRange::new(tail, sectors.min(tail + SECTORS_PER_BIT) - tail));
@@ -226,10 +230,10 @@ impl Bitmap {
         new
     }
 
-    /// The same, but what is new is not marked: both disks have the same there.
+    /// Like [`Self::resized`], but the added blocks are in sync (`--assume-clean`).
     pub fn resized_clean(&self, sectors: u64) -> Self {
         let mut new = self.resized(sectors);
-        // A last block that was partial and in sync stays so.
+        // A partial last block that was in sync stays in sync.
         let tail = self.device_sectors / SECTORS_PER_BIT;
         let first_new = if self.is_set(tail) { tail + 1 } else { tail };
         new.change_bits(first_new, new.bits, |word, mask| word & !mask);
@@ -241,13 +245,13 @@ impl Bitmap {
         self.dirty_from = self.dirty_from.min(page);
     }
 
-    /// The words of a page; none beyond the end.
+    /// Returns the word indexes of `page`. The range is empty beyond the end of the bitmap.
     fn page_words(&self, page: u64) -> std::ops::Range<usize> {
         let first = (page as usize).saturating_mul(WORDS_PER_PAGE).min(self.words.len());
         first..self.words.len().min(first + WORDS_PER_PAGE)
     }
 
-    /// A page as it belongs on disk, zero beyond the bitmap's end.
+    /// Returns the on-disk bytes of `page`, padded with zeroes.
     pub fn page(&self, page: u64) -> [u8; PAGE_BYTES] {
         let mut bytes = [0; PAGE_BYTES];
         for (out, word) in bytes.chunks_exact_mut(8).zip(&self.words[self.page_words(page)]) {
@@ -256,8 +260,8 @@ impl Bitmap {
         bytes
     }
 
-    /// Takes a page over from disk, in place of what is here. Bits beyond the device's end are ignored; bytes that
-    /// are missing count as zero. The page then counts as written.
+    /// Replaces `page` with bytes read from disk, and marks it clean. Bits beyond the end of the device are
+    /// ignored, and missing bytes count as zero.
     pub fn load_page(&mut self, page: u64, bytes: &[u8]) {
         let mut chunks = bytes.chunks(8).map(word_of);
         for at in self.page_words(page) {
@@ -269,14 +273,15 @@ impl Bitmap {
         }
     }
 
-    /// The words from `from_word` on, as many as `max_bytes` take; empty at the end.
+    /// Serializes the words from `from_word` on, up to `max_bytes`. The result is empty at the end of the
+    /// bitmap.
     pub fn words_bytes(&self, from_word: u64, max_bytes: usize) -> Vec<u8> {
         let from = (from_word.min(self.words())) as usize;
         self.words[from..].iter().take(max_bytes / 8).flat_map(|word| word.to_le_bytes()).collect()
     }
 
-    /// Marks what words from the peer mark, and says which word comes next. Bits beyond the device's end are
-    /// ignored, words beyond the bitmap's end refused.
+    /// Merges words from the peer into the bitmap, and returns the index of the next word. Bits beyond the
+    /// end of the device are ignored, but words beyond the end of the bitmap are an error.
     pub fn or_words(&mut self, from_word: u64, bytes: &[u8]) -> Result<u64, Malformed> {
         let words = bytes.len() as u64 / 8;
         let next = from_word.saturating_add(words);
@@ -296,7 +301,7 @@ impl Bitmap {
     }
 }
 
-/// A word from at most 8 bytes.
+/// Reads a little-endian word from up to 8 bytes.
 fn word_of(bytes: &[u8]) -> u64 {
     let mut word = [0; 8];
     word[..bytes.len()].copy_from_slice(bytes);

@@ -1,4 +1,7 @@
-//! DRBD 8.4 on disk and on the wire: pure, total, no IO; one place per layout.
+//! The on-disk and wire formats of DRBD 8.4.
+//!
+//! This crate performs no I/O, and defines each layout in one place. Decoders accept arbitrary bytes and
+//! return [`Malformed`] instead of panicking.
 
 pub mod activity_log;
 pub mod auth;

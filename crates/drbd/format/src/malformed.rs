@@ -1,21 +1,21 @@
-//! What every decoder of this crate answers when bytes do not make sense.
+//! The error type of all decoders in this crate.
 
-/// Bytes from a disk or a peer that no correct implementation writes: where, what was found, what would be right.
+/// Invalid data from a disk or a peer, with the field that is wrong, its value and the expected value.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{place}: {field} is {found}, expected {expected}")]
 pub struct Malformed {
-    /// The structure that was being read, in upstream's words.
+    /// The name of the structure or packet that was being decoded.
     pub place: &'static str,
-    /// The field of it.
+    /// The name of the invalid field.
     pub field: &'static str,
-    /// The value found.
+    /// The invalid value, formatted for display.
     pub found: String,
-    /// What would have been accepted.
+    /// A description of the valid values.
     pub expected: String,
 }
 
 impl Malformed {
-    /// An error from anything that prints.
+    /// Creates the error, formatting `found` and `expected` with `Display`.
     pub fn new(
         place: &'static str,
         field: &'static str,

@@ -1,7 +1,7 @@
-//! Meta-data version 08: the superblock, and where it, the activity log and the bitmap lie.
+//! Metadata format v08: the superblock, and the positions of superblock, activity log and bitmap.
 //!
-//! Upstream: `struct meta_data_on_disk` and `check_offsets_and_sizes` of drbd_main.c, `drbd_md_set_sector_offsets` of
-//! drbd_nl.c; drbdmeta(8) for what fresh meta-data look like.
+//! Upstream: `struct meta_data_on_disk` and `check_offsets_and_sizes` (drbd_main.c),
+//! `drbd_md_set_sector_offsets` (drbd_nl.c), and drbdmeta(8) for the content of fresh metadata.
 
 mod former;
 mod layout;
@@ -11,15 +11,15 @@ pub use former::Former;
 pub use layout::{AlSize, DiskSizes, Layout, Placement, TooSmall};
 pub use super_block::{Magic, MetaFlags, SUPER_BLOCK_BYTES, SuperBlock};
 
-/// Bytes of disk that one bit of the bitmap stands for (`BM_BLOCK_SIZE`).
+/// The amount of data that one bitmap bit covers (`BM_BLOCK_SIZE`).
 pub const BYTES_PER_BIT: u32 = 4096;
 
-/// `UUID_JUST_CREATED`: the current UUID of meta-data that never saw a peer or a primary.
+/// The current UUID of new metadata that has never been synced or promoted.
 pub const UUID_JUST_CREATED: u64 = 4;
 
-/// Sectors in 4 KiB (`MD_4kB_SECT`).
+/// The number of sectors in 4 KiB (`MD_4kB_SECT`).
 const SECTORS_4K: u64 = 8;
 
-/// Activity log of the layout everybody has: 1 stripe of 8 blocks of 4 KiB.
+/// The default activity log has one stripe of eight 4 KiB blocks.
 const DEFAULT_AL_STRIPES: u32 = 1;
 const DEFAULT_AL_STRIPE_SIZE_4K: u32 = 8;

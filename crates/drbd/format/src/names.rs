@@ -1,13 +1,15 @@
-//! The numbers that travel in state packets, and the strings the tools print for them.
+//! Roles, connection states and disk states: their wire values and the names that the tools print.
 //!
-//! Upstream: `enum drbd_role`, `enum drbd_conns`, `enum drbd_disk_state` (include/linux/drbd.h), strings of
-//! `drbd_strings.c`. Each is an open integer: a value that this release does not know survives a round trip.
+//! Each type wraps an integer, so that an unknown value survives a round trip.
+//!
+//! Upstream: `enum drbd_role`, `enum drbd_conns`, `enum drbd_disk_state` (include/linux/drbd.h), and
+//! drbd_strings.c.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// An open integer with names for the values that upstream knows.
+/// Defines an integer newtype with a constant and a display name for each value that upstream defines.
 macro_rules! wire_names {
     ($(#[$doc:meta])* $name:ident($repr:ty), $what:literal { $($(#[$vdoc:meta])* $konst:ident = $value:literal, $text:literal;)* }) => {
         $(#[$doc])*
@@ -18,12 +20,12 @@ macro_rules! wire_names {
         impl $name {
             $($(#[$vdoc])* pub const $konst: Self = Self($value);)*
 
-            /// The string the tools print, if the value has a name.
+            /// Returns the name that the tools print, or `None` for an unknown value.
             pub fn name(self) -> Option<&'static str> {
                 match self.0 { $($value => Some($text),)* _ => None }
             }
 
-            /// The value a tool's string stands for.
+            /// Parses a name as the tools print it.
             pub fn from_name(name: &str) -> Option<Self> {
                 match name { $($text => Some(Self::$konst),)* _ => None }
             }
@@ -41,91 +43,92 @@ macro_rules! wire_names {
 }
 
 wire_names! {
-    /// Role of a node in a resource (`enum drbd_role`).
+    /// The role of a node for a device (`enum drbd_role`).
     Role(u8), "role" {
-        /// Not known: no connection.
+        /// The role of a peer that is not connected.
         Unknown = 0, "Unknown";
-        /// May read and write.
+        /// Applications may read and write the device.
         Primary = 1, "Primary";
-        /// Receives what the primary writes.
+        /// The node only receives the Primary's writes.
         Secondary = 2, "Secondary";
     }
 }
 
 wire_names! {
-    /// Connection state of a device (`enum drbd_conns`). Below `WFReportParams` there is no socket.
+    /// The connection state of a device (`enum drbd_conns`). States below `WFReportParams` have no
+    /// established connection.
     ConnectionState(u8), "cs" {
-        /// No network configuration in use.
+        /// The resource has no network configuration.
         StandAlone = 0, "StandAlone";
-        /// On the way to StandAlone.
+        /// The connection is being closed, and StandAlone follows.
         Disconnecting = 1, "Disconnecting";
-        /// Before a connection attempt.
+        /// A transient state before the next connection attempt.
         Unconnected = 2, "Unconnected";
-        /// The peer did not answer in time.
+        /// The connection was dropped because a request timed out.
         Timeout = 3, "Timeout";
-        /// The peer's socket broke.
+        /// The connection was closed or reset unexpectedly.
         BrokenPipe = 4, "BrokenPipe";
-        /// The network failed.
+        /// The connection was dropped because the peer stopped answering.
         NetworkFailure = 5, "NetworkFailure";
-        /// The peer said what the protocol forbids.
+        /// The connection was dropped because the peer violated the protocol.
         ProtocolError = 6, "ProtocolError";
         /// The peer is closing the connection.
         TearDown = 7, "TearDown";
-        /// Waiting until the peer is visible on the network.
+        /// Waiting for the peer to become reachable.
         WFConnection = 8, "WFConnection";
-        /// Connected; waiting for the peer's first packets.
+        /// The sockets are open, and the peer's parameters and state have not arrived yet.
         WFReportParams = 9, "WFReportParams";
-        /// Connected, mirroring.
+        /// The connection is established, and no resync is running.
         Connected = 10, "Connected";
-        /// A full sync begins, asked for here, as source.
+        /// A full resync that an administrator requested is starting, with this node as the source.
         StartingSyncS = 11, "StartingSyncS";
-        /// A full sync begins, asked for here, as target.
+        /// A full resync that an administrator requested is starting, with this node as the target.
         StartingSyncT = 12, "StartingSyncT";
-        /// Waiting for the peer's bitmap, as source.
+        /// The future sync source waits for the bitmap exchange.
         WFBitMapS = 13, "WFBitMapS";
-        /// Waiting for the peer's bitmap, as target.
+        /// The future sync target waits for the bitmap exchange.
         WFBitMapT = 14, "WFBitMapT";
-        /// Waiting for the source's sync UUID.
+        /// The future sync target waits for the source's sync UUID.
         WFSyncUUID = 15, "WFSyncUUID";
-        /// Sync runs, this node sends.
+        /// A resync is running, with this node as the source.
         SyncSource = 16, "SyncSource";
-        /// Sync runs, this node receives.
+        /// A resync is running, with this node as the target.
         SyncTarget = 17, "SyncTarget";
-        /// Online verify runs, this node asked for it.
+        /// An online verify is running, started by this node.
         VerifyS = 18, "VerifyS";
-        /// Online verify runs, the peer asked for it.
+        /// An online verify is running, started by the peer.
         VerifyT = 19, "VerifyT";
-        /// Sync is paused, this node would send.
+        /// A resync is paused, with this node as the source.
         PausedSyncS = 20, "PausedSyncS";
-        /// Sync is paused, this node would receive.
+        /// A resync is paused, with this node as the target.
         PausedSyncT = 21, "PausedSyncT";
-        /// Runs ahead of a congested peer.
+        /// Replication is suspended because of congestion, and this node has the newer data.
         Ahead = 22, "Ahead";
-        /// Lags behind a peer that runs ahead.
+        /// Replication is suspended because of congestion, and the peer has the newer data.
         Behind = 23, "Behind";
     }
 }
 
 wire_names! {
-    /// State of a disk (`enum drbd_disk_state`), in the order of its worth.
+    /// The state of a disk (`enum drbd_disk_state`). Greater values mean more usable data.
     DiskState(u8), "ds" {
-        /// No disk.
+        /// No backing device is attached.
         Diskless = 0, "Diskless";
-        /// Meta-data are being read.
+        /// The metadata is being read.
         Attaching = 1, "Attaching";
-        /// The disk failed; on the way to Diskless.
+        /// The disk has failed or is being detached, and Diskless follows.
         Failed = 2, "Failed";
-        /// Attached while connected; waits for the peer's word.
+        /// The disk was attached while connected, and its state depends on the peer's reply.
         Negotiating = 3, "Negotiating";
-        /// Holds a mixture of old and new.
+        /// The disk holds a mix of old and new data, for example during a resync.
         Inconsistent = 4, "Inconsistent";
-        /// Consistent but known to be old.
+        /// The data is consistent but known to be stale.
         Outdated = 5, "Outdated";
-        /// Not known: no connection.
+        /// The disk state of a peer that is not connected.
         DUnknown = 6, "DUnknown";
-        /// Consistent; whether outdated is open until the peer is seen.
+        /// The data is consistent. Whether it is current is unknown until the peer connects.
         Consistent = 7, "Consistent";
-        /// Current.
+        /// The data is consistent and current.
         UpToDate = 8, "UpToDate";
     }
 }
@@ -136,12 +139,12 @@ impl ConnectionState {
         self >= Self::WFReportParams
     }
 
-    /// Whether the handshake is done (`C_CONNECTED` and above).
+    /// Whether the handshake is complete (`C_CONNECTED` and above).
     pub fn is_connected(self) -> bool {
         self >= Self::Connected
     }
 
-    /// Whether a resync runs or is paused.
+    /// Whether a resync is running or paused.
     pub fn is_syncing(self) -> bool {
         matches!(self, Self::SyncSource | Self::SyncTarget | Self::PausedSyncS | Self::PausedSyncT)
     }

@@ -1,12 +1,12 @@
-//! The packets of DRBD protocol 86 to 101. Upstream: `drbd_protocol.h`, `drbd.h`.
+//! The packets of DRBD protocol versions 86 to 101. Upstream: drbd_protocol.h, drbd.h.
 //!
-//! Headers are decoded apart from bodies, and bodies apart from payload: payload (a write's data, a resync block, a
-//! digest) follows the body on the same socket and never passes through this crate. A receiver's loop is
+//! A packet consists of a header, a body and a payload. The payload (write data, a resync block or a digest)
+//! never passes through this crate. To receive a packet:
 //!
-//! 1. [`Header::decode`] until it has a header;
-//! 2. [`body_bytes`]: how much of `header.length` is body;
-//! 3. [`Packet::decode`] of that many bytes;
-//! 4. the rest of `header.length` is payload.
+//! 1. Call [`Header::decode`] until it returns a header.
+//! 2. Call [`body_bytes`] to learn how much of `header.length` is the body.
+//! 3. Call [`Packet::decode`] on that many bytes.
+//! 4. Read the rest of `header.length` as the payload.
 
 mod body;
 mod command;
@@ -23,50 +23,50 @@ pub use packet::{
     SyncParam, UuidFlags, Uuids,
 };
 
-/// Lowest protocol version spoken (`PRO_VERSION_MIN`).
+/// The oldest supported protocol version (`PRO_VERSION_MIN`).
 pub const PROTOCOL_MIN: u32 = 86;
 
-/// Highest protocol version spoken (`PRO_VERSION_MAX`).
+/// The newest supported protocol version (`PRO_VERSION_MAX`).
 pub const PROTOCOL_MAX: u32 = 101;
 
-/// `DRBD_MAX_BIO_SIZE`: the longest request, and so the longest run of data in one packet.
+/// The largest request, and so the most data that one packet carries (`DRBD_MAX_BIO_SIZE`).
 pub const BIO_BYTES_MAX: usize = 1 << 20;
 
-/// The longest digest in front of data or alone: SHA-512's.
+/// The length of the longest supported digest, SHA-512.
 pub const DIGEST_BYTES_MAX: usize = 64;
 
-/// Everything a packet may carry after its body.
+/// The largest payload of any packet: data plus its digest.
 pub const PAYLOAD_BYTES_MAX: usize = BIO_BYTES_MAX + DIGEST_BYTES_MAX;
 
-/// `DRBD_SOCKET_BUFFER_SIZE`: header and body together of every packet, bitmaps among them, stay within it.
+/// The limit for the header plus body of any packet, including bitmap packets (`DRBD_SOCKET_BUFFER_SIZE`).
 const SOCKET_BUFFER_BYTES: usize = 4096;
 
-/// What both ends settled on with `ConnectionFeatures`.
+/// The protocol version and features negotiated through `P_CONNECTION_FEATURES`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Agreed {
-    /// The lower of the two highest versions.
+    /// The newest version that both nodes support.
     pub protocol: u32,
-    /// `Features::*` that both have.
+    /// The `Features::*` flags that both nodes support.
     pub features: u32,
 }
 
 impl Agreed {
-    /// Before the features were exchanged: the lowest version, nothing optional.
+    /// The settings before negotiation: the oldest version and no features.
     pub const NOTHING: Self = Self { protocol: PROTOCOL_MIN, features: 0 };
 
-    /// What follows from the peer's offer and ours, if there is a version that both speak.
+    /// Negotiates from both nodes' offers. Returns `None` if they have no version in common.
     pub fn from_features(ours: &Features, theirs: &Features) -> Option<Self> {
         let protocol = ours.protocol_max.min(theirs.protocol_max);
         let spoken = protocol >= ours.protocol_min && protocol >= theirs.protocol_min;
         spoken.then_some(Self { protocol, features: ours.feature_flags & theirs.feature_flags })
     }
 
-    /// Whether a `Features::*` flag was agreed.
+    /// Whether both nodes support `feature`, one of the `Features::*` flags.
     pub const fn has(&self, feature: u32) -> bool {
         self.features & feature == feature
     }
 
-    /// The longest request that this version's headers can announce, in bytes.
+    /// Returns the largest request that the negotiated version can carry.
     pub const fn bio_bytes_max(&self) -> u32 {
         match self.protocol {
             ..=94 => 1 << 15,
@@ -75,17 +75,18 @@ impl Agreed {
         }
     }
 
-    /// Bytes of bitmap in every plain `Bitmap` packet but the last; both ends must use the same.
+    /// Returns the body size of every plain `P_BITMAP` packet except the last. Both nodes must use the same
+    /// value.
     pub const fn bitmap_chunk_bytes(&self) -> usize {
         (SOCKET_BUFFER_BYTES - self.header_bytes()) / 8 * 8
     }
 
-    /// Most bytes of code in a `CompressedBitmap` packet.
+    /// Returns the maximum length of the code in a `P_COMPRESSED_BITMAP` packet.
     pub const fn bitmap_code_bytes_max(&self) -> usize {
         SOCKET_BUFFER_BYTES - self.header_bytes() - 1
     }
 
-    /// Length of a header (`drbd_header_size`).
+    /// Returns the header length of the negotiated version (`drbd_header_size`).
     pub const fn header_bytes(&self) -> usize {
         if self.protocol >= 100 { H100_BYTES } else { H80_BYTES }
     }

@@ -1,4 +1,5 @@
-//! Our meta-data before the tool of drbd-utils, on plain files. Skipped, and said so, where it is not installed.
+//! Compares this crate's metadata with drbdmeta from drbd-utils, on regular files. The tests print a notice
+//! and pass if drbdmeta is not installed.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -22,7 +23,7 @@ fn is_installed(test: &str) -> bool {
     installed
 }
 
-/// What the tool prints. It runs below `timeout`: it would wait for an answer if it found something to ask.
+/// Runs drbdmeta and returns its output. `timeout` ends it if it waits at an interactive prompt.
 fn drbdmeta(disk: &Path, index: &str, words: &[&str]) -> String {
     let mut command = Command::new("timeout");
     command.args(["20", DRBDMETA, "--force", "0", "v08"]).arg(disk).arg(index).args(words);
@@ -96,7 +97,7 @@ fn dump_md_and_apply_al_read_what_we_wrote() {
     let mut log = Transaction::initialized().encode().repeat(8);
     for (number, updates) in [(0, vec![(1236, 0), (1235, 7)]), (1, vec![(1234, 3)]), (2, vec![(1235, 15)])] {
         let from = if number % 2 == 0 { 0u16 } else { 919 };
-        // Slots above 919 in use: only the second transaction's context has them.
+        // The slots in use are above 919, so only the second transaction's context contains them.
         let context = (from..1237.min(from + 919)).map(|slot| match slot {
             1236 => 0,
             1235 => 7,

@@ -1,4 +1,5 @@
-//! The kernel's DRBD 8.4 as peer, and as judge. A kernel's node is booted once for as many scenarios as it lives through.
+//! Interoperability tests with the kernel's DRBD 8.4, as the peer and as the reference. A kernel node is
+//! reused for as many scenarios as it survives.
 
 mod after_split_brain;
 mod checksums;
@@ -57,12 +58,12 @@ const fn scenario(name: &'static str, run: fn(&mut Table) -> anyhow::Result<()>)
     Scenario { name, quick: false, needs: NEEDS, run }
 }
 
-/// One that the tests run, too.
+/// Defines a scenario that is also part of the quick selection.
 const fn quick(name: &'static str, run: fn(&mut Table) -> anyhow::Result<()>) -> Scenario<Table> {
     Scenario { name, quick: true, needs: NEEDS, run }
 }
 
-/// The tutorial's resource with another protocol.
+/// Returns the tutorial's resource configuration with another replication protocol.
 const fn protocol(letter: char) -> Wish {
     Wish { protocol: letter, ..Wish::TUTORIAL }
 }
@@ -75,7 +76,7 @@ const fn net(options: &'static str) -> Wish {
     Wish { net: options, ..Wish::TUTORIAL }
 }
 
-/// By what they show; the makers are `drbd0`'s and `drbd1`'s.
+/// The scenarios. A pair of implementations lists `drbd0` first.
 const SCENARIOS: &[Scenario<Table>] = &[
     quick("first-sync-to-us", |t| replication::first_sync(t, MIXED, Seat::First)),
     quick("first-sync-from-us", |t| replication::first_sync(t, MIXED, Seat::Second)),

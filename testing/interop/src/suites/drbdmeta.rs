@@ -1,4 +1,4 @@
-//! Meta-data that we write and drbdmeta reads, and the other way round.
+//! Tests that drbdmeta and Lockstep write the same metadata and can read each other's.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,8 @@ use crate::loop_device::LoopDevice;
 use crate::program::output;
 use crate::scenario::{self, Need, Scenario, Selection};
 
-/// The smallest ones, whole MiB and GiB, sizes that fill no bitmap word, and one byte around the edges of 4 KiB.
+/// The disk sizes to test: small ones, whole MiB and GiB, one that does not fill a bitmap word, and some just
+/// off a 4 KiB boundary.
 const DISK_BYTES: &[u64] = &[
     1 << 20,
     16 << 20,
@@ -33,12 +34,11 @@ const SCENARIOS: &[Scenario<TempDir>] = &[
     Scenario { name: "we-read-drbdmetas", quick: true, needs: NEEDS, run: we_read_drbdmetas },
 ];
 
-/// The suite.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCENARIOS, selection, || Ok(tempfile::tempdir()?))
 }
 
-/// A sparse file as a block device; drbdmeta wants to read one.
+/// A sparse file on a loop device, because drbdmeta expects a block device.
 struct Disk {
     device: LoopDevice,
     file: PathBuf,
@@ -56,7 +56,7 @@ impl Disk {
         output(Command::new("drbdmeta").args(disk).args(words))
     }
 
-    /// Our drbdadm with a configuration that names this disk.
+    /// Runs Lockstep's drbdadm with a configuration that uses this disk.
     fn drbdadm(&self, verb: &str) -> anyhow::Result<String> {
         let host = rustix::system::uname().nodename().to_str()?.to_owned();
         let conf = self.file.with_extension("conf");
@@ -75,7 +75,7 @@ impl Disk {
         output(lockstep::personality("drbdadm").arg("-c").arg(conf).args(["--force", verb, "r0"]))
     }
 
-    /// The bytes from `offset` on.
+    /// Returns the disk's content from `offset` to the end.
     fn tail(&self, offset: u64) -> anyhow::Result<Vec<u8>> {
         use std::os::unix::fs::FileExt;
         let file = File::open(&self.file)?;
@@ -86,13 +86,13 @@ impl Disk {
     }
 }
 
-/// The number after `# NAME` in a dump.
+/// Parses the number from the line `# NAME number` of a metadata dump.
 fn comment(dump: &str, name: &str) -> anyhow::Result<u64> {
     let value = dump.lines().find_map(|line| line.strip_prefix("# ")?.strip_prefix(name)?.strip_prefix(' '));
     value.with_context(|| format!("no `# {name}` in the dump"))?.trim().parse().context("a number")
 }
 
-/// A dump without what differs from run to run: its date, the program's name and path, the device's name.
+/// Removes the lines of a dump that vary between runs: the date, the program's path and the device name.
 fn comparable(dump: &str) -> String {
     dump.lines()
         .filter(|line| !line.starts_with('#') || line.contains('_'))
@@ -100,7 +100,7 @@ fn comparable(dump: &str) -> String {
         .collect()
 }
 
-/// Everything from the bitmap to the end is the same, except the device's random UUID.
+/// Checks that both tools create identical metadata, apart from the random device UUID.
 fn same_bytes(folder: &mut TempDir) -> anyhow::Result<()> {
     for &bytes in DISK_BYTES {
         let theirs = Disk::new(folder.path(), "theirs", bytes)?;

@@ -1,14 +1,14 @@
-//! Disks that fail.
+//! Steps that inject disk errors.
 
 use crate::disk::Kind;
 use crate::scenario::Step;
 use crate::world::World;
 
-/// One operation of one disk fails, and the next ones may.
+/// Fails the next one to three operations of one kind on one disk.
 pub const IO_ERROR: Step = Step { name: "io_error", run: World::io_error };
 
 impl World {
-    /// No operation fails that was to.
+    /// Cancels the scheduled failures of both disks.
     pub(crate) fn disks_are_sound(&mut self) {
         for node in &mut self.nodes {
             node.disk.failures.next = None;

@@ -1,19 +1,19 @@
-//! A network that fails in its ways.
+//! Steps that inject network faults.
 
 use crate::scenario::Step;
 use crate::world::{MS, S, World};
 
-/// Nothing passes for a while.
+/// Blocks all traffic in both directions for a while.
 pub const PARTITION: Step = Step { name: "partition", run: World::partition };
-/// What one sends does not arrive, what the other sends does.
+/// Blocks the traffic in one direction for a while.
 pub const ONE_WAY: Step = Step { name: "one_way", run: World::one_way };
-/// Connections break, and both see it.
+/// Resets connections, visibly to both nodes.
 pub const RESET: Step = Step { name: "reset", run: World::reset };
-/// A connection breaks, and only one of the two sees it.
+/// Breaks connections so that only one node notices.
 pub const HALF_OPEN: Step = Step { name: "half_open", run: World::half_open };
-/// The next dials succeed for the dialler only.
+/// Makes the next connection attempts succeed only from the initiator's point of view.
 pub const LOST_ACCEPT: Step = Step { name: "lost_accept", run: World::lost_accept };
-/// One of two sockets is slow: what goes over the other arrives long before.
+/// Delays one of the two sockets, so that packets on the other overtake it.
 pub const LAG: Step = Step { name: "lag", run: World::lag };
 
 impl World {

@@ -1,4 +1,4 @@
-//! What an administrator orders in passing.
+//! Steps that issue administrative commands during the workload.
 
 use drbd_engine::event::Order;
 use drbd_format::names::DiskState as D;
@@ -6,15 +6,15 @@ use drbd_format::names::DiskState as D;
 use crate::scenario::Step;
 use crate::world::{S, VOLUME, World};
 
-/// The roles change hands in order.
+/// Demotes the Primary and promotes the other node.
 pub const SWAP: Step = Step { name: "swap", run: World::swap };
-/// One is disconnected.
+/// Disconnects one node, sometimes by force.
 pub const DISCONNECT: Step = Step { name: "disconnect", run: World::disconnect };
-/// A disk is let go, and sometimes taken back.
+/// Detaches a disk, and sometimes attaches it again.
 pub const DETACH: Step = Step { name: "detach", run: World::detach };
-/// The resync is paused on one node or both, and sometimes goes on.
+/// Pauses the resync on one or both nodes, and sometimes resumes it.
 pub const PAUSE_SYNC: Step = Step { name: "pause_sync", run: World::pause_sync };
-/// One node's data are declared worthless.
+/// Invalidates one node's data, which starts a full resync.
 pub const INVALIDATE: Step = Step { name: "invalidate", run: World::invalidate };
 
 impl World {
@@ -54,7 +54,6 @@ impl World {
         }
     }
 
-    /// Pauses the resync on one node or both, and sometimes lets it go on.
     fn pause_sync(&mut self) {
         let first = self.rng.below(2) as usize;
         for node in [first, 1 - first] {
@@ -68,7 +67,7 @@ impl World {
         }
     }
 
-    /// One node's data are declared worthless, by an administrator who knows that the other has everything.
+    /// Invalidates a random node, but only if the other one has all acknowledged writes.
     fn invalidate(&mut self) {
         let victim = self.rng.below(2) as usize;
         let other = 1 - victim;
@@ -83,7 +82,7 @@ impl World {
         } else {
             self.ordered(other, Order::InvalidateRemote { volume: VOLUME })
         };
-        // A peer that is not asked is merely written over at the next connection.
+        // A disconnected peer is not asked, and is overwritten at the next connection.
         let accepted = matches!(answer, Some(Ok(_)));
         self.parting_known |= accepted;
         if accepted && (by_itself || self.nodes[victim].disk_state() == D::Inconsistent) {
@@ -92,7 +91,7 @@ impl World {
         self.pause();
     }
 
-    /// The front waits by order, and mostly goes on after a while.
+    /// Suspends the Primary's I/O, and usually resumes it after a while.
     pub(crate) fn suspend_io(&mut self) {
         let Some(node) = self.primary() else { return };
         self.note(|| "== suspend_io".to_owned());

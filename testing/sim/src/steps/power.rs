@@ -1,4 +1,4 @@
-//! Power that fails, daemons that are killed, and who takes over.
+//! Steps that cut the power or kill a daemon, and the failover that follows.
 
 use drbd_format::names::ConnectionState as C;
 
@@ -6,13 +6,13 @@ use crate::check;
 use crate::scenario::Step;
 use crate::world::{MS, World};
 
-/// The primary's power fails; the other may take over.
+/// Cuts the Primary's power. The other node may take over.
 pub const CUT_PRIMARY: Step = Step { name: "cut_primary", run: World::cut_primary };
-/// The other one's power fails.
+/// Cuts the Secondary's power.
 pub const CUT_SECONDARY: Step = Step { name: "cut_secondary", run: World::cut_secondary };
-/// Both fail, one soon after the other.
+/// Cuts the power of both nodes within 50 ms.
 pub const CUT_BOTH: Step = Step { name: "cut_both", run: World::cut_both };
-/// A daemon is killed; the system below it lives.
+/// Kills one daemon while its operating system keeps running.
 pub const KILL: Step = Step { name: "kill", run: World::kill };
 
 impl World {

@@ -1,4 +1,4 @@
-//! Both become primary without each other: this must be found out, and not merged.
+//! A step that provokes a split brain and checks that the nodes detect it.
 
 use drbd_format::names::ConnectionState as C;
 
@@ -6,7 +6,7 @@ use crate::node::Node;
 use crate::scenario::Step;
 use crate::world::{S, World};
 
-/// Both are primary, one after the other, while they cannot hear each other.
+/// Partitions the network and lets both nodes write as Primary, one after the other.
 pub const SPLIT_BRAIN: Step = Step { name: "split_brain", run: World::split_brain };
 
 impl World {
@@ -26,7 +26,7 @@ impl World {
         }
         self.stop_work();
         self.run_until(60 * S, |w| w.work.pending() == 0);
-        // The other's front writes what nobody will ever see again.
+        // The other node's writes go into a separate model, because they will probably be discarded.
         let kept = self.model.clone();
         if let Some(model) = &mut self.model {
             model.surrenders_to(other);

@@ -1,4 +1,4 @@
-//! Both nodes primary at once, and what may happen to them then.
+//! A step that runs the pair in dual-primary mode.
 
 use drbd_engine::event::Order;
 use drbd_format::names::ConnectionState as C;
@@ -6,12 +6,12 @@ use drbd_format::names::ConnectionState as C;
 use crate::scenario::Step;
 use crate::world::{VOLUME, World};
 
-/// Both are primary, and connected.
+/// Runs the workload on two connected Primaries, sometimes with a fault.
 pub const TWO_PRIMARIES: Step = Step { name: "two_primaries", run: World::two_primaries };
 
 impl World {
-    /// The second node becomes primary, too, and both fronts write in the same places; sometimes one node or the connection
-    /// is lost meanwhile. If they are together at the end, one of them may step down.
+    /// Promotes the second node and lets both write to the same ranges. Sometimes a node, a disk or the
+    /// connection is lost meanwhile. If the nodes are connected at the end, one may be demoted.
     fn two_primaries(&mut self) {
         let Some(node) = (0..2).find(|&n| self.nodes[n].is_primary()) else { return };
         let other = 1 - node;

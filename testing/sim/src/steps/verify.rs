@@ -1,4 +1,4 @@
-//! Online verify of a pair one disk of which was changed behind everybody's back.
+//! A step that corrupts one disk behind DRBD's back and runs an online verify.
 
 use std::collections::BTreeSet;
 
@@ -11,21 +11,21 @@ use crate::scenario::Step;
 use crate::stamp::{self, SECTOR};
 use crate::world::{MS, S, VOLUME, World};
 
-/// Sectors of a block.
+/// The number of sectors in a bitmap block.
 const BLOCK: u64 = 8;
 
-/// Stamps that no write of the front has.
+/// The first of the stamps for planted corruption, which the workload never reaches.
 const FOREIGN_STAMPS: u64 = 1 << 40;
 
 fn is_verifying(node: &Node) -> bool {
     matches!(node.connection(), C::VerifyS | C::VerifyT)
 }
 
-/// Both disks are compared online.
+/// Corrupts some blocks, and checks that an online verify finds exactly those.
 pub const VERIFY: Step = Step { name: "verify", run: World::verify };
 
 impl World {
-    /// Blocks of both disks that hold different bytes now.
+    /// Returns the blocks whose content differs between the two disks.
     fn differing_blocks(&self) -> BTreeSet<u64> {
         let [a, b] = self.nodes.each_ref().map(|n| &n.disk.sectors()[..n.size_sectors as usize]);
         let same = |a: &Sector, b: &Sector| a == b;
@@ -36,7 +36,7 @@ impl World {
             .collect::<BTreeSet<u64>>()
     }
 
-    /// Changes some blocks of a disk behind everybody's back.
+    /// Corrupts up to three random blocks of a node's disk, and returns their numbers.
     fn plant(&mut self, node: usize) -> BTreeSet<u64> {
         let sectors = self.nodes[node].size_sectors;
         let mut planted = BTreeSet::new();
@@ -50,10 +50,10 @@ impl World {
         planted
     }
 
-    /// A verify finds all that was changed and nothing else, whatever the front writes meanwhile; then a resync makes both
-    /// equal again.
+    /// Checks that a verify finds all planted differences and no others, even under load. Then resyncs the
+    /// pair.
     fn verify(&mut self) {
-        // What is changed behind a front's back it would read.
+        // Only a Secondary's disk may be corrupted, or the workload would read the corruption.
         let one_serves = self.nodes.iter().filter(|n| n.is_primary()).count() == 1;
         let quiet = self.was_in_sync && !self.is_cut() && self.plan.failing.is_none() && one_serves;
         let Some(primary) = self.primary().filter(|_| quiet && !self.plan.net.verify_alg.is_empty()) else {
@@ -62,7 +62,7 @@ impl World {
         let victim = 1 - primary;
         self.disks_are_sound();
         self.run_for(S);
-        // Writes that are under way at the disks would make a difference of what is none, or the other way round.
+        // Writes in flight could hide a planted difference or look like one.
         self.stop_work();
         if !self.run_until(60 * S, |w| w.work.pending() == 0 && w.nodes.iter().all(|n| n.disk.busy() == 0)) {
             return;
@@ -90,10 +90,10 @@ impl World {
             }
             self.stop_work();
             self.run_until(60 * S, |w| w.work.pending() == 0);
-            // With protocols A and B writes are acknowledged that are still on their way.
+            // With protocols A and B, completed writes may still be in flight.
             self.run_for(2 * S);
             self.run_until(60 * S, |w| w.nodes.iter().all(|n| n.disk.busy() == 0));
-            // A verify that lost its connection has not seen everything.
+            // A verify that lost its connection has not compared every block.
             if self.connections.len() == connections
                 && self.nodes.iter().all(|n| n.connection() >= C::Connected)
             {
@@ -103,7 +103,7 @@ impl World {
         self.make_equal(victim);
     }
 
-    /// What was changed is written over, even if a handler does not want that at first.
+    /// Overwrites the corrupted disk by a full resync, retrying if a handler refuses it.
     fn make_equal(&mut self, victim: usize) {
         let patience = self.plan.patience().as_nanos() as u64;
         let mut is_ordered = false;
@@ -126,7 +126,7 @@ impl World {
         self.expect(Err(("a_verify_leaves_the_pair_usable", "the resync after it does not end".to_owned())));
     }
 
-    /// The verify stops before its end, and another one goes on where it stopped.
+    /// Stops the running verify early, and starts another that continues from there.
     fn interrupt_and_go_on(&mut self, source: usize) {
         let time = self.rng.within(1, 30 * MS);
         self.run_for(time);

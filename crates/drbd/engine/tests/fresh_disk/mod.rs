@@ -1,10 +1,10 @@
-//! What the shell finds on a disk that `create-md` has just written.
+//! Test fixture: the metadata that `create-md` writes.
 
 use drbd_engine::event::FoundDisk;
 use drbd_format::bitmap::Bitmap;
 use drbd_format::meta::{DiskSizes, Layout, Placement, SuperBlock};
 
-/// A disk of this size with internal meta-data, and nothing has happened to it.
+/// Returns a disk of `bytes` bytes with freshly created internal metadata.
 pub fn fresh_disk(bytes: u64) -> Box<FoundDisk> {
     let layout = Layout::internal(bytes).expect("large enough");
     Box::new(FoundDisk {

@@ -1,4 +1,4 @@
-//! What a disk's meta-data mean when it is attached.
+//! Tests of how `attach` interprets a disk's metadata.
 
 use drbd_engine::event::{Event, Order};
 use drbd_format::bitmap::Bitmap;
@@ -10,8 +10,8 @@ use crate::pair::Pair;
 
 const DISK_BYTES: u64 = 9 << 20;
 
-/// The log vouches for a node that was Primary to its end; one that let go in order has nothing to mark, even if it has
-/// not met its peer since an earlier crash.
+/// The activity log is applied only if the node was Primary when it stopped. After a clean shutdown nothing
+/// is marked, even if the node has not reconnected since an earlier crash.
 #[test]
 fn a_log_counts_after_a_crash_only() {
     let good = MetaFlags::CONSISTENT.with(MetaFlags::WAS_UP_TO_DATE);
@@ -36,8 +36,8 @@ fn a_log_counts_after_a_crash_only() {
     }
 }
 
-/// The front has seen nothing that it lacks: a generation that begins when the peer is lost follows the one before on the
-/// same disk, whether or not that was written down in time.
+/// The disk holds all data that applications saw: the new UUID for the lost peer follows the previous one on
+/// the same disk, whether or not it became durable in time.
 #[test]
 fn a_disk_that_failed_with_a_generation_just_begun_may_come_back() {
     let mut pair = Pair::in_sync(1);
@@ -54,7 +54,7 @@ fn a_disk_that_failed_with_a_generation_just_begun_may_come_back() {
     assert_ne!(pair.state(0).1, D::Diskless, "{:?}", pair.answers);
 }
 
-/// Both disks have failed under Primary 0, and all messages have arrived. Returns the generation that its front has seen.
+/// Detaches both disks with node 0 as Primary, and delivers all packets. Also returns the exposed UUID.
 fn without_disks(seed: u64) -> (Pair, u64) {
     let mut pair = Pair::in_sync(seed);
     let is_quiet = |pair: &Pair| pair.nodes.iter().all(|node| node.due.is_empty());
@@ -67,7 +67,7 @@ fn without_disks(seed: u64) -> (Pair, u64) {
     (pair, seen)
 }
 
-/// Otherwise a peer that has begun a generation would overwrite what the Primary acknowledges from now on.
+/// Without a new UUID, a peer that has started its own generation would overwrite the Primary's later writes.
 #[test]
 fn a_primary_that_loses_its_peer_while_it_attaches_begins_a_generation() {
     let (mut pair, seen) = without_disks(1);
@@ -81,7 +81,8 @@ fn a_primary_that_loses_its_peer_while_it_attaches_begins_a_generation() {
     assert_eq!(bitmap & !1, seen);
 }
 
-/// Node 1 takes an earlier state for the answer to its attach, and begins a generation for what it still believes a Primary.
+/// Node 1 mistakes an earlier state for the reply to its attach, and generates a UUID for a peer that it
+/// still believes to be Primary.
 #[test]
 fn two_disks_that_are_attached_at_once_agree_on_the_source() {
     for seed in 0..20 {

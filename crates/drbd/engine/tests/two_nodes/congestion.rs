@@ -1,4 +1,4 @@
-//! A peer that is slower than the front, and what `on-congestion` makes of it.
+//! Tests of the `on-congestion` policies.
 
 use drbd_engine::admin::{NetOptions, ReplicationProtocol};
 use drbd_engine::event::{Event, Order};
@@ -17,7 +17,7 @@ fn options(on_congestion: u32) -> NetOptions {
     NetOptions { protocol, on_congestion, congestion_fill_sectors, ..NetOptions::default() }
 }
 
-/// Node 0 writes 16 sectors eight times, and node 1 confirms nothing.
+/// Returns a pair in which node 0 has issued eight writes of 16 sectors and node 1 has confirmed none.
 fn congested(seed: u64, on_congestion: u32) -> Pair {
     let mut pair = with_options(seed, options(on_congestion));
     pair.hung = Some(1);
@@ -35,11 +35,11 @@ fn who_pulls_ahead_says_what_the_peer_misses_and_syncs_it_later() {
         assert!(said(&pair, "Congestion-fill threshold reached"), "{:#?}", pair.log);
         assert_eq!((pair.state(0).0, pair.state(1).0), (C::Ahead, C::Behind));
         let of = |packet: fn(&Packet) -> bool| pair.seen.iter().filter(|(n, p)| *n == 0 && packet(p)).count();
-        assert_eq!(of(|p| matches!(p, Packet::Data(_))), 4, "64 sectors are what may be on their way");
+        assert_eq!(of(|p| matches!(p, Packet::Data(_))), 4, "at most 64 sectors may be in flight");
         assert_eq!(of(|p| matches!(p, Packet::OutOfSync { .. })), 4);
         let pending = pair.nodes[0].engine.status().devices[0].counters.application_pending;
-        assert_eq!(pending, 0, "the front does not wait");
-        // What is named already is not named again.
+        assert_eq!(pending, 0, "application writes do not wait");
+        // A block that is already out of sync is not reported again.
         write(&mut pair, 7, 16);
         settle(&mut pair);
         pair.hung = None;
@@ -96,7 +96,7 @@ fn otherwise_the_front_waits_until_its_writes_are_on_their_way() {
     assert_eq!(pending(&pair), 1);
     pair.happens(0, Event::Sending { socket, waits: false });
     assert_eq!(pending(&pair), 0);
-    // Without a full socket nothing waits for the peer.
+    // Protocol A waits only for a full socket, not for the peer.
     pair.hung = Some(1);
     write(&mut pair, 1, 8);
     settle(&mut pair);
@@ -110,7 +110,7 @@ fn only_protocol_a_has_a_peer_that_may_be_behind() {
     assert_eq!(pair.ordered(0, Order::NetOptions(options)), 155);
 }
 
-/// Its disk goes in the middle of a resync, with blocks that it was sent and says nothing of.
+/// The peer's disk is detached in the middle of a resync, so some resync blocks are never acknowledged.
 #[test]
 fn a_peer_catches_up_after_a_resync_that_was_broken_off() {
     for seed in 0..10 {

@@ -1,4 +1,4 @@
-//! How often the peer flushes for what is written.
+//! Tests of how often the receiver flushes for the peer's epochs.
 
 use drbd_engine::admin::NetOptions;
 use drbd_engine::event::{Event, FrontId, FrontOp, Order, Payload};
@@ -9,7 +9,7 @@ use crate::pair::Pair;
 
 const LENGTH: u64 = 4;
 
-/// After so many writes of the first node that are complete.
+/// Returns a pair in which node 0 has completed `writes` writes.
 fn written(writes: u64) -> Pair {
     let mut pair = Pair::in_sync(1);
     let options = NetOptions { max_epoch_size: LENGTH as u32, ..NetOptions::default() };
@@ -34,7 +34,7 @@ fn confirmed(pair: &Pair) -> usize {
 #[test]
 fn one_flush_does_for_full_epochs_that_nobody_waits_for() {
     let mut pair = written(5 * LENGTH + 1);
-    // The last epoch is short: it ends because nothing is added to it, and takes the others with it.
+    // The last epoch is not full. It is closed when it becomes idle, and its flush covers the earlier ones.
     pair.until_holds(|pair| confirmed(pair) == 6);
     let epochs = pair.seen.iter().filter_map(|(_, packet)| match packet {
         Packet::Barrier { .. } => Some("barrier"),

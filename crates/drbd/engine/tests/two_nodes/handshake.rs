@@ -1,4 +1,4 @@
-//! Who says what in which order, as the original did, and how much a resync sends.
+//! Tests of the handshake's packet order against kernel captures, and of the amount that a resync sends.
 
 use std::net::SocketAddr;
 
@@ -15,7 +15,7 @@ use crate::patience::said;
 const BLOCK_SECTORS: u64 = 8;
 
 impl Pair {
-    /// Names of the packets that a node has sent, without pings.
+    /// Returns the names of the packets that node `n` has sent, except pings.
     fn said(&self, n: usize) -> Vec<String> {
         let said =
             self.seen.iter().filter(|(who, p)| *who == n && !matches!(p, Packet::Ping | Packet::PingAck));
@@ -23,7 +23,7 @@ impl Pair {
     }
 }
 
-/// Capture 01a: connect.
+/// Compares with the connect phase of capture 01a.
 #[test]
 fn the_two_introduce_themselves_in_the_captured_order() {
     for seed in 0..50 {
@@ -46,7 +46,7 @@ fn the_two_introduce_themselves_in_the_captured_order() {
     }
 }
 
-/// Capture 01a: `primary --force`, and the full sync that follows.
+/// Compares with `primary --force` and the following full sync in capture 01a.
 #[test]
 fn a_forced_promotion_and_its_sync_go_in_the_captured_order() {
     for seed in 0..50 {
@@ -84,7 +84,7 @@ fn a_forced_promotion_and_its_sync_go_in_the_captured_order() {
     }
 }
 
-/// After a lost connection only what was written since is sent.
+/// After a lost connection, only the blocks written since are resynced.
 #[test]
 fn a_resync_is_no_larger_than_what_was_written_alone() {
     for (seed, blocks) in [(1, 1), (2, 3), (3, 40), (4, 200)] {
@@ -112,7 +112,8 @@ fn a_resync_is_no_larger_than_what_was_written_alone() {
     }
 }
 
-/// A disk that comes while the two introduce themselves would be in one's word and not in the other's: it waits.
+/// An attach during the initial state exchange must wait, or the nodes would decide from different disk
+/// states.
 #[test]
 fn a_disk_attached_in_the_middle_of_an_introduction_is_synced() {
     for seed in 0..50 {
@@ -133,7 +134,8 @@ fn a_disk_attached_in_the_middle_of_an_introduction_is_synced() {
     }
 }
 
-/// Node of the smaller address: when two data sockets cross, it takes the peer's.
+/// Creates a connecting engine with the smaller address, which adopts the peer's socket when two data sockets
+/// cross.
 fn dialler() -> Resource {
     let mut engine = Resource::new("r0", Box::new(|bytes| bytes.fill(7)));
     assert!(engine.add_volume(0, 0));
@@ -144,7 +146,7 @@ fn dialler() -> Resource {
     engine
 }
 
-/// What an engine says to an event: packets by socket, and sockets it closes.
+/// Handles `event`, and lists the packets that the engine sends and the sockets that it closes.
 fn answers(engine: &mut Resource, event: Event) -> Vec<String> {
     let mut actions = Vec::new();
     engine.handle(Instant(1), event, &mut actions);
@@ -156,7 +158,7 @@ fn answers(engine: &mut Resource, event: Event) -> Vec<String> {
     said.collect()
 }
 
-/// The peer died and came back: what was said on the socket of its earlier life is said again on the new one.
+/// After the peer has restarted, the features sent on its old socket are sent again on the new one.
 #[test]
 fn features_are_told_on_the_socket_that_both_know() {
     let mut engine = dialler();
@@ -174,11 +176,11 @@ fn features_are_told_on_the_socket_that_both_know() {
         Packet::ConnectionFeatures(Features { protocol_min: 86, protocol_max: 101, feature_flags: 15 });
     let said = answers(&mut engine, received(2, theirs));
     assert_eq!(said.first().map(String::as_str), Some("2: P_PROTOCOL"));
-    // Whoever names his socket now is too late.
+    // A socket that is identified after the handshake has started is closed.
     assert_eq!(answers(&mut engine, received(3, Packet::InitialMeta)), ["close 3"]);
 }
 
-/// Otherwise the peer's disk, whose failure came after its new generation, would look like the newer one.
+/// Without a new UUID here, the peer's disk would look newer: it got a new UUID before it failed.
 #[test]
 fn a_primary_that_gets_its_disk_back_while_the_peer_has_none_begins_a_generation() {
     let mut pair = Pair::in_sync(1);
@@ -187,7 +189,7 @@ fn a_primary_that_gets_its_disk_back_while_the_peer_has_none_begins_a_generation
     pair.log.clear();
     pair.fail_disk(0);
     pair.until_said("new current UUID");
-    // Nobody hears of it: disk and connection fail at once.
+    // Node 0 never receives the new UUID, because the peer's disk and connection fail together.
     pair.nodes[0].due.clear();
     pair.fail_disk(1);
     let socket = pair.nodes[1].data.expect("connected");
@@ -201,7 +203,7 @@ fn a_primary_that_gets_its_disk_back_while_the_peer_has_none_begins_a_generation
     assert_eq!(after[1] & !1, before[0] & !1, "what it was before is what the peer has");
 }
 
-/// What it says of itself is not what the front has seen, and the source's own disk may come back.
+/// The target's UUID is not the exposed one, and the source's own disk may return.
 #[test]
 fn a_source_without_its_disk_does_not_believe_an_inconsistent_target() {
     for seed in 0..20 {
@@ -219,12 +221,13 @@ fn a_source_without_its_disk_does_not_believe_an_inconsistent_target() {
     }
 }
 
-/// `connect --tentative`: both say what would happen, and nothing does. The peer looks for us again.
+/// With `connect --tentative` both nodes log the resync direction and change nothing. The peer keeps trying
+/// to connect.
 #[test]
 fn a_tentative_meeting_changes_nothing() {
     let mut pair = Pair::in_sync(5);
     for is_newer in [false, true] {
-        // A Primary that goes on alone begins a generation.
+        // A Primary starts a new generation when it is disconnected.
         let order = if is_newer {
             Order::Primary { volume: 0, force: false }
         } else {

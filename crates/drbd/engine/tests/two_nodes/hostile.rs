@@ -1,5 +1,5 @@
-//! A peer that sends anything: real packets at the wrong time, packets with changed bytes, bodies of random bytes. The
-//! engine may drop the connection; it may not panic, nor do more than a turn's worth.
+//! Robustness against a peer that sends valid packets at the wrong time, corrupted packets and random bodies.
+//! The engine may drop the connection, but must not panic or produce an unbounded number of actions.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use drbd_format::wire::{BlockRequest, Command, Data, DataFlags, Header, Packet};
 use crate::pair::Pair;
 
 impl Pair {
-    /// A packet that the peer might send, and what might follow it.
+    /// Generates a replayed, corrupted or random packet, with a payload if its type has one.
     fn nonsense(&mut self) -> Option<(Packet, Option<(Payload, u32)>)> {
         let known = if self.seen.is_empty() || self.rng.below(8) == 0 {
             None
@@ -47,8 +47,8 @@ impl Pair {
     }
 }
 
-/// One run: how far the two come before the one begins to send nonsense is by seed. Packets sent, connections dropped, and
-/// the state that the first of the packets met.
+/// Runs a pair normally for a seed-dependent time, then injects invalid packets. Returns the number of
+/// packets, the number of dropped connections, and the state at the first packet.
 fn run(seed: u64) -> (usize, usize, String) {
     let (mut dropped, mut sent) = (0, 0);
     let verifies = seed % 20 == 7;
@@ -124,7 +124,7 @@ fn nothing_that_a_peer_sends_panics() {
     assert!(sent > 50_000 && dropped > 1_000, "{sent} packets, {dropped} dropped connections");
 }
 
-/// What a peer sends where it does not belong would be kept for ever: nobody else lets it go.
+/// The payload of a misplaced packet has no handler, so the dispatcher must release it.
 #[test]
 fn bytes_out_of_place_are_let_go() {
     let data = Data { sector: 0, block_id: 7, seq_num: 1, flags: DataFlags::SEND_WRITE_ACK };

@@ -1,4 +1,5 @@
-//! Options that give up durability for speed: `al-updates`, `md-flushes`, `disk-flushes`, `disk-drain`.
+//! Tests of the options that trade durability for speed: `al-updates`, `md-flushes`, `disk-flushes`,
+//! `disk-drain`.
 
 use drbd_engine::admin::DiskOptions;
 use drbd_engine::event::{MetaBlock, MetaStep, Order};
@@ -15,7 +16,7 @@ fn change(pair: &mut Pair, options: DiskOptions) {
     pair.written.clear();
 }
 
-/// Activity-log transactions that node 0 has written.
+/// Counts the activity log transactions that node 0 has written.
 fn transactions(pair: &Pair) -> usize {
     let steps = pair.written.iter().filter(|(n, _)| *n == 0).flat_map(|(_, steps)| steps);
     let is_log = |block: &MetaBlock| matches!(block, MetaBlock::ActivityLog(_));

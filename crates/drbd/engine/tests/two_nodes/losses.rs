@@ -1,4 +1,4 @@
-//! Disks and peers that are lost at awkward moments.
+//! Tests of races between state changes and the loss of a disk or the peer.
 
 use drbd_engine::admin::{DiskOptions, NetOptions, ResourceOptions};
 use drbd_engine::event::{Action, Event, FrontId, FrontOp, Order, Payload, Ticket};
@@ -10,7 +10,7 @@ use units::SectorRange;
 use crate::pair::{Due, Pair};
 use crate::patience::{settle, write};
 
-/// The source's disk fails while the target says that it prepares: nobody has current data within reach then.
+/// The source's disk fails while the target is still preparing, so no UpToDate data is left.
 #[test]
 fn a_target_is_not_current_when_its_source_has_just_lost_its_disk() {
     for disk in [D::Outdated, D::Consistent] {
@@ -25,7 +25,8 @@ fn a_target_is_not_current_when_its_source_has_just_lost_its_disk() {
     }
 }
 
-/// The target still prepares, and its source counts it as equal: it says that it is not when the source's disk fails.
+/// The source still considers a preparing target UpToDate. When the source's disk fails, the target must
+/// correct that.
 #[test]
 fn a_source_hears_that_its_target_has_old_data_when_its_own_disk_fails() {
     let mut pair = Pair::in_sync(1);
@@ -36,7 +37,7 @@ fn a_source_hears_that_its_target_has_old_data_when_its_own_disk_fails() {
     pair.until_holds(|pair| pair.state(0) == (C::Connected, D::Diskless, D::Inconsistent));
 }
 
-/// The same target, and a source that wants to let its disk go: nobody would have the Primary's data then.
+/// If the source detached while its target prepares, no disk would hold the Primary's data.
 #[test]
 fn a_target_that_prepares_does_not_agree_to_its_sources_detaching() {
     let mut pair = Pair::in_sync(1);
@@ -49,7 +50,8 @@ fn a_target_that_prepares_does_not_agree_to_its_sources_detaching() {
     assert_eq!(pair.seen.last(), Some(&(1, Packet::StateChgReply(-2))));
 }
 
-/// Upstream is Secondary from the order on, and one that is waits neither for data nor for the peer.
+/// Upstream is Secondary as soon as the command arrives, and a Secondary waits neither for data nor for the
+/// peer.
 #[test]
 fn a_demotion_ends_though_the_last_data_are_lost_meanwhile() {
     let mut pair = Pair::in_sync(1);
@@ -71,7 +73,7 @@ fn a_demotion_ends_though_the_last_data_are_lost_meanwhile() {
     assert_eq!(pair.nodes[0].engine.role(), Role::Secondary);
 }
 
-/// A peer that has agreed to our detaching no longer writes to our disk: what is read meanwhile comes from the peer's.
+/// A peer that has agreed to a detach no longer replicates to this disk, so a read must come from the peer.
 #[test]
 fn the_front_waits_while_a_disk_is_let_go() {
     let mut pair = Pair::in_sync(1);
@@ -86,8 +88,8 @@ fn the_front_waits_while_a_disk_is_let_go() {
     assert_eq!(pair.state(0).1, D::Diskless);
 }
 
-/// Its extent is not yet hot when the peer is lost. The two meet again before the peer is fenced, and are equal by their
-/// generations: then the write must be on both.
+/// The write still waits for the activity log when the peer is lost. The nodes reconnect with equal UUIDs
+/// before the peer is fenced, so the write must reach both.
 #[test]
 fn a_write_that_begins_while_the_front_waits_for_the_peer_reaches_it() {
     for seed in 0..5 {
@@ -108,8 +110,8 @@ fn a_write_that_begins_while_the_front_waits_for_the_peer_reaches_it() {
     }
 }
 
-/// It waits for another one in its place until our disk is there, but not yet decided upon: the peer, which takes it, has
-/// counted our disk as one that is written to.
+/// The write waits for an overlapping one until the local disk is Negotiating. The peer applies it and
+/// assumes that the new disk gets it too.
 #[test]
 fn a_write_that_a_new_disk_does_not_see_is_synced_to_it() {
     let mut pair = Pair::in_sync(1);
@@ -147,8 +149,8 @@ fn a_write_that_a_new_disk_does_not_see_is_synced_to_it() {
     pair.until((C::Connected, D::UpToDate, D::UpToDate));
 }
 
-/// What the peer has acknowledged may be in its disk's cache only: if that disk is gone when the two meet again, nothing of
-/// it counts.
+/// Writes that the peer acknowledged may have been only in its disk's cache. If that disk is gone when the
+/// nodes reconnect, they are out of sync.
 #[test]
 fn writes_that_went_with_the_peers_disk_are_out_of_sync() {
     for seed in 0..5 {
@@ -164,7 +166,7 @@ fn writes_that_went_with_the_peers_disk_are_out_of_sync() {
     }
 }
 
-/// What a target that was given up says of a block comes after the block was written here again.
+/// An acknowledgement from an aborted resync arrives after the block was written again.
 #[test]
 fn a_late_word_of_a_former_target_clears_no_bit() {
     let mut pair = Pair::in_sync(1);
@@ -182,7 +184,7 @@ fn a_late_word_of_a_former_target_clears_no_bit() {
     assert_eq!(out_of_sync_kib(&pair), 4);
 }
 
-/// A Primary without a disk of its own needs its peer's: neither parts from the other, unless by force.
+/// A diskless Primary depends on its peer's disk, so only a forced disconnect may separate them.
 #[test]
 fn who_has_the_last_data_of_a_primary_does_not_leave() {
     const NO_UP_TO_DATE_DISK: i32 = -2;
@@ -195,8 +197,8 @@ fn who_has_the_last_data_of_a_primary_does_not_leave() {
     assert_eq!(pair.ordered(1, Order::Disconnect { force: true }), 0);
 }
 
-/// Both are Primary, and one has no disk: what it wrote waits for the other's meta-data when the two lose each other. Written
-/// later, it would replace what the other's front has been promised meanwhile.
+/// Both nodes are Primary, and one is diskless. Its write waits for the other's metadata when the connection
+/// is lost. Applied later, it would overwrite writes that the other node has completed since.
 #[test]
 fn a_lost_primarys_write_does_not_come_after_ours() {
     let mut pair = Pair::in_sync(1);

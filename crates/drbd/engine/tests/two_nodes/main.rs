@@ -1,4 +1,4 @@
-//! Two engines with each other.
+//! Tests that connect two engines to each other, without real disks or sockets.
 
 mod attach;
 mod congestion;

@@ -1,4 +1,4 @@
-//! Two engines that talk to each other over perfect wires and disks, in an order by seed.
+//! The test harness: two engines with in-memory sockets and disks. A seed decides the order of events.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -19,10 +19,10 @@ use crate::fresh_disk::fresh_disk;
 
 const DISK_BYTES: u64 = 9 << 20;
 
-/// More than any packet of a peer may set off at once on a disk of this size.
+/// More actions than any single packet may legitimately cause on a disk of this size.
 const ACTIONS_MAX: usize = 10_000;
 
-/// SplitMix64.
+/// A SplitMix64 random number generator.
 pub struct Rng(u64);
 
 impl Rng {
@@ -38,7 +38,7 @@ impl Rng {
     }
 }
 
-/// What waits to happen at one of the two.
+/// An event that is queued for one of the nodes.
 pub enum Due {
     Io(Tag),
     Inspection(Tag, Question),
@@ -61,19 +61,19 @@ pub struct Pair {
     now: Instant,
     pub agreed: Agreed,
     numbers: u64,
-    /// What either sent, in this order, with its number.
+    /// Every packet sent so far, in order, with the index of its sender.
     pub seen: Vec<(usize, Packet)>,
-    /// What the engines said.
+    /// The log messages of both engines.
     pub log: Vec<String>,
-    /// No operation at a disk fails.
+    /// If set, disk operations never fail at random.
     pub sound: bool,
-    /// Sizes that the fronts were told.
+    /// Each reported device size, with the node's index.
     pub resized: Vec<(usize, u64)>,
-    /// How orders were answered.
+    /// The replies to administrative commands.
     pub answers: BTreeMap<Ticket, Result<Vec<String>, Refusal>>,
-    /// What was written of meta-data, by node.
+    /// Each metadata job, with the node's index.
     pub written: Vec<(usize, Vec<MetaStep>)>,
-    /// The node whose disk answers nothing.
+    /// The node whose disk operations never complete.
     pub hung: Option<usize>,
 }
 
@@ -83,7 +83,7 @@ impl Pair {
         Self::of(seed, 1, &options)
     }
 
-    /// With so many volumes, minor and volume of the same number, and this net section.
+    /// Creates a connecting pair with `volumes` volumes, whose minors equal their volume numbers.
     pub fn of(seed: u64, volumes: u16, options: &NetOptions) -> Self {
         let node = |n: u64| {
             let mut stream = Rng(seed ^ (n << 32));
@@ -123,14 +123,14 @@ impl Pair {
         pair
     }
 
-    /// The same, and no disk fails.
+    /// Creates a connecting pair whose disks never fail at random.
     pub fn sound(seed: u64) -> Self {
         let mut pair = Self::new(seed);
         pair.sound = true;
         pair
     }
 
-    /// The same, after the first sync; node 0 is primary.
+    /// Creates a pair that has finished its initial sync, with node 0 as Primary and no random disk failures.
     pub fn in_sync(seed: u64) -> Self {
         let mut pair = Self::sound(seed);
         pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
@@ -148,7 +148,7 @@ impl Pair {
         (device.connection, device.disk, device.peer_disk)
     }
 
-    /// Lets everything happen until something holds.
+    /// Runs both nodes until `holds` is true. Panics if that never happens.
     pub fn until_holds(&mut self, holds: impl Fn(&Self) -> bool) {
         for _ in 0..100_000 {
             if holds(self) {
@@ -160,12 +160,12 @@ impl Pair {
         panic!("stuck in {:?} and {:?}: {:#?}", self.state(0), self.state(1), self.log);
     }
 
-    /// Lets everything happen until both are in a state.
+    /// Runs until both nodes have this connection state, disk state and peer disk state.
     pub fn until(&mut self, state: (C, D, D)) {
         self.until_holds(|pair| (0..2).all(|n| pair.state(n) == state));
     }
 
-    /// Lets everything happen until one of them says something.
+    /// Runs until a log message contains `text`.
     pub fn until_said(&mut self, text: &str) {
         self.until_holds(|pair| pair.log.iter().any(|line| line.contains(text)));
     }
@@ -174,13 +174,13 @@ impl Pair {
         self.attach_disk(n, fresh_disk(DISK_BYTES));
     }
 
-    /// A disk that was primary without the peer since the peer's current generation.
+    /// Attaches a disk that is one generation ahead of the peer's.
     pub fn attach_newer(&mut self, n: usize) {
         let peer = self.nodes[1 - n].engine.status().devices[0].uuids[0];
         self.attach_generation(n, [0x77aa_0000, peer & !1, 0, 0]);
     }
 
-    /// A disk whose data are of this generation, and current.
+    /// Attaches an UpToDate disk with the given UUIDs.
     pub fn attach_generation(&mut self, n: usize, uuids: [u64; 4]) {
         let mut disk = fresh_disk(DISK_BYTES);
         disk.superblock.uuids = uuids;
@@ -188,7 +188,7 @@ impl Pair {
         self.attach_disk(n, disk);
     }
 
-    /// The next thing a disk is asked fails.
+    /// Fails the next disk operation of node `n`, and generates I/O if none is pending.
     pub fn fail_disk(&mut self, n: usize) {
         let tag = loop {
             let io = self.nodes[n].due.iter().position(|due| matches!(due, Due::Io(_)));
@@ -203,7 +203,7 @@ impl Pair {
         self.happens(n, Event::IoDone { tag, outcome: Err(IoFault) });
     }
 
-    /// A disk with what is on it.
+    /// Attaches `disk` as volume 0, without waiting for the reply.
     pub fn attach_disk(&mut self, n: usize, disk: Box<FoundDisk>) {
         let options = DiskOptions { al_extents: 7, ..DiskOptions::default() };
         self.order(n, Order::Attach { volume: 0, disk, options });
@@ -219,7 +219,7 @@ impl Pair {
         self.happens(n, Event::Admin { ticket, order });
     }
 
-    /// Gives an order and waits for its answer: 0, or the number of a refusal.
+    /// Issues a command and runs until it is answered. Returns 0, or the error code of the refusal.
     pub fn ordered(&mut self, n: usize, order: Order) -> i32 {
         let ticket = Ticket(self.number());
         self.happens(n, Event::Admin { ticket, order });
@@ -268,19 +268,19 @@ impl Pair {
         }
     }
 
-    /// A node closes a socket, and the other sees it.
+    /// Node `n` closes `socket`, and the other node is notified.
     pub fn closes(&mut self, n: usize, socket: SocketId) {
         self.nodes[n].closed += 1;
         self.nodes[1 - n].due.retain(|due| !matches!(due, Due::Packet(s, ..) if *s == socket));
         self.happens(1 - n, Event::Closed { socket });
     }
 
-    /// Time passes.
+    /// Advances the clock by `ms` milliseconds.
     pub fn pass(&mut self, ms: u64) {
         self.now = self.now + std::time::Duration::from_millis(ms);
     }
 
-    /// One thing that was due happens; packets of one node keep their order.
+    /// Delivers one queued event to node `n`, or a timeout if there is none. Packets stay in order.
     pub fn step(&mut self, n: usize) {
         self.pass(1);
         let hung = self.hung == Some(n);

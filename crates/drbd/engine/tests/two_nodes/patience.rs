@@ -1,5 +1,5 @@
-//! How long each waits for the other: `ping-int`, `ping-timeout`, `timeout`, `ko-count`, and how much it takes:
-//! `max-buffers`. All of it changed while the two are connected.
+//! Tests of the timeouts (`ping-int`, `ping-timeout`, `timeout`, `ko-count`) and of `max-buffers`, each
+//! changed while connected.
 
 use drbd_engine::admin::{DiskOptions, Meeting, NetOptions, ReplicationProtocol};
 use drbd_engine::event::{Event, FrontId, FrontOp, Order, Payload, SocketId};
@@ -9,7 +9,7 @@ use units::SectorRange;
 
 use crate::pair::Pair;
 
-/// A pair in sync whose node 0 has these options from now on.
+/// Returns a pair in sync whose node 0 has switched to `options`.
 pub fn with_options(seed: u64, options: NetOptions) -> Pair {
     let mut pair = Pair::in_sync(seed);
     settle(&mut pair);
@@ -38,7 +38,7 @@ pub fn said(pair: &Pair, text: &str) -> bool {
     pair.log.iter().any(|line| line.contains(text))
 }
 
-/// Milliseconds until node 0 has left the connection, for so long at most. Both go on.
+/// Runs both nodes, and returns the milliseconds until node 0 drops the connection, or `None` after `ms_max`.
 fn ms_until_lost(pair: &mut Pair, ms_max: u64) -> Option<u64> {
     let begun = pair.now();
     while pair.now().since(begun).as_millis() < u128::from(ms_max) {
@@ -51,7 +51,7 @@ fn ms_until_lost(pair: &mut Pair, ms_max: u64) -> Option<u64> {
     None
 }
 
-/// The same, and nothing that either sends arrives.
+/// Like `ms_until_lost`, but no packet is delivered.
 fn ms_until_lost_in_silence(pair: &mut Pair, ms_max: u64) -> Option<u64> {
     let begun = pair.now();
     while pair.now().since(begun).as_millis() < u128::from(ms_max) {
@@ -72,7 +72,7 @@ fn a_silent_peer_is_pinged_and_then_left() {
         let socket = pair.nodes[0].meta.expect("connected");
         pair.happens(0, Event::Received { socket, volume: 0, packet: Packet::PingAck, payload: None });
         let expected = u64::from(ping_int_s) * 1000 + u64::from(ping_timeout_ds) * 100;
-        let lost = ms_until_lost_in_silence(&mut pair, 60_000).expect("it is left");
+        let lost = ms_until_lost_in_silence(&mut pair, 60_000).expect("the connection is dropped");
         assert!((expected..=expected + 20).contains(&lost), "{lost} ms, expected {expected}");
         assert!(said(&pair, "PingAck did not arrive in time."), "{:#?}", pair.log);
         assert!(said(&pair, "conn( Connected -> NetworkFailure )"), "{:#?}", pair.log);
@@ -87,7 +87,7 @@ fn a_peer_that_answers_pings_has_ko_count_timeouts_for_a_request() {
         let mut pair = with_options(2, options);
         pair.hung = Some(1);
         write(&mut pair, 1, 8);
-        let lost = ms_until_lost(&mut pair, 20_000).expect("it is left");
+        let lost = ms_until_lost(&mut pair, 20_000).expect("the connection is dropped");
         assert!((3000..3500).contains(&lost), "{protocol:?}: {lost} ms");
         let what = match protocol {
             ReplicationProtocol::A => "Remote failed to answer a P_BARRIER within ",
@@ -118,15 +118,15 @@ fn a_full_data_socket_has_ko_count_timeouts_and_each_is_said() {
     let socket = pair.nodes[0].data.expect("connected");
     pair.happens(0, Event::Sending { socket, waits: true });
     assert_eq!(ms_until_lost(&mut pair, 900), None);
-    // Some bytes are taken: the time begins anew.
+    // The socket accepts some data, which restarts the timeout.
     pair.happens(0, Event::Sending { socket, waits: true });
-    let lost = ms_until_lost(&mut pair, 20_000).expect("it is left");
+    let lost = ms_until_lost(&mut pair, 20_000).expect("the connection is dropped");
     assert!((3000..3300).contains(&lost), "{lost} ms");
     for left in ["ko = 2", "ko = 1"] {
         assert!(said(&pair, &format!("sock_sendmsg time expired, {left}")), "{:#?}", pair.log);
     }
     assert!(said(&pair, "conn( Connected -> Timeout )"), "{:#?}", pair.log);
-    // Everything is taken: nobody waits.
+    // A drained send queue has no timeout.
     let mut pair = with_options(5, NetOptions { timeout_ds: 10, ko_count: 3, ..NetOptions::default() });
     let socket = pair.nodes[0].data.expect("connected");
     pair.happens(0, Event::Sending { socket, waits: true });
@@ -141,7 +141,7 @@ fn a_full_meta_socket_has_one_timeout() {
     let socket = pair.nodes[0].meta.expect("connected");
     pair.happens(0, Event::Sending { socket, waits: true });
     assert!(!pair.nodes[0].engine.wants_data(), "a peer that reads no acknowledgements is not read either");
-    let lost = ms_until_lost(&mut pair, 20_000).expect("it is left");
+    let lost = ms_until_lost(&mut pair, 20_000).expect("the connection is dropped");
     assert!((1000..1300).contains(&lost), "{lost} ms");
 }
 
@@ -158,7 +158,7 @@ fn who_pings_and_reads_no_answers_is_left() {
     assert!(answers <= 1_000, "{answers} answers");
 }
 
-/// Also answers without data take room in the queue of a socket that nobody reads.
+/// Replies without data also take memory in the send queue of a socket that the peer does not read.
 #[test]
 fn who_asks_and_reads_no_answers_is_heard_no_further() {
     let ask = BlockRequest { sector: 0, block_id: u64::MAX, blksize: 4096 };
@@ -175,7 +175,7 @@ fn who_asks_and_reads_no_answers_is_heard_no_further() {
     for packet in [Packet::Sizes(sizes), Packet::RsThinReq(ask), Packet::State(behind)] {
         let mut pair = with_options(7, NetOptions { max_buffers: 32, ..NetOptions::default() });
         if matches!(packet, Packet::State(_)) {
-            // A source answers a peer that does not know of the resync yet.
+            // A source replies to the state of a peer that does not know of the resync yet.
             pair.order(0, Order::InvalidateRemote { volume: 0 });
             pair.until_holds(|pair| pair.state(0).0 == C::SyncSource);
         }
@@ -193,7 +193,7 @@ fn who_asks_and_reads_no_answers_is_heard_no_further() {
     }
 }
 
-/// A connection that does not say what it is goes after four ping timeouts; a few at a time are held.
+/// An unidentified socket is closed after four ping timeouts, and only a few are kept at a time.
 #[test]
 fn connections_that_say_nothing_are_closed() {
     let mut pair = Pair::sound(8);
@@ -211,7 +211,7 @@ fn connections_that_say_nothing_are_closed() {
     assert_eq!(pair.nodes[0].closed, 6);
 }
 
-/// `max-buffers` bounds what a peer's writes hold here, whatever it sends.
+/// `max-buffers` limits the memory that the peer's writes occupy, whatever the peer sends.
 #[test]
 fn no_more_is_read_than_max_buffers_hold() {
     for (max_buffers, at_least) in [(32, 16), (2048, 1024)] {
@@ -220,7 +220,7 @@ fn no_more_is_read_than_max_buffers_hold() {
         pair.hung = Some(1);
         let mut taken = 0;
         while pair.nodes[1].engine.wants_data() && taken < 3_000 {
-            // 8 KiB each: two buffers
+            // Each 8 KiB write takes two buffers.
             write(&mut pair, taken, 16);
             pair.step(0);
             pair.step(0);
@@ -237,7 +237,7 @@ fn no_more_is_read_than_max_buffers_hold() {
     }
 }
 
-/// A peer that pulls ahead names what it writes, and syncs it without a bitmap.
+/// A peer in state Ahead reports the ranges that it writes, and later resyncs them without a bitmap exchange.
 #[test]
 fn who_is_told_what_it_misses_falls_behind_and_catches_up() {
     let mut pair = with_options(10, NetOptions::default());
@@ -252,7 +252,7 @@ fn who_is_told_what_it_misses_falls_behind_and_catches_up() {
         tell(&mut pair, Packet::OutOfSync { sector, blksize: 8192 });
     }
     tell(&mut pair, Packet::SyncUuid(0x1234_5678_9abc_def0));
-    // The handler that goes before a target's resync has its say.
+    // Let the `before-resync-target` handler finish.
     for _ in 0..20 {
         pair.step(1);
     }
@@ -267,7 +267,7 @@ fn a_disk_that_hangs_is_let_go_and_the_front_goes_on_with_the_peers() {
         settle(&mut pair);
         let options = DiskOptions { disk_timeout_ds, al_extents: 7, ..DiskOptions::default() };
         assert_eq!(pair.ordered(0, Order::DiskOptions { volume: 0, options }), 0);
-        // Its extent is hot from now on, so that the next write goes to the disk at once.
+        // This activates the extent, so that the next write goes straight to the disk.
         write(&mut pair, 1, 8);
         settle(&mut pair);
         pair.hung = Some(0);
@@ -287,7 +287,7 @@ fn a_disk_that_hangs_is_let_go_and_the_front_goes_on_with_the_peers() {
         }
         pair.until_holds(|pair| pending(pair) == 0);
         assert_eq!(pair.state(0), (C::Connected, D::Diskless, D::UpToDate));
-        // What the disk does after that is nobody's.
+        // Late completions from the detached disk are ignored.
         pair.hung = None;
         settle(&mut pair);
         assert_eq!(pair.nodes[0].engine.leftovers(), None);
@@ -333,7 +333,7 @@ fn an_acknowledgement_is_for_what_was_sent() {
             BlockAck { sector: sent.sector, block_id: sent.block_id, blksize: sectors * 512, seq_num: 1 };
         let socket = pair.nodes[0].meta.expect("connected");
         pair.happens(0, Event::Received { socket, volume: 0, packet: Packet::WriteAck(ack), payload: None });
-        let text = "an acknowledgement names another range than its write";
+        let text = "an acknowledgement does not match the range of its write";
         assert_eq!(!said(&pair, text), is_right, "{sectors}: {:#?}", pair.log);
     }
 }

@@ -1,4 +1,4 @@
-//! Which of two current disks the front reads from.
+//! Tests of the `read-balancing` policies.
 
 use drbd_engine::admin::DiskOptions;
 use drbd_engine::event::{Event, FrontId, FrontOp, Order};
@@ -9,7 +9,7 @@ use units::SectorRange;
 use crate::pair::Pair;
 use crate::patience::settle;
 
-/// Whether the peer read, for reads of 4 KiB at multiples of 32 KiB.
+/// Issues six 4 KiB reads at multiples of 32 KiB, and returns for each whether the peer served it.
 fn read_by_peer(read_balancing: u32) -> Vec<bool> {
     let mut pair = Pair::in_sync(5);
     let options = DiskOptions { read_balancing, al_extents: 7, ..DiskOptions::default() };

@@ -1,4 +1,4 @@
-//! Two volumes, each with a role of its own.
+//! Tests of a resource with two volumes, each with its own role.
 
 use drbd_engine::admin::{DiskOptions, NetOptions};
 use drbd_engine::event::{Action, Event, FrontFault, FrontId, FrontOp, Order};
@@ -13,14 +13,14 @@ const TWO_PRIMARIES: i32 = -1;
 const NOT_UP_TO_DATE: i32 = -2;
 const OTHER_VOLUME: i32 = -20;
 
-/// `fencing resource-and-stonith`.
+/// The policy `fencing resource-and-stonith`.
 const STONITH: u32 = 2;
 
 fn device(pair: &Pair, n: usize, volume: usize) -> DeviceStatus {
     pair.nodes[n].engine.status().devices[volume].clone()
 }
 
-/// Our role and the peer's, of both volumes.
+/// Returns the local and the peer's role for both volumes of node `n`.
 fn roles(pair: &Pair, n: usize) -> [(Role, Role); 2] {
     [0, 1].map(|volume| device(pair, n, volume)).map(|device| (device.role, device.peer_role))
 }
@@ -32,7 +32,7 @@ fn all_are(pair: &Pair, connection: C, disk: D) -> bool {
     })
 }
 
-/// Both volumes are mirrored, and nobody is primary.
+/// Returns a pair with two volumes in sync, all Secondary.
 fn mirrored(allow_two_primaries: bool) -> Pair {
     let mut pair = Pair::of(1, 2, &NetOptions { allow_two_primaries, ..NetOptions::default() });
     pair.sound = true;
@@ -49,7 +49,7 @@ fn promote(pair: &mut Pair, n: usize, volume: u16) -> i32 {
     pair.ordered(n, Order::Primary { volume, force: false })
 }
 
-/// How a write is answered at once, if it is.
+/// Submits a write, and returns its error if it fails at once.
 fn write(pair: &mut Pair, n: usize, volume: u16) -> Option<FrontFault> {
     let op = FrontOp::WriteZeroes { range: SectorRange::new(0, 8), may_unmap: false };
     let request = FrontId(pair.number());
@@ -89,7 +89,8 @@ fn each_node_is_primary_of_a_volume() {
     assert_eq!(write(&mut pair, 0, 0), None);
 }
 
-/// As upstream: who may not be primary beside a primary may not be that of another volume either.
+/// As upstream: without `allow-two-primaries`, a node cannot promote any volume while the peer has a Primary
+/// one.
 #[test]
 fn without_leave_for_two_all_primaries_are_on_one_node() {
     let mut pair = mirrored(false);
@@ -110,7 +111,7 @@ fn a_promotion_that_fails_leaves_the_other_volume_its_own() {
     assert_eq!(device(&pair, 0, 1).disk, D::Inconsistent, "only the first was declared current");
 }
 
-/// Who goes on alone begins a generation: of the volumes that somebody writes to.
+/// A lost connection starts a new generation only on the volumes that have a Primary.
 #[test]
 fn a_lost_peer_concerns_the_volumes_that_are_written_to() {
     let mut pair = mirrored(false);
@@ -119,12 +120,13 @@ fn a_lost_peer_concerns_the_volumes_that_are_written_to() {
     let socket = pair.nodes[0].data.expect("they are connected");
     pair.happens(0, Event::Closed { socket });
     let after = [0, 1].map(|volume| device(&pair, 0, volume).uuids);
-    assert_eq!((after[0][0] & !1, after[0][1]), (before[0], 0), "nobody is primary of it");
+    assert_eq!((after[0][0] & !1, after[0][1]), (before[0], 0), "volume 0 has no Primary");
     assert_ne!(after[1][0] & !1, before[1]);
     assert_eq!(after[1][1] & !1, before[1]);
 }
 
-/// The volumes meet their peers one after the other: a promotion in between must not take its volume for alone.
+/// The volumes exchange their states one after another. A promotion in between must not treat its volume as
+/// disconnected.
 #[test]
 fn a_promotion_waits_until_its_volume_has_met_the_peers() {
     let mut pair = mirrored(false);
@@ -154,8 +156,8 @@ fn who_finds_a_primary_tries_once_more_after_a_ping_timeout() {
     pair.until_holds(|pair| device(pair, 1, 0).role == Role::Primary);
 }
 
-/// A Primary dies in pieces: its connections, its disk, and then it is there once more without that. The other one waits to go on
-/// alone, and does: with one generation, or what is left of the lost one is taken for the other side of a split brain.
+/// A Primary fails in stages: first its connection, then its disk, and then it reconnects diskless. The
+/// survivor must generate exactly one new UUID, or the failed disk would later look like a split brain.
 #[test]
 fn a_primary_that_comes_back_without_its_disk_is_gone_on_without_once() {
     for seed in 0..20 {

@@ -1,4 +1,4 @@
-//! Sizes that change: who says what, what is written, what is synced.
+//! Tests of online resize: the packets, the metadata writes and the resync.
 
 use drbd_engine::admin::SizeWish;
 use drbd_engine::event::{Event, MetaBlock, MetaStep, Order};
@@ -10,7 +10,7 @@ use crate::pair::Pair;
 
 const WHOLE: (C, D, D) = (C::Connected, D::UpToDate, D::UpToDate);
 
-/// What every disk has at first, and what it has grown to.
+/// The initial size of each disk. `LARGE` is the size after growing.
 const SMALL: u64 = 9 << 20;
 const LARGE: u64 = 17 << 20;
 
@@ -39,7 +39,7 @@ impl Pair {
         [0, 1].map(|n| self.nodes[n].engine.status().devices[0].size_sectors)
     }
 
-    /// Sectors that were asked for in a resync.
+    /// Returns the number of sectors that resync requests have covered.
     fn synced(&self) -> u64 {
         let asked = self.seen.iter().filter_map(|(_, packet)| match packet {
             Packet::RsDataRequest(ask) => Some(u64::from(ask.blksize) / 512),
@@ -80,7 +80,7 @@ fn both_grow_and_only_what_is_new_is_synced() {
     }
 }
 
-/// At no instant do the meta-data claim more than is so.
+/// The metadata must be safe after a crash at any step of the move.
 #[test]
 fn while_they_move_the_meta_data_say_that_nothing_is_certain() {
     let mut pair = Pair::in_sync(1);
@@ -97,7 +97,7 @@ fn while_they_move_the_meta_data_say_that_nothing_is_certain() {
         MetaStep::Write(blocks) => match &blocks[0] {
             MetaBlock::SuperBlock(block) if block.flags.has(MetaFlags::FULL_SYNC) => "uncertain",
             MetaBlock::SuperBlock(block) => {
-                // The device grows when the peer has said that its disk has, too.
+                // The device grows only when the peer has reported a larger disk too.
                 assert_eq!(block.la_size_sectors, usable(SMALL));
                 assert_eq!(block.md_size_sectors, layout.md_size_sectors);
                 "certain"
@@ -121,7 +121,7 @@ fn the_smaller_disk_decides() {
         pair.step(1);
     }
     assert_eq!(pair.sizes(), [usable(SMALL); 2]);
-    // The meta-data are where they belong all the same, and once the other has grown, both do.
+    // The metadata has moved anyway. Once the other disk has grown, the device grows on both nodes.
     pair.disk_is(1, LARGE);
     assert_eq!(pair.ordered(1, resize(PLAIN)), 0);
     pair.until_holds(|pair| pair.sizes() == [usable(LARGE); 2]);
@@ -156,7 +156,7 @@ fn upstreams_refusals() {
     };
     assert_eq!(pair.ordered(0, resize(al(1, 7))), 168);
     assert_eq!(pair.ordered(0, resize(al(1 << 11, (1 << 11) + 1))), 167);
-    // No room is left for the data: a larger log would shrink the device.
+    // A larger activity log would take space from the data and shrink the device.
     assert_eq!(pair.ordered(0, resize(al(4, 64))), 170);
     assert_eq!(pair.ordered(0, resize(SizeWish { size_sectors: 16_000, ..al(4, 64) })), 0);
     pair.until_holds(|pair| pair.sizes() == [16_000, 16_000]);

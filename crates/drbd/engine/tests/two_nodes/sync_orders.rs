@@ -1,4 +1,4 @@
-//! What an administrator orders about resyncs, and what the two say to each other then.
+//! Tests of the commands that control resyncs, and of the packets that they cause.
 
 use drbd_engine::event::{Action, Event, Order, Ticket};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
@@ -24,7 +24,7 @@ fn invalidate_brings_everything_again_from_the_other_side() {
             pair.until_said("Began resync as SyncTarget");
             pair.until(WHOLE);
             let bitmaps = pair.seen.iter().filter(|(_, p)| matches!(p, Packet::Bitmap(_)));
-            assert_eq!(bitmaps.count(), 0, "every bit is set on both sides: none is told");
+            assert_eq!(bitmaps.count(), 0, "both nodes set all bits, so no bitmap is sent");
             let replies = pair.seen.iter().filter(|(_, p)| matches!(p, Packet::RsDataReply(_)));
             assert!(replies.clone().count() > 1, "{:#?}", pair.log);
             assert!(replies.clone().all(|(n, _)| *n == source), "order to {who}, remote {remote}");
@@ -90,7 +90,7 @@ fn a_cleared_bitmap_spares_the_first_resync() {
     }
 }
 
-/// Numbers as drbdsetup prints them.
+/// The error codes are those that drbdsetup prints.
 #[test]
 fn refusals_have_the_kernels_numbers() {
     let refusal = |pair: &mut Pair, n: usize, order: Order| {

@@ -1,4 +1,4 @@
-//! Lower versions of the protocol: what is sent, and in how many pieces.
+//! Tests of the packet types and sizes used with older protocol versions.
 
 use drbd_engine::event::{Event, FrontId, FrontOp, Order, Payload};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
@@ -7,7 +7,7 @@ use units::SectorRange;
 
 use crate::pair::Pair;
 
-/// A pair in sync; node 1 offers no more than this version.
+/// Returns a pair in sync whose node 1 offers at most protocol `version`.
 fn in_sync(seed: u64, version: u32) -> Pair {
     let mut pair = Pair::sound(seed);
     pair.nodes[1].engine.limit_protocol(version);
@@ -32,7 +32,7 @@ fn let_go(pair: &mut Pair) {
     }
 }
 
-/// A write of 300 KiB in packets of 32 KiB, of 128 KiB, and in one.
+/// A 300 KiB write is sent in packets of 32 KiB, of 128 KiB, or in a single packet.
 #[test]
 fn a_write_goes_in_packets_that_the_version_can_carry() {
     for (version, packets) in [(86, 10), (94, 10), (95, 3), (99, 3), (100, 1), (101, 1)] {
@@ -59,7 +59,7 @@ fn a_write_goes_in_packets_that_the_version_can_carry() {
     }
 }
 
-/// Without the feature a discard is told as zeroes; with it, as what it is.
+/// A discard is sent as explicit zeroes unless the peer supports `P_TRIM`.
 #[test]
 fn a_discard_reaches_a_peer_that_knows_none() {
     for (version, data, trims) in [(86, 4, 0), (100, 1, 0), (101, 0, 1)] {
@@ -72,7 +72,7 @@ fn a_discard_reaches_a_peer_that_knows_none() {
     }
 }
 
-/// A Primary without disk asks for a long range in pieces.
+/// A diskless Primary splits a long read into several requests.
 #[test]
 fn a_read_through_the_peer_is_put_together() {
     for (version, questions) in [(86, 4), (95, 1), (101, 1)] {
@@ -88,7 +88,7 @@ fn a_read_through_the_peer_is_put_together() {
     }
 }
 
-/// Before there were requests about the connection, a node that leaves asks about its device.
+/// Before version 100, a disconnect is requested with a per-device state change packet.
 #[test]
 fn who_leaves_asks_in_words_of_the_version() {
     for (version, by_device) in [(86, true), (99, true), (100, false)] {
@@ -104,7 +104,7 @@ fn who_leaves_asks_in_words_of_the_version() {
     }
 }
 
-/// One volume is all that the older versions can name.
+/// Versions before 100 can address only volume 0.
 #[test]
 fn volumes_need_a_version_that_names_them() {
     for (version, connects) in [(99, false), (100, true)] {

@@ -1,25 +1,25 @@
-//! What the ring says after a crash.
+//! Recovers the active extents from the on-disk ring after a crash.
 
 use std::collections::BTreeMap;
 
 use super::{BLOCK_BYTES, EXTENT_FREE, Kind, Transaction, ring_block};
 use crate::Malformed;
 
-/// The state of the slots at the newest transaction.
+/// The state of the activity log's slots after its newest transaction.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Replay {
-    /// Number for the next transaction, if the ring is continued and not initialised anew.
+    /// The number for the next transaction, if the ring is continued instead of reinitialized.
     pub next_number: u32,
-    /// The slots in use and their extents.
+    /// Maps each slot in use to its extent.
     pub slots: BTreeMap<u16, u32>,
 }
 
-/// Reads a whole activity log, as it lies on disk, and says which extents were hot.
+/// Decodes a complete on-disk activity log, and returns the extents that were active.
 ///
-/// The newest run of successive transactions counts. It is enough if it goes back to the ring's first use, or far
-/// enough for its context to tell every slot: then older blocks do not matter, damaged or not. One damaged block is
-/// what a crash during a write leaves: the next transaction, in place of the oldest. Anything worse is refused with
-/// the place of the damaged block, and whoever must go on has to take all blocks for out of sync.
+/// Only the newest run of consecutive transactions counts. The run must reach back to the ring's first use,
+/// or far enough for its contexts to cover every slot; older blocks may then be damaged. That tolerates a
+/// crash during a log write, which tears the block of the oldest transaction. Worse damage is an error, and a
+/// caller that continues must treat the whole device as out of sync.
 pub fn replay(log: &[u8], al_stripes: u32, al_stripe_size_4k: u32) -> Result<Replay, Malformed> {
     let blocks = u64::from(al_stripes) * u64::from(al_stripe_size_4k);
     if blocks == 0 || log.len() as u64 != blocks.saturating_mul(BLOCK_BYTES as u64) {
@@ -65,12 +65,12 @@ fn update(block: &Result<Transaction, Malformed>) -> Option<&Transaction> {
     block.as_ref().ok().filter(|transaction| transaction.kind == Kind::UPDATE)
 }
 
-/// Numbers count around at 2^32.
+/// Whether `a` has a later number than `b`, allowing for wrap-around at 2^32.
 fn is_newer(a: &Transaction, b: &Transaction) -> bool {
     (a.number.wrapping_sub(b.number) as i32) > 0
 }
 
-/// The newest transaction and those before it without a gap, newest first.
+/// Returns the newest transaction and its consecutive predecessors, newest first.
 fn newest_run<'a>(
     ring: &'a [Result<Transaction, Malformed>],
     newest_place: usize,
@@ -83,7 +83,7 @@ fn newest_run<'a>(
     std::iter::once(newest).chain(older).collect()
 }
 
-/// Whether the contexts of the run cover all slots. A run that changes the number of slots does not.
+/// Whether the run's contexts cover all slots. Transactions with a different slot count are ignored.
 fn tells_every_slot(run: &[&Transaction], context_size: u16) -> bool {
     let mut told = vec![false; usize::from(context_size)];
     for transaction in run.iter().filter(|transaction| transaction.context_size == context_size) {
@@ -94,7 +94,7 @@ fn tells_every_slot(run: &[&Transaction], context_size: u16) -> bool {
     told.iter().all(|&told| told)
 }
 
-/// A ring without any update: never used, or torn at the very first one.
+/// Handles a ring without updates, which is valid if it is unused or only its first transaction is torn.
 fn unused(ring: &[Result<Transaction, Malformed>]) -> Result<Replay, Malformed> {
     let damage = ring.iter().enumerate().find_map(|(place, block)| Some((place, block.as_ref().err()?)));
     match damage {

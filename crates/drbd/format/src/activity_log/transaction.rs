@@ -1,4 +1,4 @@
-//! One block of the ring.
+//! Encodes and decodes one activity log transaction.
 
 use zerocopy::big_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -6,10 +6,10 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::{BLOCK_BYTES, CONTEXT_MAX, EXTENT_FREE, UPDATES_MAX};
 use crate::Malformed;
 
-/// `DRBD_AL_MAGIC`.
+/// The magic number of a transaction (`DRBD_AL_MAGIC`).
 const MAGIC: u32 = 0x69cb_65a2;
 
-/// Slot number in the updates that are not used.
+/// The slot number that fills unused update entries.
 const NO_SLOT: u16 = u16::MAX;
 
 #[derive(Clone, Copy, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
@@ -29,38 +29,39 @@ struct OnDisk {
 }
 const _: () = assert!(size_of::<OnDisk>() == BLOCK_BYTES);
 
-/// `enum al_transaction_types`.
+/// The type of an activity log transaction (`enum al_transaction_types`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Kind(pub u16);
 
 impl Kind {
-    /// `AL_TR_UPDATE`: extents became hot or cold.
+    /// A regular transaction that activates or drops extents (`AL_TR_UPDATE`).
     pub const UPDATE: Self = Self(0);
-    /// `AL_TR_INITIALIZED`: what `drbdmeta create-md` and `apply-al` fill the ring with; says nothing.
+    /// The empty transaction with which `drbdmeta create-md` and `apply-al` fill the ring
+    /// (`AL_TR_INITIALIZED`).
     pub const INITIALIZED: Self = Self(0xffff);
 }
 
-/// A transaction: the slots that change, and a part of those that stay, so that the newest few transactions
-/// together tell every slot.
+/// An activity log transaction. It lists the slots that change, and as context a window of all slots, so that
+/// the newest few transactions together describe the whole log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Transaction {
-    /// `tr_number`: counts on by one, around at 2^32.
+    /// The sequence number, which wraps around at 2^32 (`tr_number`).
     pub number: u32,
-    /// `transaction_type`.
     pub kind: Kind,
-    /// Slot and its new extent, [`EXTENT_FREE`] for none; at most [`UPDATES_MAX`].
+    /// Pairs of a slot and its new extent, or [`EXTENT_FREE`]. At most [`UPDATES_MAX`] entries.
     pub updates: Vec<(u16, u32)>,
-    /// Number of slots (`al-extents` of drbd.conf(5)).
+    /// The total number of slots (`al-extents` in drbd.conf(5)).
     pub context_size: u16,
-    /// First slot of `context`. The next transaction's starts [`CONTEXT_MAX`] later, or at 0 past the last slot.
+    /// The first slot of `context`. The next transaction starts [`CONTEXT_MAX`] slots later, or wraps around
+    /// to 0.
     pub context_start: u16,
-    /// Extents of the slots from there on, before the updates; as many as there are slots, at most
-    /// [`CONTEXT_MAX`].
+    /// The extents of the slots from `context_start` on, at most [`CONTEXT_MAX`]. The updates are applied on
+    /// top.
     pub context: Vec<u32>,
 }
 
 impl Transaction {
-    /// A block of a ring that was never used.
+    /// Returns the empty transaction that fills an unused ring.
     pub fn initialized() -> Self {
         Self {
             number: 0,
@@ -72,10 +73,10 @@ impl Transaction {
         }
     }
 
-    /// The block as it lies on disk.
+    /// Encodes the on-disk block, including its checksum.
     ///
     /// # Panics
-    /// If there are more updates or more context than a block holds.
+    /// If the updates or the context do not fit into a block.
     pub fn encode(&self) -> [u8; BLOCK_BYTES] {
         assert!(self.updates.len() <= UPDATES_MAX, "{} updates in one transaction", self.updates.len());
         assert!(
@@ -109,7 +110,7 @@ impl Transaction {
         zerocopy::transmute!(block)
     }
 
-    /// Reads a block. Whatever a torn write or a stray one leaves is refused.
+    /// Decodes a block. The magic number and the checksum detect torn and stray writes.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let Ok(mut block) = OnDisk::read_from_bytes(bytes) else {
             return Err(wrong("length", bytes.len(), BLOCK_BYTES));
@@ -145,7 +146,7 @@ impl Transaction {
     }
 }
 
-/// CRC-32C as the kernel's `crc32c(0, …)` computes it: without the usual inversions at both ends.
+/// Computes CRC-32C like the kernel's `crc32c(0, …)`, without the usual initial and final inversion.
 fn checksum(block: &[u8]) -> u32 {
     !crc32c::crc32c_append(!0, block)
 }

@@ -20,10 +20,10 @@
 use super::Bitmap;
 use crate::Malformed;
 
-/// `RLE_VLI_Bits`: the only code there is.
+/// The only defined encoding (`RLE_VLI_Bits`).
 const RLE_VLI_BITS: u8 = 2;
 
-/// Bit 7 of the encoding byte: the first run is one of set bits.
+/// Bit 7 of the encoding byte: the first run consists of set bits.
 const FIRST_RUN_IS_SET: u8 = 0x80;
 
 struct Level {
@@ -49,18 +49,20 @@ const LEVELS: [Level; 10] = [
     level(64, 8, 0xff),
 ];
 
-/// `struct p_compressed_bm`, and how far it reaches.
+/// The content of one `P_COMPRESSED_BITMAP` packet (`struct p_compressed_bm`), and the position where it
+/// ends.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct RunLengthCode {
-    /// Code in bits 0 to 3, number of pad bits in 4 to 6, polarity of the first run in 7.
+    /// The encoding type in bits 0 to 3, the number of padding bits in bits 4 to 6, and the value of the
+    /// first run in bit 7.
     pub encoding: u8,
-    /// The bit stream.
+    /// The encoded run lengths.
     pub code: Vec<u8>,
-    /// The bit after the last one that the code describes.
+    /// The first bitmap bit that the code does not cover.
     pub next_bit: u64,
 }
 
-/// The code of a run and its length in bits; `None` for runs longer than any bitmap.
+/// Returns the code for a run and its length in bits, or `None` if the run is too long to encode.
 fn encode_run(run: u64) -> Option<(u64, u32)> {
     let mut first = 1;
     for level in &LEVELS {
@@ -73,7 +75,7 @@ fn encode_run(run: u64) -> Option<(u64, u32)> {
     None
 }
 
-/// The run at the beginning of a stream and the length of its code in bits.
+/// Decodes the run at the start of `stream`. Returns it with the length of its code in bits.
 fn decode_run(stream: u64) -> (u64, u32) {
     let mut first = 1;
     for level in &LEVELS[..LEVELS.len() - 1] {
@@ -83,7 +85,7 @@ fn decode_run(stream: u64) -> (u64, u32) {
         }
         first += 1 << (level.bits - level.prefix_bits);
     }
-    // The prefixes are complete: what is none of the others is the last one.
+    // The prefix code is complete, so anything else belongs to the last level.
     let last = &LEVELS[LEVELS.len() - 1];
     ((stream >> last.prefix_bits) + first, last.bits)
 }
@@ -95,7 +97,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// Appends the low `bits` of `value`, or nothing if they do not fit.
+    /// Appends the low `bits` bits of `value`. Returns false, and appends nothing, if they do not fit.
     fn put(&mut self, value: u64, bits: u32) -> bool {
         let end = self.bits + bits as usize;
         if end.div_ceil(8) > self.max_bytes {
@@ -111,7 +113,7 @@ impl Writer {
     }
 }
 
-/// The next 64 bits from `at` on, zero beyond `end`.
+/// Returns the 64 bits that start at bit `at`, with zeroes beyond `end`.
 fn peek(code: &[u8], at: usize, end: usize) -> u64 {
     let mut window = [0; 16];
     let from = &code[(at / 8).min(code.len())..];
@@ -126,8 +128,8 @@ fn peek(code: &[u8], at: usize, end: usize) -> u64 {
 }
 
 impl Bitmap {
-    /// Encodes as many runs from `from_bit` on as `max_code_bytes` take. `None` if the code would be longer than
-    /// the bits themselves, or if there are none left: then plain words must go.
+    /// Encodes as many runs from `from_bit` on as fit into `max_code_bytes`. Returns `None` if no bits are
+    /// left or the code would be longer than the plain bits; the caller then sends plain words.
     pub fn encode_runs(&self, from_bit: u64, max_code_bytes: usize) -> Option<RunLengthCode> {
         if from_bit >= self.bits() {
             return None;
@@ -156,8 +158,8 @@ impl Bitmap {
         })
     }
 
-    /// Marks what a code from the peer marks from `from_bit` on, and says which bit comes next. Nothing is marked
-    /// beyond the end, and at most the runs before an error are.
+    /// Merges the peer's run-length code into the bitmap from `from_bit` on, and returns the next bit. On an
+    /// error, only the runs before it have been applied.
     pub fn or_runs(&mut self, from_bit: u64, encoding: u8, code: &[u8]) -> Result<u64, Malformed> {
         let place = "P_COMPRESSED_BITMAP";
         if encoding & 0x0f != RLE_VLI_BITS {

@@ -1,17 +1,19 @@
-//! The exchange of bitmaps before a resync, packet by packet.
+//! Splits a bitmap into packets for the exchange before a resync, and reassembles it.
 //!
-//! Upstream: `struct bm_xfer_ctx`, `send_bitmap_rle_or_plain`, `receive_bitmap`. Position is implied: both ends count.
-//! A transfer ends with the code that reaches the last bit, or with an empty plain packet. A plain packet after a
-//! code starts with the word that the code ended in, from that word's first bit.
+//! Packets carry no position: both nodes count. A transfer ends with the compressed packet that reaches the
+//! last bit, or with an empty plain packet. A plain packet after a compressed one restarts at the first bit
+//! of the word in which that one ended.
+//!
+//! Upstream: `struct bm_xfer_ctx`, `send_bitmap_rle_or_plain`, `receive_bitmap`.
 
 use super::Bitmap;
 use crate::Malformed;
 use crate::wire::{Agreed, Packet};
 
-/// Protocol that brought run-length encoded bitmaps.
+/// The first protocol version with run-length encoded bitmaps.
 const RUNS_SINCE_PROTOCOL: u32 = 90;
 
-/// Cuts a bitmap into packets.
+/// Splits a bitmap into `P_BITMAP` and `P_COMPRESSED_BITMAP` packets.
 #[derive(Clone, Debug, Default)]
 pub struct BitmapSender {
     next_bit: u64,
@@ -19,13 +21,13 @@ pub struct BitmapSender {
 }
 
 impl BitmapSender {
-    /// From the first bit on.
+    /// Creates a sender that starts at bit 0.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The next packet; `None` after the last one. `use_rle` as in drbd.conf(5); what does not get shorter by it is
-    /// sent plain anyway.
+    /// Returns the next packet, or `None` after the last one. `use_rle` allows compression, which is used
+    /// only where it saves space.
     pub fn next_packet(&mut self, bitmap: &Bitmap, agreed: &Agreed, use_rle: bool) -> Option<Packet> {
         if self.done {
             return None;
@@ -46,19 +48,19 @@ impl BitmapSender {
     }
 }
 
-/// Puts a peer's bitmap together, marking in ours what the peer has marked.
+/// Merges the packets of the peer's bitmap into the local bitmap.
 #[derive(Clone, Debug, Default)]
 pub struct BitmapReceiver {
     next_bit: u64,
 }
 
 impl BitmapReceiver {
-    /// From the first bit on.
+    /// Creates a receiver that starts at bit 0.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes the next packet; true: it was the last one.
+    /// Merges the next packet into `bitmap`. Returns true if it completed the transfer.
     pub fn receive(
         &mut self,
         bitmap: &mut Bitmap,
@@ -90,7 +92,7 @@ impl BitmapReceiver {
     }
 }
 
-/// The word that a plain packet starts with when `next_bit` is due.
+/// Returns the word at which a plain packet starts if the transfer has reached `next_bit`.
 fn plain_word(next_bit: u64, bitmap: &Bitmap) -> u64 {
     if next_bit >= bitmap.bits() { bitmap.words() } else { next_bit / 64 }
 }

@@ -1,7 +1,7 @@
-//! Superblocks of versions 07 and 09, as far as version 08 goes on with them.
+//! Converts superblocks of the metadata formats v07 and v09 to v08.
 //!
-//! Upstream: `struct md_on_disk_07`, `struct meta_data_on_disk_9`; `md_convert_07_to_08` and `md_convert_09_to_08` of
-//! drbdmeta.
+//! Upstream: `struct md_on_disk_07`, `struct meta_data_on_disk_9`, and drbdmeta's `md_convert_07_to_08` and
+//! `md_convert_09_to_08`.
 
 use zerocopy::big_endian::{I32, U32, U64};
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
@@ -29,7 +29,7 @@ struct OnDisk07 {
 }
 const _: () = assert!(size_of::<OnDisk07>() == SUPER_BLOCK_BYTES);
 
-/// `DRBD_PEERS_MAX`.
+/// The number of peer slots in a v09 superblock (`DRBD_PEERS_MAX`).
 const PEERS: usize = 32;
 
 #[derive(FromBytes, Immutable, KnownLayout, Unaligned)]
@@ -68,31 +68,31 @@ struct OnDisk09 {
 }
 const _: () = assert!(size_of::<OnDisk09>() == SUPER_BLOCK_BYTES);
 
-/// `MDF_PEER_CONNECTED`, `MDF_PEER_OUTDATED`, `MDF_PEER_FULL_SYNC` of version 09, and what they are in version 08.
+/// Maps v09's `MDF_PEER_CONNECTED`, `MDF_PEER_OUTDATED` and `MDF_PEER_FULL_SYNC` to their v08 flags.
 const PEER_FLAGS_09: [(u32, MetaFlags); 3] =
     [(1, MetaFlags::CONNECTED_IND), (2, MetaFlags::PEER_OUT_DATED), (8, MetaFlags::FULL_SYNC)];
 
-/// The flags that version 08 knows.
+/// The mask of the flags that v08 defines.
 const FLAGS_08: u32 = 0x1ff;
 
-/// A superblock of another version.
+/// A v07 or v09 superblock, converted to v08.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Former {
-    /// As drbdmeta calls it.
+    /// The original format, as drbdmeta names it: `v07` or `v09`.
     pub version: &'static str,
-    /// What version 08 goes on with. Its positions are those of the other version.
+    /// The converted content. Its offsets still describe the original format's layout.
     pub block: SuperBlock,
 }
 
 impl Former {
-    /// Reads a superblock of version 07 or 09; none if it is neither.
+    /// Decodes a v07 or v09 superblock. Returns `None` for any other content.
     pub fn decode(bytes: &[u8; SUPER_BLOCK_BYTES]) -> Option<Self> {
         Self::decode_07(bytes).or_else(|| Self::decode_09(bytes))
     }
 
     fn decode_07(bytes: &[u8; SUPER_BLOCK_BYTES]) -> Option<Self> {
         let disk = OnDisk07::ref_from_bytes(bytes).ok().filter(|disk| disk.magic == Magic::V07.0)?;
-        // Generations were counted; their order becomes that of identifiers.
+        // v07 has generation counters. Build UUIDs that keep their order.
         let count = |number: u32| u64::from(number & 0xffff);
         let arbitrary = disk.connected_count.get().wrapping_add(disk.arbitrary_count.get());
         let current = count(disk.human_count.get()) << 48
@@ -124,7 +124,7 @@ impl Former {
         for (_, flag) in PEER_FLAGS_09.iter().filter(|(bit, _)| peer.flags.get() & bit != 0) {
             flags = flags.with(*flag);
         }
-        // The bitmaps of several peers are interwoven: what this one lacks cannot be told.
+        // The bitmaps of several peers are interleaved and cannot be reused, so a full sync is needed.
         if disk.bm_max_peers != 1 || disk.bm_bytes_per_bit != BYTES_PER_BIT {
             flags = flags.with(MetaFlags::FULL_SYNC);
         }

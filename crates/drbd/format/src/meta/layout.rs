@@ -1,4 +1,4 @@
-//! Where superblock, activity log and bitmap lie on a disk.
+//! Computes the positions of the superblock, the activity log and the bitmap on a disk.
 //!
 //! ```text
 //! internal:  | data ........ | bitmap | activity log | superblock |
@@ -10,106 +10,101 @@ use units::SECTOR_BYTES;
 use super::{DEFAULT_AL_STRIPE_SIZE_4K, DEFAULT_AL_STRIPES, SECTORS_4K, SUPER_BLOCK_BYTES, SuperBlock};
 use crate::Malformed;
 
-/// Where a resource's meta-data are (`meta-disk` of drbd.conf(5)).
+/// The location of a volume's metadata (`meta-disk` in drbd.conf(5)).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Placement {
-    /// At the end of the disk that holds the data.
+    /// At the end of the backing device.
     Internal,
-    /// On a disk of their own, all of it.
+    /// On a dedicated device, using all of it.
     FlexExternal,
-    /// In the n-th slot of 128 MiB of a disk that several resources share.
+    /// In the given 128 MiB slot of a device that several volumes share.
     Indexed(u32),
 }
 
-/// A disk that cannot hold the meta-data, or nothing beside them.
+/// The error for a disk that is too small for the metadata, or has no space left for data.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("the {disk} is {found_bytes} bytes, at least {needed_bytes} are needed")]
 pub struct TooSmall {
-    /// Which disk.
+    /// Names the disk in the message: "disk" or "meta-data disk".
     pub disk: &'static str,
-    /// Its size.
     pub found_bytes: u64,
-    /// The smallest size that would do.
     pub needed_bytes: u64,
 }
 
-/// Positions and sizes of the meta-data's parts. Offsets in bytes are from the start of the disk that holds them.
+/// The positions and sizes of the metadata's parts. Byte offsets count from the start of the metadata device.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Layout {
-    /// The superblock.
+    /// The position of the superblock.
     pub md_offset_bytes: u64,
-    /// The activity log.
+    /// The position of the activity log.
     pub al_offset_bytes: u64,
-    /// Length of the activity log.
+    /// The length of the activity log.
     pub al_bytes: u64,
-    /// The bitmap.
+    /// The position of the bitmap.
     pub bm_offset_bytes: u64,
-    /// Length reserved for the bitmap, not less than what `usable_sectors` need.
+    /// The space reserved for the bitmap, which is enough to cover `usable_sectors`.
     pub bm_bytes: u64,
-    /// `md_size_sect` of the superblock.
+    /// The total size of the metadata (`md_size_sect` in the superblock).
     pub md_size_sectors: u32,
-    /// Sectors of data that may be offered to the peer.
+    /// The capacity for user data, as offered to the peer.
     pub usable_sectors: u64,
-    /// Stripes of the activity log.
+    /// The number of stripes in the activity log.
     pub al_stripes: u32,
-    /// Blocks of 4 KiB in a stripe of the activity log.
+    /// The number of 4 KiB blocks in each activity log stripe.
     pub al_stripe_size_4k: u32,
 }
 
-/// `MD_128MB_SECT`: a slot of indexed meta-data.
+/// The size of a slot of indexed metadata (`MD_128MB_SECT`).
 const SLOT_SECTORS: u64 = 128 << 11;
 
-/// `DRBD_MAX_SECTORS_FLEX`: 1 PiB.
+/// The largest supported device size, 1 PiB (`DRBD_MAX_SECTORS_FLEX`).
 const SECTORS_MAX: u64 = 1 << 41;
 
-/// drbdmeta refuses smaller disks, for data and meta-data alike.
+/// The smallest data or metadata device that drbdmeta accepts.
 const DISK_BYTES_MIN: u64 = 68 << 10;
 
-/// Sizes of the disks that hold a volume; equal if it is one disk.
+/// The sizes of a volume's backing device and metadata device. They are equal for internal metadata.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct DiskSizes {
-    /// Of the disk of the data.
     pub data_bytes: u64,
-    /// Of the disk of the meta-data.
     pub meta_bytes: u64,
 }
 
 impl DiskSizes {
-    /// Data and meta-data on one disk.
+    /// Returns the sizes for a single device that holds both data and metadata.
     pub const fn of_one(bytes: u64) -> Self {
         Self { data_bytes: bytes, meta_bytes: bytes }
     }
 }
 
-/// How large an activity log is: `al-stripes` and `al-stripe-size-kB`.
+/// The geometry of an activity log: `al-stripes` and `al-stripe-size-kB`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct AlSize {
-    /// Stripes.
     pub stripes: u32,
-    /// Blocks of 4 KiB in each.
+    /// The number of 4 KiB blocks in each stripe.
     pub stripe_size_4k: u32,
 }
 
 impl AlSize {
-    /// The kernel takes none with fewer blocks in all.
+    /// The smallest total number of blocks that the kernel accepts.
     pub const BLOCKS_MIN: u64 = 8;
-    /// The kernel takes none with more blocks in all: 16 GiB.
+    /// The largest total number of blocks that the kernel accepts (16 GiB).
     pub const BLOCKS_MAX: u64 = 16 * 1024 * 1024 / 4;
 
-    /// What everybody has: 32 KiB.
+    /// The default geometry: one stripe of 32 KiB.
     pub const DEFAULT: Self = Self { stripes: DEFAULT_AL_STRIPES, stripe_size_4k: DEFAULT_AL_STRIPE_SIZE_4K };
 
-    /// Blocks of 4 KiB in all.
+    /// Returns the total number of 4 KiB blocks.
     pub const fn blocks(self) -> u64 {
         self.stripes as u64 * self.stripe_size_4k as u64
     }
 
-    /// Larger than the kernel takes.
+    /// Whether the log exceeds [`Self::BLOCKS_MAX`].
     pub const fn is_too_large(self) -> bool {
         self.blocks() > Self::BLOCKS_MAX
     }
 
-    /// Smaller than the kernel takes.
+    /// Whether the log has fewer blocks than [`Self::BLOCKS_MIN`].
     pub const fn is_too_small(self) -> bool {
         self.blocks() < Self::BLOCKS_MIN
     }
@@ -120,7 +115,7 @@ impl AlSize {
 }
 
 impl Placement {
-    /// Offset of the superblock on a meta-data disk of this size (`drbd_md_ss`).
+    /// Returns the position of the superblock on a metadata device of the given size (`drbd_md_ss`).
     pub fn super_block_offset_bytes(self, meta_disk_bytes: u64) -> Result<u64, TooSmall> {
         let (offset, needed_bytes) = match self {
             Self::Internal => {
@@ -139,27 +134,28 @@ impl Placement {
 }
 
 impl Layout {
-    /// Sectors of data that one sector of bitmap covers: 512 bytes x 8 bits x 4 KiB.
+    /// The number of data sectors that one sector of bitmap covers: 512 bytes × 8 bits × 4 KiB.
     pub const SECTORS_PER_BITMAP_SECTOR: u64 = SECTOR_BYTES * 8 * SECTORS_4K;
 
-    /// New internal meta-data on a disk of this size.
+    /// Returns the default layout of internal metadata on a disk of `disk_bytes`.
     pub fn internal(disk_bytes: u64) -> Result<Self, TooSmall> {
         Self::of(Placement::Internal, DiskSizes::of_one(disk_bytes), AlSize::DEFAULT)
     }
 
-    /// New meta-data on a disk of their own, for a data disk of the given size.
+    /// Returns the default layout of metadata on a dedicated device.
     pub fn flex_external(meta_disk_bytes: u64, data_disk_bytes: u64) -> Result<Self, TooSmall> {
         let sizes = DiskSizes { data_bytes: data_disk_bytes, meta_bytes: meta_disk_bytes };
         Self::of(Placement::FlexExternal, sizes, AlSize::DEFAULT)
     }
 
-    /// New meta-data in a slot of a shared disk, for a data disk of the given size.
+    /// Returns the default layout of metadata in slot `index` of a shared device.
     pub fn indexed(index: u32, meta_disk_bytes: u64, data_disk_bytes: u64) -> Result<Self, TooSmall> {
         let sizes = DiskSizes { data_bytes: data_disk_bytes, meta_bytes: meta_disk_bytes };
         Self::of(Placement::Indexed(index), sizes, AlSize::DEFAULT)
     }
 
-    /// Where everything belongs on disks of these sizes (`drbd_md_set_sector_offsets`).
+    /// Computes the layout for the given placement, disk sizes and activity log
+    /// (`drbd_md_set_sector_offsets`).
     pub fn of(placement: Placement, sizes: DiskSizes, al: AlSize) -> Result<Self, TooSmall> {
         let md_offset_bytes = placement.super_block_offset_bytes(sizes.meta_bytes)?;
         let al_sectors = al.sectors();
@@ -167,7 +163,7 @@ impl Layout {
         let (md_sectors, al_offset_bytes) = match placement {
             Placement::Internal => {
                 let disk_sectors = (sizes.data_bytes / SECTOR_BYTES).min(SECTORS_MAX);
-                // A little more than needed: the bitmap is sized for the whole disk, its own place included.
+                // Slightly more than needed: the bitmap is sized for the whole disk, including the metadata.
                 let bm_sectors = disk_sectors.div_ceil(Self::SECTORS_PER_BITMAP_SECTOR);
                 let md_sectors = bm_sectors.next_multiple_of(SECTORS_4K) + rest_sectors;
                 let needed_bytes = md_sectors * SECTOR_BYTES + SUPER_BLOCK_BYTES as u64;
@@ -204,12 +200,12 @@ impl Layout {
         })
     }
 
-    /// Size of its activity log.
+    /// Returns the geometry of the activity log.
     pub fn al_size(&self) -> AlSize {
         AlSize { stripes: self.al_stripes, stripe_size_4k: self.al_stripe_size_4k }
     }
 
-    /// The layout that a superblock records, checked against the disks it was found on.
+    /// Returns the layout that a superblock records, after validating it against the actual disk sizes.
     pub fn recorded(
         block: &SuperBlock,
         placement: Placement,
@@ -260,18 +256,19 @@ impl Layout {
         })
     }
 
-    /// `al_offset` of the superblock.
+    /// Returns the activity log's position relative to the superblock (`al_offset`).
     pub fn al_offset_sectors(&self) -> i32 {
         relative_sectors(self.md_offset_bytes, self.al_offset_bytes)
     }
 
-    /// `bm_offset` of the superblock.
+    /// Returns the bitmap's position relative to the superblock (`bm_offset`).
     pub fn bm_offset_sectors(&self) -> i32 {
         relative_sectors(self.md_offset_bytes, self.bm_offset_bytes)
     }
 }
 
-/// `drbd_get_max_capacity`: clipped at what a device may have and what the bitmap covers.
+/// Returns the data capacity, limited by the maximum device size and by what the bitmap covers
+/// (`drbd_get_max_capacity`).
 fn usable(data_disk_bytes: u64, bm_sectors: u64) -> u64 {
     (data_disk_bytes / SECTOR_BYTES).min(SECTORS_MAX).min(bm_sectors * Layout::SECTORS_PER_BITMAP_SECTOR)
 }

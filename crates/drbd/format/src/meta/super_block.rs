@@ -1,4 +1,4 @@
-//! `struct meta_data_on_disk`: 4 KiB, big-endian.
+//! Encodes and decodes the superblock, a big-endian 4 KiB block (`struct meta_data_on_disk`).
 
 use zerocopy::big_endian::{I32, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -9,10 +9,9 @@ use super::{
 };
 use crate::Malformed;
 
-/// Length of the superblock.
 pub const SUPER_BLOCK_BYTES: usize = 4096;
 
-/// What drbdmeta writes as `al_nr_extents`, before a kernel attached with the configured number.
+/// The `al_nr_extents` that drbdmeta writes. The first attach replaces it with the configured number.
 const FRESH_AL_EXTENTS: u32 = 257;
 
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
@@ -36,28 +35,28 @@ struct OnDisk {
 }
 const _: () = assert!(size_of::<OnDisk>() == SUPER_BLOCK_BYTES);
 
-/// `MDF_*`: what is remembered of the device while it is detached.
+/// The state flags that the superblock preserves while the device is detached (`MDF_*`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct MetaFlags(pub u32);
 
 impl MetaFlags {
-    /// `MDF_CONSISTENT`: the data are from one point in time.
+    /// `MDF_CONSISTENT`: the data represents a single point in time.
     pub const CONSISTENT: Self = Self(0x1);
-    /// `MDF_PRIMARY_IND`: the node was primary.
+    /// `MDF_PRIMARY_IND`: the node was Primary.
     pub const PRIMARY_IND: Self = Self(0x2);
     /// `MDF_CONNECTED_IND`: the node was connected.
     pub const CONNECTED_IND: Self = Self(0x4);
-    /// `MDF_FULL_SYNC`: the bitmap on disk does not count, every block is out of sync.
+    /// `MDF_FULL_SYNC`: the on-disk bitmap is invalid, and every block is out of sync.
     pub const FULL_SYNC: Self = Self(0x8);
-    /// `MDF_WAS_UP_TO_DATE`: the data were current when last seen.
+    /// `MDF_WAS_UP_TO_DATE`: the disk was UpToDate when the superblock was written.
     pub const WAS_UP_TO_DATE: Self = Self(0x10);
-    /// `MDF_PEER_OUT_DATED`: the peer's data are known to be old.
+    /// `MDF_PEER_OUT_DATED`: the peer's disk is known to be Outdated or Inconsistent.
     pub const PEER_OUT_DATED: Self = Self(0x20);
-    /// `MDF_CRASHED_PRIMARY`: the node was primary when it crashed.
+    /// `MDF_CRASHED_PRIMARY`: the node crashed as Primary and has not been resynced since.
     pub const CRASHED_PRIMARY: Self = Self(0x40);
     /// `MDF_AL_CLEAN`: the activity log was applied to the bitmap.
     pub const AL_CLEAN: Self = Self(0x80);
-    /// `MDF_AL_DISABLED`: written without activity log updates.
+    /// `MDF_AL_DISABLED`: data was written without updating the activity log.
     pub const AL_DISABLED: Self = Self(0x100);
 
     /// Whether all bits of `other` are set.
@@ -65,69 +64,70 @@ impl MetaFlags {
         self.0 & other.0 == other.0
     }
 
-    /// These and `other`.
+    /// Returns these flags with `other` set.
     pub const fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// These but not `other`.
+    /// Returns these flags with `other` cleared.
     pub const fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
 }
 
-/// First of the two things that say whether the activity log must be applied before use.
+/// The superblock's magic number. It identifies the format version, and whether the activity log may need to
+/// be applied.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Magic(pub u32);
 
 impl Magic {
-    /// `DRBD_MD_MAGIC_07`: an older layout that is only converted.
+    /// `DRBD_MD_MAGIC_07`: the format of DRBD 0.7, which is supported only for conversion.
     pub const V07: Self = Self(0x8374_026a);
-    /// `DRBD_MD_MAGIC_08`: what drbdmeta writes and the kernel attaches.
+    /// `DRBD_MD_MAGIC_08`: clean v08 metadata, as drbdmeta writes it and the kernel requires it for an
+    /// attach.
     pub const V08: Self = Self(0x8374_026b);
-    /// `DRBD_MD_MAGIC_09`: the layout of DRBD 9, which is only converted.
+    /// `DRBD_MD_MAGIC_09`: the format of DRBD 9, which is supported only for conversion.
     pub const V09: Self = Self(0x8374_026d);
-    /// `DRBD_MD_MAGIC_84_UNCLEAN`: what an attached node writes and leaves, also when it detaches in order.
+    /// `DRBD_MD_MAGIC_84_UNCLEAN`: written while the disk is attached, and left in place even by a clean
+    /// detach.
     pub const V84_UNCLEAN: Self = Self(0x8374_026c);
 }
 
-/// What a superblock of another version is called.
+/// The other formats' magic numbers, with their description for error messages.
 const OTHER_VERSIONS: [(Magic, &str); 2] =
     [(Magic::V07, "that of version 07"), (Magic::V09, "that of version 09")];
 
-/// The superblock, decoded and checked.
+/// A decoded and validated v08 superblock.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct SuperBlock {
-    /// `la_size_sect`: size last agreed with the peer, in sectors; 0 before the first attach.
+    /// The device size last agreed with the peer, or 0 before the first attach (`la_size_sect`).
     pub la_size_sectors: u64,
-    /// `uuid`: current, bitmap and two former generations.
+    /// The generation UUIDs: current, bitmap, and two history entries.
     pub uuids: [u64; 4],
-    /// `device_uuid`: random, of this meta-data.
+    /// A random identifier of this metadata instance.
     pub device_uuid: u64,
-    /// `flags`.
     pub flags: MetaFlags,
-    /// `magic`.
     pub magic: Magic,
-    /// `md_size_sect`: superblock, activity log and bitmap together, in sectors.
+    /// The total size of superblock, activity log and bitmap (`md_size_sect`).
     pub md_size_sectors: u32,
-    /// `al_offset`: of the activity log from the superblock, in sectors.
+    /// The activity log's position relative to the superblock (`al_offset`).
     pub al_offset_sectors: i32,
-    /// `al_nr_extents`: slots of the activity log when it was last written.
+    /// The number of activity log slots when the superblock was last written (`al_nr_extents`).
     pub al_extents: u32,
-    /// `bm_offset`: of the bitmap from the superblock, in sectors.
+    /// The bitmap's position relative to the superblock (`bm_offset`).
     pub bm_offset_sectors: i32,
-    /// `bm_bytes_per_bit`.
+    /// The amount of data that one bitmap bit covers, always 4096 (`bm_bytes_per_bit`).
     pub bytes_per_bit: u32,
-    /// `la_peer_max_bio_size`: largest request the peer took, in bytes.
+    /// The largest request that the peer last accepted (`la_peer_max_bio_size`).
     pub peer_max_bio_bytes: u32,
-    /// `al_stripes`.
+    /// The number of stripes in the activity log.
     pub al_stripes: u32,
-    /// `al_stripe_size_4k`: blocks of 4 KiB in a stripe.
+    /// The number of 4 KiB blocks in each activity log stripe.
     pub al_stripe_size_4k: u32,
 }
 
 impl SuperBlock {
-    /// The superblock that `drbdmeta create-md` writes (which leaves `device_uuid` 0).
+    /// Returns the superblock that `drbdmeta create-md` writes. drbdmeta itself leaves `device_uuid` at 0.
     pub fn fresh(layout: &Layout, device_uuid: u64) -> Self {
         Self {
             la_size_sectors: 0,
@@ -146,15 +146,16 @@ impl SuperBlock {
         }
     }
 
-    /// Whether the activity log must be applied before the data may be used. `drbdmeta apply-al` marks the hot
-    /// extents in the bitmap only if [`MetaFlags::PRIMARY_IND`] is set (who was not primary has nothing to fear),
-    /// then fills the ring with `Transaction::initialized`, sets [`MetaFlags::AL_CLEAN`] and [`Magic::V08`], and
-    /// leaves the other flags as they are.
+    /// Whether the activity log must be applied before the data is used.
+    ///
+    /// `drbdmeta apply-al` marks the active extents in the bitmap only if [`MetaFlags::PRIMARY_IND`] is set.
+    /// It then fills the ring with `Transaction::initialized`, sets [`MetaFlags::AL_CLEAN`] and
+    /// [`Magic::V08`], and leaves the other flags unchanged.
     pub fn needs_apply_al(&self) -> bool {
         self.magic == Magic::V84_UNCLEAN || !self.flags.has(MetaFlags::AL_CLEAN)
     }
 
-    /// The block as it lies on disk.
+    /// Encodes the on-disk block.
     pub fn encode(&self) -> [u8; SUPER_BLOCK_BYTES] {
         let on_disk = OnDisk {
             la_size_sect: self.la_size_sectors.into(),
@@ -176,8 +177,8 @@ impl SuperBlock {
         zerocopy::transmute!(on_disk)
     }
 
-    /// Reads a superblock and checks all that can be checked without knowing the disk.
-    /// Reserved bytes are ignored, and zero after the next `encode`, as upstream does.
+    /// Decodes a superblock, and validates everything that does not depend on the disk size. Like upstream,
+    /// it ignores the reserved bytes, which the next `encode` zeroes.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let Ok((disk, _)) = OnDisk::ref_from_prefix(bytes) else {
             return Err(wrong("length", bytes.len(), "4096 bytes"));
@@ -217,7 +218,7 @@ impl SuperBlock {
         Ok(block)
     }
 
-    /// What can be said without knowing the disk.
+    /// Validates the fields that do not depend on the disk size.
     pub(super) fn check(&self) -> Result<(), Malformed> {
         if self.bytes_per_bit != BYTES_PER_BIT {
             return Err(wrong("bm_bytes_per_bit", self.bytes_per_bit, BYTES_PER_BIT));
@@ -238,7 +239,7 @@ impl SuperBlock {
             i64::from(self.bm_offset_sectors),
             i64::from(self.md_size_sectors),
         );
-        // Internal meta-data lie below their superblock (bitmap, log, superblock), external ones above it.
+        // Internal metadata lies before its superblock (bitmap, log, superblock), external metadata after it.
         let internal = al < 0;
         let al_expected = if internal { -al_sectors } else { SECTORS_4K as i64 };
         if al != al_expected {

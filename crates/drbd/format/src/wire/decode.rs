@@ -1,4 +1,4 @@
-//! Bytes to packets.
+//! Decodes packet bodies.
 
 use zerocopy::FromBytes;
 
@@ -13,15 +13,15 @@ use super::{
 };
 use crate::Malformed;
 
-/// How a command uses the bytes after its header.
+/// The valid lengths of what follows the header of a packet type.
 enum Shape {
-    /// A body of this size and nothing else.
+    /// A body of exactly this size, and no payload.
     Fixed(usize),
-    /// A body of this size, then at most so much payload.
+    /// A body of the first size, followed by a payload of at most the second size.
     Payload(usize, usize),
-    /// All of it is body, of a length between the two.
+    /// A body whose length lies between the two sizes, and no payload.
     Whole(usize, usize),
-    /// A body of one of two sizes.
+    /// A body of one of the two sizes, and no payload.
     Either(usize, usize),
 }
 
@@ -52,11 +52,12 @@ fn shape(command: Command, agreed: &Agreed) -> Option<Shape> {
             Whole(size_of::<PProtocol>(), size_of::<PProtocol>() + NAME_BYTES)
         }
         Command::Uuids => Fixed(size_of::<PUuids>()),
-        // Upstream wants the longer one exactly if WSAME was agreed; either says all that is needed.
+        // Upstream requires the longer form exactly if WSAME was negotiated. Either form has all required
+        // fields.
         Command::Sizes => Either(size_of::<PSizes>(), size_of::<PSizes>() + size_of::<OQlim>()),
         Command::State => Fixed(size_of::<PState>()),
         Command::SyncUuid => Fixed(size_of::<PRsUuid>()),
-        // A challenge shorter than ours would be too easy to meet twice.
+        // A shorter challenge would be too likely to repeat.
         Command::AuthChallenge => Whole(64, 128),
         Command::AuthResponse => Whole(1, DIGEST_BYTES_MAX),
         Command::StateChgReq | Command::ConnStChgReq => Fixed(size_of::<PReqState>()),
@@ -79,9 +80,10 @@ fn shape(command: Command, agreed: &Agreed) -> Option<Shape> {
     })
 }
 
-/// How many of the `length` bytes that a header announces are body; what remains is payload.
-/// Unknown commands and lengths that the command cannot have are refused, so that whatever is accepted is bounded:
-/// a body by 4096 bytes, a payload by [`PAYLOAD_BYTES_MAX`].
+/// Returns how many of the `length` bytes after a header are the body. The rest is payload.
+///
+/// Unknown commands and invalid lengths are errors, so an accepted body has at most 4096 bytes and an
+/// accepted payload at most [`PAYLOAD_BYTES_MAX`].
 pub fn body_bytes(command: Command, length: u32, agreed: &Agreed) -> Result<usize, Malformed> {
     let Some(shape) = shape(command, agreed) else {
         let field = "command";
@@ -108,7 +110,8 @@ pub fn body_bytes(command: Command, length: u32, agreed: &Agreed) -> Result<usiz
 }
 
 impl Packet {
-    /// Reads a body of exactly [`body_bytes`] bytes. Reserved and padding bytes are ignored.
+    /// Decodes a body, whose length must be the one that [`body_bytes`] returned. Reserved and padding bytes
+    /// are ignored.
     pub fn decode(command: Command, body: &[u8], agreed: &Agreed) -> Result<Self, Malformed> {
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
         if body_bytes(command, length, agreed)? != body.len() {
@@ -302,12 +305,12 @@ fn features(p: &PConnectionFeatures) -> Features {
     Features {
         protocol_min: p.protocol_min.get(),
         feature_flags: p.feature_flags.get(),
-        // A peer that speaks one version only leaves the other field 0.
+        // A peer that supports only one version leaves `protocol_max` at 0.
         protocol_max: if p.protocol_max.get() == 0 { p.protocol_min.get() } else { p.protocol_max.get() },
     }
 }
 
-/// The string before the first zero byte; the last of 64 bytes counts as one.
+/// Decodes a zero-terminated algorithm name. The 64th byte always counts as the terminator.
 fn name(command: Command, field: &'static str, bytes: &[u8]) -> Result<String, Malformed> {
     let bytes = &bytes[..bytes.len().min(NAME_BYTES - 1)];
     let text = bytes.split(|&b| b == 0).next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Packets to bytes.
+//! Encodes packets.
 
 use zerocopy::IntoBytes;
 use zerocopy::big_endian::{U32, U64};
@@ -13,8 +13,8 @@ use super::{
 };
 
 impl Packet {
-    /// What the packet is. The resync parameters go as `SyncParam` to peers below protocol 89; here they are always
-    /// `SyncParam89`.
+    /// Returns the packet's type. Resync parameters always give `SyncParam89`, although `encode` uses
+    /// `SyncParam` below version 89.
     pub fn command(&self) -> Command {
         match self {
             Self::Data(_) => Command::Data,
@@ -71,17 +71,17 @@ impl Packet {
         }
     }
 
-    /// Appends header and body. `payload_bytes` of payload will follow on the socket and are counted in the
-    /// header's length. The volume is lost in headers that have none.
+    /// Appends the header and body to `out`. The header's length includes `payload_bytes`, which the caller
+    /// sends afterwards. Headers before version 100 have no field for `volume`.
     ///
     /// # Panics
-    /// If the length does not fit the header of the agreed version, see [`Agreed::bio_bytes_max`].
+    /// If the length does not fit the negotiated version's header; see [`Agreed::bio_bytes_max`].
     pub fn encode(&self, volume: u16, payload_bytes: usize, agreed: &Agreed, out: &mut Vec<u8>) {
         let command = match self {
             Self::SyncParam(_) if agreed.protocol <= 88 => Command::SyncParam,
             _ => self.command(),
         };
-        // The two forms that depend on the length are equally long.
+        // The length only selects between H80 and H95, which have the same size.
         let header_bytes = HeaderForm::of(command, 0, agreed).bytes();
         let start = out.len();
         out.resize(start + header_bytes, 0);
@@ -255,7 +255,7 @@ fn put_features(out: &mut Vec<u8>, features: &Features) {
     put(out, &body);
 }
 
-/// As much of a name as its field takes; no algorithm's name comes near that.
+/// Returns the bytes of `name`, truncated to fit its field. Real algorithm names are much shorter.
 fn name_bytes(name: &str) -> &[u8] {
     let bytes = name.as_bytes();
     &bytes[..bytes.len().min(NAME_BYTES - 1)]

@@ -1,4 +1,4 @@
-//! The three headers.
+//! The three forms of the packet header.
 //!
 //! ```text
 //! H80   | 83740267 | command u16 | length u16 |
@@ -15,29 +15,30 @@ pub const H80_BYTES: usize = 8;
 /// Length of `struct p_header100`.
 pub const H100_BYTES: usize = 16;
 
-/// `DRBD_MAGIC`.
+/// The magic number of an H80 header (`DRBD_MAGIC`).
 const MAGIC_80: [u8; 4] = [0x83, 0x74, 0x02, 0x67];
-/// `DRBD_MAGIC_BIG`.
+/// The magic number of an H95 header (`DRBD_MAGIC_BIG`).
 const MAGIC_95: [u8; 2] = [0x83, 0x5a];
-/// `DRBD_MAGIC_100`.
+/// The magic number of an H100 header (`DRBD_MAGIC_100`).
 const MAGIC_100: [u8; 4] = [0x86, 0x20, 0xec, 0x20];
 
-/// `DRBD_MAX_SIZE_H80_PACKET`: protocols 95 to 99 use the newer form above it.
+/// Versions 95 to 99 use the H95 header for longer packets (`DRBD_MAX_SIZE_H80_PACKET`).
 const H80_LENGTH_LIMIT: u32 = 1 << 15;
 
-/// Which of the three.
+/// The layout of a packet header.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum HeaderForm {
-    /// `struct p_header80`.
+    /// The original header, with a 16-bit length (`struct p_header80`).
     H80,
-    /// `struct p_header95`.
+    /// The header with a 32-bit length, for large packets in versions 95 to 99 (`struct p_header95`).
     H95,
-    /// `struct p_header100`.
+    /// The header with a volume number, from version 100 on (`struct p_header100`).
     H100,
 }
 
 impl HeaderForm {
-    /// The form upstream sends for a packet of `length` bytes after the header (`prepare_header`).
+    /// Returns the form that upstream uses for a packet with `length` bytes after the header
+    /// (`prepare_header`).
     pub fn of(command: Command, length: u32, agreed: &Agreed) -> Self {
         if command.precedes_agreement() {
             Self::H80
@@ -50,7 +51,7 @@ impl HeaderForm {
         }
     }
 
-    /// Length of a header of this form.
+    /// Returns the header's length.
     pub const fn bytes(self) -> usize {
         match self {
             Self::H80 | Self::H95 => H80_BYTES,
@@ -59,23 +60,21 @@ impl HeaderForm {
     }
 }
 
-/// What every packet starts with.
+/// A decoded packet header.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Header {
-    /// The device; 0 in forms that have no such field.
+    /// The volume number, or 0 in header forms without that field.
     pub volume: u16,
-    /// What follows.
     pub command: Command,
-    /// Bytes of body and payload.
+    /// The combined length of body and payload in bytes.
     pub length: u32,
 }
 
 impl Header {
-    /// Appends the header in a form.
+    /// Appends the header to `out` in the given form.
     ///
     /// # Panics
-    /// If the length does not fit the form: the sender split its requests by another limit than
-    /// [`Agreed::bio_bytes_max`].
+    /// If the length does not fit the form. The sender must split its requests at [`Agreed::bio_bytes_max`].
     pub fn encode_into(&self, form: HeaderForm, out: &mut Vec<u8>) {
         let at = out.len();
         out.resize(at + form.bytes(), 0);
@@ -111,8 +110,8 @@ impl Header {
         }
     }
 
-    /// Reads a header, recognised by its magic, and says how long it was. `None`: more bytes are needed; what
-    /// cannot become a header is refused as soon as that is certain.
+    /// Decodes a header of any form, and returns it with its length. Returns `None` if more bytes are needed,
+    /// and an error as soon as the bytes cannot start a header.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Self, usize)>, Malformed> {
         let form = if begins(bytes, &MAGIC_100) {
             HeaderForm::H100
@@ -139,7 +138,7 @@ impl Header {
     }
 }
 
-/// Whether the two agree as far as there are bytes.
+/// Whether `bytes` matches `magic`, up to the length of the shorter one.
 fn begins(bytes: &[u8], magic: &[u8]) -> bool {
     let known = bytes.len().min(magic.len());
     bytes[..known] == magic[..known]

@@ -1,177 +1,171 @@
-//! Every packet as a type. Names are upstream's `P_*` in CamelCase.
+//! The decoded packet types. Their names are upstream's `P_*` in CamelCase.
 
 use crate::names::{ConnectionState, DiskState, Role};
 
-/// A decoded packet without its payload.
-///
-/// Variants are in the order of upstream's numbers. `payload` fields are byte counts of what follows on the wire.
+/// A decoded packet, without its payload. The variants are in the order of their type numbers.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Packet {
-    /// 0x00: a write; its payload follows.
+    /// 0x00: replicates an application write. The data follows as payload.
     Data(Data),
-    /// 0x01: the answer to `DataRequest`; payload follows.
+    /// 0x01: answers a `DataRequest`. The data follows as payload.
     DataReply(Data),
-    /// 0x02: the answer to `RsDataRequest`; payload follows.
+    /// 0x02: answers a resync request. The data follows as payload.
     RsDataReply(Data),
-    /// 0x03: closes an epoch; the handle is echoed byte for byte.
+    /// 0x03: closes an epoch of writes.
     Barrier {
-        /// Opaque.
+        /// The epoch's identifier, which the receiver echoes unchanged in `BarrierAck`.
         barrier: u32,
     },
-    /// 0x04: bitmap words, little-endian 64 bit, in order; an empty one ends the transfer.
+    /// 0x04: the next bitmap words, 64-bit little-endian. An empty packet ends the transfer.
     Bitmap(Vec<u8>),
-    /// 0x05.
+    /// 0x05: obsolete; DRBD 8.4 never sends it.
     BecomeSyncTarget,
-    /// 0x06.
+    /// 0x06: obsolete; DRBD 8.4 never sends it.
     BecomeSyncSource,
-    /// 0x07: a hint.
+    /// 0x07: hints that a burst of writes has ended.
     UnplugRemote,
-    /// 0x08: read a block for the front of a diskless or inconsistent node.
+    /// 0x08: requests data for an application read that the sender does not serve locally.
     DataRequest(BlockRequest),
-    /// 0x09: read a block for the resync.
+    /// 0x09: requests data for the resync.
     RsDataRequest(BlockRequest),
-    /// 0x0a and 0x23: the resync parameters; protocols below 89, 89 to 94, and 95 on differ in length.
+    /// 0x0a and 0x23: the resync parameters. The layout changes with protocol versions 88, 89 and 95.
     SyncParam(SyncParam),
-    /// 0x0b: the connection's settings, at the handshake.
+    /// 0x0b: the connection's settings, sent during the handshake.
     Protocol(Protocol),
-    /// 0x0c.
+    /// 0x0c: a device's generation UUIDs.
     Uuids(Uuids),
-    /// 0x0d.
+    /// 0x0d: a device's sizes and queue limits.
     Sizes(Sizes),
-    /// 0x0e.
+    /// 0x0e: a device's state, from the sender's point of view.
     State(StateWord),
-    /// 0x0f: the sync UUID, from the source.
+    /// 0x0f: the sync UUID, which the source sends when a resync starts.
     SyncUuid(u64),
-    /// 0x10.
+    /// 0x10: the random challenge for authentication.
     AuthChallenge(Vec<u8>),
-    /// 0x11.
+    /// 0x11: the HMAC of the peer's challenge.
     AuthResponse(Vec<u8>),
-    /// 0x12: asks the peer to agree to a change of a device's state.
+    /// 0x12: requests the peer's consent to a change of a device's state.
     StateChgReq {
-        /// Which bits change.
+        /// Selects the bits of the state that change.
         mask: StateWord,
-        /// Their new value.
+        /// The new values of the selected bits.
         val: StateWord,
     },
-    /// 0x13, meta socket.
+    /// 0x13, meta socket: checks that the peer is alive.
     Ping,
-    /// 0x14, meta socket.
+    /// 0x14, meta socket: answers a `Ping`.
     PingAck,
-    /// 0x15, meta socket: protocol B.
+    /// 0x15, meta socket: a write was received (protocol B).
     RecvAck(BlockAck),
-    /// 0x16, meta socket: protocol C.
+    /// 0x16, meta socket: a write is on the disk (protocol C).
     WriteAck(BlockAck),
-    /// 0x17, meta socket: as WriteAck, and the block is in sync.
+    /// 0x17, meta socket: a write is on the disk, and its range is now in sync.
     RsWriteAck(BlockAck),
-    /// 0x18, meta socket: a concurrent write won.
+    /// 0x18, meta socket: a write was dropped in favour of a concurrent one.
     Superseded(BlockAck),
-    /// 0x19, meta socket: the write failed on the peer's disk.
+    /// 0x19, meta socket: a write failed on the sender's disk.
     NegAck(BlockAck),
-    /// 0x1a, meta socket: the read failed on the peer's disk.
+    /// 0x1a, meta socket: the read for a `DataRequest` failed on the sender's disk.
     NegDreply(BlockAck),
-    /// 0x1b, meta socket: the resync read failed.
+    /// 0x1b, meta socket: the read for a resync or verify request failed.
     NegRsDreply(BlockAck),
-    /// 0x1c, meta socket: the epoch is on stable storage.
+    /// 0x1c, meta socket: all writes of an epoch are durable.
     BarrierAck {
-        /// The handle of the barrier.
+        /// The identifier from the `Barrier` that closed the epoch.
         barrier: u32,
         /// Number of writes in the epoch.
         set_size: u32,
     },
-    /// 0x1d, meta socket: answer to `StateChgReq`, an `enum drbd_state_rv`.
+    /// 0x1d, meta socket: answers a `StateChgReq` with an `enum drbd_state_rv`.
     StateChgReply(i32),
-    /// 0x1e: online verify; the reply's digest follows upstream's sequence.
+    /// 0x1e: requests a block's digest for online verify.
     OvRequest(BlockRequest),
-    /// 0x1f: digest follows as payload.
+    /// 0x1f: answers an `OvRequest`. The digest follows as payload.
     OvReply(BlockRequest),
-    /// 0x20, meta socket: block id 4711 in sync, 4712 out of sync.
+    /// 0x20, meta socket: the result of verifying a block. The block ID is 4711 for in sync and 4712 for out
+    /// of sync.
     OvResult(BlockAck),
-    /// 0x21: digest follows as payload.
+    /// 0x21: a checksum-based resync request. The target's digest follows as payload.
     CsumRsRequest(BlockRequest),
-    /// 0x22, meta socket.
+    /// 0x22, meta socket: answers a `CsumRsRequest` whose digest matches.
     RsIsInSync(BlockAck),
-    /// 0x24: run-length encoded bitmap.
+    /// 0x24: a run-length encoded part of the bitmap.
     CompressedBitmap {
-        /// Encoding, pad bits and polarity, as upstream's `p_compressed_bm`.
+        /// The encoding type, padding bit count and value of the first run, as in `struct p_compressed_bm`.
         encoding: u8,
-        /// The bit stream.
+        /// The encoded run lengths.
         code: Vec<u8>,
     },
-    /// 0x27: both sockets, ignored.
+    /// 0x27, either socket: an obsolete latency probe, which the receiver ignores.
     DelayProbe {
-        /// Sequence number.
         seq_num: u32,
-        /// Microseconds.
+        /// A time offset in microseconds.
         offset: u32,
     },
-    /// 0x28: the block is out of sync from now on.
+    /// 0x28: tells the receiver to mark a range as out of sync.
     OutOfSync {
-        /// First sector.
         sector: u64,
         /// Length in bytes.
         blksize: u32,
     },
     /// 0x29, meta socket: the source cannot serve a resync request now.
     RsCancel(BlockAck),
-    /// 0x2a: asks the peer to agree to a change of the connection's state.
+    /// 0x2a: requests the peer's consent to a change of the connection's state.
     ConnStChgReq {
-        /// Which bits change.
+        /// Selects the bits of the state that change.
         mask: StateWord,
-        /// Their new value.
+        /// The new values of the selected bits.
         val: StateWord,
     },
-    /// 0x2b, meta socket.
+    /// 0x2b, meta socket: answers a `ConnStChgReq` with an `enum drbd_state_rv`.
     ConnStChgReply(i32),
-    /// 0x2c, meta socket: retry a conflicting write.
+    /// 0x2c, meta socket: a write conflicted with a concurrent one and must be retried.
     RetryWrite(BlockAck),
-    /// 0x2d: as `Protocol`, in an established connection.
+    /// 0x2d: changed settings on an established connection.
     ProtocolUpdate(Protocol),
-    /// 0x31: discard of `size` bytes.
+    /// 0x31: discards `size` bytes.
     Trim {
-        /// Where and how acknowledged.
         data: Data,
         /// Length in bytes.
         size: u32,
     },
-    /// 0x32.
+    /// 0x32: a resync request that accepts `RsDeallocated` as the reply.
     RsThinReq(BlockRequest),
-    /// 0x33: the block holds only zeroes on the source.
+    /// 0x33: the requested range holds only zeroes on the source.
     RsDeallocated {
-        /// First sector.
         sector: u64,
         /// Length in bytes.
         blksize: u32,
     },
-    /// 0x34: one logical block follows as payload, to be written `size` bytes long.
+    /// 0x34: fills `size` bytes with copies of the one logical block that follows as payload.
     Wsame {
-        /// Where and how acknowledged.
         data: Data,
         /// Length in bytes.
         size: u32,
     },
-    /// 0x36: `size` bytes of zeroes.
+    /// 0x36: zeroes `size` bytes.
     Zeroes {
-        /// Where and how acknowledged.
         data: Data,
         /// Length in bytes.
         size: u32,
     },
-    /// 0xfff1: first packet on the meta socket.
+    /// 0xfff1: identifies a new socket as the meta socket.
     InitialMeta,
-    /// 0xfff2: first packet on the data socket.
+    /// 0xfff2: identifies a new socket as the data socket.
     InitialData,
-    /// 0xfffe.
+    /// 0xfffe: offers a range of protocol versions and feature flags.
     ConnectionFeatures(Features),
 }
 
 impl Packet {
-    /// Whether the digest of `data-integrity-alg`, if there is one, comes between body and bytes (upstream: `read_in_block`
-    /// and `recv_dless_read` read it, `drbd_send_dblock` and `drbd_send_block` write it).
+    /// Whether the `data-integrity-alg` digest, if configured, precedes this packet's data. Upstream reads it
+    /// in `read_in_block` and `recv_dless_read`, and writes it in `drbd_send_dblock` and `drbd_send_block`.
     pub const fn is_protected(&self) -> bool {
         matches!(self, Self::Data(_) | Self::DataReply(_) | Self::RsDataReply(_))
     }
 
-    /// Whether the receiver has to read from its disk for it: up to a mebibyte for a few bytes on the wire.
+    /// Whether the packet makes the receiver read from its disk, which can take up to 1 MiB of memory for a
+    /// few bytes on the wire.
     pub const fn asks_for_read(&self) -> bool {
         matches!(
             self,
@@ -184,41 +178,41 @@ impl Packet {
     }
 }
 
-/// `struct p_data`.
+/// The position, identifier and flags of a write or a read reply (`struct p_data`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Data {
-    /// First sector.
     pub sector: u64,
-    /// Opaque to the receiver, echoed in acknowledgements byte for byte.
+    /// The requester's identifier, which acknowledgements echo unchanged.
     pub block_id: u64,
-    /// Orders writes against acknowledgements of the other direction.
+    /// The sender's sequence number, which orders its writes against its acknowledgements.
     pub seq_num: u32,
-    /// What kind of write, and which acknowledgement is wanted.
+    /// The kind of write, and the acknowledgement that the sender expects.
     pub flags: DataFlags,
 }
 
-/// `DP_*`.
+/// The flags of a replicated write (`DP_*`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct DataFlags(pub u32);
 
 impl DataFlags {
-    /// `DP_RW_SYNC`.
+    /// The write is synchronous (`DP_RW_SYNC`).
     pub const SYNC: Self = Self(2);
-    /// `DP_MAY_SET_IN_SYNC`.
+    /// The write was sent during a resync, and the receiver may mark its range as in sync
+    /// (`DP_MAY_SET_IN_SYNC`).
     pub const MAY_SET_IN_SYNC: Self = Self(4);
-    /// `DP_FUA`.
+    /// The data must be durable before the write is acknowledged (`DP_FUA`).
     pub const FUA: Self = Self(16);
-    /// `DP_FLUSH`.
+    /// The receiver must flush its disk before this write (`DP_FLUSH`).
     pub const FLUSH: Self = Self(32);
-    /// `DP_DISCARD`.
+    /// The range may be deallocated (`DP_DISCARD`).
     pub const DISCARD: Self = Self(64);
-    /// `DP_SEND_RECEIVE_ACK`: protocol B.
+    /// The sender expects a `RecvAck`, as in protocol B (`DP_SEND_RECEIVE_ACK`).
     pub const SEND_RECEIVE_ACK: Self = Self(128);
-    /// `DP_SEND_WRITE_ACK`: protocol C.
+    /// The sender expects a `WriteAck`, as in protocol C (`DP_SEND_WRITE_ACK`).
     pub const SEND_WRITE_ACK: Self = Self(256);
-    /// `DP_WSAME`.
+    /// The write is a WRITE SAME (`DP_WSAME`).
     pub const WSAME: Self = Self(512);
-    /// `DP_ZEROES`.
+    /// The range must read as zeroes (`DP_ZEROES`).
     pub const ZEROES: Self = Self(1024);
 
     /// Whether all bits of `other` are set.
@@ -226,172 +220,165 @@ impl DataFlags {
         self.0 & other.0 == other.0
     }
 
-    /// Both together.
+    /// Returns these flags with `other` set.
     pub const fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 }
 
-/// `struct p_block_ack`.
+/// The body of a positive or negative acknowledgement (`struct p_block_ack`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct BlockAck {
-    /// First sector.
     pub sector: u64,
-    /// As in the packet that is acknowledged.
+    /// The identifier from the packet that is acknowledged.
     pub block_id: u64,
     /// Length in bytes.
     pub blksize: u32,
-    /// Running number of the acknowledging side.
+    /// The sequence number of the acknowledging node.
     pub seq_num: u32,
 }
 
-/// `struct p_block_req`.
+/// The body of a read, resync or verify request (`struct p_block_req`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct BlockRequest {
-    /// First sector.
     pub sector: u64,
-    /// To be echoed; all ones (`ID_SYNCER`) for the resync.
+    /// The identifier for the reply to echo. All ones (`ID_SYNCER`) for resync and verify.
     pub block_id: u64,
     /// Length in bytes.
     pub blksize: u32,
 }
 
-/// `struct p_protocol`.
+/// The connection settings that both nodes must agree on (`struct p_protocol`).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Protocol {
-    /// 1 A, 2 B, 3 C.
+    /// The replication protocol: 1 for A, 2 for B, 3 for C.
     pub protocol: u32,
-    /// `enum drbd_after_sb_p`.
+    /// The `after-sb-0pri` policy (`enum drbd_after_sb_p`).
     pub after_sb_0p: u32,
-    /// `enum drbd_after_sb_p`.
+    /// The `after-sb-1pri` policy (`enum drbd_after_sb_p`).
     pub after_sb_1p: u32,
-    /// `enum drbd_after_sb_p`.
+    /// The `after-sb-2pri` policy (`enum drbd_after_sb_p`).
     pub after_sb_2p: u32,
-    /// 1 discard-my-data, 2 dry run.
+    /// Bit 0 is `--discard-my-data`, and bit 1 is `--tentative` (dry run).
     pub conn_flags: u32,
-    /// Whether two primaries are allowed.
+    /// Non-zero if `allow-two-primaries` is set.
     pub two_primaries: u32,
-    /// Name of the digest over payloads, empty for none (protocol 87 on).
+    /// The `data-integrity-alg`, or empty. Sent from protocol version 87 on.
     pub integrity_alg: String,
 }
 
-/// `struct p_rs_param` in its three lengths.
+/// The resync settings (`struct p_rs_param` and its two extensions).
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct SyncParam {
-    /// KiB per second.
     pub resync_rate_kib_per_s: u32,
-    /// Empty for none.
+    /// The digest for online verify, or empty. Sent from protocol version 88 on.
     pub verify_alg: String,
-    /// Empty for none.
+    /// The digest for checksum-based resync, or empty. Sent from protocol version 89 on.
     pub csums_alg: String,
-    /// Tenths of a second (protocol 95 on).
+    /// `c-plan-ahead` in tenths of a second. The `c_*` fields are sent from protocol version 95 on.
     pub c_plan_ahead_ds: u32,
-    /// Tenths of a second.
+    /// `c-delay-target` in tenths of a second.
     pub c_delay_target_ds: u32,
-    /// Sectors.
     pub c_fill_target_sectors: u32,
-    /// KiB per second.
     pub c_max_rate_kib_per_s: u32,
 }
 
-/// `struct p_uuids`.
+/// A device's generation UUIDs, with the facts needed to compare them (`struct p_uuids`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Uuids {
-    /// Current generation.
+    /// The UUID of the current data generation.
     pub current: u64,
-    /// Generation the bitmap counts from, 0 if none.
+    /// The UUID of the generation that the bitmap tracks changes against, or 0.
     pub bitmap: u64,
-    /// Two former generations.
+    /// The two most recent earlier UUIDs, newest first.
     pub history: [u64; 2],
-    /// Bits set in the bitmap.
+    /// The number of blocks that the sender has marked as out of sync.
     pub dirty_bits: u64,
-    /// See `UuidFlags`.
     pub flags: UuidFlags,
 }
 
-/// `UI_FLAGS` of `struct p_uuids`.
+/// The flags that accompany the UUIDs (`UI_FLAGS` in `struct p_uuids`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct UuidFlags(pub u64);
 
 impl UuidFlags {
-    /// The sender wants its data discarded.
+    /// The sender offers to discard its data to resolve a split brain.
     pub const DISCARD_MY_DATA: u64 = 1;
-    /// The sender was primary when it crashed.
+    /// The sender crashed while it was Primary.
     pub const CRASHED_PRIMARY: u64 = 2;
-    /// The sender's disk is inconsistent (and a sync target's UUIDs are being taken over).
+    /// The sender's disk, which is being attached, is Inconsistent.
     pub const INCONSISTENT: u64 = 4;
-    /// The bitmap transfer is to be skipped (`new-current-uuid --clear-bitmap`).
+    /// Both disks are declared identical, and the initial sync is skipped (`new-current-uuid
+    /// --clear-bitmap`).
     pub const SKIP_INITIAL_SYNC: u64 = 8;
 }
 
-/// `struct p_sizes`.
+/// A device's sizes and request limits (`struct p_sizes`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Sizes {
-    /// Usable size of the sender's disk in sectors, 0 if diskless.
+    /// The usable size of the sender's disk in sectors, or 0 if it is diskless.
     pub d_size: u64,
-    /// Size the user asked for in sectors, 0 if none.
+    /// The configured size in sectors, or 0 if none is set.
     pub u_size: u64,
-    /// Size the device has now in sectors.
+    /// The current device size in sectors.
     pub c_size: u64,
-    /// Largest request in bytes.
+    /// The largest request that the sender accepts, in bytes.
     pub max_bio_size: u32,
-    /// Unused.
+    /// Obsolete and always 0.
     pub queue_order_type: u16,
-    /// `enum dds_flags`.
+    /// The flags of a resize (`enum dds_flags`).
     pub dds_flags: u16,
-    /// Present if WSAME was agreed.
+    /// Present if the `WSAME` feature was negotiated.
     pub limits: Option<QueueLimits>,
 }
 
-/// `struct o_qlim`.
+/// The queue limits of the sender's backing device. Sizes are in bytes (`struct o_qlim`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct QueueLimits {
-    /// Bytes.
     pub physical_block_size: u32,
-    /// Bytes.
     pub logical_block_size: u32,
-    /// Bytes.
     pub alignment_offset: u32,
-    /// Bytes.
+    /// The smallest efficient request size.
     pub io_min: u32,
-    /// Bytes.
+    /// The optimal request size, or 0.
     pub io_opt: u32,
-    /// Whether the disk can discard.
+    /// Non-zero if the disk supports discards.
     pub discard_enabled: u8,
-    /// Whether discarded ranges read as zeroes.
+    /// Non-zero if discarded ranges read as zeroes.
     pub discard_zeroes_data: u8,
-    /// Whether the disk can write-same.
+    /// Non-zero if the disk supports WRITE SAME.
     pub write_same_capable: u8,
 }
 
-/// `struct p_connection_features`.
+/// A node's offer of protocol versions and features (`struct p_connection_features`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Features {
-    /// Lowest protocol spoken.
+    /// The oldest supported protocol version.
     pub protocol_min: u32,
-    /// `DRBD_FF_*`.
+    /// The supported optional features (`DRBD_FF_*`).
     pub feature_flags: u32,
-    /// Highest protocol spoken.
+    /// The newest supported protocol version.
     pub protocol_max: u32,
 }
 
 impl Features {
-    /// `DRBD_FF_TRIM`.
+    /// The node supports `P_TRIM` (`DRBD_FF_TRIM`).
     pub const TRIM: u32 = 1;
-    /// `DRBD_FF_THIN_RESYNC`.
+    /// The node supports `P_RS_THIN_REQ` (`DRBD_FF_THIN_RESYNC`).
     pub const THIN_RESYNC: u32 = 2;
-    /// `DRBD_FF_WSAME`.
+    /// The node supports `P_WSAME`, and queue limits in `P_SIZES` (`DRBD_FF_WSAME`).
     pub const WSAME: u32 = 4;
-    /// `DRBD_FF_WZEROES`.
+    /// The node supports `P_ZEROES` (`DRBD_FF_WZEROES`).
     pub const WZEROES: u32 = 8;
 }
 
-/// `union drbd_state` as a 32-bit word: role 2 bits, peer 2, conn 5, disk 4, pdsk 4, then single flags.
+/// The wire encoding of `union drbd_state`. From the lowest bit: role (2 bits), peer (2), conn (5), disk (4),
+/// pdsk (4), then single flags.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct StateWord(pub u32);
 
 impl StateWord {
-    /// The five fields that are exchanged.
+    /// Encodes the five state fields, with all flags clear.
     pub fn new(role: Role, peer: Role, conn: ConnectionState, disk: DiskState, pdsk: DiskState) -> Self {
         Self(
             u32::from(role.0)
@@ -407,7 +394,7 @@ impl StateWord {
         Role((self.0 & 3) as u8)
     }
 
-    /// What the sender holds the receiver's role to be.
+    /// The receiver's role, as the sender knows it.
     pub fn peer(self) -> Role {
         Role((self.0 >> 2 & 3) as u8)
     }
@@ -417,22 +404,22 @@ impl StateWord {
         ConnectionState((self.0 >> 4 & 31) as u8)
     }
 
-    /// The sender's disk.
+    /// The state of the sender's disk.
     pub fn disk(self) -> DiskState {
         DiskState((self.0 >> 9 & 15) as u8)
     }
 
-    /// What the sender holds the receiver's disk to be.
+    /// The state of the receiver's disk, as the sender knows it.
     pub fn pdsk(self) -> DiskState {
         DiskState((self.0 >> 13 & 15) as u8)
     }
 
-    /// Bit 17: IO suspended by the user.
+    /// I/O is suspended by `suspend-io`.
     pub const SUSP: u32 = 1 << 17;
-    /// Bit 18: resync paused because of another resource.
+    /// The resync is paused by a `resync-after` dependency.
     pub const AFTR_ISP: u32 = 1 << 18;
-    /// Bit 19: resync paused by the peer.
+    /// The resync is paused by the sender's peer.
     pub const PEER_ISP: u32 = 1 << 19;
-    /// Bit 20: resync paused by the user.
+    /// The resync is paused by `pause-sync`.
     pub const USER_ISP: u32 = 1 << 20;
 }

@@ -1,4 +1,4 @@
-//! The ring against what the kernel and drbdmeta left on disks.
+//! Tests of the activity log against rings that the kernel and drbdmeta wrote.
 
 use crate::capture::capture;
 use drbd_format::activity_log::{
@@ -6,7 +6,7 @@ use drbd_format::activity_log::{
 };
 use proptest::prelude::*;
 
-/// The 32 KiB below the superblock.
+/// Returns the activity log of a captured disk: the 32 KiB before its superblock.
 fn log(file: &str) -> Vec<u8> {
     let raw = capture(file);
     raw[raw.len() - 9 * 4096..raw.len() - 4096].to_vec()
@@ -28,7 +28,8 @@ fn transactions_of_kernel_and_drbdmeta_survive_a_round_trip() {
     assert_eq!(Transaction::initialized().encode(), log("md-1GiB-fresh.raw.zst")[..BLOCK_BYTES]);
 }
 
-/// `drbdmeta apply-al` of drbd-utils 9.22 on the same bytes: "Marked additional 60 MB as out-of-sync based on AL".
+/// `drbdmeta apply-al` of drbd-utils 9.22 reports for the same disk: "Marked additional 60 MB as out-of-sync
+/// based on AL".
 #[test]
 fn a_crashed_primarys_hot_extents_are_found() {
     let replay = replay(&log("md-03d-drbd0-after-crash.raw.zst"), 1, 8).expect("a ring");
@@ -51,7 +52,7 @@ fn a_fresh_ring_says_nothing() {
     assert!(replay(&[], 0, 0).is_err());
 }
 
-/// `al_tr_number_to_on_disk_sector`.
+/// The expected positions follow upstream's `al_tr_number_to_on_disk_sector`.
 #[test]
 fn successive_transactions_go_to_successive_stripes() {
     let places = |stripes, size| (0..7).map(|number| ring_block(number, stripes, size)).collect::<Vec<_>>();
@@ -61,7 +62,7 @@ fn successive_transactions_go_to_successive_stripes() {
     assert_eq!(ring_block(16, 1, 8), 0);
 }
 
-/// A ring and the slots behind it, written as upstream does.
+/// A model that writes transactions into a ring as upstream does, and records each state of the slots.
 struct Writer {
     log: Vec<u8>,
     stripes: (u32, u32),
@@ -116,17 +117,17 @@ fn commits(slots: u16) -> impl Strategy<Value = Commits> {
     proptest::collection::vec(proptest::collection::vec(update, 0..UPDATES_MAX), 0..40)
 }
 
-/// Slots, stripes and their size, transactions.
+/// Generates a slot count, a stripe geometry and a list of transactions.
 fn any_case() -> impl Strategy<Value = (u16, (u32, u32), Commits)> {
     let stripes = prop_oneof![Just((1, 8)), Just((2, 8)), Just((3, 5)), Just((1, 20))];
     (67u16..3000, stripes).prop_flat_map(|(slots, stripes)| (Just(slots), Just(stripes), commits(slots)))
 }
 
 proptest! {
-    // A case writes and replays dozens of rings.
+    // Each case writes and replays dozens of rings.
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// At every moment, and when the next block is torn, the ring tells the slots of the last transaction.
+    /// After every transaction, replay returns the current slots, even if the next block is torn.
     #[test]
     fn the_ring_tells_the_newest_state((slots, stripes, commits) in any_case()) {
         let mut writer = Writer::new(slots, stripes);
@@ -145,7 +146,7 @@ proptest! {
         }
     }
 
-    /// A damaged block is noticed or does not matter: the answer is a state that the slots were in.
+    /// Damage is either detected or harmless: replay returns only a state that the slots really had.
     #[test]
     fn damage_never_invents_a_state((slots, stripes, commits) in any_case(), at: prop::sample::Index, with in 1u8..) {
         let mut writer = Writer::new(slots, stripes);

@@ -1,4 +1,4 @@
-//! The handshake's proof against what two kernels answered each other.
+//! Tests of authentication against handshakes captured between two kernels.
 
 use crate::capture::packets;
 use drbd_format::auth::{CramHmac, Digest};
@@ -15,7 +15,7 @@ fn handshake(file: &str) -> Vec<(u8, Packet)> {
         .collect()
 }
 
-/// How many responses of a file prove the secret.
+/// Counts the challenges in a capture that were answered correctly for `secret`.
 fn proofs(file: &str, secret: &[u8]) -> usize {
     let hmac = CramHmac::by_name("sha1").expect("known");
     let packets = handshake(file);
@@ -41,7 +41,7 @@ fn captured_responses_prove_the_secret() {
     assert_eq!(proofs("05f-wrong-secret.packets.zst", b"wrongsecret"), 1);
 }
 
-/// RFC 2202, RFC 4231: key "Jefe".
+/// The test vectors with the key "Jefe" from RFC 2202 and RFC 4231.
 #[test]
 fn hmacs_are_those_of_the_rfcs() {
     for (name, start) in [

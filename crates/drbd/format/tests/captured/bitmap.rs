@@ -1,4 +1,4 @@
-//! The bitmap against captured transfers and against a plain set of blocks.
+//! Tests of the bitmap against captured transfers and against a simple set of blocks.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use units::SectorRange;
 const LATEST: Agreed = Agreed { protocol: 101, features: 0xf };
 const BITS: u64 = 16_374;
 
-/// The bitmap packets of a file by stream.
+/// Returns the bitmap packets of a capture, each with its stream number.
 fn bitmap_packets(file: &str) -> Vec<(u8, Packet)> {
     let decoded = packets(file).into_iter().filter_map(|captured| {
         let (header, used) = Header::decode(&captured.bytes).expect("header").expect("complete");
@@ -26,7 +26,7 @@ fn bitmap_packets(file: &str) -> Vec<(u8, Packet)> {
     decoded.collect()
 }
 
-/// Receives what one side sent and sends it again.
+/// Decodes one node's bitmap packets, and checks that encoding the result gives the same packets.
 fn exchange(sent: &[Packet], use_rle: bool) -> Bitmap {
     let mut bitmap = Bitmap::of_device(130_992);
     let mut receiver = BitmapReceiver::new();
@@ -128,7 +128,7 @@ fn runs() -> impl Strategy<Value = (u64, Vec<(u64, u64)>)> {
     (1u64..400_000, proptest::collection::vec(run, 0..60))
 }
 
-/// Bits without any pattern: the code does not pay.
+/// Generates random words, which run-length encoding cannot compress.
 fn noise() -> impl Strategy<Value = Vec<u64>> {
     proptest::collection::vec(any::<u64>(), 0..1500)
 }
@@ -167,7 +167,7 @@ proptest! {
         }
     }
 
-    /// Against the plainest model there is.
+    /// Compares setting and clearing ranges with a `BTreeSet` of block numbers.
     #[test]
     fn ranges_behave_as_a_set(
         sectors in 1u64..3000,

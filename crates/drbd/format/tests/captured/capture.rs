@@ -1,9 +1,9 @@
-//! Reads the files of `tests/captures`; their README describes the form.
+//! Reads the files in `tests/captures`, whose README describes the format.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// A file of `tests/captures`, uncompressed.
+/// Returns the decompressed content of a file in `tests/captures`.
 pub fn capture(name: &str) -> Vec<u8> {
     let path = folder().join(name);
     let file = std::fs::File::open(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
@@ -15,7 +15,7 @@ pub fn capture(name: &str) -> Vec<u8> {
     bytes
 }
 
-/// Names of all files of captured packets.
+/// Returns the sorted names of all packet capture files.
 pub fn packet_files() -> Vec<String> {
     let entries = std::fs::read_dir(folder()).expect("tests/captures");
     let names = entries.map(|entry| entry.expect("readable").file_name().into_string().expect("ASCII"));
@@ -28,17 +28,17 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/captures")
 }
 
-/// One packet as it was sent.
+/// One captured packet, without its payload.
 pub struct Captured {
-    /// Direction of a connection.
+    /// Identifies the connection and direction.
     pub stream: u8,
-    /// Header and body.
+    /// The packet's header and body.
     pub bytes: Vec<u8>,
-    /// Length of the payload that followed.
+    /// The length of the payload that followed.
     pub payload_bytes: usize,
 }
 
-/// The packets of one file, in order.
+/// Returns the packets of one capture file, in order.
 pub fn packets(name: &str) -> Vec<Captured> {
     let all = capture(name);
     let mut rest = &all[..];

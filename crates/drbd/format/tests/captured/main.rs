@@ -1,4 +1,4 @@
-//! Formats against what two kernels and drbd-utils wrote.
+//! Tests of the formats against captures of two kernels and of drbd-utils.
 
 mod activity_log;
 mod auth;

@@ -1,4 +1,4 @@
-//! Superblocks and layouts against what drbdmeta and the kernel wrote.
+//! Tests of superblocks and layouts against metadata that drbdmeta and the kernel wrote.
 
 use crate::capture::capture;
 use drbd_format::meta::{Layout, Magic, MetaFlags, Placement, SuperBlock};
@@ -35,7 +35,8 @@ fn a_crashed_primary_is_read_field_by_field() {
     assert_eq!(layout, Layout::internal(64 << 20).expect("64 MiB are enough"));
 }
 
-/// Sizes and offsets as `drbdmeta --force 0 v08 DEVICE internal create-md` of drbd-utils 9.22 chose them.
+/// The expected sizes and offsets come from `drbdmeta --force 0 v08 DEVICE internal create-md` of drbd-utils
+/// 9.22.
 #[test]
 fn internal_layouts_are_drbdmetas() {
     for (disk_bytes, md_offset, al_offset, bm_offset, md_sectors, usable) in [
@@ -53,7 +54,8 @@ fn internal_layouts_are_drbdmetas() {
     assert_eq!(small.needed_bytes, 68 << 10);
 }
 
-/// The first 96 bytes of what drbdmeta of drbd-utils 9.22 wrote for the three placements; zeroes follow.
+/// The expected values are the first 96 bytes that drbdmeta of drbd-utils 9.22 wrote for each placement. The
+/// rest is zero.
 #[test]
 fn fresh_superblocks_are_drbdmetas() {
     let internal = capture("md-1GiB-fresh.raw.zst");

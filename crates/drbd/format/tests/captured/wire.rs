@@ -1,4 +1,4 @@
-//! Packets against what two kernels sent each other, and against nonsense.
+//! Tests of the packet codec against traffic between two kernels, and against invalid input.
 
 use std::collections::BTreeSet;
 
@@ -31,11 +31,11 @@ fn every_captured_packet_is_decoded_and_encoded_to_the_same_bytes() {
             count += 1;
         }
     }
-    // 39,220 packets of 39 kinds were captured; a file that got lost must not go unnoticed.
+    // The captures hold 39,220 packets of 39 types. The count detects a missing file.
     assert_eq!((count, seen.len()), (39_220, 39), "{seen:?}");
 }
 
-/// The kernel leaves in padding what its socket buffer last held; ours is zero.
+/// Zeroes the padding of a captured packet, where the kernel leaves stale bytes of its socket buffer.
 fn without_padding(header_bytes: usize, packet: &Packet, bytes: &[u8]) -> Vec<u8> {
     let padding = match packet {
         Packet::Barrier { .. } => 4..8,
@@ -91,7 +91,7 @@ fn the_handshake_says_what_the_decoded_capture_says() {
     assert_eq!(text, "Secondary/Unknown WFConnection Inconsistent/DUnknown");
 }
 
-/// `prepare_header` of drbd_main.c.
+/// The expected header forms follow `prepare_header` in drbd_main.c.
 #[test]
 fn the_header_follows_version_and_length() {
     let data = Packet::Data(Data { sector: 8, block_id: 1, seq_num: 2, flags: DataFlags::SYNC });
@@ -118,7 +118,7 @@ fn the_header_follows_version_and_length() {
     assert_eq!(out, [0x83, 0x74, 0x02, 0x67, 0xff, 0xf1, 0, 0]);
 }
 
-/// Lengths as `drbd_send_sync_param`, `__drbd_send_protocol` and `drbd_send_sizes` choose them.
+/// The expected lengths follow `drbd_send_sync_param`, `__drbd_send_protocol` and `drbd_send_sizes`.
 #[test]
 fn lengths_follow_version_and_features() {
     let param = SyncParam { verify_alg: "md5".into(), csums_alg: "sha1".into(), ..SyncParam::default() };
@@ -229,7 +229,7 @@ proptest! {
         }
     }
 
-    /// What is accepted means the same after one round through our encoder.
+    /// Any body that decodes gives the same packet after encoding and decoding it again.
     #[test]
     fn accepted_bodies_survive_a_round_trip(
         command in proptest::sample::select(known_commands()),
@@ -247,7 +247,7 @@ proptest! {
             let (header, used) = Header::decode(&out).expect("ours").expect("complete");
             let again = Packet::decode(header.command, &out[used..], &agreed).expect("ours");
             match (&packet, &again) {
-                // The limits are dropped towards a peer that did not agree on them.
+                // The queue limits are omitted unless WSAME was negotiated.
                 (Packet::Sizes(a), Packet::Sizes(b)) => prop_assert_eq!(Sizes { limits: None, ..*a }, Sizes { limits: None, ..*b }),
                 _ => prop_assert_eq!(&again, &packet),
             }

@@ -1,4 +1,4 @@
-//! Who gives way when both have written alone: every policy, by the outcome of a kernel's pair.
+//! Tests that each `after-sb` policy gives the same result as between two kernel nodes.
 
 use anyhow::{Context, ensure};
 
@@ -7,35 +7,36 @@ use super::table::{Maker, Party, Table};
 use crate::side::{STATE, Side};
 use crate::tutorial::{Seat, Wish};
 
-/// How a meeting ends.
+/// The expected result of reconnecting after a split brain.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum End {
-    /// Both have what this one wrote.
+    /// Both nodes end up with this node's data.
     Wins(Seat),
-    /// One of the two wins; which one depends on who dialled.
+    /// One node's data wins, depending on which node initiated the connection.
     EitherWins,
-    /// Both leave.
+    /// Both nodes go StandAlone.
     BothLeave,
-    /// This one leaves, and the other may go on trying.
+    /// This node goes StandAlone, and the other may keep trying to connect.
     Leaves(Seat),
 }
 
 use End::{BothLeave, EitherWins, Leaves, Wins};
 use Seat::{First, Second};
 
-/// A split brain and what is configured for it.
+/// A split brain, the configuration for resolving it, and the expected result.
 pub struct Case {
-    /// The net section.
+    /// The options for the `net` section.
     net: &'static str,
-    /// The same on `drbd1`, where it differs: what is local there is remote here.
+    /// The options for `drbd1` if they differ, because `discard-local` on one node is `discard-remote` on the
+    /// other.
     other_net: Option<&'static str>,
-    /// Who was Primary when they parted.
+    /// The node that is Primary when the connection is closed.
     parted: Option<Seat>,
-    /// Blocks that each wrote alone.
+    /// The number of blocks that each node writes while disconnected.
     blocks: [u32; 2],
-    /// Who is Primary when they meet.
+    /// The nodes that are Primary when they reconnect.
     primaries: &'static [Seat],
-    /// Who is told to give way.
+    /// The node that connects with `--discard-my-data`.
     discards: Option<Seat>,
     end: End,
 }
@@ -49,7 +50,7 @@ const ONE: &[Seat] = &[First];
 const OTHER: &[Seat] = &[Second];
 const BOTH: &[Seat] = &[First, Second];
 
-/// With no Primary: drbd.conf's words, and how a kernel's pair ends with them.
+/// The cases without a Primary, with the results that two kernel nodes reach.
 pub const NO_PRIMARY: &[Case] = &[
     case("after-sb-0pri disconnect;", NOBODY, BothLeave),
     Case { parted: Some(First), ..case("after-sb-0pri discard-younger-primary;", NOBODY, Wins(First)) },
@@ -73,7 +74,7 @@ pub const NO_PRIMARY: &[Case] = &[
     },
 ];
 
-/// With one.
+/// The cases with one Primary.
 pub const ONE_PRIMARY: &[Case] = &[
     case("after-sb-0pri discard-least-changes; after-sb-1pri disconnect;", ONE, BothLeave),
     case("after-sb-0pri discard-least-changes; after-sb-1pri consensus;", OTHER, Wins(Second)),
@@ -96,7 +97,7 @@ pub const ONE_PRIMARY: &[Case] = &[
     case("after-sb-0pri discard-least-changes; after-sb-1pri call-pri-lost-after-sb;", ONE, Leaves(First)),
 ];
 
-/// With two; and what the administrator says.
+/// The cases with two Primaries, and those with `--discard-my-data`.
 pub const TWO_PRIMARIES: &[Case] = &[
     case(
         "allow-two-primaries; after-sb-0pri discard-least-changes; after-sb-2pri disconnect;",
@@ -118,7 +119,7 @@ pub const TWO_PRIMARIES: &[Case] = &[
     case("allow-two-primaries;", BOTH, BothLeave),
 ];
 
-/// Each case, one after another, on the same two nodes.
+/// Runs all `cases` in sequence on the same pair of nodes.
 pub fn policies(table: &mut Table, makers: [Maker; 2], cases: &[Case]) -> anyhow::Result<()> {
     let mut parties = in_sync(table, makers, &Wish::TUTORIAL, First)?;
     parties[0].run("drbdadm secondary r0")?;
@@ -145,10 +146,10 @@ impl std::fmt::Display for Case {
     }
 }
 
-/// Where both write alone.
+/// The first block that both nodes write while disconnected.
 const BLOCK: usize = 1000;
 
-/// What a seat's disk holds there.
+/// Returns the content of [`BLOCK`] on a node's disk.
 fn contested_block(table: &Table, seat: Seat) -> anyhow::Result<Vec<u8>> {
     Ok(table.content(seat)?[BLOCK * 4096..][..4096].to_vec())
 }
@@ -157,7 +158,7 @@ fn contested_blocks(table: &Table) -> anyhow::Result<[Vec<u8>; 2]> {
     Ok([contested_block(table, First)?, contested_block(table, Second)?])
 }
 
-/// Runs a script on each side, both at once.
+/// Runs a script on both nodes concurrently.
 fn on_both(parties: &mut [Party; 2], script: impl Fn(Seat) -> String) -> anyhow::Result<[String; 2]> {
     let [first, second] = parties;
     let [one, other] = [First, Second].map(|seat| format!("{STATE}\n{IS_ALONE}\n{}", script(seat)));
@@ -169,13 +170,13 @@ fn on_both(parties: &mut [Party; 2], script: impl Fn(Seat) -> String) -> anyhow:
     })
 }
 
-/// Waits until the node has left its peer.
+/// A shell command that waits until the node is StandAlone.
 const AWAIT_ALONE: &str = "for i in $(seq 300); do is_alone && break; sleep 0.1; done; is_alone";
 
-/// Whether it has.
+/// Defines the shell function `is_alone`, which tests for StandAlone.
 const IS_ALONE: &str = "is_alone() { case \"$(state)\" in StandAlone*) true;; *) false;; esac; }";
 
-/// They part, and each begins a generation of its own. Gives what each has where both may have written.
+/// Disconnects the nodes and starts a new generation on each. Returns each node's content of [`BLOCK`].
 fn divide(
     table: &Table,
     parties: &mut [Party; 2],
@@ -201,8 +202,8 @@ fn divide(
     contested_blocks(table)
 }
 
-/// What a side has come to, once that stays: it has left, is in sync, or goes on trying. (One that tries and is refused
-/// again and again is between two attempts for a moment only.)
+/// A shell command that prints the node's state once it is steady: StandAlone, in sync, or still trying to
+/// connect. A node that is refused repeatedly is in WFConnection only briefly.
 const SETTLE: &str = "same=0; before=; for i in $(seq 200); do\n\
      now=\"$(state)\"\n\
      if [ \"$now\" = \"$before\" ]; then same=$((same + 1)); else same=0; fi; before=$now\n\
@@ -237,7 +238,7 @@ fn meet_again(
     Ok(())
 }
 
-/// Whatever came of it, both are in sync and Secondary after this.
+/// Brings both nodes back in sync as Secondaries, whatever the case's result was.
 fn reconcile(parties: &mut [Party; 2]) -> anyhow::Result<()> {
     let states = on_both(parties, |_| "drbdadm cstate r0".to_owned())?;
     if states.iter().any(|state| state.trim() != "Connected") {

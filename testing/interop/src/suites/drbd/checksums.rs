@@ -1,4 +1,4 @@
-//! Digests in front of the data, and of what a resync need not send.
+//! Tests of `data-integrity-alg`, checksum-based resync and thin resync.
 
 use anyhow::ensure;
 
@@ -9,7 +9,8 @@ use crate::relay::{self, Relay};
 use crate::side::Side;
 use crate::tutorial::{PORT, Seat, Wish};
 
-/// With digests in front of the data both replicate: writes, reads of a diskless Primary, a resync, discards.
+/// Checks writes, a diskless Primary's reads, a resync and discards in both directions with
+/// `data-integrity-alg` set.
 pub fn integrity(table: &mut Table, net: &'static str) -> anyhow::Result<()> {
     let mut parties = in_sync(table, MIXED, &Wish { net, ..Wish::TUTORIAL }, Seat::First)?;
     for at in 0..2 {
@@ -40,7 +41,7 @@ pub fn integrity(table: &mut Table, net: &'static str) -> anyhow::Result<()> {
     table.part(parties)
 }
 
-/// A resync with checksums sends only what differs: of what was written again with the same bytes nothing.
+/// Checks that a checksum-based resync skips the blocks that were rewritten with the same data.
 pub fn resync(table: &mut Table, source: Maker, net: &'static str) -> anyhow::Result<()> {
     let seat = seat_of(source);
     let mut parties = in_sync(table, MIXED, &Wish { net, ..Wish::TUTORIAL }, seat)?;
@@ -51,7 +52,7 @@ pub fn resync(table: &mut Table, source: Maker, net: &'static str) -> anyhow::Re
     )?;
     node.run("drbdadm disconnect r0")?;
     node.await_state("StandAlone *")?;
-    // The same again, and in the last quarter something else.
+    // Write the same data again, and different data in the last quarter.
     node.run(
         "set -e; dd if=/run/piece of=/dev/drbd0 bs=64k oflag=direct 2>/dev/null\n\
          dd if=/dev/urandom of=/dev/drbd0 bs=64k count=32 seek=96 oflag=direct 2>/dev/null",
@@ -72,7 +73,7 @@ pub fn resync(table: &mut Table, source: Maker, net: &'static str) -> anyhow::Re
     table.part(parties)
 }
 
-/// Zeroes of a resync are not sent but said, if both know how.
+/// Checks that a thin resync does not transfer ranges of zeroes.
 pub fn thin(table: &mut Table, source: Maker) -> anyhow::Result<()> {
     let seat = seat_of(source);
     let wish = Wish { disk: "rs-discard-granularity 65536;", ..Wish::TUTORIAL };
@@ -89,15 +90,15 @@ pub fn thin(table: &mut Table, source: Maker) -> anyhow::Result<()> {
     for side in &mut parties {
         side.await_in_sync()?;
     }
-    // What the target got over the wire: the few blocks, not 16 MiB of zeroes.
+    // The resync must have transferred only the few random blocks, not the 16 MiB of zeroes.
     let received = counter(&mut parties[seat.other() as usize], "nr")?;
     ensure!(received < (64 + 24 + 8) << 10, "the target received {received} KiB");
     parties[seat as usize].run("drbdadm secondary r0")?;
     table.part(parties)
 }
 
-/// A byte that changes on its way is noticed by whoever receives it: nothing of it reaches the disk, the connection is
-/// made anew, and the block comes whole.
+/// Corrupts a byte in transit. The receiver must detect it, keep it off the disk, reconnect, and get the
+/// block by resync.
 pub fn changed_on_the_wire(table: &mut Table, receiver: Maker) -> anyhow::Result<()> {
     let seat = seat_of(receiver);
     let relay = Relay::start(table.segment())?;

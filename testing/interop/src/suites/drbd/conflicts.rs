@@ -1,4 +1,4 @@
-//! Two primaries that write in the same place at the same time.
+//! Tests of concurrent writes to the same sectors by two Primaries.
 
 use std::thread;
 
@@ -9,12 +9,13 @@ use super::table::{Maker, Table};
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// Where both write, how, and for how long.
+/// The write pattern that both Primaries run.
 #[derive(Clone, Copy)]
 pub enum Load {
-    /// The same eight sectors, one at a time: the load at which a kernel's pair breaks ("BAD! BarrierAck").
+    /// Single-sector writes to the same eight sectors. This load breaks a pair of kernel nodes ("BAD!
+    /// BarrierAck").
     Sectors,
-    /// Requests of one to sixteen sectors in 32 KiB, so that most overlap in part.
+    /// Writes of one to sixteen sectors within 32 KiB, so that most overlap partly.
     Overlapping,
 }
 
@@ -32,8 +33,8 @@ impl Load {
     }
 }
 
-/// Both write there at once. The connection lives through it, and both read the same in the end. Who is up first is
-/// dialled, and the other one resolves conflicts.
+/// Runs `load` on both Primaries at once. The connection must survive, and both nodes must read the same data
+/// afterwards. The order of `implementations` decides which one resolves conflicts.
 pub fn same_place(table: &mut Table, makers: [Maker; 2], load: Load) -> anyhow::Result<()> {
     let wish = Wish { net: "allow-two-primaries; ping-timeout 30;", ..Wish::TUTORIAL };
     let [mut first, mut second] = in_sync(table, makers, &wish, Seat::First)?;
@@ -54,7 +55,8 @@ pub fn same_place(table: &mut Table, makers: [Maker; 2], load: Load) -> anyhow::
     ensure!(before == after, "the connection was lost meanwhile: generations {before} became {after}");
     let digests = [first.device_digest()?, second.device_digest()?];
     ensure!(digests[0] == digests[1], "the two Primaries read differently");
-    // The activity log's extents are given back, and nothing waits for a confirmation that never comes.
+    // Check that the activity log's extents were released, and that no flush waits for a barrier that is
+    // never confirmed.
     for side in [&mut first, &mut second] {
         side.run(
             "dd if=/dev/urandom of=/dev/drbd0 bs=1M count=8 seek=8 oflag=direct conv=fsync 2>/dev/null",

@@ -1,4 +1,4 @@
-//! A network slower than the Primary.
+//! Tests of `on-congestion pull-ahead`.
 
 use anyhow::ensure;
 
@@ -7,11 +7,11 @@ use super::table::{Maker, Table};
 use crate::side::Side;
 use crate::tutorial::Wish;
 
-/// What a side has to tell of itself.
+/// A shell command that prints the DRBD log of either implementation.
 const LOG: &str = "if [ -e /proc/drbd ]; then dmesg; else cat /var/log/lockstep/drbd.log; fi";
 
-/// A Primary has more under way than `congestion-fill` allows: it goes Ahead, its peer goes Behind and is told which blocks
-/// it misses, and gets them as soon as there is room.
+/// Exceeds `congestion-fill` on the Primary. It must go Ahead and its peer Behind, and a resync must follow
+/// when the load ends.
 pub fn pulls_ahead(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     let net = "on-congestion pull-ahead; congestion-fill 100k; sndbuf-size 128k;";
     let wish = Wish { protocol: 'A', net, ..Wish::TUTORIAL };
@@ -31,7 +31,7 @@ pub fn pulls_ahead(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     let log = parties[seat.other() as usize].run(LOG)?;
     ensure!(log.contains("conn( Connected -> Behind )"), "the peer did not fall behind:\n{log}");
     let ours = parties[1].run(LOG)?;
-    ensure!(!ours.contains("misbehaved"), "we take the kernel for a liar:\n{ours}");
+    ensure!(!ours.contains("misbehaved"), "Lockstep reports a protocol violation by the kernel:\n{ours}");
     parties[seat as usize].run("drbdadm secondary r0")?;
     table.part(parties)
 }

@@ -1,4 +1,5 @@
-//! A primary that loses its peer fences it; what the handler's exit code makes of the states is the same on either side.
+//! Tests that the fencing policies and the exit statuses of `fence-peer` have the same effect in both
+//! implementations.
 
 use anyhow::ensure;
 
@@ -9,7 +10,7 @@ use super::table::{Maker, Party, Table};
 use crate::side::{PROC, Side};
 use crate::tutorial::{Seat, Wish};
 
-/// Both in sync, with a policy and a handler on both.
+/// Returns a mixed pair in sync, with the fencing policy and the `fence-peer` handler on both nodes.
 fn fencing_pair(
     table: &mut Table,
     policy: &'static str,
@@ -33,7 +34,8 @@ fn fencing_pair(
     Ok(parties)
 }
 
-/// After the handler's word the peer's disk is in this state, and the primary goes on.
+/// Disconnects the peer by force. After `handler` has run, the peer's disk state must be `peer_disk` and the
+/// Primary must continue.
 pub fn handler_says(
     table: &mut Table,
     primary: Maker,
@@ -51,14 +53,14 @@ pub fn handler_says(
     for party in &mut parties {
         party.await_in_sync()?;
     }
-    // The source takes away what kept the other back.
+    // The sync source must run `unfence-peer`.
     parties[seat as usize]
         .run("for i in $(seq 200); do [ -e /run/unfenced ] && exit 0; sleep 0.1; done; exit 1")?;
     parties[seat as usize].run("drbdadm secondary r0")?;
     table.part(parties)
 }
 
-/// With `resource-and-stonith` nothing is written until the handler has ended.
+/// Checks that `resource-and-stonith` blocks writes until the handler has exited.
 pub fn stonith_freezes(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let handler = "while ! [ -e /run/fence-may-end ]; do sleep 0.2; done; exit 7";
@@ -82,8 +84,8 @@ pub fn stonith_freezes(table: &mut Table, primary: Maker) -> anyhow::Result<()> 
     table.part(parties)
 }
 
-/// A handler that is of no use leaves the front frozen; when the peer is back, the frozen writes go to it, and no resync
-/// was needed.
+/// A failing handler leaves I/O suspended. When the peer returns, the frozen writes must be resent without a
+/// new generation.
 pub fn peer_returns_to_frozen(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let mut parties = fencing_pair(table, "fencing resource-and-stonith;", "exit 1", seat)?;
@@ -105,7 +107,8 @@ pub fn peer_returns_to_frozen(table: &mut Table, primary: Maker) -> anyhow::Resu
     table.part(parties)
 }
 
-/// A primary that fences leaves in order: the peer is outdated by that, and no primary.
+/// Checks that a clean disconnect with a fencing policy outdates the Secondary, which then cannot be
+/// promoted.
 pub fn leaving_outdates(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let mut parties = fencing_pair(table, "fencing resource-only;", "exit 1", seat)?;
@@ -118,7 +121,7 @@ pub fn leaving_outdates(table: &mut Table, primary: Maker) -> anyhow::Result<()>
         party.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
         party.await_in_sync()?;
     }
-    // The secondary wants to leave: it must outdate itself.
+    // A Secondary that disconnects must outdate itself.
     parties[seat.other() as usize].run("drbdadm disconnect r0")?;
     parties[seat.other() as usize].await_state("StandAlone Secondary/Unknown Outdated/DUnknown")?;
     parties[seat as usize].await_state("* Primary/Unknown UpToDate/Outdated")?;
@@ -131,8 +134,8 @@ pub fn leaving_outdates(table: &mut Table, primary: Maker) -> anyhow::Result<()>
     table.part(parties)
 }
 
-/// Exit code 6: the peer is Primary. A Secondary that is asked to become Primary outdates itself and is refused; a
-/// Primary stays what it is.
+/// Checks exit status 6 (the peer is Primary). A Secondary outdates itself and is not promoted, and a Primary
+/// stays Primary.
 pub fn peer_is_primary(table: &mut Table, told: Maker) -> anyhow::Result<()> {
     let seat = seat_of(told);
     let mut parties = fencing_pair(table, "fencing resource-only;", "exit 6", seat.other())?;

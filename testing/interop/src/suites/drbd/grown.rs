@@ -1,11 +1,11 @@
-//! Disks of a scenario's own, on loop devices inside the nodes: they can grow, and have other sectors.
+//! Helpers for per-scenario loop devices inside the nodes, which can grow and can have other sector sizes.
 
 use anyhow::ensure;
 
 use super::table::Party;
 use crate::side::Side;
 
-/// Puts a disk of this size in place of the node's. The loop device goes when nobody has it open any more.
+/// Creates a loop device of `mib` MiB on a node, at /dev/own/`what`.
 pub fn put(side: &mut Party, what: &str, mib: u32, sector_bytes: u32) -> anyhow::Result<()> {
     side.run(&format!(
         "set -e\n\
@@ -16,7 +16,7 @@ pub fn put(side: &mut Party, what: &str, mib: u32, sector_bytes: u32) -> anyhow:
     Ok(())
 }
 
-/// The same, and it is the resource's disk.
+/// Creates a loop device on a node and makes it the resource's backing device.
 pub fn put_disk(side: &mut Party, mib: u32, sector_bytes: u32) -> anyhow::Result<()> {
     put(side, "disk", mib, sector_bytes)?;
     let disk = side.seat().disk();
@@ -24,19 +24,19 @@ pub fn put_disk(side: &mut Party, mib: u32, sector_bytes: u32) -> anyhow::Result
     Ok(())
 }
 
-/// The resource's meta-data go elsewhere: the words after `meta-disk`, or of `flexible-meta-disk`.
+/// Replaces `meta-disk internal` in a node's configuration with `setting`.
 pub fn meta_elsewhere(side: &mut Party, words: &str) -> anyhow::Result<()> {
     side.run(&format!("sed -i 's|meta-disk internal|{words}|' /etc/drbd.d/r0.res"))?;
     Ok(())
 }
 
-/// The disk has another size from now on.
+/// Resizes the loop device from [`put_disk`] to `mib` MiB.
 pub fn grow(side: &mut Party, mib: u32) -> anyhow::Result<()> {
     side.run(&format!("truncate -s {mib}M /run/disk.img && losetup -c $(cat /run/disk.loop)"))?;
     Ok(())
 }
 
-/// Sectors of the device on a node that is Primary, once they are as many as expected.
+/// Waits until /dev/drbd0 on a Primary has `sectors` sectors.
 pub fn await_sectors(side: &mut Party, sectors: u64) -> anyhow::Result<()> {
     let said = side.run(&format!(
         "for i in $(seq 300); do s=$(blockdev --getsz /dev/drbd0); [ $s = {sectors} ] && break; sleep 0.1; done; echo $s"
@@ -45,7 +45,7 @@ pub fn await_sectors(side: &mut Party, sectors: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Both read the same from their devices; then both go down, and their disks go.
+/// Checks that both nodes read the same data from their devices, then tears them down.
 pub fn part(mut parties: [Party; 2], primary: usize) -> anyhow::Result<()> {
     let mut digests = Vec::new();
     parties[primary].run("drbdadm secondary r0")?;
@@ -59,7 +59,7 @@ pub fn part(mut parties: [Party; 2], primary: usize) -> anyhow::Result<()> {
     gone(parties)
 }
 
-/// Both go down, and their disks go.
+/// Takes the resource down on both nodes and removes their loop devices.
 pub fn gone(parties: [Party; 2]) -> anyhow::Result<()> {
     for mut party in parties {
         party.run("drbdadm down r0")?;
@@ -68,7 +68,7 @@ pub fn gone(parties: [Party; 2]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A node's own disks go.
+/// Removes a node's loop devices and their backing files.
 pub fn lose(side: &mut Party) -> anyhow::Result<()> {
     side.run("for f in /run/*.loop; do losetup -d $(cat $f); done; rm -f /run/*.loop /run/*.img")?;
     Ok(())

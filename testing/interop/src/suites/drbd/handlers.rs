@@ -1,4 +1,4 @@
-//! Programs of the administrator: when they are called, with what environment, and what their word counts.
+//! Tests of handlers: when they run, their environment, and the effect of their exit status.
 
 use anyhow::{Context, ensure};
 
@@ -7,13 +7,13 @@ use super::table::{Maker, Party, Table};
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// Writes the environment that a handler gets, and remembers that it was called.
+/// A handler command that saves its `DRBD_*` environment in a file named after the handler.
 const NOTE: &str = "env | grep ^DRBD_ | sort >/run/called-$0";
 
-/// Gives a node handlers, before it is up: names and what they run.
+/// Adds handlers to a node's configuration, as pairs of name and command.
 pub fn add(party: &mut Party, handlers: &[(&str, &str)]) -> anyhow::Result<()> {
     let lines: Vec<String> = handlers.iter().map(|(name, run)| format!("{name} \"{run}\";")).collect();
-    // Of two sections of a resource both count.
+    // drbdadm merges several `handlers` sections of a resource.
     party.run(&format!(
         "sed -i '2i\\  handlers {{ {} }}' /etc/drbd.d/r0.res && drbdadm sh-nop",
         lines.join(" ").replace('\'', "'\\''")
@@ -32,14 +32,15 @@ fn add_noting(party: &mut Party, names: &[&str]) -> anyhow::Result<()> {
     add(party, &handlers)
 }
 
-/// What a handler was given, once it was called.
+/// Waits until the handler `name` has run, and returns its environment.
 fn called(party: &mut Party, name: &str) -> anyhow::Result<String> {
     party.run(&format!(
         "for i in $(seq 300); do [ -s /run/called-{name} ] && break; sleep 0.1; done; cat /run/called-{name}"
     ))
 }
 
-/// The same environment as seen from the other seat.
+/// Converts a handler's environment to the other node's point of view, by swapping names, addresses and
+/// disks.
 fn mirrored(text: &str) -> String {
     let [first, second] = Seat::ALL;
     let pairs =
@@ -54,7 +55,8 @@ fn mirrored(text: &str) -> String {
     text.lines().map(|line| swap(line) + "\n").collect()
 }
 
-/// The environments on both sides are the same, values mirrored: around a resync in either direction.
+/// Checks that the resync handlers get the same environment in both implementations, for a resync in each
+/// direction.
 pub fn environment(table: &mut Table) -> anyhow::Result<()> {
     const NAMES: [&str; 3] = ["before-resync-target", "before-resync-source", "after-resync-target"];
     let mut kernel = table.sit(Seat::First, Maker::Kernel, &Wish::TUTORIAL)?;
@@ -70,7 +72,7 @@ pub fn environment(table: &mut Table) -> anyhow::Result<()> {
     }
     let of_kernels_source = called(&mut kernel, NAMES[1])?;
     let of_our_target = [called(&mut ours, NAMES[0])?, called(&mut ours, NAMES[2])?];
-    // And back.
+    // Now resync in the other direction.
     kernel.run("drbdadm secondary r0")?;
     ours.run("drbdadm primary r0 && drbdadm disconnect r0")?;
     ours.run(
@@ -95,7 +97,7 @@ pub fn environment(table: &mut Table) -> anyhow::Result<()> {
     table.part([kernel, ours])
 }
 
-/// A target whose handler says no leaves, as upstream's does.
+/// Checks that a sync target goes StandAlone if its `before-resync-target` handler fails.
 pub fn target_refuses(table: &mut Table, target: Maker) -> anyhow::Result<()> {
     let seat = seat_of(target);
     let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, seat.other())?;

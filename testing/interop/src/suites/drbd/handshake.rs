@@ -1,4 +1,4 @@
-//! Who may talk to whom.
+//! Tests of authentication and of the compatibility checks in the handshake.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,11 @@ use super::table::{Maker, Table};
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// How long two that do not fit may take to notice.
+/// The time within which two incompatible nodes must notice the mismatch.
 const NOTICE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Two whose configurations do not fit never connect: whoever notices first ends StandAlone and says why; the other may
-/// go on trying.
+/// Checks that two incompatible configurations never connect. The node that notices first must go StandAlone
+/// and log `why`; the other may keep trying.
 pub fn refused(table: &mut Table, wishes: [Wish; 2], why: &str) -> anyhow::Result<()> {
     let mut parties =
         [table.sit(Seat::First, MIXED[0], &wishes[0])?, table.sit(Seat::Second, MIXED[1], &wishes[1])?];
@@ -40,7 +40,7 @@ pub fn refused(table: &mut Table, wishes: [Wish; 2], why: &str) -> anyhow::Resul
     table.leave(parties)
 }
 
-/// With this configuration they do connect, and replicate.
+/// Checks that a mixed pair with this configuration connects and replicates in both directions.
 pub fn agrees(table: &mut Table, wish: &Wish) -> anyhow::Result<()> {
     let mut parties = in_sync(table, MIXED, wish, Seat::First)?;
     parties[0].run("dd if=/dev/urandom of=/dev/drbd0 bs=1M count=4 oflag=direct 2>/dev/null")?;
@@ -51,7 +51,7 @@ pub fn agrees(table: &mut Table, wish: &Wish) -> anyhow::Result<()> {
     table.part(parties)
 }
 
-/// `cram-hmac-alg` takes digests with a key, and says in the same words what is none.
+/// Checks that both implementations reject an unusable `cram-hmac-alg` with the same message.
 pub fn digests_that_are_none(table: &mut Table) -> anyhow::Result<()> {
     for name in ["crc32c", "nonsense"] {
         let wish = Wish { digest: name, ..Wish::TUTORIAL };
@@ -74,7 +74,7 @@ pub fn digests_that_are_none(table: &mut Table) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One side wants the other to prove itself, which does not know of that: the one that does ends StandAlone.
+/// Configures authentication on one node only, which must go StandAlone.
 pub fn one_authenticates(table: &mut Table, strict: Maker) -> anyhow::Result<()> {
     let strict = super::meeting::seat_of(strict);
     let mut parties = [
@@ -99,7 +99,7 @@ pub fn one_authenticates(table: &mut Table, strict: Maker) -> anyhow::Result<()>
     table.leave(parties)
 }
 
-/// A second Primary is refused, with the exit status and the words of the original, on either side.
+/// Checks that both implementations refuse a second Primary with the same exit status and message.
 pub fn one_primary_only(table: &mut Table) -> anyhow::Result<()> {
     let [mut first, mut second] = in_sync(table, MIXED, &Wish::TUTORIAL, Seat::First)?;
     let ours = second.refused("drbdadm primary r0", 11)?;
@@ -112,7 +112,7 @@ pub fn one_primary_only(table: &mut Table) -> anyhow::Result<()> {
     table.part([first, second])
 }
 
-/// An outdated node does not become Primary, whoever's it is.
+/// Checks that an Outdated node cannot be promoted.
 pub fn outdated_is_no_primary(table: &mut Table, outdated: Maker) -> anyhow::Result<()> {
     let seat = super::meeting::seat_of(outdated);
     let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, seat.other())?;

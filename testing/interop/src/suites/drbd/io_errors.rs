@@ -1,4 +1,4 @@
-//! Disks that take no more writes: what `on-io-error` makes of that, on a Primary and on a Secondary.
+//! Tests of the `on-io-error` policies with failing writes, on a Primary and on a Secondary.
 
 use anyhow::ensure;
 
@@ -8,26 +8,26 @@ use super::verify::counter;
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// A disk that lies in a file system of its own, without space for what was never written. That it can become full is
-/// the only error that a loop device has on every kernel.
+/// A shell command that creates a sparse disk on its own tmpfs. A full file system is the only way to make a
+/// loop device fail on every kernel.
 const PUT_THIN_DISK: &str = "set -e\n\
      mkdir -p /run/thin; mount -t tmpfs -o size=64m thin /run/thin; truncate -s 48M /run/thin/disk.img\n\
      losetup --find --show /run/thin/disk.img >/run/thin.loop";
 
-/// From now on it has no space but for what is there.
+/// A shell command that shrinks the tmpfs, so that writes to unallocated blocks fail.
 const FILL: &str =
     "mount -o remount,size=$(df -k --output=used /run/thin | tail -n 1 | tr -d ' ')k /run/thin";
 
-/// It has space again.
+/// A shell command that gives the tmpfs free space again.
 const EMPTY: &str = "mount -o remount,size=64m /run/thin";
 
 const LOSE_DISK: &str = "losetup -d $(cat /run/thin.loop); umount /run/thin; rm -f /run/thin.loop";
 
-/// Blocks where nothing was, and how much they are.
+/// A shell command that writes `WRITTEN_KIB` to unallocated blocks.
 const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=4 seek=5000 oflag=direct 2>/dev/null";
 const WRITTEN_KIB: u64 = 16;
 
-/// Both in sync without a byte having been written; the disk of `failing` can become full.
+/// Returns a pair that skipped its initial sync, with a sparse disk on the node `failing`.
 fn on_thin_disk(
     table: &mut Table,
     makers: [Maker; 2],
@@ -50,7 +50,7 @@ fn on_thin_disk(
     let node = &mut parties[primary as usize];
     node.run("drbdadm new-current-uuid --clear-bitmap r0/0")?;
     node.run("drbdadm primary r0")?;
-    // What is there can be written again when the disk is full.
+    // These blocks are allocated, so they stay writable when the tmpfs is full.
     node.run("dd if=/dev/urandom of=/dev/drbd0 bs=1M count=2 oflag=direct 2>/dev/null")?;
     for party in &mut parties {
         party.await_in_sync()?;
@@ -58,7 +58,7 @@ fn on_thin_disk(
     Ok(parties)
 }
 
-/// The node whose disk has failed states and its peer the same, seen from there.
+/// Waits until both nodes report the disk state `disk` for the failing node.
 fn both_say(parties: &mut [Party; 2], failing: Seat, primary: Seat, disk: &str) -> anyhow::Result<()> {
     let roles = |seat| if seat == primary { "Primary/Secondary" } else { "Secondary/Primary" };
     parties[failing as usize].await_state(&format!("Connected {} {disk}/UpToDate", roles(failing)))?;
@@ -66,7 +66,7 @@ fn both_say(parties: &mut [Party; 2], failing: Seat, primary: Seat, disk: &str) 
     parties[other as usize].await_state(&format!("Connected {} UpToDate/{disk}", roles(other)))
 }
 
-/// The same bytes on both, read from either node's device.
+/// Checks that both nodes read the same data from their devices, then tears them down.
 fn part(mut parties: [Party; 2], primary: Seat, failing: Seat) -> anyhow::Result<()> {
     let mut digests = vec![parties[primary as usize].device_digest()?];
     parties[primary as usize].run("drbdadm secondary r0")?;
@@ -84,8 +84,8 @@ fn part(mut parties: [Party; 2], primary: Seat, failing: Seat) -> anyhow::Result
     Ok(())
 }
 
-/// `pass_on`: the disk stays, inconsistent; the writer meets no error, the blocks are known to differ, and are sent when
-/// the disk takes them and the two meet again.
+/// Checks `on-io-error pass_on`. The disk stays attached as Inconsistent, the application sees no error, and
+/// the failed blocks are resynced after a reconnect.
 pub fn passed_on(table: &mut Table, makers: [Maker; 2], primary: Seat, failing: Seat) -> anyhow::Result<()> {
     let mut parties = on_thin_disk(table, makers, "on-io-error pass_on;", primary, failing)?;
     parties[failing as usize].run(FILL)?;
@@ -96,7 +96,7 @@ pub fn passed_on(table: &mut Table, makers: [Maker; 2], primary: Seat, failing: 
     let differ = counter(&mut parties[primary as usize], "oos")?;
     ensure!(differ == WRITTEN_KIB, "{differ} KiB are out of sync where {WRITTEN_KIB} KiB were not written");
     parties[failing as usize].run(EMPTY)?;
-    // The Primary does not leave the only disk with all of the data.
+    // The Primary must refuse to disconnect from the only complete disk.
     if primary == failing {
         let said = parties[primary as usize].refused("drbdadm disconnect r0", 17)?;
         ensure!(said.contains("(-2) Need access to UpToDate data"), "it says {said}");
@@ -109,7 +109,8 @@ pub fn passed_on(table: &mut Table, makers: [Maker; 2], primary: Seat, failing: 
     part(parties, primary, failing)
 }
 
-/// `detach`: the disk is let go, its node goes on through its peer, and gets what it missed when the disk is back.
+/// Checks `on-io-error detach`. The node continues through its peer, and resyncs when its disk is attached
+/// again.
 pub fn detached(table: &mut Table, makers: [Maker; 2], primary: Seat, failing: Seat) -> anyhow::Result<()> {
     let mut parties = on_thin_disk(table, makers, "on-io-error detach;", primary, failing)?;
     parties[failing as usize].run(FILL)?;
@@ -127,7 +128,7 @@ pub fn detached(table: &mut Table, makers: [Maker; 2], primary: Seat, failing: S
     part(parties, primary, failing)
 }
 
-/// A Secondary whose disk is the last that its Primary can use may not let it go; one that the Primary can spare may.
+/// Checks that a Secondary may detach only if the Primary has another UpToDate disk.
 pub fn detach_needs_consent(table: &mut Table, asks: Maker) -> anyhow::Result<()> {
     let seat = seat_of(asks);
     let mut parties = super::meeting::in_sync(table, super::meeting::MIXED, &Wish::TUTORIAL, seat.other())?;

@@ -1,4 +1,4 @@
-//! A writer at work on a node, and what it was promised.
+//! Runs a write workload on a node, and tracks which writes were acknowledged.
 
 use std::collections::HashSet;
 use std::fs;
@@ -10,19 +10,20 @@ use mirror::stamp::BLOCK_BYTES;
 
 use crate::side::Side;
 
-/// The writer, built beside this program.
+/// The workload program, which is built next to this executable.
 const PROGRAM: &str = "mirror-load";
 
-/// It writes to the first 16 MiB only: what the activity log makes of a crash must stay less than a full sync.
+/// The workload writes only to the first 16 MiB, so that the resync after a crash stays smaller than a full
+/// sync.
 const BLOCKS: u32 = 4096;
 
-/// What lies behind this is nobody's but the scenario's.
+/// The size of the region that the workload writes to. Scenarios may use the rest of the device.
 pub const REGION_BYTES: usize = BLOCKS as usize * BLOCK_BYTES;
 
-/// What was acknowledged over several runs of the writer, on whichever nodes.
+/// The writes that were acknowledged over several runs of the workload, on any node.
 #[derive(Default)]
 pub struct Writes {
-    /// Of the device.
+    /// The minor of the DRBD device that the workload writes to.
     minor: u32,
     ledger: Ledger,
     runs: u64,
@@ -30,12 +31,12 @@ pub struct Writes {
 }
 
 impl Writes {
-    /// None yet, to a device other than the first.
+    /// Creates an empty record for the device with this minor.
     pub fn to(minor: u32) -> Self {
         Self { minor, ..Self::default() }
     }
 
-    /// Starts the writer on a node that is Primary.
+    /// Starts the workload on a Primary, and waits for its first acknowledged write.
     pub fn start(&mut self, side: &mut dyn Side) -> anyhow::Result<()> {
         let program = std::env::current_exe()?.with_file_name(PROGRAM);
         let copy = side.shelf().join(PROGRAM);
@@ -55,7 +56,7 @@ impl Writes {
         Ok(())
     }
 
-    /// Ends the writer, which must have met no error.
+    /// Stops the workload and records its writes. Fails if it met an I/O error.
     pub fn stop(&mut self, side: &mut dyn Side) -> anyhow::Result<()> {
         let (shelf, minor) = (side.shelf_inside(), self.minor);
         side.run(&format!(
@@ -66,17 +67,17 @@ impl Writes {
         self.take()
     }
 
-    /// The writer's node is gone; takes what it had been promised.
+    /// Records the acknowledged writes of a workload whose node has crashed.
     pub fn cut(&mut self) -> anyhow::Result<()> {
         self.take()
     }
 
-    /// Lines that the running writer has written so far; each is a promise that it was given.
+    /// Returns the number of lines in the running workload's log, one for each acknowledged request.
     pub fn told(&self) -> anyhow::Result<usize> {
         Ok(fs::read_to_string(&self.log).context("the writer's log")?.lines().count())
     }
 
-    /// On how much of the disk the running writer has written since that line, in KiB.
+    /// Returns how much of the device the running workload has written to since log line `line`.
     pub fn kib_since(&self, line: usize) -> anyhow::Result<u64> {
         let mut blocks = HashSet::new();
         for line in fs::read_to_string(&self.log).context("the writer's log")?.lines().skip(line) {
@@ -91,7 +92,7 @@ impl Writes {
     fn take(&mut self) -> anyhow::Result<()> {
         let told = fs::read_to_string(&self.log).context("the writer's log")?;
         let before = self.ledger.counts.0;
-        // A line without its end was never a promise.
+        // An incomplete last line does not count as acknowledged.
         for line in told.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')) {
             self.ledger.take(line);
         }
@@ -99,7 +100,7 @@ impl Writes {
         Ok(())
     }
 
-    /// That a disk holds everything that was acknowledged.
+    /// Checks that the content `disk` holds every acknowledged write.
     pub fn check(&self, disk: &[u8]) -> anyhow::Result<()> {
         let faults = self.ledger.faults(disk);
         ensure!(

@@ -1,25 +1,25 @@
-//! How scenarios begin: two nodes that have met, with the same data or with none.
+//! The common setup of the scenarios: two connected nodes, with or without an initial sync.
 
 use super::table::{Maker, Party, Table};
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// The kernel on `drbd0`, ours on `drbd1`.
+/// The kernel on `drbd0` and Lockstep on `drbd1`.
 pub const MIXED: [Maker; 2] = [Maker::Kernel, Maker::Ours];
 
-/// Ours on `drbd0`, the kernel on `drbd1`.
+/// Lockstep on `drbd0` and the kernel on `drbd1`.
 pub const MIXED_TURNED: [Maker; 2] = [Maker::Ours, Maker::Kernel];
 
-/// Two kernels.
+/// The kernel on both nodes.
 pub const KERNELS: [Maker; 2] = [Maker::Kernel, Maker::Kernel];
 
-/// Two of ours.
+/// Lockstep on both nodes.
 pub const OURS: [Maker; 2] = [Maker::Ours, Maker::Ours];
 
-/// Makes meta-data and brings the resource up.
+/// A shell command that creates metadata and brings the resource up.
 pub const UP: &str = "drbdadm create-md --force r0 && drbdadm up r0";
 
-/// The seat of a maker's node among [`MIXED`].
+/// Returns the node that runs the given implementation in a [`MIXED`] pair.
 pub fn seat_of(maker: Maker) -> Seat {
     match maker {
         Maker::Kernel => Seat::First,
@@ -27,7 +27,7 @@ pub fn seat_of(maker: Maker) -> Seat {
     }
 }
 
-/// Both up and connected, with fresh meta-data; nothing is decided yet.
+/// Starts two nodes with fresh metadata, and waits until they are connected and Inconsistent.
 pub fn meet(table: &mut Table, makers: [Maker; 2], wish: &Wish) -> anyhow::Result<[Party; 2]> {
     let mut first = table.sit(Seat::First, makers[0], wish)?;
     let mut second = table.sit(Seat::Second, makers[1], wish)?;
@@ -39,7 +39,7 @@ pub fn meet(table: &mut Table, makers: [Maker; 2], wish: &Wish) -> anyhow::Resul
     Ok([first, second])
 }
 
-/// As [`meet`]; then one seat is Primary and everything has gone from it to the other.
+/// Starts two nodes, promotes `primary` by force, and waits for the initial sync.
 pub fn in_sync(
     table: &mut Table,
     makers: [Maker; 2],

@@ -1,4 +1,4 @@
-//! Meta-data outside the data's disk, in a slot, and on disks with sectors of 4 KiB.
+//! Tests of external and indexed metadata, striped activity logs, and disks with 4 KiB sectors.
 
 use anyhow::ensure;
 
@@ -10,12 +10,12 @@ use super::table::{Maker, Party, Table};
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// Where the meta-data are.
+/// The placement of external metadata.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Form {
-    /// A disk of their own, all of it.
+    /// A dedicated device (`flexible-meta-disk`).
     Flexible,
-    /// The second slot of 128 MiB of a disk.
+    /// The second 128 MiB slot of a shared device.
     Slot,
 }
 
@@ -43,7 +43,7 @@ fn sit(table: &mut Table, seat: Seat, maker: Maker, form: Form) -> anyhow::Resul
     Ok(party)
 }
 
-/// Both have their meta-data elsewhere; everything is synced, and after a disconnect only what was written.
+/// Checks the initial sync and a bitmap-based resync with external metadata on both nodes.
 pub fn elsewhere(table: &mut Table, form: Form) -> anyhow::Result<()> {
     let mut parties = [sit(table, Seat::First, MIXED[0], form)?, sit(table, Seat::Second, MIXED[1], form)?];
     for party in &mut parties {
@@ -54,7 +54,7 @@ pub fn elsewhere(table: &mut Table, form: Form) -> anyhow::Result<()> {
     for party in &mut parties {
         party.await_in_sync()?;
     }
-    // The whole disk is data's.
+    // With external metadata, the whole disk holds data.
     let sectors = parties[1].run("blockdev --getsz /dev/drbd0")?;
     ensure!(sectors.trim() == "131072", "{sectors}");
     parties[0].run("drbdadm disconnect r0")?;
@@ -69,7 +69,7 @@ pub fn elsewhere(table: &mut Table, form: Form) -> anyhow::Result<()> {
     part(parties, 1)
 }
 
-/// A Primary with its meta-data elsewhere loses its processes and comes back: the log there tells what to sync.
+/// Kills a Primary with external metadata. After its restart the activity log must limit the resync.
 pub fn crash_with_meta_elsewhere(table: &mut Table) -> anyhow::Result<()> {
     let mut kernel = sit(table, Seat::First, Maker::Kernel, Form::Flexible)?;
     let mut ours = sit(table, Seat::Second, Maker::Ours, Form::Flexible)?;
@@ -81,7 +81,7 @@ pub fn crash_with_meta_elsewhere(table: &mut Table) -> anyhow::Result<()> {
     kernel.await_in_sync()?;
     let mut writes = Writes::default();
     writes.start(&mut ours)?;
-    // The daemon and who would start another one end at once, and the node with its disks stays.
+    // Kill the daemon and its supervisor together. The node and its disks stay.
     ours.run(
         "sleep 1; kill -9 $(pidof lockstep); umount -l /run/lockstep/drbd/minor-0; rm -f /dev/drbd0\n\
          for i in $(seq 100); do pidof mirror-load >/dev/null || break; sleep 0.1; done",
@@ -99,17 +99,19 @@ pub fn crash_with_meta_elsewhere(table: &mut Table) -> anyhow::Result<()> {
     part([kernel, ours], 0)
 }
 
-/// An activity log in stripes, made by the node's own drbdmeta.
+/// A disk with a striped activity log, created by the node's own drbdmeta.
 pub const STRIPED: Hand = Hand {
     create: "[ -e /proc/drbd ] || own=lockstep; $own drbdmeta --force 0 v08 $(drbdadm sh-ll-dev r0) internal \
              create-md --al-stripes 4 --al-stripe-size-kB 8",
     ..PLAIN
 };
 
-/// Meta-data on a disk of their own, which changes hands with that of the data: it lies on the node's shelf.
+/// A disk with external metadata. The metadata file is in the node's persistent directory, so that it moves
+/// with the disk.
 pub const APART: Hand = Hand { equip: equip_apart, is_internal: false, ..PLAIN };
 
-/// The loop device goes with the node: it is let go at once, and something of the node's keeps it open.
+/// Sets up the external metadata device. It is marked for auto-clear and held open by a process, so that it
+/// disappears with the node.
 fn equip_apart(side: &mut Party) -> anyhow::Result<()> {
     let shelf = side.shelf_inside();
     side.run(&format!(
@@ -120,7 +122,7 @@ fn equip_apart(side: &mut Party) -> anyhow::Result<()> {
     meta_elsewhere(side, Form::Flexible.words())
 }
 
-/// A disk with its meta-data internal and sectors of 4 KiB on one side, of 512 bytes on the other.
+/// Checks replication between a disk with 4 KiB sectors and one with 512-byte sectors.
 pub fn large_sectors(table: &mut Table, large: Maker, primary: Maker) -> anyhow::Result<()> {
     let (large, primary) = (seat_of(large), seat_of(primary));
     let mut parties = [
@@ -137,7 +139,7 @@ pub fn large_sectors(table: &mut Table, large: Maker, primary: Maker) -> anyhow:
     for party in &mut parties {
         party.await_in_sync()?;
     }
-    // The kernel looks at its own disk only.
+    // The kernel considers only its local disk's sector size.
     let expected =
         if primary == large || matches!(parties[primary as usize], Party::Ours(_)) { "4096" } else { "512" };
     let sector_bytes = parties[primary as usize].run("blockdev --getss /dev/drbd0")?;
@@ -149,8 +151,8 @@ pub fn large_sectors(table: &mut Table, large: Maker, primary: Maker) -> anyhow:
     part(parties, primary as usize)
 }
 
-/// A node that is stopped in order has nothing to mark when it comes back, not even after an earlier crash whose peer it
-/// has not met since.
+/// Checks that a cleanly stopped node marks nothing from its activity log, even if it has not reconnected
+/// since an earlier crash.
 pub fn orderly_stop_marks_nothing(table: &mut Table) -> anyhow::Result<()> {
     let mut parties = super::meeting::in_sync(table, MIXED, &Wish::TUTORIAL, Seat::Second)?;
     const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=1M count=8 oflag=direct 2>/dev/null";
@@ -160,7 +162,7 @@ pub fn orderly_stop_marks_nothing(table: &mut Table) -> anyhow::Result<()> {
     ours.run(WRITE)?;
     ours.run("kill -9 $(pidof lockstep); umount -l /run/lockstep/drbd/minor-0; rm -f /dev/drbd0; sleep 0.5")?;
     ours.run(&format!("drbdadm up r0; drbdadm primary r0; {WRITE}; drbdadm secondary r0; drbdadm down r0"))?;
-    // What drbdadm says, and what the daemon adds to its log.
+    // Collect drbdadm's output and the daemon's new log lines.
     let said = ours.run(
         "lines=$(wc -l </var/log/lockstep/drbd.log); drbdadm up r0 2>&1; tail -n +$((lines + 1)) /var/log/lockstep/drbd.log",
     )?;

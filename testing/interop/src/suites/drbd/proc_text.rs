@@ -1,4 +1,4 @@
-//! The text of /proc/drbd, in the same seat after the same history: the kernel's and ours.
+//! Compares Lockstep's /proc/drbd text with the kernel's, for the same node after the same commands.
 
 use anyhow::ensure;
 
@@ -8,13 +8,13 @@ use super::table::Table;
 use crate::side::{PROC, Side};
 use crate::tutorial::{Seat, Wish};
 
-/// While IO is suspended nothing moves: the texts are the same, byte for byte, but for how often the log and the bitmap
-/// were written: what drbdmeta does for the kernel before a disk is attached, our engine does by itself.
+/// While I/O is suspended the texts must be identical, except for the `al` and `bm` counters: Lockstep's
+/// engine writes metadata at attach time that drbdmeta writes for the kernel.
 pub fn while_suspended(table: &mut Table) -> anyhow::Result<()> {
     let mut texts = Vec::new();
     for makers in [MIXED, MIXED_TURNED] {
         let mut parties = in_sync(table, makers, &Wish::TUTORIAL, Seat::First)?;
-        // From here on only what follows counts.
+        // Restart the resource to reset the counters.
         for side in &mut parties {
             side.run("drbdadm secondary r0; drbdadm down r0; drbdadm up r0")?;
         }
@@ -38,7 +38,7 @@ fn without_meta_writes(text: &str) -> String {
     text.split(' ').filter(is_other).collect::<Vec<_>>().join(" ")
 }
 
-/// In a verify the numbers move, and everything else is the same.
+/// During an online verify the texts must be identical apart from the numbers.
 pub fn in_a_verify(table: &mut Table) -> anyhow::Result<()> {
     let mut texts = Vec::new();
     let wish = Wish { net: "verify-alg sha1;", ..Wish::TUTORIAL };
@@ -64,7 +64,7 @@ pub fn in_a_verify(table: &mut Table) -> anyhow::Result<()> {
     same(&shape(&texts[1][1]), &shape(&texts[0][1]))
 }
 
-/// A text with `#` for each number and for the bar, whatever their width.
+/// Replaces each number and the progress bar in `text` with a single `#`.
 fn shape(text: &str) -> String {
     let mut shape = String::new();
     for next in text.chars() {

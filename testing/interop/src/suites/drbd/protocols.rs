@@ -1,4 +1,4 @@
-//! Lower versions of the protocol: ours offers no more, and the kernel agrees to that.
+//! Tests of older protocol versions, which Lockstep is limited to and the kernel accepts.
 
 use anyhow::ensure;
 
@@ -9,20 +9,20 @@ use super::table::{Maker, Party, Table};
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// What a node writes while it is alone: blocks here and there, and a run of them.
+/// A shell command that writes one contiguous range and some scattered blocks.
 const ALONE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=64k count=15 seek=100 oflag=direct 2>/dev/null\n\
      for k in $(seq 1 2 32); do dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek=$((9000 + k)) oflag=direct 2>/dev/null; done";
 
-/// How much that is.
+/// The amount of data that [`ALONE`] writes.
 const ALONE_KIB: u64 = 1024;
 
-/// Writes larger than a packet of the version carries, discards, and zeroes.
+/// A shell command with writes that exceed the older packet size limits, and a zeroing discard.
 const LARGE_CHANGES: &str = "set -e\n\
      dd if=/dev/urandom of=/dev/drbd0 bs=1M count=8 seek=40 oflag=direct 2>/dev/null\n\
      blkdiscard -z -o 44040192 -l 1048576 /dev/drbd0; sync";
 
-/// First sync, writes, a reconnect with bitmaps in either direction, a split brain that one side loses: all of it in
-/// this version. `source` is Primary first.
+/// Runs the initial sync, writes, reconnects in both directions and a split brain with protocol `version`.
+/// `source` is the first Primary.
 pub fn a_life(table: &mut Table, version: u32, source: Maker) -> anyhow::Result<()> {
     let wish = Wish { protocol_max: Some(version), ..Wish::TUTORIAL };
     let seat = seat_of(source);
@@ -30,7 +30,7 @@ pub fn a_life(table: &mut Table, version: u32, source: Maker) -> anyhow::Result<
     let log = parties[Seat::First as usize].run("dmesg")?;
     let agreed = log.lines().rev().find(|line| line.contains("Agreed network protocol version"));
     let expected = format!("Agreed network protocol version {version}");
-    // The kernel's line goes on with the features in newer versions.
+    // In newer versions the kernel's log line continues with the feature flags.
     let is_agreed = agreed
         .and_then(|line| line.split_once(&expected))
         .is_some_and(|(_, rest)| !rest.starts_with(|next: char| next.is_ascii_digit()));
@@ -48,7 +48,7 @@ pub fn a_life(table: &mut Table, version: u32, source: Maker) -> anyhow::Result<
     table.part(parties)
 }
 
-/// A Primary whose disk is detached reads long pieces from its peer, and gets its disk back.
+/// Detaches the Primary's disk, reads and writes through the peer, and attaches the disk again.
 fn reads_through_its_peer(parties: &mut [Party; 2], primary: Seat) -> anyhow::Result<()> {
     let node = &mut parties[primary as usize];
     let before = node.device_digest()?;
@@ -60,7 +60,7 @@ fn reads_through_its_peer(parties: &mut [Party; 2], primary: Seat) -> anyhow::Re
     parties.iter_mut().try_for_each(Side::await_in_sync)
 }
 
-/// While the Secondary is away the Primary writes; that and no more is sent when it is back.
+/// Writes while the Secondary is disconnected, and checks that exactly those blocks are resynced.
 fn reconnects(parties: &mut [Party; 2], primary: Seat) -> anyhow::Result<()> {
     parties[primary.other() as usize].run("drbdadm disconnect r0")?;
     parties[primary as usize].await_state("WFConnection Primary/Unknown UpToDate/*")?;
@@ -73,7 +73,7 @@ fn reconnects(parties: &mut [Party; 2], primary: Seat) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Both are Primary alone; `kept` keeps what it wrote, and is Primary in the end.
+/// Causes a split brain and resolves it in favour of `kept`, which stays Primary.
 fn split_brain(parties: &mut [Party; 2], kept: Seat) -> anyhow::Result<()> {
     for side in parties.iter_mut() {
         side.run("drbdadm disconnect r0")?;

@@ -1,4 +1,4 @@
-//! Connections that end, and what is sent when they are back.
+//! Tests of lost connections and crashed nodes, and of the resync that follows.
 
 use anyhow::{Context, ensure};
 
@@ -9,10 +9,11 @@ use crate::ours;
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// Three quarters of the disk: writers stay in the first one.
+/// A resync of this size counts as a full sync. It is three quarters of the disk, and the workload writes
+/// only to the first quarter.
 pub const FULL_SYNC_KIB: u64 = 48 << 10;
 
-/// What a kernel said of the last resync: KiB that are to be sent.
+/// Returns the size of the last resync, from a kernel node's log.
 pub fn announced_kib(kernel: &mut dyn Side) -> anyhow::Result<u64> {
     let log = kernel.run("dmesg")?;
     log.lines()
@@ -21,7 +22,7 @@ pub fn announced_kib(kernel: &mut dyn Side) -> anyhow::Result<u64> {
         .with_context(|| format!("the kernel announced no resync:\n{log}"))
 }
 
-/// While the Secondary is away the Primary writes 1 MiB; when it is back, that and no more is sent.
+/// Writes 1 MiB while the Secondary is disconnected, and checks that exactly that much is resynced.
 pub fn sends_what_differs(table: &mut Table, primary: Maker, wish: &Wish) -> anyhow::Result<()> {
     const WRITTEN_KIB: u64 = 1024;
     let seat = seat_of(primary);
@@ -44,18 +45,18 @@ pub fn sends_what_differs(table: &mut Table, primary: Maker, wish: &Wish) -> any
     table.part(parties)
 }
 
-/// How the connection ends.
+/// The way in which a scenario interrupts the connection.
 #[derive(Clone, Copy, Debug)]
 pub enum Loss {
-    /// The Secondary's administrator ends it.
+    /// `drbdadm disconnect` on the Secondary.
     Disconnect,
-    /// Frames are lost in both directions; the timeouts tell.
+    /// All frames are lost in both directions, until a timeout expires.
     Cable,
-    /// What this maker's node sends is lost; what it is sent arrives.
+    /// The frames that this implementation's node sends are lost, while it still receives.
     Mute(Maker),
 }
 
-/// Whether a node's frames go to nobody. Its peer's still arrive.
+/// Starts or stops dropping a node's outgoing frames, by giving its peer a wrong MAC address.
 fn set_mute(parties: &mut [Party; 2], mute: Seat, is_mute: bool) -> anyhow::Result<()> {
     let address = mute.other().address();
     let node = &mut parties[mute as usize];
@@ -69,7 +70,8 @@ fn set_mute(parties: &mut [Party; 2], mute: Seat, is_mute: bool) -> anyhow::Resu
     node.run(&change).map(drop)
 }
 
-/// The connection is lost and comes back three times while the Primary writes; no acknowledged write is missing.
+/// Interrupts the connection three times while the Primary writes, and checks that no acknowledged write is
+/// lost.
 pub fn under_load(table: &mut Table, primary: Maker, loss: Loss) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let wish = Wish { net: "timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };
@@ -99,8 +101,8 @@ pub fn under_load(table: &mut Table, primary: Maker, loss: Loss) -> anyhow::Resu
     writes.check(&table.content(seat)?)
 }
 
-/// The Primary's node dies in mid-write: a kernel's loses its power, ours all its processes. The other takes over at
-/// once with every acknowledged write, and the dead one is resynced from it when it is back.
+/// Crashes the Primary under load: a kernel node loses its power, a Lockstep node all its processes. The
+/// other node must take over with every acknowledged write, and resync the crashed one when it returns.
 pub fn primary_dies(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let wish = Wish { net: "timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };
@@ -126,7 +128,7 @@ pub fn primary_dies(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     writes.check(&table.content(seat)?)
 }
 
-/// The Secondary's node dies in mid-write and comes back; the Primary's writer meets no error.
+/// Crashes and restarts the Secondary under load. The Primary's workload must see no error.
 pub fn secondary_dies(table: &mut Table, dying: Maker) -> anyhow::Result<()> {
     let seat = seat_of(dying);
     let wish = Wish { net: "timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };
@@ -148,7 +150,7 @@ pub fn secondary_dies(table: &mut Table, dying: Maker) -> anyhow::Result<()> {
     writes.check(&table.content(seat)?)
 }
 
-/// The party of this seat first.
+/// Reorders the nodes so that the one at `seat` comes first.
 fn ordered(parties: [Party; 2], seat: Seat) -> [Party; 2] {
     let [first, second] = parties;
     match seat {
@@ -157,21 +159,21 @@ fn ordered(parties: [Party; 2], seat: Seat) -> [Party; 2] {
     }
 }
 
-/// What a scenario adds to a disk that changes hands.
+/// The metadata setup of a disk that moves from one implementation to the other.
 #[derive(Clone, Copy)]
 pub struct Hand {
-    /// Before the resource is up, on whichever node has the disk.
+    /// Prepares each node that gets the disk, before the resource is brought up.
     pub equip: fn(&mut Party) -> anyhow::Result<()>,
-    /// Makes the meta-data.
+    /// The shell command that creates the metadata.
     pub create: &'static str,
-    /// Whether they are on the disk.
+    /// The metadata is internal.
     pub is_internal: bool,
 }
 
-/// Nothing.
+/// A disk with default internal metadata.
 pub const PLAIN: Hand = Hand { equip: |_| Ok(()), create: "drbdadm create-md --force r0", is_internal: true };
 
-/// A disk that changes hands while its node is off: nothing but what its peer wrote meanwhile is sent.
+/// Moves a disk to the other implementation while its node is down, and checks that no full sync follows.
 pub fn disk_changes_hands(table: &mut Table, hand: Hand, from: Maker, crashed: bool) -> anyhow::Result<()> {
     const SEAT: Seat = Seat::Second;
     let wish = Wish { net: "timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };

@@ -1,4 +1,4 @@
-//! What one writes, the other has.
+//! Tests of basic replication: the initial sync, writes, discards and role changes.
 
 use anyhow::{Context, ensure};
 
@@ -7,16 +7,17 @@ use super::table::{Maker, Table};
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// ext4 on the device, three files of random bytes, and their digests.
+/// A shell command that creates ext4 with three random files on the device, and prints their digests.
 const MAKE_FILES: &str = "set -e; mkfs.ext4 -q /dev/drbd0; mkdir -p /run/m; mount /dev/drbd0 /run/m\n\
      for i in 1 2 3; do head -c 40000 /dev/urandom >/run/m/f$i; done\n\
      cd /run/m; sha256sum f*; cd /; umount /run/m";
 
-/// The digests of files that the other side made.
+/// A shell command that mounts the device and prints the digests of its files.
 const CHECK_FILES: &str =
     "set -e; mkdir -p /run/m; mount /dev/drbd0 /run/m; cd /run/m; sha256sum f*; cd /; umount /run/m";
 
-/// Single blocks, a large one, single sectors, a deep queue, and writes with an fsync behind each.
+/// A shell command with single blocks, large writes, single sectors, a deep queue, and writes followed by
+/// fsync.
 pub const MIXED_WRITES: &str = "set -e\n\
      for i in 1 2 3 4; do dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek=$((i*10)) oflag=direct 2>/dev/null; done\n\
      dd if=/dev/urandom of=/dev/drbd0 bs=512k count=2 seek=8 oflag=direct iflag=fullblock 2>/dev/null\n\
@@ -27,7 +28,7 @@ pub const MIXED_WRITES: &str = "set -e\n\
      --size=8m --offset=32m >/dev/null\n\
      sync";
 
-/// Everything goes from one side to the other, then what its ext4 writes.
+/// Runs the initial sync from `source`, creates a file system there, and compares the disks.
 pub fn first_sync(table: &mut Table, makers: [Maker; 2], source: Seat) -> anyhow::Result<()> {
     let mut parties = meet(table, makers, &Wish::TUTORIAL)?;
     parties[source as usize].run("drbdadm -- --overwrite-data-of-peer primary all")?;
@@ -39,7 +40,7 @@ pub fn first_sync(table: &mut Table, makers: [Maker; 2], source: Seat) -> anyhow
     table.part(parties)
 }
 
-/// Files made on each side are read on the other.
+/// Checks that files created on either node can be read on the other.
 pub fn role_swap(table: &mut Table, makers: [Maker; 2]) -> anyhow::Result<()> {
     let [mut first, mut second] = in_sync(table, makers, &Wish::TUTORIAL, Seat::First)?;
     let made = first.run(MAKE_FILES)?;
@@ -56,7 +57,7 @@ pub fn role_swap(table: &mut Table, makers: [Maker; 2]) -> anyhow::Result<()> {
     table.part([first, second])
 }
 
-/// Writes of all shapes by one side's Primary, with this protocol.
+/// Runs [`MIXED_WRITES`] on the given implementation's node, and compares the disks.
 pub fn writes(table: &mut Table, primary: Maker, wish: &Wish) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let mut parties = in_sync(table, MIXED, wish, seat)?;
@@ -66,7 +67,7 @@ pub fn writes(table: &mut Table, primary: Maker, wish: &Wish) -> anyhow::Result<
     table.part(parties)
 }
 
-/// Discards and zeroes of one side's Primary reach the other, which reads zeroes there.
+/// Checks that discarded and zeroed ranges are replicated and read as zeroes.
 pub fn discards(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, seat)?;
@@ -81,7 +82,7 @@ pub fn discards(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     table.part(parties)
 }
 
-/// Both are Primary and write, each in its own half and both in the same sectors one after the other.
+/// Lets two Primaries write, first concurrently to separate ranges and then alternately to the same sectors.
 pub fn two_primaries(table: &mut Table) -> anyhow::Result<()> {
     let wish = Wish { net: "allow-two-primaries;", ..Wish::TUTORIAL };
     let [mut first, mut second] = in_sync(table, MIXED, &wish, Seat::First)?;
@@ -116,7 +117,7 @@ pub fn two_primaries(table: &mut Table) -> anyhow::Result<()> {
     table.part([first, second])
 }
 
-/// `become-primary-on both`: what the boot script asks drbdadm for makes both Primary.
+/// Checks that `become-primary-on both` promotes both nodes through the boot script's drbdadm call.
 pub fn become_primary_on_both(table: &mut Table) -> anyhow::Result<()> {
     let wish = Wish { net: "allow-two-primaries;", ..Wish::TUTORIAL };
     let mut parties = in_sync(table, MIXED, &wish, Seat::First)?;
@@ -135,7 +136,8 @@ pub fn become_primary_on_both(table: &mut Table) -> anyhow::Result<()> {
     table.part(parties)
 }
 
-/// A Primary whose disk is detached reads and writes through its peer; attached again, it gets what it missed.
+/// Checks that a diskless Primary reads and writes through its peer, and resyncs when its disk is attached
+/// again.
 pub fn diskless_primary(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, seat)?;

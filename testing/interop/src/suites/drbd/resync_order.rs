@@ -1,4 +1,4 @@
-//! Two resources on the same two nodes, one of which syncs after the other on one node.
+//! Tests of `resync-after` with two resources on the same pair of nodes.
 
 use anyhow::ensure;
 
@@ -8,7 +8,7 @@ use super::table::{Maker, Party, Table};
 use crate::side::{PROC, Side};
 use crate::tutorial::{Seat, Wish};
 
-/// The second resource, on a disk of its own.
+/// Configures and starts a second resource, r1, on its own loop device.
 fn add_second(party: &mut Party, options: &str) -> anyhow::Result<()> {
     put(party, "second", 16, 512)?;
     let mut text = "resource r1 { net { ping-int 3; connect-int 1; }\n".to_owned();
@@ -26,7 +26,7 @@ fn add_second(party: &mut Party, options: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits for a state of the second resource.
+/// Waits until r1's connection and disk states match `pattern`.
 fn await_second(party: &mut Party, pattern: &str) -> anyhow::Result<()> {
     let glob = pattern.replace(' ', "\\ ");
     party.run(&format!(
@@ -36,14 +36,15 @@ fn await_second(party: &mut Party, pattern: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The flags of the second resource's line in /proc/drbd.
+/// Returns the flags from r1's line in /proc/drbd.
 fn flags(party: &mut Party) -> anyhow::Result<String> {
     let text = party.run(PROC)?;
     let line = text.lines().find(|line| line.trim_start().starts_with("1:")).unwrap_or_default();
     Ok(line.split_whitespace().last().unwrap_or_default().to_owned())
 }
 
-/// While the first resource syncs, the second waits because one node has it wait; then both end.
+/// Sets `resync-after r0` on one node, and checks that r1's resync is paused on both nodes until r0's has
+/// finished.
 pub fn takes_turns(table: &mut Table, waits: Maker) -> anyhow::Result<()> {
     let waits = seat_of(waits);
     let mut parties = meet(table, MIXED, &Wish::TUTORIAL)?;

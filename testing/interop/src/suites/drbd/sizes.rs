@@ -1,4 +1,4 @@
-//! Sizes: disks that differ, that grow under a device in use, and sizes that are asked for.
+//! Tests of size negotiation: disks of different sizes, online and offline growth, and explicit sizes.
 
 use anyhow::ensure;
 
@@ -10,16 +10,16 @@ use super::verify::counter;
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// Sectors of a disk of 32 and of 48 MiB before the meta-data: 4 KiB of bitmap, 32 of log, 4 of superblock.
+/// The usable size of a 32 MiB disk, after 4 KiB of bitmap, 32 KiB of activity log and 4 KiB of superblock.
 const SECTORS_32: u64 = 65_536 - 80;
 const SECTORS_48: u64 = 98_304 - 80;
 
-/// Bytes where there were none before, and in the old part.
+/// A shell command that writes near the start and near the end of the device.
 const WRITE_EVERYWHERE: &str = "set -e\n\
      dd if=/dev/urandom of=/dev/drbd0 bs=64k count=4 seek=3 oflag=direct 2>/dev/null\n\
      dd if=/dev/urandom of=/dev/drbd0 bs=64k count=4 seek=$(($(blockdev --getsz /dev/drbd0) / 128 - 5)) oflag=direct 2>/dev/null";
 
-/// Both on disks of these sizes in MiB, connected; nobody is Primary.
+/// Returns two connected Secondaries on disks of the given sizes.
 fn meet_on(table: &mut Table, mib: [u32; 2], wish: &Wish) -> anyhow::Result<[Party; 2]> {
     let mut parties = [table.sit(Seat::First, MIXED[0], wish)?, table.sit(Seat::Second, MIXED[1], wish)?];
     for (party, mib) in parties.iter_mut().zip(mib) {
@@ -45,12 +45,13 @@ fn in_sync_as(table: &mut Table, mib: [u32; 2], wish: &Wish, primary: Seat) -> a
     Ok(parties)
 }
 
-/// Both disks grow while the device is in use; one side's administrator has it used. The new part, and no more, is synced.
+/// Grows both disks while the device is in use and runs `resize` on the node `by`. Only the added space may
+/// be resynced.
 pub fn grows(table: &mut Table, primary: Maker, by: Maker, assume_clean: bool) -> anyhow::Result<()> {
     grows_as(table, &Wish::TUTORIAL, primary, by, assume_clean)
 }
 
-/// The same with a version of the protocol that has fewer words for it.
+/// Like [`grows`], with an older protocol version.
 pub fn grows_with_version(table: &mut Table, version: u32, by: Maker) -> anyhow::Result<()> {
     grows_as(table, &Wish { protocol_max: Some(version), ..Wish::TUTORIAL }, by, by, false)
 }
@@ -84,11 +85,11 @@ fn grows_as(
         ensure!(announced == new, "{announced} KiB are synced where {new} KiB are new");
     }
     parties[primary as usize].run(WRITE_EVERYWHERE)?;
-    // Nobody looks at what counts as equal and is not.
+    // With `--assume-clean` the added space differs, so the disks are not compared.
     if assume_clean { gone(parties) } else { part(parties, primary as usize) }
 }
 
-/// The smaller disk decides.
+/// Checks that the smaller of two disks determines the device size.
 pub fn differ(table: &mut Table, smaller: Maker) -> anyhow::Result<()> {
     let smaller = seat_of(smaller);
     let mib = if smaller == Seat::First { [32, 48] } else { [48, 32] };
@@ -96,14 +97,14 @@ pub fn differ(table: &mut Table, smaller: Maker) -> anyhow::Result<()> {
     let mut parties = in_sync_on(table, mib, primary)?;
     await_sectors(&mut parties[primary as usize], SECTORS_32)?;
     parties[primary as usize].run(WRITE_EVERYWHERE)?;
-    // The smaller one grows, and with it the device.
+    // When the smaller disk grows, the device can grow too.
     grow(&mut parties[smaller as usize], 48)?;
     parties[primary as usize].run("drbdadm resize r0")?;
     await_sectors(&mut parties[primary as usize], SECTORS_48)?;
     part(parties, primary as usize)
 }
 
-/// A peer with a smaller disk is refused by whoever has data on more than that.
+/// Checks that a node with data refuses a peer whose disk is too small for it.
 pub fn too_small(table: &mut Table, smaller: Maker) -> anyhow::Result<()> {
     let smaller = seat_of(smaller);
     let keeper = smaller.other();
@@ -119,7 +120,7 @@ pub fn too_small(table: &mut Table, smaller: Maker) -> anyhow::Result<()> {
     gone(parties)
 }
 
-/// A size that one side's administrator asks for holds on both, smaller and larger.
+/// Checks that `resize --size` on one node shrinks and grows the device on both.
 pub fn asked_for(table: &mut Table, by: Maker) -> anyhow::Result<()> {
     let by = seat_of(by);
     let mut parties = in_sync_on(table, [32, 32], by)?;
@@ -134,7 +135,7 @@ pub fn asked_for(table: &mut Table, by: Maker) -> anyhow::Result<()> {
     part(parties, by as usize)
 }
 
-/// The words and numbers with which either refuses.
+/// Checks that both implementations refuse invalid resizes with the same codes and messages.
 pub fn refusals(table: &mut Table) -> anyhow::Result<()> {
     let mut parties = meet_on(table, [32, 32], &Wish::TUTORIAL)?;
     for party in &mut parties {
@@ -152,9 +153,9 @@ pub fn refusals(table: &mut Table) -> anyhow::Result<()> {
     part(parties, 0)
 }
 
-/// Both disks grow while nobody uses them: `check-resize` finds the meta-data where they were and moves them to the new
-/// end, with the same words on either side; then the device grows. As between two kernels, the new part counts as out of
-/// sync, and goes over with the next resync.
+/// Grows both disks while the resource is down. `check-resize` must move the metadata to the new end, with
+/// the same output in both implementations. As between two kernels, the added space is out of sync until the
+/// next resync.
 pub fn grown_offline(table: &mut Table) -> anyhow::Result<()> {
     let mut parties = in_sync_on(table, [32, 32], Seat::First)?;
     parties[0].run(WRITE_EVERYWHERE)?;

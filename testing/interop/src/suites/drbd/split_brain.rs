@@ -1,4 +1,4 @@
-//! Both were Primary, each for itself.
+//! Tests of split-brain detection and manual resolution.
 
 use anyhow::ensure;
 
@@ -9,13 +9,13 @@ use super::verify::{forget_log, log};
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// Writes of a node that is alone.
+/// The shell command with which each node writes while it is disconnected.
 const WRITE: [&str; 2] = [
     "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=3 seek=50 oflag=direct 2>/dev/null",
     "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=5 seek=60 oflag=direct 2>/dev/null",
 ];
 
-/// Both become Primary for themselves; those of `writers` write. Both are disconnected then.
+/// Returns two StandAlone Primaries, of which those in `writers` have written.
 fn divide(table: &mut Table, wish: &Wish, writers: &[Seat]) -> anyhow::Result<[Party; 2]> {
     let mut parties = in_sync(table, MIXED, wish, Seat::First)?;
     for side in &mut parties {
@@ -29,7 +29,8 @@ fn divide(table: &mut Table, wish: &Wish, writers: &[Seat]) -> anyhow::Result<[P
     Ok(parties)
 }
 
-/// They notice, and neither gives up what it has until told; then the one that was told does.
+/// Checks that a split brain is detected and stays unresolved until `loser` connects with
+/// `--discard-my-data`.
 pub fn told_who_loses(table: &mut Table, loser: Seat) -> anyhow::Result<()> {
     let mut parties = divide(table, &Wish::TUTORIAL, &Seat::ALL)?;
     let kept = parties[loser.other() as usize].device_digest()?;
@@ -49,8 +50,8 @@ pub fn told_who_loses(table: &mut Table, loser: Seat) -> anyhow::Result<()> {
     table.part(parties)
 }
 
-/// Two generations whose histories meet, and that no common change began: nobody knows which blocks differ. Policies do
-/// not count for that, unless `always-asbp` says so; then everything is synced.
+/// Creates a split brain whose UUIDs match only in the history, so that the bitmaps are useless. The policies
+/// must apply only with `always-asbp`, and then cause a full sync.
 pub fn histories_meet(table: &mut Table, makers: [Maker; 2]) -> anyhow::Result<()> {
     const POLICIES: [&str; 2] = ["after-sb-0pri discard-remote;", "after-sb-0pri discard-local;"];
     const ALWAYS: [&str; 2] =
@@ -60,7 +61,7 @@ pub fn histories_meet(table: &mut Table, makers: [Maker; 2]) -> anyhow::Result<(
     for side in &mut parties {
         side.run("drbdadm down r0")?;
         let (seat, disk) = (side.seat(), side.seat().disk());
-        // drbdmeta is the original on either side.
+        // Both nodes use the original drbdmeta.
         side.run(&format!(
             "set -e; gi=$(drbdmeta --force 0 v08 {disk} internal get-gi)\n\
              drbdmeta --force 0 v08 {disk} internal set-gi {:016X}:0:AAAAAAAAAAAAAAA0:$(echo $gi | cut -d : -f 4-)",

@@ -1,4 +1,4 @@
-//! Times in which the front waits: by order, and while nobody has current data.
+//! Tests of suspended I/O: by `suspend-io`, and by `on-no-data-accessible`.
 
 use anyhow::ensure;
 
@@ -7,16 +7,16 @@ use super::table::{Maker, Table};
 use crate::side::{PROC, Side};
 use crate::tutorial::Wish;
 
-/// Begins to write; after a while it has not ended.
+/// A shell command that starts a background write, and succeeds if that is still blocked after two seconds.
 pub const WRITE: &str = "rm -f /run/written
 (dd if=/dev/urandom of=/dev/drbd0 bs=4k count=16 seek=7 oflag=direct; echo >/run/written) >/dev/null 2>&1 &
 sleep 2; ! [ -e /run/written ]";
 
-/// It ends.
+/// A shell command that waits until the write from [`WRITE`] has completed.
 pub const WRITTEN: &str =
     "for i in $(seq 300); do [ -e /run/written ] && exit 0; sleep 0.1; done; echo it still waits; exit 1";
 
-/// A write waits while IO is suspended, and then goes to both.
+/// Checks that a write blocks after `suspend-io`, and reaches both disks after `resume-io`.
 pub fn by_order(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, seat)?;
@@ -35,7 +35,8 @@ pub fn by_order(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     table.part(parties)
 }
 
-/// A primary without a disk that waits for its peer: what it was to write is written when the peer is back.
+/// Checks that a diskless Primary's write blocks while the peer is disconnected, and completes when it
+/// returns.
 pub fn without_data(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, seat)?;

@@ -1,4 +1,4 @@
-//! What an administrator orders about a resync, on either end.
+//! Tests of the commands that control resyncs, issued on either node.
 
 use anyhow::ensure;
 
@@ -7,10 +7,10 @@ use super::table::Table;
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// The target's resync is paused on one end and goes on when that end says so; then it ends.
+/// Pauses and resumes a resync on the node `by`, and checks the states of both nodes.
 pub fn paused(table: &mut Table, by: Seat) -> anyhow::Result<()> {
     let mut parties = meet(table, MIXED, &Wish::TUTORIAL)?;
-    // So slow that it can be paused.
+    // Slow the resync down, so that there is time to pause it.
     parties[1].run("drbdadm disk-options --resync-rate=2M r0")?;
     parties[0].run("drbdadm primary --force r0")?;
     parties[1].await_state("SyncTarget *")?;
@@ -28,7 +28,8 @@ pub fn paused(table: &mut Table, by: Seat) -> anyhow::Result<()> {
     table.part(parties)
 }
 
-/// One end's data are declared worthless by an order given on one of the ends and come from the other.
+/// Invalidates `victim`, by `invalidate` there or `invalidate-remote` on its peer, and checks that the peer's
+/// data survives.
 pub fn invalidated(table: &mut Table, victim: Seat, ordered_there: bool) -> anyhow::Result<()> {
     let keeper = victim.other();
     let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, keeper)?;
@@ -45,7 +46,7 @@ pub fn invalidated(table: &mut Table, victim: Seat, ordered_there: bool) -> anyh
     table.part(parties)
 }
 
-/// The first resync is spared: both are declared equal by one end.
+/// Skips the initial sync with `new-current-uuid --clear-bitmap` on the node `by`.
 pub fn first_sync_is_spared(table: &mut Table, by: Seat) -> anyhow::Result<()> {
     let mut parties = meet(table, MIXED, &Wish::TUTORIAL)?;
     parties[by as usize].run("drbdadm new-current-uuid --clear-bitmap r0/0")?;
@@ -58,7 +59,7 @@ pub fn first_sync_is_spared(table: &mut Table, by: Seat) -> anyhow::Result<()> {
     table.part(parties)
 }
 
-/// Without the peer nobody's data can be declared worthless: either side refuses in the same words.
+/// Checks that both implementations refuse to invalidate while waiting for the peer, with the same messages.
 pub fn needs_the_peer(table: &mut Table) -> anyhow::Result<()> {
     const SAID: &str = "for order in invalidate invalidate-remote; do drbdadm $order r0 2>&1; echo $?; done | grep -v Command";
     let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, Seat::First)?;

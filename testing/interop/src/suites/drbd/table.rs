@@ -1,4 +1,4 @@
-//! Two seats on one segment, and who may sit there.
+//! The test bed: two node positions on one network segment, each of which runs the kernel's DRBD or Lockstep.
 
 use std::fs::File;
 use std::io::Read;
@@ -15,17 +15,16 @@ use crate::side::Side;
 use crate::tutorial::{DISK_BYTES, Seat, USABLE_BYTES, Wish};
 use crate::uml::{Node, Segment};
 
-/// Whose node it is.
+/// The DRBD implementation that a node runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Maker {
-    /// The kernel's DRBD, in User Mode Linux.
     Kernel,
-    /// Our daemon.
+    /// Lockstep's daemon.
     Ours,
 }
 
 impl Maker {
-    /// The other one.
+    /// Returns the other implementation.
     pub fn other(self) -> Self {
         match self {
             Self::Kernel => Self::Ours,
@@ -34,11 +33,9 @@ impl Maker {
     }
 }
 
-/// A node on its seat.
+/// A running node of either implementation.
 pub enum Party {
-    /// The kernel's.
     Kernel(Node),
-    /// Ours.
     Ours(Ours),
 }
 
@@ -82,40 +79,40 @@ impl Side for Party {
     }
 }
 
-/// What the scenarios share.
+/// The network, disk images and idle kernel nodes that the scenarios share.
 pub struct Table {
-    /// Kernel's nodes that nobody uses now; they boot in seconds, so they are kept.
+    /// Kernel nodes that no scenario is using. They are kept because booting takes seconds.
     idle: Vec<Node>,
-    /// Ends after the nodes on it.
+    /// Declared after `idle`, so that it is dropped after the nodes that use it.
     segment: Segment,
     folder: TempDir,
 }
 
 impl Table {
-    /// Nobody is there yet.
+    /// Creates a test bed without nodes.
     pub fn new(segment: Segment) -> anyhow::Result<Self> {
         Ok(Self { idle: Vec::new(), segment, folder: tempfile::tempdir()? })
     }
 
-    /// Where the nodes stand.
+    /// Returns the network segment that connects the nodes.
     pub fn segment(&self) -> &Segment {
         &self.segment
     }
 
-    /// The file that is a seat's disk.
+    /// Returns the path of the disk image for the node at `seat`.
     pub fn disk(&self, seat: Seat) -> PathBuf {
         self.folder.path().join(format!("{}.img", seat.name()))
     }
 
-    /// Where a seat's nodes keep files that outlive them.
+    /// Returns the directory for files that outlive the node at `seat`.
     pub fn shelf(&self, seat: Seat) -> PathBuf {
         self.folder.path().join(seat.name())
     }
 
-    /// Seats a node with an empty disk and the resource configured; nothing is up.
+    /// Starts a node at `seat` with an empty disk and the resource configured, but not up.
     pub fn sit(&mut self, seat: Seat, maker: Maker, wish: &Wish) -> anyhow::Result<Party> {
         let idle = self.idle.iter().position(|node| node.seat() == seat).map(|at| self.idle.swap_remove(at));
-        // A node of no use goes before its disk becomes somebody else's.
+        // Stop an idle node that cannot be reused before its disk goes to another node.
         let empty = idle.filter(|_| maker == Maker::Kernel).and_then(emptied);
         let mut party = match empty {
             Some(node) => Party::Kernel(node),
@@ -128,7 +125,7 @@ impl Table {
         Ok(party)
     }
 
-    /// Seats a node with the disk as another left it. Nothing is configured.
+    /// Starts an unconfigured node at `seat`, with the disk as the previous node left it.
     pub fn take_over(&mut self, seat: Seat, maker: Maker) -> anyhow::Result<Party> {
         self.idle.retain(|node| node.seat() != seat);
         let (disk, folder) = (self.disk(seat), self.shelf(seat));
@@ -142,14 +139,14 @@ impl Table {
         }
     }
 
-    /// Both nodes of a scenario come to their end: down, the same bytes and generations on both disks.
+    /// Ends a scenario: takes both nodes down, and checks that their disks have the same data and UUIDs.
     pub fn part(&mut self, parties: [Party; 2]) -> anyhow::Result<()> {
         self.leave(parties)?;
         self.compare_disks()?;
         self.compare_generations()
     }
 
-    /// Both go down; a kernel's node is kept for the next scenario.
+    /// Takes the resource down on both nodes, and keeps kernel nodes for the next scenario.
     pub fn leave(&mut self, parties: [Party; 2]) -> anyhow::Result<()> {
         for mut party in parties {
             party.run("drbdadm down r0; sync")?;
@@ -160,7 +157,7 @@ impl Table {
         Ok(())
     }
 
-    /// A seat's bytes before the meta-data.
+    /// Returns the user data on the disk at `seat`, without the metadata.
     pub fn content(&self, seat: Seat) -> anyhow::Result<Vec<u8>> {
         let mut content = Vec::new();
         File::open(self.disk(seat))?.take(USABLE_BYTES).read_to_end(&mut content)?;
@@ -168,7 +165,7 @@ impl Table {
         Ok(content)
     }
 
-    /// That both disks hold the same before their meta-data.
+    /// Checks that both disks hold the same user data.
     pub fn compare_disks(&self) -> anyhow::Result<()> {
         let sides = [self.content(Seat::First)?, self.content(Seat::Second)?];
         match (0..sides[0].len()).find(|&at| sides[0][at] != sides[1][at]) {
@@ -177,7 +174,8 @@ impl Table {
         }
     }
 
-    /// What drbdmeta reads of a seat's generation identifiers: current, bitmap, history, history, then flags.
+    /// Returns the fields of `drbdmeta get-gi` for the disk at `seat`: the current, bitmap and two history
+    /// UUIDs, then the flags.
     pub fn generations(&self, seat: Seat) -> anyhow::Result<Vec<String>> {
         let device = LoopDevice::bind(&self.disk(seat))?;
         let words = ["--force", "0", "v08", device.path(), "internal", "get-gi"];
@@ -185,12 +183,12 @@ impl Table {
         Ok(line.trim().split(':').map(str::to_owned).collect())
     }
 
-    /// That both disks are of one data generation, by drbdmeta's word, and neither owes the other anything.
+    /// Checks with drbdmeta that both disks have the same current UUID and no bitmap UUID.
     fn compare_generations(&self) -> anyhow::Result<()> {
         let sides = [self.generations(Seat::First)?, self.generations(Seat::Second)?];
         let without_role = |side: &[String]| -> anyhow::Result<u64> {
             let text = side.first().context("an identifier")?;
-            // The lowest bit says whether the node was Primary.
+            // The lowest bit only records whether the node was Primary.
             Ok(u64::from_str_radix(text.trim_start_matches("0x"), 16)? & !1)
         };
         ensure!(without_role(&sides[0])? == without_role(&sides[1])?, "generations {sides:?}");
@@ -200,7 +198,7 @@ impl Table {
     }
 }
 
-/// The node with an empty disk; none if the kernel still holds the disk for something.
+/// Zeroes a kernel node's disk for reuse. Returns `None` if the disk is still busy.
 fn emptied(mut node: Node) -> Option<Node> {
     let script = "for i in $(seq 20); do blkdiscard -z /dev/ubda 2>&1 && exit 0; sleep 0.1; done; exit 1";
     node.run(script).is_ok().then_some(node)

@@ -1,9 +1,9 @@
-//! A kernel's pair becomes ours, node by node, while it works; and goes back.
+//! Live migration of a working pair from the kernel's DRBD to Lockstep and back, one node at a time.
 //!
-//! The disks are files that this process reads by itself. Whenever a node has been replaced, and the writer rests for the
-//! Primary role to go over, both must hold the same bytes, every acknowledged write, and what the first pair had put where
-//! the writer never writes. What was sent is held against what was written while a node was away, and drbdmeta says of
-//! each disk that changes hands which generation it is of.
+//! After each replacement the workload pauses for a role swap, and the test reads both disk images. They must
+//! be identical, and hold every acknowledged write and the first pair's data outside the workload's region.
+//! The resync size is compared with what was written while the node was down, and drbdmeta checks the UUIDs
+//! of each disk that is handed over.
 
 use std::time::{Duration, Instant};
 
@@ -16,31 +16,31 @@ use super::verify::{forget_log, log};
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// How long the Secondary's disk may need for what the Primary's writer was promised with protocol A.
+/// The time that protocol A writes may take to reach the Secondary's disk.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Writes that had been acknowledged when the Secondary left, and that it had not confirmed as durable.
+/// The allowance for writes that were acknowledged, but not confirmed as durable, when the Secondary stopped.
 const UNCONFIRMED_KIB_MAX: u64 = 1024;
 
-/// What has to be true all the time, and the pair it is true of.
+/// The state of a migration, with the expected content of the disks.
 struct Takeover<'a> {
     table: &'a mut Table,
     wish: &'a Wish,
     writes: Writes,
-    /// What the first pair had put behind the place where the writer writes.
+    /// The data that the first pair wrote beyond the workload's region.
     kept: Vec<u8>,
-    /// Data generations, each of them begun by a Primary whose peer was being replaced.
+    /// The current UUID of each disk at the time it was handed over.
     generations: Vec<u64>,
 }
 
-/// The identifier without the bit that tells a Primary's.
+/// Parses a UUID from drbdmeta's output, and clears its Primary bit.
 fn identifier(text: Option<&String>) -> anyhow::Result<u64> {
     let text = text.context("an identifier")?;
     Ok(u64::from_str_radix(text.trim().trim_start_matches("0x"), 16)? & !1)
 }
 
 impl Takeover<'_> {
-    /// The kernel's pair, in sync and with data everywhere; the Primary first.
+    /// Starts a pair of kernel nodes in sync and fills the device. Returns the Primary first.
     fn begin(&mut self, primary: Seat) -> anyhow::Result<[Party; 2]> {
         let mut parties =
             [primary, primary.other()].map(|seat| self.table.sit(seat, Maker::Kernel, self.wish));
@@ -53,7 +53,7 @@ impl Takeover<'_> {
         one.run("drbdadm primary --force r0")?;
         one.await_in_sync()?;
         other.await_in_sync()?;
-        // It ends where the device does.
+        // dd stops at the end of the device.
         one.run("dd if=/dev/urandom of=/dev/drbd0 bs=1M oflag=direct 2>/dev/null; sync")?;
         self.kept = self.table.content(primary)?.split_off(REGION_BYTES);
         ensure!(self.kept.iter().any(|&byte| byte != 0), "the first pair has no data");
@@ -61,7 +61,8 @@ impl Takeover<'_> {
         Ok([one, other])
     }
 
-    /// Replaces the Secondary's node by another maker's on the same disk while the Primary's writer goes on.
+    /// Replaces the Secondary with another implementation on the same disk, while the Primary's workload
+    /// continues.
     fn replace(&mut self, leaving: Party, maker: Maker, primary: &mut Party) -> anyhow::Result<Party> {
         let mut leaving = leaving;
         let seat = leaving.seat();
@@ -89,7 +90,7 @@ impl Takeover<'_> {
         Ok(coming)
     }
 
-    /// Hands the Primary role over. The writer rests meanwhile, and the disks are looked at.
+    /// Moves the Primary role to `to`. The workload pauses meanwhile, and the disks are checked.
     fn swap(&mut self, from: &mut Party, to: &mut Party) -> anyhow::Result<()> {
         self.writes.stop(from)?;
         self.check_disks()?;
@@ -98,7 +99,7 @@ impl Takeover<'_> {
         self.writes.start(to)
     }
 
-    /// Both disks, byte by byte.
+    /// Checks that both disks are identical and hold all expected data.
     fn check_disks(&self) -> anyhow::Result<()> {
         let begun = Instant::now();
         while let Err(error) = self.table.compare_disks() {
@@ -110,15 +111,15 @@ impl Takeover<'_> {
             self.writes.check(&content).with_context(|| format!("on {}'s disk", seat.name()))?;
             ensure!(
                 content[REGION_BYTES..] == self.kept,
-                "{}'s disk has lost bytes that nobody wrote to",
+                "{}'s disk has lost data outside the workload's region",
                 seat.name()
             );
         }
         Ok(())
     }
 
-    /// What the original reads of a disk that nobody uses: it owes its peer nothing, and comes from the generation that was
-    /// handed over last, by way of one resync. Gives its own.
+    /// Checks a detached disk's UUIDs with drbdmeta: it has no bitmap UUID, and descends by one resync from
+    /// the generation handed over last. Returns its current UUID.
     fn check_generation(&self, seat: Seat) -> anyhow::Result<u64> {
         let found = self.table.generations(seat)?;
         let [current, bitmap, history] = [0, 1, 2].map(|at| identifier(found.get(at)));
@@ -135,10 +136,10 @@ impl Takeover<'_> {
     }
 }
 
-/// A resync from a generation has that one's identifier and this (`UUID_NEW_BM_OFFSET`).
+/// The difference between a bitmap UUID and the sync UUID derived from it (`UUID_NEW_BM_OFFSET`).
 const RESYNC_OFFSET: u64 = 1 << 48;
 
-/// What the source said that it would send.
+/// Returns the total size of the resyncs that the source has logged.
 fn sent_kib(source: &mut Party) -> anyhow::Result<u64> {
     let said = log(source)?;
     let resyncs =
@@ -148,21 +149,21 @@ fn sent_kib(source: &mut Party) -> anyhow::Result<u64> {
     Ok(resyncs.iter().sum())
 }
 
-/// Timeouts that let a node that is gone be noticed soon.
+/// Net options with short timeouts, so that a stopped node is noticed quickly.
 const SOON: &str = "timeout 20; ping-timeout 5;";
 
-/// The same, with protocol A or B, and over IPv6.
+/// Runs the migration with the given replication protocol, over IPv4 or IPv6.
 pub fn with_protocol(table: &mut Table, protocol: char, ipv6: bool) -> anyhow::Result<()> {
     there_and_back(table, &Wish { protocol, ipv6, net: SOON, ..Wish::TUTORIAL }, Seat::First)
 }
 
-/// The tutorial's; this seat is Primary at first.
+/// Runs the migration with the tutorial's configuration and `primary` as the first Primary.
 pub fn of_the_tutorial(table: &mut Table, primary: Seat) -> anyhow::Result<()> {
     there_and_back(table, &Wish { net: SOON, ..Wish::TUTORIAL }, primary)
 }
 
-/// Kernel and kernel, kernel and ours, ours and ours, ours and kernel, kernel and kernel: under load, with no full sync
-/// and no acknowledged write lost. The Primary is on the side that is replaced last.
+/// Replaces both kernel nodes with Lockstep and then the reverse, under load, without a full sync or a lost
+/// write. Only the current Secondary is ever replaced.
 fn there_and_back(table: &mut Table, wish: &Wish, primary: Seat) -> anyhow::Result<()> {
     let mut takeover =
         Takeover { table, wish, writes: Writes::default(), kept: Vec::new(), generations: Vec::new() };
@@ -186,7 +187,7 @@ fn there_and_back(table: &mut Table, wish: &Wish, primary: Seat) -> anyhow::Resu
     Ok(())
 }
 
-/// The party of this seat first, or back.
+/// Swaps the nodes if `seat` is the second one.
 fn ordered([first, second]: [Party; 2], seat: Seat) -> [Party; 2] {
     match seat {
         Seat::First => [first, second],

@@ -1,4 +1,4 @@
-//! How long two nodes take to find each other again, and how long one may keep the other waiting.
+//! Tests of the time to reconnect, and of `ko-count` with a hanging disk.
 
 use std::time::{Duration, Instant};
 
@@ -10,14 +10,13 @@ use super::verify::{forget_log, log};
 use crate::side::Side;
 use crate::tutorial::{Seat, Wish};
 
-/// A node that only listens, or dials in step with the other, needs several times `connect-int`. This is for machines
-/// that are busy otherwise.
+/// The limit for reconnecting. It allows for several `connect-int` periods and for a busy machine.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Rounds of each kind.
+/// The number of measurements for each case.
 const ROUNDS: u32 = 3;
 
-/// Both are there until the other is, too.
+/// Waits until both nodes are connected and UpToDate, and returns the seconds since `begun`.
 fn seconds_until_connected(parties: &mut [Party; 2], begun: Instant) -> anyhow::Result<f64> {
     for side in parties.iter_mut() {
         side.await_state("Connected * UpToDate/UpToDate")?;
@@ -26,8 +25,8 @@ fn seconds_until_connected(parties: &mut [Party; 2], begun: Instant) -> anyhow::
     Ok(begun.elapsed().as_secs_f64())
 }
 
-/// After a disconnect by either, and after a cable that was out: in seconds, for every pair of makers. With the
-/// defaults of `connect-int` and `ping-int`.
+/// Prints the mean time to reconnect for every pair of implementations, after one node or both have
+/// disconnected. Uses the default `connect-int` and `ping-int`.
 pub fn connect_times(table: &mut Table) -> anyhow::Result<()> {
     let wish = Wish { net: "connect-int 10; ping-int 10; timeout 60;", ..Wish::TUTORIAL };
     for makers in [KERNELS, MIXED, [Maker::Ours, Maker::Kernel], OURS] {
@@ -62,13 +61,14 @@ pub fn connect_times(table: &mut Table) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A disk in a file system that can be frozen: then writes hang, and nothing fails.
+/// A shell command that creates a disk on a file system that can be frozen, which makes writes hang without
+/// failing.
 const PUT_FREEZABLE_DISK: &str = "set -e\n\
      truncate -s 80M /run/cold.img; mkfs.ext4 -q -F /run/cold.img; mkdir -p /run/cold; mount -o loop /run/cold.img /run/cold\n\
      truncate -s 48M /run/cold/disk.img; losetup --find --show /run/cold/disk.img >/run/cold.loop";
 
-/// A Secondary that answers pings and not the writes is given up after `ko-count` times `timeout`: the Primary goes on
-/// alone, and gives it what it missed when its disk is back.
+/// Checks that a Secondary that answers pings but not writes is dropped after `ko-count` times `timeout`, and
+/// is resynced when its disk recovers.
 pub fn secondary_hangs(table: &mut Table, hanging: Maker) -> anyhow::Result<()> {
     let seat = seat_of(hanging);
     let wish = Wish { net: "timeout 20; ko-count 2;", ..Wish::TUTORIAL };

@@ -1,4 +1,4 @@
-//! Online verify, checksums of a resync, digests of the data.
+//! Tests of online verify, and helpers that read a node's log and counters.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -10,13 +10,13 @@ use super::table::{Maker, Party, Table};
 use crate::side::Side;
 use crate::tutorial::{Seat, USABLE_BYTES, Wish};
 
-/// Bytes of a block.
+/// The size of a bitmap block.
 const BLOCK_BYTES: u64 = 4096;
 
-/// Blocks that are changed behind everybody's back: two side by side, one in the middle, the last one.
+/// The blocks that the tests corrupt: two adjacent ones, one in the middle, and the last.
 const PLANTED: [u64; 4] = [7, 8, 3000, USABLE_BYTES / BLOCK_BYTES - 1];
 
-/// What either log says of them.
+/// The log lines that both implementations must print for [`PLANTED`].
 const FOUND: [&str; 4] = [
     "Out of sync: start=56, size=16 (sectors)",
     "Out of sync: start=24000, size=8 (sectors)",
@@ -24,7 +24,7 @@ const FOUND: [&str; 4] = [
     "Online verify found 4 4k block out of sync!",
 ];
 
-/// Changes blocks of a seat's disk.
+/// Corrupts `blocks` in a node's disk image, bypassing DRBD.
 fn plant(table: &Table, seat: Seat, blocks: &[u64]) -> anyhow::Result<()> {
     let disk = OpenOptions::new().write(true).open(table.disk(seat))?;
     for block in blocks {
@@ -34,12 +34,12 @@ fn plant(table: &Table, seat: Seat, blocks: &[u64]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Forgets what the node's log says so far.
+/// Clears a node's DRBD log.
 pub(super) fn forget_log(side: &mut Party) -> anyhow::Result<()> {
     side.run(if is_kernel(side) { "dmesg -C" } else { "truncate -s 0 /var/log/lockstep/drbd.log" }).map(drop)
 }
 
-/// What the node's log says since.
+/// Returns a node's DRBD log since it was last cleared.
 pub(super) fn log(side: &mut Party) -> anyhow::Result<String> {
     side.run(if is_kernel(side) { "dmesg" } else { "cat /var/log/lockstep/drbd.log" })
 }
@@ -48,7 +48,7 @@ pub(super) fn is_kernel(side: &Party) -> bool {
     matches!(side, Party::Kernel(_))
 }
 
-/// A number of /proc/drbd by the letters before it.
+/// Returns the /proc/drbd counter with this name, such as `oos`.
 pub(super) fn counter(side: &mut Party, name: &str) -> anyhow::Result<u64> {
     let text = side.run(if is_kernel(side) { "cat /proc/drbd" } else { "lockstep proc drbd" })?;
     let number = text.split_once(&format!(" {name}:")).and_then(|(_, rest)| rest.split_whitespace().next());
@@ -59,10 +59,10 @@ fn out_of_sync_kib(side: &mut Party) -> anyhow::Result<u64> {
     counter(side, "oos")
 }
 
-/// Starts a verify on a node, and waits until both have ended it.
+/// Starts a verify on `source` with the given options, and waits until both nodes have finished it.
 fn verify(parties: &mut [Party; 2], source: Seat, words: &str) -> anyhow::Result<()> {
     let node = &mut parties[source as usize];
-    // The original's drbdadm does not take these words, its drbdsetup does.
+    // The original drbdadm does not accept these options, but its drbdsetup does.
     node.run(&match (words, is_kernel(node)) {
         ("", _) => "drbdadm verify r0".to_owned(),
         (words, true) => format!("drbdsetup verify 0 {words}"),
@@ -74,8 +74,8 @@ fn verify(parties: &mut [Party; 2], source: Seat, words: &str) -> anyhow::Result
     Ok(())
 }
 
-/// One node starts a verify, the disk of one was changed: both find all of it and nothing else, and the next connection
-/// brings what the Primary has.
+/// Corrupts the Secondary's disk. A verify from `source` must report exactly those blocks on both nodes, and
+/// a reconnect must repair them.
 pub fn finds(table: &mut Table, source: Seat, primary: Seat, digest: &'static str) -> anyhow::Result<()> {
     let net = match digest {
         "md5" => "verify-alg md5;",
@@ -111,7 +111,7 @@ pub fn finds(table: &mut Table, source: Seat, primary: Seat, digest: &'static st
     table.part(parties)
 }
 
-/// Leaves and comes back: what is out of sync goes from the Primary to the other.
+/// Disconnects and reconnects, so that the out-of-sync blocks are resynced from the Primary.
 fn reconnect(parties: &mut [Party; 2], primary: Seat) -> anyhow::Result<()> {
     let node = &mut parties[primary as usize];
     node.run("drbdadm disconnect r0")?;
@@ -125,7 +125,8 @@ fn reconnect(parties: &mut [Party; 2], primary: Seat) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A verify of a part finds what is in it, says how far it came, and the next one goes on there.
+/// Checks that a verify with `--start` and `--stop` covers only that range, and that the next verify
+/// continues after it.
 pub fn finds_in_part(table: &mut Table, source: Maker) -> anyhow::Result<()> {
     let wish = Wish { net: "verify-alg sha1;", ..Wish::TUTORIAL };
     let source = super::meeting::seat_of(source);
@@ -159,8 +160,8 @@ pub fn finds_in_part(table: &mut Table, source: Maker) -> anyhow::Result<()> {
     table.part(parties)
 }
 
-/// The connection is lost in the middle of a verify: what was found until then is synced when it is back, and the next
-/// verify goes on where the lost one had come to.
+/// Drops the connection during a verify. The differences found so far must be resynced, and the next verify
+/// must continue where this one stopped.
 pub fn broken_off(table: &mut Table, source: Maker) -> anyhow::Result<()> {
     let wish = Wish { net: "verify-alg sha1;", ..Wish::TUTORIAL };
     let source = super::meeting::seat_of(source);
@@ -168,7 +169,7 @@ pub fn broken_off(table: &mut Table, source: Maker) -> anyhow::Result<()> {
     plant(table, Seat::Second, &PLANTED)?;
     for side in &mut parties {
         forget_log(side)?;
-        // The first two blocks are found at once, and the next one would be after some ten seconds.
+        // At this rate the first two blocks are found at once, and the next only after about ten seconds.
         side.run("drbdadm disk-options --resync-rate=1M r0")?;
     }
     let node = &mut parties[source as usize];
@@ -203,7 +204,8 @@ pub fn broken_off(table: &mut Table, source: Maker) -> anyhow::Result<()> {
     table.part(parties)
 }
 
-/// What no verify can be made of is refused with the original's words.
+/// Checks that both implementations refuse a verify without `verify-alg` or without a connection, with the
+/// same messages.
 pub fn refusals(table: &mut Table) -> anyhow::Result<()> {
     let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, Seat::First)?;
     let mut said = Vec::new();

@@ -1,4 +1,4 @@
-//! Two volumes in one resource, each with a role of its own.
+//! Tests of a resource with two volumes, each with its own role.
 
 use anyhow::ensure;
 
@@ -10,19 +10,20 @@ use crate::ours;
 use crate::side::Side;
 use crate::tutorial::{DISK_BYTES, Seat, USABLE_BYTES, Wish};
 
-/// Each volume has half of the node's disk.
+/// The size of each volume's backing device: half of the node's disk.
 const HALF_BYTES: u64 = DISK_BYTES / 2;
 
-/// Bytes of a half before its meta-data, which are as long as the whole disk's: its bitmap has one page, too.
+/// The usable size of a volume. Its metadata is as large as the whole disk's, because both bitmaps take one
+/// page.
 const VOLUME_BYTES: u64 = HALF_BYTES - (DISK_BYTES - USABLE_BYTES);
 
-/// Timeouts that let a lost peer be noticed soon.
+/// A configuration with short timeouts, so that a lost peer is noticed quickly.
 const SOON: Wish = Wish { net: "timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };
 
-/// The same, and each node may be Primary.
+/// A configuration with short timeouts and `allow-two-primaries`.
 const BOTH: Wish = Wish { net: "allow-two-primaries; timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };
 
-/// The resource gets a volume on each half of the node's disk.
+/// Reconfigures a node's resource with one volume on each half of its disk.
 fn split(side: &mut Party) -> anyhow::Result<()> {
     let disk = side.seat().disk();
     side.run(&format!(
@@ -38,7 +39,7 @@ fn split(side: &mut Party) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The resource goes down and the node with it; its disk holds everything.
+/// Takes the resource down, flushes the disk image and stops the node.
 fn end(mut party: Party) -> anyhow::Result<()> {
     party.run(
         "set -e; drbdadm down r0; sync; for f in /run/volume*.loop; do losetup -d $(cat $f); done; sync",
@@ -46,7 +47,7 @@ fn end(mut party: Party) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Both up and connected, with fresh meta-data.
+/// Starts two nodes with two fresh volumes each, and waits until they are connected.
 fn meet(table: &mut Table, makers: [Maker; 2], wish: &Wish) -> anyhow::Result<[Party; 2]> {
     let mut parties = [table.sit(Seat::First, makers[0], wish)?, table.sit(Seat::Second, makers[1], wish)?];
     for party in &mut parties {
@@ -63,14 +64,14 @@ fn await_both(parties: &mut [Party; 2], volume: usize, pattern: &str) -> anyhow:
     parties.iter_mut().try_for_each(|party| party.await_state_of(&format!("r0/{volume}"), pattern))
 }
 
-/// Waits until a volume is the same on both, and Primary where it should be.
+/// Waits until `volume` is in sync, with the node at index `primary` as its Primary.
 fn await_in_sync(parties: &mut [Party; 2], volume: usize, primary: usize) -> anyhow::Result<()> {
     let object = format!("r0/{volume}");
     parties[primary].await_state_of(&object, "Connected Primary/Secondary UpToDate/UpToDate")?;
     parties[1 - primary].await_state_of(&object, "Connected Secondary/Primary UpToDate/UpToDate")
 }
 
-/// Both disks hold the same data of both volumes, and all that was acknowledged.
+/// Checks that both volumes are identical on both disks and hold all acknowledged writes.
 fn compare(table: &Table, writes: &[Writes; 2]) -> anyhow::Result<()> {
     let disks = [table.content(Seat::First)?, table.content(Seat::Second)?];
     for (volume, writes) in writes.iter().enumerate() {
@@ -83,8 +84,8 @@ fn compare(table: &Table, writes: &[Writes; 2]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Each node is Primary of a volume, and both are written to. The cable is pulled under the load and comes back: each
-/// volume goes on from its own Primary. Then the roles are swapped, and the same again.
+/// Makes each node Primary for one volume and pulls the cable under load. Each volume must resync from its
+/// own Primary. Then repeats that with the roles swapped.
 pub fn roles(table: &mut Table, makers: [Maker; 2]) -> anyhow::Result<()> {
     let mut parties = meet(table, makers, &BOTH)?;
     let cable = ours::cable(Seat::ALL[usize::from(makers[1] == Maker::Ours)]);
@@ -118,8 +119,8 @@ pub fn roles(table: &mut Table, makers: [Maker; 2]) -> anyhow::Result<()> {
     compare(table, &writes)
 }
 
-/// Without `allow-two-primaries` all Primaries are on one node, whoever's it is; a promotion that fails takes nothing from
-/// the other volume.
+/// Checks that without `allow-two-primaries` all Primary volumes are on one node, and that a failed promotion
+/// does not affect the other volume.
 pub fn one_primary_node(table: &mut Table) -> anyhow::Result<()> {
     let mut parties = meet(table, MIXED, &SOON)?;
     for primary in 0..2 {
@@ -130,7 +131,7 @@ pub fn one_primary_node(table: &mut Table) -> anyhow::Result<()> {
         let said = parties[1 - primary].refused(&format!("drbdadm primary r0/{other}"), 11)?;
         ensure!(said.contains("(-20) Other vol primary on peer not allowed by config"), "{said}");
         if primary == 0 {
-            // The other volume was never in sync.
+            // The other volume has never been synced.
             let said = parties[primary].refused("drbdadm primary r0", 17)?;
             ensure!(said.contains("1: State change failed: (-2)"), "{said}");
         }
@@ -143,7 +144,8 @@ pub fn one_primary_node(table: &mut Table) -> anyhow::Result<()> {
     parties.into_iter().try_for_each(end)
 }
 
-/// Replaces the node without a Primary by another maker's on the same disk; the other one's writers go on.
+/// Replaces the Secondary node with another implementation on the same disk, while the other node's workloads
+/// continue.
 fn replace(
     table: &mut Table,
     parties: [Party; 2],
@@ -172,7 +174,7 @@ fn replace(
     Ok(parties)
 }
 
-/// A kernel's pair becomes ours node by node and a kernel's again, while both volumes are written to.
+/// Migrates a pair of kernel nodes to Lockstep and back, one node at a time, under load on both volumes.
 pub fn takeover(table: &mut Table) -> anyhow::Result<()> {
     let mut parties = meet(table, KERNELS, &SOON)?;
     parties[0].run("drbdadm primary --force r0")?;
