@@ -2,7 +2,7 @@
 <!DOCTYPE resource-agent SYSTEM "ra-api-1.dtd">
 <resource-agent name="drbd" version="0.1">
 <version>1.1</version>
-<longdesc lang="en">A block device that two servers have, each on a disk of its own. One is promoted and writes, or both if the resource allows two primaries.</longdesc>
+<longdesc lang="en">Manages a DRBD resource: a block device replicated between two nodes. One node is promoted to Primary, or both if the resource allows two primaries.</longdesc>
 <shortdesc lang="en">A mirrored block device</shortdesc>
 <parameters>
 <parameter name="drbd_resource" unique="1" required="1">
