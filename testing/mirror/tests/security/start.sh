@@ -68,7 +68,7 @@ mount -t tmpfs bricks /bricks
 (umask 0; glusterd)
 gluster --mode=script volume create v replica 2 10.1.0.2:/bricks/a 10.1.0.2:/bricks/b force
 gluster volume start v
-mount -t glusterfs 10.1.0.2:/v /volume
+mount -t glusterfs -o capability 10.1.0.2:/v /volume
 gluster volume heal v info
 lockstep mount-health --listen 127.0.0.1:900 /volume &
 # It waits for its state, and so lives long enough to be looked at.
