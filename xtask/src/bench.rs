@@ -16,7 +16,7 @@ pub fn run(
     limit_mbit: Option<u32>,
 ) -> anyhow::Result<bool> {
     setup::quietly("bench")?;
-    let programs = workspace.build(&["lockstep", "bench"], Profile::Release)?;
+    let programs = workspace.build_programs(&["lockstep", "bench"], Profile::Release)?;
     let mut bench = Command::new(programs.join("bench"));
     bench.arg(name).env("LOCKSTEP", programs.join("lockstep"));
     if let Some(json) = json {

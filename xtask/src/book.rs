@@ -30,9 +30,9 @@ pub fn run(workspace: &Workspace, lockstep: Option<PathBuf>) -> anyhow::Result<b
     ensure!(process::is_installed("mdbook"), "mdbook is not installed: `cargo xtask setup book` installs it");
     let lockstep = match lockstep {
         Some(path) => path,
-        None => workspace.build(&["lockstep"], Profile::Ci)?.join("lockstep"),
+        None => workspace.build_programs(&["lockstep"], Profile::Dev)?.join("lockstep"),
     };
-    let (root, book) = (workspace.root(), workspace.metadata.target_directory.as_std_path().join("book"));
+    let (root, book) = (workspace.root(), workspace.target_dir().join("book"));
     let mut pages = read(root, "docs", "md")?;
     add_reference(&mut pages, &lockstep)?;
     stage(root, &pages, &book)?;
@@ -132,7 +132,7 @@ fn read(root: &Path, directory: &str, extension: &str) -> anyhow::Result<Files> 
     paths.map(|path| Ok((path.clone(), fs::read_to_string(root.join(&path)).context(path)?))).collect()
 }
 
-/// A missing file is empty, so that checks report what it should contain.
+/// A file's text. A missing file reads as empty, so that the checks report its missing contents.
 fn text<'f>(files: &'f Files, path: &str) -> &'f str {
     files.get(path).map_or("", String::as_str)
 }
@@ -141,7 +141,7 @@ fn pattern(source: &str) -> Regex {
     Regex::new(source).expect("a constant pattern")
 }
 
-/// The first group of every match.
+/// The first capture group of every match.
 fn captures<'t>(pattern: &Regex, text: &'t str) -> impl Iterator<Item = &'t str> {
     pattern.captures_iter(text).filter_map(|found| Some(found.get(1)?.as_str()))
 }
@@ -153,7 +153,7 @@ fn rows<'t>(page: &'t str, heading: &str) -> Vec<Vec<&'t str>> {
     lines.map(|line| line.trim_matches('|').split('|').map(str::trim).collect()).collect()
 }
 
-/// What stands between backticks.
+/// The inline code spans of a Markdown text.
 fn code_spans(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }

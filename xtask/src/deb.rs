@@ -49,7 +49,7 @@ pub fn run(workspace: &Workspace, binary: &Path, options: &Options) -> anyhow::R
     ensure!(has_cargo_deb, "cargo-deb is missing: `cargo xtask setup package` installs it");
     let target = tempfile::tempdir()?;
     stage(workspace.root(), binary, &target.path().join(STAGE), changelog(workspace, &options.revision)?)?;
-    let default = workspace.metadata.target_directory.as_std_path().join("debian/");
+    let default = workspace.target_dir().join("debian/");
     let mut cargo = process::cargo(workspace.root());
     cargo.env("CARGO_TARGET_DIR", target.path());
     cargo.args(["deb", "--locked", "--package", "lockstep", "--no-build", "--no-strip", "--compress-system"]);

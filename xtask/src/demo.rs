@@ -1,5 +1,6 @@
-//! `cargo xtask demo`: the tutorial's part one in two servers of a lab of its own, then a power cut and the way back: of the one
-//! that has the disk mounted, or of one of two. Or its part two: a GlusterFS volume and web heads under siege.
+//! `cargo xtask demo`: runs a part of the tutorial in a new lab, cuts one server's power, and shows the recovery.
+//!
+//! The demo uses the same build as the tests.
 
 mod lab;
 mod moments;
@@ -9,6 +10,7 @@ mod story;
 mod tutorial;
 mod work;
 
+use std::ffi::OsString;
 use std::fs::OpenOptions;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -23,7 +25,7 @@ use screen::Screen;
 pub use story::Plot;
 use story::Story;
 
-/// What servers are made of; each with the reason to give when it cannot be opened.
+/// The devices that the lab needs, each with the advice to print if it cannot be opened.
 const DEVICES: &[(&str, &str)] = &[
     (
         "/dev/fuse",
@@ -32,11 +34,14 @@ const DEVICES: &[(&str, &str)] = &[
     ("/dev/loop-control", "volumes and /dev/drbd0 are loop devices (modprobe loop)"),
 ];
 
-/// Log lines shown of each daemon after a failure.
+const SPEED_NOTE: &str =
+    "This is a development build: its speeds are not those of a release build (see docs/performance.md).";
+
+/// How many lines of each daemon's log are shown after a failure.
 const LOG_LINES: u32 = 15;
 
-/// Tells the story. False if it cannot be told here, was interrupted, or a check did not hold; what and why is then
-/// printed. `keep` leaves the lab up. `LOCKSTEP` names a program that is there already, as for the tests of labs.
+/// Runs the demo. Prints the reason and returns false if the demo cannot run here, is interrupted, or fails a check.
+/// `keep` leaves the lab running. The variable `LOCKSTEP` selects an existing binary.
 pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool> {
     if let Some(obstacle) = obstacle() {
         println!("{obstacle}");
@@ -51,11 +56,14 @@ pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool
         println!("The demo needs the packages above.");
         return Ok(false);
     }
-    let lockstep = match std::env::var_os("LOCKSTEP") {
+    let prebuilt: Option<OsString> = std::env::var_os("LOCKSTEP");
+    let lockstep = match &prebuilt {
         Some(program) => PathBuf::from(program),
-        None => workspace.build(&["lockstep"], Profile::Release)?.join("lockstep"),
+        None => workspace.build_programs(&["lockstep"], Profile::Dev)?.join("lockstep"),
     };
     let screen = Screen::begin();
+    let note_speeds = || prebuilt.is_none().then(|| screen.own(SPEED_NOTE));
+    note_speeds();
     let lab = Lab::named_freely(lockstep)?;
     if lab.settle_disk(&screen).is_err() {
         return Ok(false);
@@ -68,6 +76,7 @@ pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool
     match told {
         Ok(()) => {
             moments.print(&screen);
+            note_speeds();
             if keep {
                 screen.own(&lab.how_to_look_around(plot));
             } else {

@@ -1,4 +1,4 @@
-//! The project's one front door.
+//! `cargo xtask`: the project's development tasks, from setup and tests to the Debian package.
 
 mod bench;
 mod book;
@@ -32,30 +32,26 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// List and install the Debian packages that are missing for what is named (default: everything)
+    /// Install the missing Debian packages and tools for the named tasks (default: all tasks)
     Setup {
-        /// What will be done: build, lab, demo, test, interop-…, bench
+        /// Tasks: build, lab, demo, test, interop-…, bench
         what: Vec<String>,
-        /// Only list
+        /// List what is missing without installing it
         #[arg(long)]
         list: bool,
     },
-    /// The tutorial in a lab, and a power cut
+    /// Run the tutorial in lab servers, with a power cut
     Demo {
-        /// Which part of it
+        /// The product to show
         #[arg(value_enum, default_value_t = demo::Plot::Mirror)]
         plot: demo::Plot,
-        /// Leave the lab up, and say how to look around
+        /// Leave the servers running, and print how to log in
         #[arg(long)]
         keep: bool,
     },
-    /// Everything that must be true before a change is taken
-    Test {
-        /// Install nothing
-        #[arg(long)]
-        no_setup: bool,
-    },
-    /// The rules of the house that a program can check
+    /// Run the tests and checks that a change must pass
+    Test(verify::Options),
+    /// Check the dependency layers and the project's source conventions
     Tidy,
     /// Build the documentation and check its links, quoted messages and named tests
     Book {
@@ -63,87 +59,87 @@ enum Command {
         #[arg(long, value_name = "PROGRAM")]
         lockstep: Option<PathBuf>,
     },
-    /// Our side against the originals, or against earlier releases
+    /// Test Lockstep against the originals, or against earlier releases
     Interop {
         /// Suite; see `cargo xtask interop --list`
         name: Option<String>,
         #[command(flatten)]
         options: suite::InteropOptions,
     },
-    /// Several nodes of the real engine on a seeded clock, network and disk
+    /// Simulate several nodes of an engine with a seeded clock, network and disk
     Sim {
         /// Engine: drbd, cluster, gfs2, gluster
         engine: String,
-        /// Run so many seeds
+        /// The number of seeds to run
         #[arg(long, required_unless_present = "seed", conflicts_with = "seed")]
         seeds: Option<u64>,
-        /// First of them
+        /// The first seed
         #[arg(long, default_value_t = 0)]
         from: u64,
-        /// So many at a time
+        /// The number of seeds to run in parallel
         #[arg(long, default_value_t = 1)]
         jobs: usize,
-        /// Keep there what is done, and go on from there
+        /// Save the progress in this file, and resume from it
         #[arg(long, value_name = "FILE", conflicts_with = "seed")]
         state: Option<PathBuf>,
-        /// Run this seed, and tell its story
+        /// Run one seed and print its trace
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// Losses again and again in servers of the lab, under a load that is checked (as root)
+    /// Inject faults repeatedly into lab servers under a verified load (as root)
     Campaign {
-        /// What is lost: power-cuts, kills, volume-faults
+        /// The kind of fault: power-cuts, kills, volume-faults
         what: String,
-        /// So often
+        /// The number of faults
         #[arg(long, default_value_t = 6)]
         count: usize,
-        /// Start of the random sequence
+        /// The random seed
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// Seeded mutation of the corpus against a decoder
+    /// Fuzz a decoder with seeded mutations of its corpus
     Fuzz {
         /// Decoder; see `cargo xtask fuzz --list`
         target: Option<String>,
         /// How long, in seconds of processor time
         #[arg(long, default_value_t = 10)]
         seconds: u64,
-        /// Start of the random sequence
+        /// The random seed
         #[arg(long)]
         seed: Option<u64>,
-        /// In a build of its own that tells which inputs lead somewhere new
+        /// Use coverage feedback; needs a separate, instrumented build
         #[arg(long)]
         guided: bool,
-        /// Only list
+        /// List the targets
         #[arg(long)]
         list: bool,
     },
-    /// Measured side by side with others on this machine
+    /// Benchmark Lockstep beside its peers on this machine
     Bench {
-        /// What: drbd, uml, lab, cluster, gfs2, gfs2-shared, gluster, gluster-servers, gluster-memory
+        /// Benchmark: drbd, uml, lab, cluster, gfs2, gfs2-shared, gluster, gluster-servers, gluster-memory
         name: String,
-        /// Write the results there as well
+        /// Also write the results to this file
         #[arg(long, value_name = "FILE")]
         json: Option<PathBuf>,
-        /// Short rounds: shows that it runs, measures nothing
+        /// Use short rounds, only to check that the benchmark runs
         #[arg(long)]
         quick: bool,
-        /// gluster: the client's link takes and gives only so many megabits a second
+        /// gluster: limit the client's link to this many megabits a second
         #[arg(long, value_name = "NUMBER")]
         limit_mbit: Option<u32>,
         /// gluster: links are as fast as this machine, as with `nova boot --no-limits`; the default
         #[arg(long, conflicts_with = "limit_mbit")]
         no_limits: bool,
     },
-    /// The binary, its names as links, units and manual pages
+    /// Install the binary, its command links, the units and the manual pages
     Install {
-        /// Where: /usr/local, or a staging directory
+        /// The destination: /usr/local, or a staging directory
         #[arg(long, value_name = "DIR")]
         prefix: PathBuf,
         #[command(flatten)]
         binary: Binary,
     },
-    /// The Debian package, made with cargo-deb
+    /// Build the Debian package with cargo-deb
     Package {
         #[command(flatten)]
         options: deb::Options,
@@ -161,7 +157,7 @@ struct Binary {
 
 impl Binary {
     fn path(self, workspace: &Workspace) -> anyhow::Result<PathBuf> {
-        self.binary.map_or_else(|| Ok(workspace.build(&["lockstep"], Profile::Release)?.join("lockstep")), Ok)
+        self.binary.map_or_else(|| Ok(workspace.build_programs(&["lockstep"], Profile::Release)?.join("lockstep")), Ok)
     }
 }
 
@@ -178,13 +174,13 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether what was asked came out well; an error where it could not be tried.
+/// Returns whether the task succeeded, or an error if the task could not be attempted.
 fn run(command: Command) -> anyhow::Result<bool> {
     let workspace = Workspace::load()?;
     match command {
         Command::Setup { what, list } => setup::run(&what, list),
         Command::Demo { plot, keep } => demo::run(&workspace, plot, keep),
-        Command::Test { no_setup } => verify::run(&workspace, no_setup),
+        Command::Test(options) => verify::run(&workspace, &options),
         Command::Book { lockstep } => book::run(&workspace, lockstep),
         Command::Tidy => tidy::run(&workspace),
         Command::Interop { name, options } => suite::interop(&workspace, name.as_deref(), &options),

@@ -1,4 +1,4 @@
-//! Other programs: started, waited for, and named when they fail.
+//! Runs other programs, with errors that name the command.
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Write};
@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
-/// The cargo that started this program, in the workspace.
+/// A command that runs the current cargo in `root`.
 pub fn cargo(root: &Path) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // What `cargo run` set for xtask is not meant for what xtask starts: build scripts would see it change.
+    // `cargo run` set these for xtask. Passing them on would make cargo rerun build scripts.
     for variable in ["CARGO_MANIFEST_DIR", "CARGO_PKG_NAME", "CARGO_PKG_VERSION", "CARGO_MANIFEST_PATH"] {
         command.env_remove(variable);
     }
@@ -24,13 +24,13 @@ pub fn typed(command: &Command) -> String {
     words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ")
 }
 
-/// Whether it ended with status 0; an error if it could not be started.
+/// Runs the command, and returns whether it exited with status 0.
 pub fn succeeds(command: &mut Command) -> anyhow::Result<bool> {
     let status = command.status().with_context(|| format!("cannot run `{}`", typed(command)))?;
     Ok(status.success())
 }
 
-/// Runs it; anything but status 0 is an error.
+/// Runs the command, and fails unless it exits with status 0.
 pub fn run(command: &mut Command) -> anyhow::Result<()> {
     let status = command.status().with_context(|| format!("cannot run `{}`", typed(command)))?;
     if !status.success() {
@@ -39,7 +39,7 @@ pub fn run(command: &mut Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Its standard output, whatever its status; an error if it could not be started.
+/// Runs the command, and returns whether it succeeded and its standard output.
 pub fn output(command: &mut Command) -> anyhow::Result<(bool, String)> {
     let output = command
         .stderr(Stdio::inherit())
@@ -48,15 +48,15 @@ pub fn output(command: &mut Command) -> anyhow::Result<(bool, String)> {
     Ok((output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned()))
 }
 
-/// Runs it, passes its standard output on line by line as it comes, and returns it too.
+/// Runs the command and prints its output as it arrives. Returns whether it succeeded, and the lines.
 pub fn tee(command: &mut Command) -> anyhow::Result<(bool, Vec<String>)> {
     let mut child =
         command.stdout(Stdio::piped()).spawn().with_context(|| format!("cannot run `{}`", typed(command)))?;
     let mut lines = Vec::new();
     if let Some(stdout) = child.stdout.take() {
         for line in BufReader::new(stdout).split(b'\n') {
-            let line = String::from_utf8_lossy(&line.context("reading what it prints")?).into_owned();
-            // Whoever reads our output may have gone; what runs is still to be brought to its end.
+            let line = String::from_utf8_lossy(&line.context("reading the command's output")?).into_owned();
+            // The command must run to completion even if standard output is closed.
             let _ = writeln!(std::io::stdout(), "{line}");
             lines.push(line);
         }
@@ -65,7 +65,7 @@ pub fn tee(command: &mut Command) -> anyhow::Result<(bool, Vec<String>)> {
     Ok((status.success(), lines))
 }
 
-/// Whether a program of that name is in PATH or in the places of root's programs.
+/// Whether a program of that name is in PATH or in an sbin directory.
 pub fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)

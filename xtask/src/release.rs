@@ -20,17 +20,17 @@ pub struct Release {
 }
 
 impl Release {
-    /// The abbreviated commit, which names its directories.
+    /// The abbreviated commit, which names the release's directories.
     pub fn name(&self) -> &'static str {
         &self.commit[..7]
     }
 
-    /// The state that it stored for the default tests, below the checkout's root.
+    /// The directory of archives with state that this release stored, for the default tests.
     pub fn fixtures(&self, root: &Path) -> PathBuf {
         root.join("testing/interop/fixtures").join(self.name())
     }
 
-    /// Its `lockstep`, which is built once and kept below the target directory.
+    /// The release's `lockstep` binary, which is built once and kept below the target directory.
     pub fn program(&self, root: &Path, target: &Path) -> anyhow::Result<PathBuf> {
         let cache: PathBuf = target.join("releases").join(self.name());
         let program: PathBuf = cache.join("lockstep");

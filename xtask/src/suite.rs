@@ -1,4 +1,4 @@
-//! `interop`, `sim` and `fuzz`: each is a program of its own below `testing/`, built with the profile of `test`.
+//! `interop`, `sim`, `campaign` and `fuzz`: builds a program below `testing/` and runs it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +13,7 @@ use crate::workspace::{Profile, Workspace};
 /// The suite that `test` leaves out, because it builds every release.
 const RELEASE: &str = "release";
 
-/// The other suites of `interop`, and the row of setup that each needs.
+/// The other suites of `interop`, each with the name of its requirements in `cargo xtask setup`.
 pub const INTEROP: &[(&str, &str)] = &[
     ("drbdmeta", "interop-drbdmeta"),
     ("gfs2-tools", "interop-gfs2-tools"),
@@ -28,28 +28,24 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("drbd", "interop-drbd"),
 ];
 
-/// The program of the crate with the same name, ready to get arguments.
-fn program(workspace: &Workspace, name: &str, also: &[&str]) -> anyhow::Result<Command> {
-    let packages: Vec<&str> = [&[name][..], also].concat();
-    let programs = workspace.build(&packages, Profile::Ci)?;
-    let mut command = Command::new(programs.join(name));
-    command.env("LOCKSTEP", programs.join("lockstep"));
-    Ok(command)
+/// Builds the program of the crate `name` with optimisation, and returns a command for it.
+fn optimised(workspace: &Workspace, name: &str) -> anyhow::Result<Command> {
+    Ok(Command::new(workspace.build_programs(&[name], Profile::Ci)?.join(name)))
 }
 
-/// Which scenarios of a suite, as typed.
+/// Selects the scenarios of a suite.
 #[derive(clap::Args)]
 pub struct InteropOptions {
-    /// The selection that `test` runs
+    /// Run the selection of `test --full`
     #[arg(long)]
     quick: bool,
-    /// Only list
+    /// List the scenarios without running them
     #[arg(long)]
     list: bool,
-    /// Scenarios whose name contains this
+    /// Run only the scenarios whose name contains this text
     #[arg(long, value_name = "PATTERN")]
     only: Option<String>,
-    /// The original's source tree, for `gluster-tests`
+    /// GlusterFS's source tree, for `gluster-tests`
     #[arg(long, value_name = "DIR")]
     source: Option<PathBuf>,
     /// For `release`: take this lockstep as the old one, instead of building each release
@@ -58,7 +54,7 @@ pub struct InteropOptions {
     /// For `release`: replace the stored state that the default tests open
     #[arg(long, conflicts_with = "old")]
     write_fixtures: bool,
-    /// Only this part of them: 1/2 and 2/2 may run side by side
+    /// Run one share of the scenarios; 1/2 and 2/2 can run in parallel
     #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
     partition: String,
 }
@@ -91,7 +87,7 @@ fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<b
     let mut passed = true;
     for release in RELEASES {
         let old: PathBuf =
-            release.program(workspace.root(), workspace.metadata.target_directory.as_std_path())?;
+            release.program(workspace.root(), workspace.target_dir())?;
         let mut interop: Command = scenarios(workspace, Some(RELEASE), options)?;
         interop.arg("--old").arg(old);
         if options.write_fixtures {
@@ -106,8 +102,10 @@ fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<b
 /// The command that runs the selected scenarios of a suite.
 fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions) -> anyhow::Result<Command> {
     let InteropOptions { quick, list, only, source, partition, .. } = options;
-    // The writer of its scenarios is the mirror's tests'.
-    let mut interop = program(workspace, "interop", &["lockstep", "mirror"])?;
+    // Scenarios use the load generator of the crate `mirror`.
+    let programs: PathBuf = workspace.build_programs(&["interop", "lockstep", "mirror"], Profile::Dev)?;
+    let mut interop: Command = Command::new(programs.join("interop"));
+    interop.env("LOCKSTEP", programs.join("lockstep"));
     interop.args(name).args(["--partition", partition]);
     if *quick {
         interop.arg("--quick");
@@ -133,7 +131,7 @@ pub fn sim(
     jobs: usize,
     state: Option<&Path>,
 ) -> anyhow::Result<bool> {
-    let mut sim = program(workspace, "sim", &[])?;
+    let mut sim = optimised(workspace, "sim")?;
     sim.arg(engine);
     for (option, value) in [("--from", from), ("--seeds", seeds), ("--jobs", jobs as u64)] {
         sim.args([option, &value.to_string()]);
@@ -144,16 +142,16 @@ pub fn sim(
     process::succeeds(&mut sim)
 }
 
-/// Runs one seed and tells what happens.
+/// Runs one seed of a simulation and prints its trace.
 pub fn sim_seed(workspace: &Workspace, engine: &str, seed: u64) -> anyhow::Result<bool> {
-    let mut sim = program(workspace, "sim", &[])?;
+    let mut sim = optimised(workspace, "sim")?;
     process::succeeds(sim.args([engine, "--seed", &seed.to_string()]))
 }
 
-/// Loses servers or daemons of a mirror.
+/// Injects one kind of fault repeatedly into lab servers under a verified load.
 pub fn campaign(workspace: &Workspace, what: &str, count: usize, seed: Option<u64>) -> anyhow::Result<bool> {
     setup::quietly("lab")?;
-    let programs = workspace.build(&["mirror", "lockstep"], Profile::Ci)?;
+    let programs = workspace.build_programs(&["mirror", "lockstep"], Profile::Dev)?;
     let mut campaign = Command::new(programs.join("mirror-campaign"));
     campaign.env("LOCKSTEP", programs.join("lockstep")).args([what, "--count", &count.to_string()]);
     if let Some(seed) = seed {
@@ -162,7 +160,7 @@ pub fn campaign(workspace: &Workspace, what: &str, count: usize, seed: Option<u6
     process::succeeds(&mut campaign)
 }
 
-/// The fuzzer whose build tells which inputs lead somewhere new.
+/// Builds the fuzzer with coverage instrumentation.
 fn guided_fuzz(workspace: &Workspace) -> anyhow::Result<Command> {
     let mut cargo = process::cargo(workspace.root());
     let wrapper = workspace.root().join("testing/fuzz/instrumented-rustc");
@@ -171,7 +169,7 @@ fn guided_fuzz(workspace: &Workspace) -> anyhow::Result<Command> {
     Ok(Command::new(workspace.bin_dir(Profile::Ci).join("fuzz")))
 }
 
-/// Mutates a target's corpus for a while.
+/// Mutates a target's corpus for `seconds` of processor time.
 pub fn fuzz(
     workspace: &Workspace,
     target: Option<&str>,
@@ -180,7 +178,7 @@ pub fn fuzz(
     guided: bool,
     list: bool,
 ) -> anyhow::Result<bool> {
-    let mut fuzz = if guided { guided_fuzz(workspace)? } else { program(workspace, "fuzz", &[])? };
+    let mut fuzz = if guided { guided_fuzz(workspace)? } else { optimised(workspace, "fuzz")? };
     fuzz.args(target);
     if list {
         fuzz.arg("--list");

@@ -1,7 +1,8 @@
-//! `cargo xtask tidy`: the rules of the house that a program can check, so that they do not erode.
+//! `cargo xtask tidy`: checks the dependency layers and the project's source conventions.
 
 mod dependencies;
-mod floors;
+mod features;
+mod layers;
 mod manifests;
 mod sources;
 mod text;
@@ -9,29 +10,30 @@ mod text;
 use crate::process;
 use crate::workspace::Workspace;
 
-/// Prints every breach. True if there is none.
+/// Prints every violation, and returns whether there was none.
 pub fn run(workspace: &Workspace) -> anyhow::Result<bool> {
     let files = tracked(workspace)?;
-    let mut breaches = Vec::new();
-    floors::check(&workspace.metadata, &mut breaches);
-    dependencies::check(&workspace.metadata, &mut breaches);
-    manifests::check(&workspace.metadata, &mut breaches)?;
+    let mut violations = Vec::new();
+    layers::check(workspace.members(), &mut violations);
+    dependencies::check(workspace.members(), &mut violations);
+    features::check(workspace, &mut violations);
+    manifests::check(workspace.members(), &mut violations)?;
     for file in &files {
-        // A file that was removed but not committed yet, or that is no text, has no lines to check.
+        // Binary files, and deleted files that git still lists, have no lines to check.
         let Ok(content) = std::fs::read_to_string(workspace.root().join(file)) else { continue };
-        text::check(workspace.root(), file, &content, &mut breaches);
+        text::check(workspace.root(), file, &content, &mut violations);
         if file.ends_with(".rs") {
-            sources::check(file, &content, &mut breaches);
+            sources::check(file, &content, &mut violations);
         }
     }
-    for breach in &breaches {
-        println!("tidy: {breach}");
+    for violation in &violations {
+        println!("tidy: {violation}");
     }
-    println!("tidy: {} files, {} breaches", files.len(), breaches.len());
-    Ok(breaches.is_empty())
+    println!("tidy: {} files, {} violations", files.len(), violations.len());
+    Ok(violations.is_empty())
 }
 
-/// Files that git knows, or would know after `git add .`; without git, none of the text rules can be checked.
+/// The files that git tracks, or would track after `git add .`.
 fn tracked(workspace: &Workspace) -> anyhow::Result<Vec<String>> {
     let mut git = std::process::Command::new("git");
     git.arg("-C").arg(workspace.root()).args(["ls-files", "--cached", "--others", "--exclude-standard"]);

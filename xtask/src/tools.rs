@@ -11,13 +11,12 @@ use crate::process;
 /// A program from the crate of the same name.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Tool {
-    /// Of the program and of the crate.
     pub name: &'static str,
     /// A requirement that both cargo and conda understand.
     version: &'static str,
     /// Whether conda-forge has a build, which saves minutes of compiling where micromamba is installed.
     is_prebuilt: bool,
-    /// 0 where compiling takes longer than all the program's work.
+    /// The optimisation level to build with: 0 if optimising would take longer than it saves.
     opt_level: &'static str,
 }
 
@@ -30,7 +29,7 @@ pub const NEXTEST: Tool = Tool { name: "cargo-nextest", version: "*", is_prebuil
 pub const PJDFSTEST: Tool = Tool { name: "pjdfstest", version: "*", is_prebuilt: false, opt_level: "0" };
 
 impl Tool {
-    /// False if it could be neither downloaded nor built.
+    /// Installs the tool. Returns false if it could be neither downloaded nor built.
     pub fn install(self) -> anyhow::Result<bool> {
         Ok((self.is_prebuilt && process::is_installed("micromamba") && self.download()?) || self.build()?)
     }

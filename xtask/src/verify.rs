@@ -1,43 +1,108 @@
-//! `cargo xtask test`: everything that must be true before a change is taken, with a time budget by part.
+//! `cargo xtask test`: the checks that a change must pass, and the time that each phase takes.
 
 mod background;
-mod budget;
 mod checks;
 mod deny;
 mod junit;
 mod labs;
 mod libtest;
+mod phases;
 mod tally;
 mod tests;
 
+use anyhow::ensure;
+
 use crate::setup;
-use crate::workspace::Workspace;
+use crate::workspace::{Profile, Workspace};
 
-use budget::{Budget, Part};
+use background::Background;
+use phases::Phases;
 use tally::Tally;
+use tests::TestRun;
 
-/// Runs every part, also after a failure: one run tells all that is wrong. True if nothing failed.
-pub fn run(workspace: &Workspace, no_setup: bool) -> anyhow::Result<bool> {
-    if !no_setup && !setup::quietly("test")? {
-        println!("test: going on without what is missing; what needs it is skipped");
+#[derive(clap::Args)]
+pub struct Options {
+    /// Also run the slow lab tests, more scenarios against the originals, more seeds, and the fuzzers
+    #[arg(long)]
+    full: bool,
+    /// Run only this crate's tests; may be repeated
+    #[arg(short, long = "package", value_name = "CRATE")]
+    packages: Vec<String>,
+    /// Do not install missing packages
+    #[arg(long)]
+    no_setup: bool,
+}
+
+/// How much a run covers. `Full` includes everything in `Default`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Tier {
+    Default,
+    Full,
+}
+
+/// Runs every phase, even after a failure, so that one run reports all problems. Returns whether all passed.
+pub fn run(workspace: &Workspace, options: &Options) -> anyhow::Result<bool> {
+    for package in &options.packages {
+        ensure!(
+            workspace.member(package).is_some(),
+            "there is no crate `{package}`; `cargo tree --workspace --depth 0` lists the crates"
+        );
     }
-    let mut tally = Tally::default();
-    let mut budget = Budget::default();
-    budget.time(Part::Build, || checks::build(workspace, &mut tally))?;
-    budget.time(Part::Unit, || tests::unit(workspace, &mut tally))?;
-    let background = background::Background::start(workspace)?;
-    budget.time(Part::Lab, || {
-        labs::remove_older(workspace)?;
-        tests::lab(workspace, &mut tally)?;
-        labs::check(workspace, &mut tally)
-    })?;
-    budget.time(Part::Interop, || checks::interop(workspace, &mut tally))?;
-    budget.time(Part::Rest, || {
-        background.finish(&mut tally)?;
-        checks::book(workspace, &mut tally);
-        checks::rest(workspace, &mut tally)
-    })?;
-    budget.print();
+    if !options.no_setup && !setup::quietly("test")? {
+        println!("test: continuing without the missing packages; tests that need them are skipped");
+    }
+    let tier: Tier = if options.full { Tier::Full } else { Tier::Default };
+    let tests: TestRun<'_> = TestRun::new(workspace, &options.packages, tier);
+    let mut tally: Tally = Tally::default();
+    let mut phases: Phases = Phases::default();
+    if options.packages.is_empty() {
+        check_workspace(workspace, &tests, tier, &mut phases, &mut tally)?;
+    } else {
+        check_packages(workspace, &tests, &mut phases, &mut tally)?;
+    }
+    phases.print();
     tally.print();
     Ok(tally.failed() == 0)
+}
+
+fn check_workspace(
+    workspace: &Workspace,
+    tests: &TestRun<'_>,
+    tier: Tier,
+    phases: &mut Phases,
+    tally: &mut Tally,
+) -> anyhow::Result<()> {
+    phases.run("build", || checks::build(workspace, tier, tally))?;
+    phases.run("unit", || tests.unit(tally))?;
+    let background: Background = Background::start(workspace, tier)?;
+    phases.run("lab", || lab_tests(workspace, tests, tally))?;
+    phases.run("interop", || checks::interop(workspace, tier, tally))?;
+    phases.run("rest", || {
+        checks::book(workspace, tally);
+        checks::conventions(workspace, tally)?;
+        checks::fuzz(workspace, tier, tally)?;
+        background.finish(tally)
+    })
+}
+
+fn check_packages(
+    workspace: &Workspace,
+    tests: &TestRun<'_>,
+    phases: &mut Phases,
+    tally: &mut Tally,
+) -> anyhow::Result<()> {
+    phases.run("unit", || tests.unit(tally))?;
+    if tests.has_lab_tests() {
+        phases.run("lab", || {
+            workspace.build_programs(&["lockstep"], Profile::Dev)?;
+            lab_tests(workspace, tests, tally)
+        })?;
+    }
+    Ok(())
+}
+
+fn lab_tests(workspace: &Workspace, tests: &TestRun<'_>, tally: &mut Tally) -> anyhow::Result<()> {
+    labs::remove_older(workspace)?;
+    tests.lab(tally)?;
+    labs::check(workspace, tally)
 }

@@ -1,22 +1,21 @@
-//! What formats and engines may not depend on. Licences, sources and bans are in `deny.toml`.
+//! Keeps operating system crates out of formats and engines. Licences, sources and bans are in `deny.toml`.
 
-use cargo_metadata::{DependencyKind, Metadata};
+use cargo_metadata::{DependencyKind, Package};
 
-use super::floors;
+use super::layers;
 
-/// Crates that give access to the operating system, which formats and engines have none of.
+/// Crates that give access to the operating system.
 const OPERATING_SYSTEM: &[&str] =
     &["getrandom", "io-uring", "libc", "mio", "nix", "rustix", "signal-hook", "socket2", "tempfile", "tokio"];
 
-/// Checks every member of the workspace.
-pub fn check(metadata: &Metadata, breaches: &mut Vec<String>) {
-    for package in metadata.workspace_packages() {
-        if !floors::is_pure(&package.name) {
+pub fn check(members: &[Package], violations: &mut Vec<String>) {
+    for package in members {
+        if !layers::is_pure(&package.name) {
             continue;
         }
         for dependency in package.dependencies.iter().filter(|d| d.kind == DependencyKind::Normal) {
             if OPERATING_SYSTEM.contains(&dependency.name.as_str()) {
-                breaches.push(format!(
+                violations.push(format!(
                     "{} -> {}: formats and engines have no access to the operating system",
                     package.name, dependency.name
                 ));

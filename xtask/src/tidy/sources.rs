@@ -1,48 +1,48 @@
-//! What Rust sources may not say.
+//! Checks Rust sources for I/O in formats and engines, unfinished code and vague module names.
 
-use super::floors;
+use super::layers;
 
-/// Words of the operating system, of time and of threads; with what a format or an engine does instead.
+/// Paths that a format or an engine must not use, each with the alternative.
 const IMPURE: &[(&str, &str)] = &[
     ("tokio", "no runtime"),
     ("std::fs", "bytes come in as arguments"),
     ("std::thread", "an engine has one owner and no thread"),
     ("SystemTime", "time comes in as an argument"),
     ("Instant::now", "time comes in as an argument"),
-    ("std::process", "no process knows of it"),
+    ("std::process", "return an action for the daemon to run"),
     ("std::env", "settings come in as arguments"),
 ];
 
-/// What `std::net` has that is plain data.
+/// The types of `std::net` that do no I/O.
 const NET_DATA: &[&str] =
     &["IpAddr", "Ipv4Addr", "Ipv6Addr", "SocketAddr", "SocketAddrV4", "SocketAddrV6", "AddrParseError"];
 
-/// Names of modules that say nothing about what is in them.
-const NAMELESS: &[&str] = &["util", "utils", "common", "helper", "helpers", "misc"];
+/// Module names that do not describe the module's contents.
+const VAGUE_NAMES: &[&str] = &["util", "utils", "common", "helper", "helpers", "misc"];
 
 /// Checks one file; `path` is relative to the root.
-pub fn check(path: &str, content: &str, breaches: &mut Vec<String>) {
+pub fn check(path: &str, content: &str, violations: &mut Vec<String>) {
     let stem = path.rsplit('/').next().unwrap_or(path).trim_end_matches(".rs");
-    let folders = path.split('/').rev().skip(1);
-    if NAMELESS.contains(&stem) || folders.into_iter().any(|folder| NAMELESS.contains(&folder)) {
-        breaches.push(format!("{path}: name the thing; `{}` name nothing", NAMELESS.join("`, `")));
+    let directories = path.split('/').rev().skip(1);
+    if VAGUE_NAMES.contains(&stem) || directories.into_iter().any(|directory| VAGUE_NAMES.contains(&directory)) {
+        violations.push(format!("{path}: name the module after its contents instead of `{}`", VAGUE_NAMES.join("`, `")));
     }
-    let pure = floors::is_pure(&crate_name(path)) && path.contains("/src/") && stem != "tests";
+    let pure = layers::is_pure(&crate_name(path)) && path.contains("/src/") && stem != "tests";
     let mut in_tests = false;
     for (index, line) in content.lines().enumerate() {
         let at = format!("{path}:{}", index + 1);
         let code = without_comment(line);
-        // Tests stand at the end of a file.
+        // Unit tests are at the end of a file.
         in_tests |= code.trim() == "#[cfg(test)]";
         if let Some(reason) = unfinished(code) {
-            breaches.push(format!("{at}: {reason}"));
+            violations.push(format!("{at}: {reason}"));
         }
         if pure && !in_tests {
             for (word, instead) in IMPURE.iter().filter(|(word, _)| code.contains(word)) {
-                breaches.push(format!("{at}: `{word}` in a format or an engine: {instead}"));
+                violations.push(format!("{at}: `{word}` in a format or an engine: {instead}"));
             }
             if let Some(item) = net_item(code) {
-                breaches.push(format!(
+                violations.push(format!(
                     "{at}: `std::net::{item}` in a format or an engine: only addresses are data"
                 ));
             }
@@ -62,15 +62,15 @@ fn crate_name(path: &str) -> String {
 fn unfinished(code: &str) -> Option<&'static str> {
     let code = code.trim();
     if code == concat!("#[", "ignore]") {
-        return Some("a test that is ignored says why: #[ignore = \"…\"]");
+        return Some("give the reason for ignoring the test: #[ignore = \"…\"]");
     }
     if code.contains(concat!("todo", "!(")) || code.contains(concat!("unimplemented", "!(")) {
-        return Some("nothing unfinished is committed");
+        return Some("finish or remove this code");
     }
     None
 }
 
-/// The first item of `std::net` on the line that is more than an address.
+/// The first item of `std::net` on the line that is not an address type.
 fn net_item(code: &str) -> Option<&str> {
     let (_, items) = code.split_once("std::net::")?;
     let is_name = |c: char| c.is_alphanumeric() || c == '_';
@@ -81,7 +81,7 @@ fn net_item(code: &str) -> Option<&str> {
     items.split(',').map(str::trim).find(|item| !item.is_empty() && !NET_DATA.contains(item))
 }
 
-/// The line without a trailing comment. A `//` in a string ends it too, which can only hide what stands behind it.
+/// The line without a trailing comment. A `//` inside a string also cuts the line, which can only hide a violation.
 fn without_comment(line: &str) -> &str {
     line.split_once("//").map_or(line, |(code, _)| code)
 }
@@ -90,35 +90,35 @@ fn without_comment(line: &str) -> &str {
 mod tests {
     use super::check;
 
-    fn breaches(path: &str, content: &str) -> usize {
-        let mut breaches = Vec::new();
-        check(path, content, &mut breaches);
-        breaches.len()
+    fn violations(path: &str, content: &str) -> usize {
+        let mut violations = Vec::new();
+        check(path, content, &mut violations);
+        violations.len()
     }
 
     #[test]
-    fn engines_are_pure_and_shells_are_not() {
+    fn engines_are_pure_and_daemons_are_not() {
         let engine = "crates/drbd/engine/src/resource.rs";
         assert_eq!(
-            breaches(engine, "use std::time::Instant;\nuse std::net::SocketAddr; // not std::fs\n"),
+            violations(engine, "use std::time::Instant;\nuse std::net::SocketAddr; // not std::fs\n"),
             0
         );
-        assert_eq!(breaches(engine, "use std::net::{IpAddr, TcpStream};\n"), 1);
-        assert_eq!(breaches(engine, "use std::net::TcpStream;\n"), 1);
-        assert_eq!(breaches(engine, "let now = Instant::now();\n"), 1);
-        assert_eq!(breaches(engine, "#[cfg(test)]\nmod tests { use std::fs; }\n"), 0);
-        assert_eq!(breaches("crates/drbd/node/src/shell.rs", "use std::fs;\nlet now = Instant::now();\n"), 0);
+        assert_eq!(violations(engine, "use std::net::{IpAddr, TcpStream};\n"), 1);
+        assert_eq!(violations(engine, "use std::net::TcpStream;\n"), 1);
+        assert_eq!(violations(engine, "let now = Instant::now();\n"), 1);
+        assert_eq!(violations(engine, "#[cfg(test)]\nmod tests { use std::fs; }\n"), 0);
+        assert_eq!(violations("crates/drbd/node/src/shell.rs", "use std::fs;\nlet now = Instant::now();\n"), 0);
     }
 
     #[test]
-    fn nothing_nameless_or_unfinished() {
-        assert_eq!(breaches("crates/platform/block/src/util.rs", ""), 1);
-        assert_eq!(breaches("crates/platform/block/src/common/disk.rs", ""), 1);
-        assert_eq!(breaches("crates/platform/block/src/disk.rs", &["#[", "ignore]\nfn f() {}"].concat()), 1);
+    fn vague_names_and_unfinished_code_are_reported() {
+        assert_eq!(violations("crates/platform/block/src/util.rs", ""), 1);
+        assert_eq!(violations("crates/platform/block/src/common/disk.rs", ""), 1);
+        assert_eq!(violations("crates/platform/block/src/disk.rs", &["#[", "ignore]\nfn f() {}"].concat()), 1);
         assert_eq!(
-            breaches("crates/platform/block/src/disk.rs", "#[ignore = \"needs a disk that lies\"]\n"),
+            violations("crates/platform/block/src/disk.rs", "#[ignore = \"needs a disk that lies\"]\n"),
             0
         );
-        assert_eq!(breaches("crates/platform/block/src/disk.rs", &["todo", "!()"].concat()), 1);
+        assert_eq!(violations("crates/platform/block/src/disk.rs", &["todo", "!()"].concat()), 1);
     }
 }

@@ -1,49 +1,69 @@
-//! Checks that only need processor time. They run at the lowest priority beside the lab tests, which mostly wait.
+//! Checks that need only processor time. They run at idle priority beside the lab tests, which mostly wait.
 
-use std::process::{Child, Command, Stdio};
+use std::io::{Read, Seek};
+use std::fs::File;
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::Context;
 
+use super::Tier;
 use super::tally::Tally;
 use crate::process;
 use crate::workspace::{Profile, Workspace};
 
-/// Seeds of each simulation in a run.
-const SIM_SEEDS: &str = "10000";
+const SIMULATIONS: [&str; 4] = ["drbd", "cluster", "gfs2", "gluster"];
 
-/// The running checks, by name.
-pub struct Background(Vec<(String, Child)>);
+/// The running checks. Dropping this value kills them.
+pub struct Background(Vec<Check>);
+
+struct Check {
+    name: String,
+    child: Child,
+    /// Standard output and standard error. A pipe would stall the check once it is full.
+    output: File,
+}
 
 impl Background {
-    /// Starts clippy and the simulations of all engines.
-    pub fn start(workspace: &Workspace) -> anyhow::Result<Self> {
-        let mut running = Self(Vec::new());
-        // In the dev profile: the tests' cargo would wait for the lock on their profile's directory.
-        let mut clippy = process::cargo(workspace.root());
-        clippy.args(["clippy", "--quiet", "--locked", "--workspace", "--all-targets"]);
+    /// Starts clippy and every simulation.
+    pub fn start(workspace: &Workspace, tier: Tier) -> anyhow::Result<Self> {
+        let mut running: Self = Self(Vec::new());
+        let mut clippy: Command = process::cargo(workspace.root());
+        clippy.args(["clippy", "--quiet", "--locked", "--workspace", "--all-targets", "--target-dir"]);
+        // In the shared directory, the tests' cargo would wait for clippy's lock.
+        clippy.arg(workspace.target_dir().join("clippy"));
         clippy.args(["--config", "build.incremental=false", "--", "-D", "warnings"]);
         running.spawn(workspace, "cargo clippy".to_owned(), &clippy)?;
-        for engine in ["drbd", "cluster", "gfs2", "gluster"] {
-            let mut sim = Command::new(workspace.bin_dir(Profile::Ci).join("sim"));
-            running.spawn(workspace, format!("sim {engine}"), sim.args([engine, "--seeds", SIM_SEEDS]))?;
+        let (profile, seeds): (Profile, &str) = match tier {
+            Tier::Default => (Profile::Dev, "500"),
+            Tier::Full => (Profile::Ci, "10000"),
+        };
+        for engine in SIMULATIONS {
+            let mut sim: Command = Command::new(workspace.bin_dir(profile).join("sim"));
+            running.spawn(workspace, format!("sim {engine}"), sim.args([engine, "--seeds", seeds]))?;
         }
         Ok(running)
     }
 
     fn spawn(&mut self, workspace: &Workspace, name: String, check: &Command) -> anyhow::Result<()> {
-        let mut idle = Command::new("chrt");
+        let output: File = tempfile::tempfile().context("cannot create a temporary file")?;
+        let mut idle: Command = Command::new("chrt");
         idle.args(["--idle", "0"]).arg(check.get_program()).args(check.get_args());
-        idle.current_dir(workspace.root()).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        self.0.push((name, idle.spawn().context("cannot run `chrt`")?));
+        idle.current_dir(workspace.root()).stdin(Stdio::null());
+        idle.stdout(output.try_clone()?).stderr(output.try_clone()?);
+        let child: Child = idle.spawn().context("cannot run `chrt`; install util-linux")?;
+        self.0.push(Check { name, child, output });
         Ok(())
     }
 
-    /// Waits for them, and prints their output.
+    /// Waits for each check, prints its output, and counts its result.
     pub fn finish(mut self, tally: &mut Tally) -> anyhow::Result<()> {
-        while let Some((name, check)) = self.0.pop() {
-            let output = check.wait_with_output().with_context(|| format!("waiting for {name}"))?;
-            print!("-- {name}\n{}", String::from_utf8_lossy(&[output.stderr, output.stdout].concat()));
-            tally.check(&name, output.status.success());
+        for Check { name, child, output } in &mut self.0 {
+            let status: ExitStatus = child.wait().with_context(|| format!("cannot wait for {name}"))?;
+            let mut text: Vec<u8> = Vec::new();
+            output.rewind()?;
+            output.read_to_end(&mut text)?;
+            print!("-- {name}\n{}", String::from_utf8_lossy(&text));
+            tally.check(name, status.success());
         }
         Ok(())
     }
@@ -51,9 +71,9 @@ impl Background {
 
 impl Drop for Background {
     fn drop(&mut self) {
-        for (_, check) in &mut self.0 {
-            // It may have ended by itself.
-            let _ = check.kill().and_then(|()| check.wait());
+        for check in &mut self.0 {
+            // The check may have exited already.
+            let _ = check.child.kill().and_then(|()| check.child.wait());
         }
     }
 }

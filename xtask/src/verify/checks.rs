@@ -1,75 +1,86 @@
-//! The parts of `cargo xtask test` that are programs of their own.
+//! The steps of `cargo xtask test` that run separate programs.
 
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use anyhow::bail;
+use anyhow::ensure;
 
+use super::Tier;
 use super::tally::{Outcome, Tally};
 use crate::process;
 use crate::suite;
 use crate::tidy;
 use crate::workspace::{Profile, Workspace};
 
-/// How long each fuzz target runs.
-const FUZZ_S: &str = "3";
+/// The interop scenarios of the default tier, as suite and `--only` pattern: each product beside its original.
+const DEFAULT_INTEROP: &[(&str, &str)] = &[];
 
-/// Formatting, and the one build that everything else uses. A build that fails ends the run.
-pub fn build(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<()> {
-    let mut fmt = process::cargo(workspace.root());
+/// Checks the formatting and builds everything that later phases run. A failed build ends the run.
+pub fn build(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Result<()> {
+    let mut fmt: Command = process::cargo(workspace.root());
     tally.check("cargo fmt --check", process::succeeds(fmt.args(["fmt", "--all", "--check"]))?);
-    let mut build = process::cargo(workspace.root());
-    build.args(["build", "--locked", "--workspace", "--all-targets", "--profile", Profile::Ci.name()]);
-    if !process::succeeds(&mut build)? {
-        bail!("the build failed; nothing else was tried");
+    let mut build: Command = process::cargo(workspace.root());
+    build.args(["build", "--locked", "--workspace", "--all-targets"]);
+    ensure!(process::succeeds(&mut build)?, "the build failed; no test was run");
+    if tier == Tier::Full {
+        workspace.build_programs(&["sim", "fuzz"], Profile::Ci)?;
     }
     Ok(())
 }
 
-/// The quick selection of every suite.
-pub fn interop(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<()> {
-    for (suite, _) in suite::INTEROP {
-        let Some(mut interop) = program(workspace, "interop", tally) else { return Ok(()) };
+/// Runs scenarios against the originals. The full tier runs the quick selection of every suite.
+pub fn interop(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Result<()> {
+    let selections: Vec<(&str, &str)> = match tier {
+        Tier::Default => DEFAULT_INTEROP.to_vec(),
+        Tier::Full => suite::INTEROP.iter().map(|(suite, _)| (*suite, "")).collect(),
+    };
+    for (suite, pattern) in selections {
         println!("-- interop {suite}");
-        let (success, lines) = process::tee(interop.args([suite, "--quick"]))?;
+        let mut interop: Command = program(workspace, "interop", Profile::Dev);
+        let (success, lines): (bool, Vec<String>) =
+            process::tee(interop.args([suite, "--quick", "--only", pattern]))?;
         tally.scenarios(&format!("interop {suite}"), success, &lines);
     }
     Ok(())
 }
 
-/// The rules of the house, cargo-deny, and a few seconds of every fuzz target.
-pub fn rest(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<()> {
+/// Runs `tidy` and cargo-deny.
+pub fn conventions(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<()> {
     tally.check("tidy", tidy::run(workspace)?);
-    super::deny::check(workspace, tally)?;
-    let Some(mut list) = program(workspace, "fuzz", tally) else { return Ok(()) };
-    let (success, targets) = process::output(list.arg("--list"))?;
+    super::deny::check(workspace, tally)
+}
+
+/// Replays the corpus of every fuzz target. The full tier also mutates each corpus for a few seconds.
+pub fn fuzz(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Result<()> {
+    let (profile, seconds): (Profile, &str) = match tier {
+        Tier::Default => (Profile::Dev, "0"),
+        Tier::Full => (Profile::Ci, "3"),
+    };
+    let (success, targets): (bool, String) = process::output(program(workspace, "fuzz", profile).arg("--list"))?;
     tally.check("fuzz --list", success);
     for target in targets.lines().filter_map(|line| line.split_whitespace().next()) {
-        let Some(mut fuzz) = program(workspace, "fuzz", tally) else { return Ok(()) };
-        let holds = process::succeeds(fuzz.args([target, "--seconds", FUZZ_S]))?;
-        tally.check(&format!("fuzz {target}"), holds);
+        let passed: bool =
+            process::succeeds(program(workspace, "fuzz", profile).args([target, "--seconds", seconds]))?;
+        tally.check(&format!("fuzz {target}"), passed);
     }
     Ok(())
 }
 
-/// The documentation, with the reference of the program built above.
+/// Builds and checks the manual, with the command reference of this build.
 pub fn book(workspace: &Workspace, tally: &mut Tally) {
     if !process::is_installed("mdbook") {
         return tally
             .add("book", Outcome::Skipped("mdbook is not installed: `cargo xtask setup book`".to_owned()));
     }
-    let built = crate::book::run(workspace, Some(workspace.bin_dir(Profile::Ci).join("lockstep")));
+    let built: anyhow::Result<bool> =
+        crate::book::run(workspace, Some(workspace.bin_dir(Profile::Dev).join("lockstep")));
     tally.check("book", built.inspect_err(|error| println!("book: {error:#}")).unwrap_or(false));
 }
 
-/// A program of the build above; none, counted as a failure, if the build has not made it.
-fn program(workspace: &Workspace, name: &str, tally: &mut Tally) -> Option<Command> {
-    let programs = workspace.bin_dir(Profile::Ci);
-    let path = programs.join(name);
-    if workspace.member(name).is_none() || !path.exists() {
-        tally.add(&format!("{name}: {} is not there", path.display()), Outcome::Failed);
-        return None;
-    }
-    let mut command = Command::new(path);
-    command.current_dir(workspace.root()).stdin(Stdio::null()).env("LOCKSTEP", programs.join("lockstep"));
-    Some(command)
+/// A command for a test program that [`build`] has built.
+fn program(workspace: &Workspace, name: &str, profile: Profile) -> Command {
+    let lockstep: PathBuf = workspace.bin_dir(Profile::Dev).join("lockstep");
+    let mut command: Command = Command::new(workspace.bin_dir(profile).join(name));
+    command.current_dir(workspace.root()).stdin(Stdio::null()).env("LOCKSTEP", lockstep);
+    command
 }

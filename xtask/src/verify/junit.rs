@@ -1,61 +1,39 @@
-//! cargo-nextest's JUnit report: which tests ran, and which of them say in their output that they could not.
+//! Reads cargo-nextest's JUnit report.
+
+use roxmltree::{Document, Node};
 
 use super::tally::Outcome;
 
-/// One `<testcase>`.
+/// The result of one test.
 #[derive(Debug, Eq, PartialEq)]
 pub struct TestCase {
-    /// `binary test`.
+    /// The binary and the test, separated by a space.
     pub name: String,
-    /// A test that passes and has printed `skip NAME: reason` has not passed.
+    /// A successful test that printed `skip NAME: reason` counts as skipped.
     pub outcome: Outcome,
 }
 
-/// The test cases of a report. Only what nextest writes is understood: elements on their own, double quotes.
-pub fn test_cases(report: &str) -> Vec<TestCase> {
-    let mut cases = Vec::new();
-    for piece in report.split("<testcase ").skip(1) {
-        let Some((attributes, rest)) = piece.split_once('>') else { continue };
-        // `<testcase …/>` has no content; what follows belongs to the next one.
-        let content = if attributes.ends_with('/') {
-            ""
-        } else {
-            rest.split_once("</testcase>").map_or(rest, |(content, _)| content)
-        };
-        let attribute = |name: &str| {
-            let start = format!("{name}=\"");
-            let (_, value) = attributes.split_once(start.as_str())?;
-            Some(unescape(value.split_once('"')?.0))
-        };
-        // `name=` is also the end of `classname=`, which nextest writes second.
-        let name = attribute("name").unwrap_or_default();
-        let binary = attribute("classname").unwrap_or_default();
-        let outcome = if content.contains("<failure") || content.contains("<error") {
-            Outcome::Failed
-        } else {
-            skip_reason(&unescape(content)).map_or(Outcome::Passed, Outcome::Skipped)
-        };
-        cases.push(TestCase { name: format!("{binary} {name}"), outcome });
+pub fn test_cases(report: &str) -> Result<Vec<TestCase>, roxmltree::Error> {
+    let document: Document<'_> = Document::parse(report)?;
+    Ok(document.descendants().filter(|node| node.has_tag_name("testcase")).map(test_case).collect())
+}
+
+fn test_case(case: Node<'_, '_>) -> TestCase {
+    let failed: bool = case.children().any(|child| child.has_tag_name("failure") || child.has_tag_name("error"));
+    let skipped: Option<String> = case.children().filter_map(|output| output.text()).find_map(skip_reason);
+    let [binary, test]: [&str; 2] = ["classname", "name"].map(|name| case.attribute(name).unwrap_or_default());
+    TestCase {
+        name: format!("{binary} {test}"),
+        outcome: if failed { Outcome::Failed } else { skipped.map_or(Outcome::Passed, Outcome::Skipped) },
     }
-    cases
 }
 
 /// The reason in the first line `skip NAME: reason` of a test's output.
 pub fn skip_reason(output: &str) -> Option<String> {
     output.lines().find_map(|line| {
-        // The first line of the output stands directly behind the element's tag.
-        let line = line.rsplit_once("<system-out>").map_or(line, |(_, line)| line);
-        let line = line.rsplit_once("<system-err>").map_or(line, |(_, line)| line);
-        let (name, reason) = line.strip_prefix("skip ")?.split_once(": ")?;
-        let reason = reason.split_once("</system-").map_or(reason, |(reason, _)| reason);
+        let (name, reason): (&str, &str) = line.strip_prefix("skip ")?.split_once(": ")?;
         (!name.contains(' ')).then(|| reason.to_owned())
     })
-}
-
-fn unescape(text: &str) -> String {
-    [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&apos;", "'"), ("&amp;", "&")]
-        .iter()
-        .fold(text.to_owned(), |text, (escaped, plain)| text.replace(escaped, plain))
 }
 
 #[cfg(test)]
@@ -63,7 +41,7 @@ mod tests {
     use super::{Outcome, TestCase, test_cases};
 
     #[test]
-    fn a_report_of_nextest() {
+    fn skips_and_failures_are_read_from_a_nextest_report() {
         let report = r#"<?xml version="1.0" encoding="UTF-8"?>
 <testsuites name="nextest-run" tests="3" failures="1" errors="0">
     <testsuite name="units" tests="3" disabled="0" errors="0" failures="1">
@@ -91,7 +69,7 @@ test needs_root ... ok
 </testsuites>"#;
         let case = |name: &str, outcome| TestCase { name: name.to_owned(), outcome };
         assert_eq!(
-            test_cases(report),
+            test_cases(report).unwrap(),
             [
                 case("units range::ends", Outcome::Passed),
                 case("lab::boot needs_root", Outcome::Skipped("no /dev/fuse & no root".to_owned())),

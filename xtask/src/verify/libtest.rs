@@ -1,4 +1,4 @@
-//! What `cargo test -- --show-output` prints, where cargo-nextest could not be had.
+//! Parses the output of `cargo test -- --show-output`, for machines without cargo-nextest.
 
 use super::junit::{TestCase, skip_reason};
 use super::tally::Outcome;

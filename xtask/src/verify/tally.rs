@@ -1,32 +1,31 @@
-//! What passed, what failed, and what could not be tried.
+//! Counts the tests and checks that passed, failed or were skipped.
 
 use std::fmt;
 
-/// How one test or check came out.
+use super::junit::TestCase;
+
+/// The result of one test or check.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Outcome {
-    /// It ran and holds.
     Passed,
-    /// It ran and does not hold.
     Failed,
-    /// It could not run here, for this reason.
+    /// The test cannot run on this machine, for the given reason.
     Skipped(String),
 }
 
-/// Counts, with the names of everything that did not pass.
+/// The results so far, with the names of all tests that did not pass.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub struct Tally {
     passed: usize,
-    /// With what was said of it last.
+    /// Each failure's name and error lines.
     failed: Vec<(String, Vec<String>)>,
     skipped: Vec<(String, String)>,
 }
 
-/// Lines of a failure that the closing lines repeat: what came before may be far away, or not kept.
-const SAID_LINES: usize = 3;
+/// How many error lines of a failure the summary repeats, because a CI log may keep only its end.
+const SUMMARY_LINES: usize = 3;
 
 impl Tally {
-    /// Counts one.
     pub fn add(&mut self, name: &str, outcome: Outcome) {
         match outcome {
             Outcome::Passed => self.passed += 1,
@@ -35,62 +34,78 @@ impl Tally {
         }
     }
 
-    /// Counts one that either holds or does not.
-    pub fn check(&mut self, name: &str, holds: bool) {
-        self.add(name, if holds { Outcome::Passed } else { Outcome::Failed });
+    /// Counts a check that cannot be skipped.
+    pub fn check(&mut self, name: &str, passed: bool) {
+        self.add(name, if passed { Outcome::Passed } else { Outcome::Failed });
     }
 
-    /// How many failed.
     pub fn failed(&self) -> usize {
         self.failed.len()
     }
 
-    /// Counts the scenarios of a suite from its lines (`ok|FAIL|skip NAME …`). A suite that ends badly without a
-    /// failed scenario, or whose closing line is missing or says something else, has failed itself.
+    /// Counts the results of a test runner whose exit status was `success`.
+    pub fn test_cases(&mut self, suite: &str, success: bool, cases: Vec<TestCase>) {
+        let mut results: Self = Self::default();
+        for case in cases {
+            results.add(&case.name, case.outcome);
+        }
+        self.merge(suite, success, results);
+    }
+
+    /// Counts an interop suite's scenarios from its output (`ok|FAIL|skip NAME …`). The suite itself fails if its
+    /// summary line is missing or has other counts.
     pub fn scenarios(&mut self, suite: &str, success: bool, lines: &[String]) {
-        let mut counted = Self::default();
+        let mut results: Self = Self::default();
         for line in lines {
-            if let (Some(said), Some((_, of_it))) = (line.strip_prefix("    "), counted.failed.last_mut()) {
-                of_it.push(said.to_owned());
+            if let (Some(error), Some((_, errors))) = (line.strip_prefix("    "), results.failed.last_mut()) {
+                errors.push(error.to_owned());
                 continue;
             }
             let mut words = line.splitn(3, ' ');
             let (Some(verdict), Some(name)) = (words.next(), words.next()) else { continue };
-            let name = format!("{suite} {name}");
+            let name: String = format!("{suite} {name}");
             match verdict {
-                "ok" => counted.add(&name, Outcome::Passed),
-                "FAIL" => counted.add(&name, Outcome::Failed),
-                "skip" => counted.add(&name, Outcome::Skipped(words.next().unwrap_or_default().to_owned())),
+                "ok" => results.add(&name, Outcome::Passed),
+                "FAIL" => results.add(&name, Outcome::Failed),
+                "skip" => results.add(&name, Outcome::Skipped(words.next().unwrap_or_default().to_owned())),
                 _ => {}
             }
         }
-        let closing = lines.iter().rev().find(|line| !line.trim().is_empty());
-        if closing != Some(&counted.to_string()) || success != (counted.failed() == 0) {
-            counted.add(
-                &format!("{suite} (ends without its closing line or with another status)"),
-                Outcome::Failed,
-            );
+        let summary: Option<&String> = lines.iter().rev().find(|line| !line.trim().is_empty());
+        let is_complete: bool = summary == Some(&results.to_string());
+        if !is_complete {
+            results.add(&format!("{suite} (the summary line is missing or wrong)"), Outcome::Failed);
         }
-        self.passed += counted.passed;
-        self.failed.extend(counted.failed);
-        self.skipped.extend(counted.skipped);
+        self.merge(suite, success && is_complete, results);
     }
 
-    /// Everything that did not pass, then the closing line.
+    /// Adds a suite's results. The suite itself fails if it skipped everything, or if its exit status contradicts
+    /// its results.
+    fn merge(&mut self, suite: &str, success: bool, mut results: Self) {
+        if results.passed == 0 && results.failed.is_empty() && !results.skipped.is_empty() {
+            results.add(&format!("{suite} (everything was skipped)"), Outcome::Failed);
+        } else if success != results.failed.is_empty() {
+            results.add(&format!("{suite} (the exit status contradicts the results)"), Outcome::Failed);
+        }
+        self.passed += results.passed;
+        self.failed.extend(results.failed);
+        self.skipped.extend(results.skipped);
+    }
+
+    /// Prints every skip and failure, and then the summary line.
     pub fn print(&self) {
         println!();
         for (name, reason) in &self.skipped {
             println!("skip {name}: {reason}");
         }
-        for (name, said) in &self.failed {
+        for (name, errors) in &self.failed {
             println!("FAIL {name}");
-            said[said.len().saturating_sub(SAID_LINES)..].iter().for_each(|line| println!("    {line}"));
+            errors[errors.len().saturating_sub(SUMMARY_LINES)..].iter().for_each(|line| println!("    {line}"));
         }
         println!("{self}");
     }
 }
 
-/// The closing line.
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failed.len(), self.skipped.len())
@@ -108,14 +123,22 @@ mod tests {
     }
 
     #[test]
-    fn scenarios_are_counted_and_the_closing_line_is_held_against_them() {
+    fn a_suite_that_skips_everything_fails() {
+        let output = "skip heal 0.0 no program `mkfs.btrfs`\n0 passed, 0 failed, 1 skipped";
+        for success in [true, false] {
+            assert_eq!(count(success, output), "0 passed, 1 failed, 1 skipped");
+        }
+    }
+
+    #[test]
+    fn scenarios_are_counted_and_compared_with_the_summary() {
         let good = "booting\nok info 0.1\nskip fio 0.0 no fio\n\n1 passed, 0 failed, 1 skipped\n";
         assert_eq!(count(true, good), "1 passed, 0 failed, 1 skipped");
         assert_eq!(
             count(false, "FAIL info 0.1\n0 passed, 1 failed, 0 skipped"),
             "0 passed, 1 failed, 0 skipped"
         );
-        // Died in the middle, lied in the end, or said ok and ended with 1: never green.
+        // A crash, a wrong summary, or status 1 after only successes is a failure.
         assert_eq!(count(false, "ok info 0.1"), "1 passed, 1 failed, 0 skipped");
         assert_eq!(
             count(true, "ok info 0.1\n2 passed, 0 failed, 0 skipped"),

@@ -1,119 +1,126 @@
-//! Running the workspace's own tests: with cargo-nextest, which ends a test that hangs, or with `cargo test`.
+//! Runs the crates' own tests with cargo-nextest, which can kill a hanging test, or else with `cargo test`.
 
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use super::junit;
+use super::Tier;
+use super::junit::{self, TestCase};
 use super::libtest;
 use super::tally::{Outcome, Tally};
 use crate::process;
-use crate::workspace::{Profile, Workspace};
+use crate::workspace::{Profile, UNIFIED_FEATURES, Workspace};
 
-/// Tests that make servers, in nextest's language; `.config/nextest.toml` has the same words.
-const LAB: &str = "binary(/^lab_/)";
+/// Test binaries with this prefix boot lab servers. `.config/nextest.toml` uses the same prefix.
+const LAB_PREFIX: &str = "lab_";
 
-/// `cargo test` cannot end one hanging test; this ends the run.
-const CARGO_TEST_S_MAX: &str = "900";
+/// `cargo test` cannot kill one hanging test, so the whole run has a limit.
+const CARGO_TEST_TIMEOUT_S: &str = "3600";
 
-/// Unit tests and everything else that is no lab test.
-pub fn unit(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<()> {
-    if has_nextest(workspace) {
-        nextest(workspace, "unit tests", &format!("not ({LAB})"), tally)
-    } else {
-        println!(
-            "cargo-nextest is not there: `cargo test` stands in, and cannot end a single test that hangs"
-        );
-        cargo_test(workspace, "unit tests", &["--lib", "--bins"], &[], tally)
+/// A selection of tests.
+pub struct TestRun<'a> {
+    workspace: &'a Workspace,
+    /// Empty for the whole workspace.
+    packages: &'a [String],
+    tier: Tier,
+    has_nextest: bool,
+}
+
+impl<'a> TestRun<'a> {
+    pub fn new(workspace: &'a Workspace, packages: &'a [String], tier: Tier) -> Self {
+        let mut cargo: Command = process::cargo(workspace.root());
+        cargo.args(["nextest", "--version"]).stdout(Stdio::null()).stderr(Stdio::null());
+        let has_nextest: bool = cargo.status().is_ok_and(|status| status.success());
+        Self { workspace, packages, tier, has_nextest }
     }
-}
 
-/// Tests in servers, one at a time.
-pub fn lab(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<()> {
-    if has_nextest(workspace) {
-        nextest(workspace, "lab tests", LAB, tally)
-    } else {
-        let one_at_a_time = &["--test-threads", "1"];
-        cargo_test(workspace, "lab and integration tests", &["--test", "*"], one_at_a_time, tally)
+    /// Whether one of the named packages has tests that boot lab servers.
+    pub fn has_lab_tests(&self) -> bool {
+        self.packages
+            .iter()
+            .filter_map(|name| self.workspace.member(name))
+            .flat_map(|package| &package.targets)
+            .any(|target| target.is_test() && target.name.starts_with(LAB_PREFIX))
     }
-}
 
-/// Whether cargo knows nextest.
-pub fn has_nextest(workspace: &Workspace) -> bool {
-    let mut cargo = process::cargo(workspace.root());
-    cargo.args(["nextest", "--version"]).stdout(Stdio::null()).stderr(Stdio::null());
-    cargo.status().is_ok_and(|status| status.success())
-}
+    /// Runs all tests except the lab tests.
+    pub fn unit(&self, tally: &mut Tally) -> anyhow::Result<()> {
+        if self.has_nextest {
+            return self.nextest("unit tests", &format!("not binary(/^{LAB_PREFIX}/)"), tally);
+        }
+        println!("cargo-nextest is not installed: running every test with `cargo test`, one at a time");
+        self.workspace.build_programs(&["lockstep"], Profile::Dev)?;
+        self.cargo_test(tally)
+    }
 
-fn nextest(workspace: &Workspace, what: &str, filter: &str, tally: &mut Tally) -> anyhow::Result<()> {
-    // nextest's store is below the root, wherever cargo's target directory is.
-    let report: PathBuf = workspace.root().join("target/nextest/ci/junit.xml");
-    // A report that an earlier run left would count for this one.
-    let _ = fs::remove_file(&report);
-    let mut cargo = process::cargo(workspace.root());
-    cargo.args(["nextest", "run", "--locked", "--workspace", "--cargo-profile", Profile::Ci.name()]);
-    cargo.args(["--profile", "ci", "--no-tests", "pass", "-E", filter]);
-    program_under_test(workspace, &mut cargo);
-    let success = process::succeeds(&mut cargo)?;
-    let mut failures = 0;
-    match fs::read_to_string(&report) {
-        Ok(text) => {
-            for case in junit::test_cases(&text) {
-                failures += usize::from(case.outcome == Outcome::Failed);
-                tally.add(&case.name, case.outcome);
-            }
-            if success != (failures == 0) {
-                tally.add(&format!("{what} (the run's status and its report differ)"), Outcome::Failed);
+    /// Runs the lab tests, unless `cargo test` has run them with the unit tests.
+    pub fn lab(&self, tally: &mut Tally) -> anyhow::Result<()> {
+        if self.has_nextest {
+            self.nextest("lab tests", &format!("binary(/^{LAB_PREFIX}/)"), tally)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the package selection and the program under test to a cargo command.
+    fn select(&self, cargo: &mut Command) {
+        cargo.arg("--locked").env("LOCKSTEP", self.workspace.bin_dir(Profile::Dev).join("lockstep"));
+        if self.packages.is_empty() {
+            cargo.arg("--workspace");
+        } else {
+            for package in self.packages.iter().map(String::as_str).chain([UNIFIED_FEATURES]) {
+                cargo.args(["--package", package]);
             }
         }
-        // The build failed, or nextest wrote elsewhere: then nothing is known to have passed.
-        Err(error) => {
-            tally.add(&format!("{what} (no report {}: {error})", report.display()), Outcome::Failed)
+    }
+
+    fn nextest_command(&self, subcommand: &str, filter: &str) -> Command {
+        let mut cargo: Command = process::cargo(self.workspace.root());
+        cargo.args(["nextest", subcommand, "--filterset", filter]);
+        if self.tier == Tier::Full {
+            cargo.arg("--ignore-default-filter");
         }
+        self.select(&mut cargo);
+        cargo
     }
-    ignored(workspace, filter, tally)
-}
 
-/// Tests of programs run the one of this build.
-fn program_under_test(workspace: &Workspace, command: &mut Command) {
-    let lockstep = workspace.bin_dir(Profile::Ci).join("lockstep");
-    command.env("LOCKSTEP", &lockstep);
-}
+    fn nextest(&self, suite: &str, filter: &str, tally: &mut Tally) -> anyhow::Result<()> {
+        // nextest stores its report below the root, wherever cargo's target directory is.
+        let report: PathBuf = self.workspace.root().join("target/nextest/default/junit.xml");
+        // An earlier run's report must not count for this run.
+        let _ = fs::remove_file(&report);
+        let success: bool = process::succeeds(self.nextest_command("run", filter).args(["--no-tests", "pass"]))?;
+        let cases: anyhow::Result<Vec<TestCase>> =
+            fs::read_to_string(&report).map_err(Into::into).and_then(|text| Ok(junit::test_cases(&text)?));
+        match cases {
+            Ok(cases) => tally.test_cases(suite, success, cases),
+            Err(error) => {
+                tally.add(&format!("{suite} (cannot read {}: {error})", report.display()), Outcome::Failed);
+                return Ok(());
+            }
+        }
+        self.count_ignored(filter, tally)
+    }
 
-/// What carries `#[ignore]` did not run either.
-fn ignored(workspace: &Workspace, filter: &str, tally: &mut Tally) -> anyhow::Result<()> {
-    let mut cargo = process::cargo(workspace.root());
-    cargo.args(["nextest", "list", "--locked", "--workspace", "--cargo-profile", Profile::Ci.name()]);
-    cargo.args(["--run-ignored", "only", "--message-format", "oneline", "-E", filter]);
-    cargo.arg("--cargo-quiet");
-    let (_, text) = process::output(&mut cargo)?;
-    for line in text.lines().filter(|line| !line.trim().is_empty()) {
-        tally.add(line.trim(), Outcome::Skipped("#[ignore], with its reason in the source".to_owned()));
+    /// Counts the tests with `#[ignore]` as skipped. They are missing from nextest's report.
+    fn count_ignored(&self, filter: &str, tally: &mut Tally) -> anyhow::Result<()> {
+        let mut list: Command = self.nextest_command("list", filter);
+        list.args(["--run-ignored", "only", "--message-format", "oneline", "--cargo-quiet"]);
+        let (_, text): (bool, String) = process::output(&mut list)?;
+        for line in text.lines().filter(|line| !line.trim().is_empty()) {
+            tally.add(line.trim(), Outcome::Skipped("#[ignore], with its reason in the source".to_owned()));
+        }
+        Ok(())
     }
-    Ok(())
-}
 
-fn cargo_test(
-    workspace: &Workspace,
-    what: &str,
-    targets: &[&str],
-    how: &[&str],
-    tally: &mut Tally,
-) -> anyhow::Result<()> {
-    let cargo = process::cargo(workspace.root());
-    let mut timeout = Command::new("timeout");
-    timeout.current_dir(workspace.root()).stdin(Stdio::null()).arg(CARGO_TEST_S_MAX).arg(cargo.get_program());
-    timeout.args(["test", "--locked", "--workspace", "--no-fail-fast", "--profile", Profile::Ci.name()]);
-    timeout.args(targets).args(["--", "--show-output"]).args(how);
-    program_under_test(workspace, &mut timeout);
-    let (success, lines) = process::tee(&mut timeout)?;
-    let mut failures = 0;
-    for case in libtest::test_cases(&lines) {
-        failures += usize::from(case.outcome == Outcome::Failed);
-        tally.add(&case.name, case.outcome);
+    fn cargo_test(&self, tally: &mut Tally) -> anyhow::Result<()> {
+        let cargo: Command = process::cargo(self.workspace.root());
+        let mut timeout: Command = Command::new("timeout");
+        timeout.current_dir(self.workspace.root()).stdin(Stdio::null());
+        timeout.arg(CARGO_TEST_TIMEOUT_S).arg(cargo.get_program()).args(["test", "--no-fail-fast", "--tests"]);
+        self.select(&mut timeout);
+        timeout.args(["--", "--show-output", "--test-threads", "1"]);
+        let (success, lines): (bool, Vec<String>) = process::tee(&mut timeout)?;
+        tally.test_cases("tests", success, libtest::test_cases(&lines));
+        Ok(())
     }
-    if success != (failures == 0) {
-        tally.add(&format!("{what} (the run's status and its output differ)"), Outcome::Failed);
-    }
-    Ok(())
 }

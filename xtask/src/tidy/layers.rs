@@ -1,0 +1,178 @@
+//! The layer of each crate, and the rule that dependencies point to lower layers.
+
+use cargo_metadata::{DependencyKind, Package};
+
+/// From the lowest layer to the highest.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Layer {
+    /// Small types and functions without I/O that every layer may use.
+    Base,
+    /// Disk and wire formats.
+    Format,
+    /// The protocol between a daemon and its clients.
+    Api,
+    /// State machines without I/O.
+    Engine,
+    /// Access to the operating system.
+    System,
+    /// Code that several programs share.
+    Library,
+    /// Daemons and command-line tools.
+    Program,
+    /// The `lockstep` binary.
+    Binary,
+    /// Tests, benchmarks and xtask.
+    Test,
+}
+
+/// The crates of each layer.
+const LAYERS: &[(Layer, &[&str])] = &[
+    (Layer::Base, &["support", "units", "xml-escape"]),
+    (Layer::Format, &["cluster-format", "drbd-format", "gfs2-format", "gluster-format"]),
+    (Layer::Api, &["cluster-api", "drbd-api", "gluster-api"]),
+    (Layer::Engine, &["cluster-engine", "cluster-resources", "drbd-engine", "gluster-client", "gluster-engine"]),
+    (
+        Layer::System,
+        &["block", "capabilities", "cli", "conf", "control", "fuse", "gluster-rpc", "logging", "observe", "os"],
+    ),
+    (
+        Layer::Library,
+        &["cluster-cib", "cluster-conf", "drbd-conf", "front", "gfs2-fs", "gluster-brick", "mount-options"],
+    ),
+    (
+        Layer::Program,
+        &[
+            "bundle",
+            "cluster-node",
+            "cluster-tools",
+            "drbd-node",
+            "drbd-tools",
+            "gfs2-mount",
+            "gfs2-tools",
+            "gluster-mount",
+            "gluster-node",
+            "gluster-tools",
+            "installation",
+            "lab",
+            "lint",
+            "metrics",
+            "siege",
+            "status",
+        ],
+    ),
+    (Layer::Binary, &["lockstep"]),
+    (
+        Layer::Test,
+        &[
+            "bench",
+            "fuzz",
+            "history",
+            "interop",
+            "memory-fs",
+            "mirror",
+            "sim",
+            "testing-lab",
+            "tree",
+            "unified-features",
+            "xtask",
+        ],
+    ),
+];
+
+/// The permitted dependencies within one layer, as dependent and dependency.
+const WITHIN_LAYER: &[(&str, &str)] = &[
+    ("fuse", "block"),
+    ("gluster-tools", "lint"),
+    ("installation", "lint"),
+    ("metrics", "status"),
+    ("observe", "control"),
+    ("observe", "os"),
+];
+
+const PRODUCTS: [&str; 4] = ["cluster", "drbd", "gfs2", "gluster"];
+
+/// The crates outside the products' directories that work with the products. All others are independent of them.
+const CROSS_PRODUCT: &[&str] = &["installation", "lint", "lockstep", "metrics", "mount-options", "status"];
+
+fn layer(name: &str) -> Option<Layer> {
+    LAYERS.iter().find(|(_, crates)| crates.contains(&name)).map(|(layer, _)| *layer)
+}
+
+fn product(name: &str) -> Option<&str> {
+    name.split_once('-').map(|(prefix, _)| prefix).filter(|prefix| PRODUCTS.contains(prefix))
+}
+
+/// Whether the crate must do without files, sockets, threads and clocks.
+pub fn is_pure(name: &str) -> bool {
+    layer(name).is_some_and(|layer| layer <= Layer::Engine)
+}
+
+/// Checks that every member has a layer, and that every dependency between members is permitted.
+pub fn check(members: &[Package], violations: &mut Vec<String>) {
+    for package in members {
+        let name: &str = &package.name;
+        if layer(name).is_none() {
+            violations.push(format!("crate `{name}` has no layer: add it to LAYERS in {}", file!()));
+        }
+        // A crate's tests may use any crate.
+        for dependency in package.dependencies.iter().filter(|d| d.kind != DependencyKind::Development) {
+            if let Some(reason) = violation(name, &dependency.name) {
+                violations.push(format!("{name} must not depend on {}: {reason}", dependency.name));
+            }
+        }
+    }
+}
+
+/// The rule that forbids `from` to depend on `to`, if there is one.
+fn violation(from: &str, to: &str) -> Option<&'static str> {
+    let (upper, lower): (Layer, Layer) = (layer(from)?, layer(to)?);
+    if upper == Layer::Test {
+        return (lower == Layer::Binary).then_some("tests run the binary instead of linking it");
+    }
+    if lower > upper {
+        return Some("dependencies point to lower layers");
+    }
+    if lower == upper && !WITHIN_LAYER.contains(&(from, to)) {
+        return Some(match upper {
+            Layer::Program => "daemons and tools communicate through `control` sockets instead of linking each other",
+            _ => "both crates are in the same layer",
+        });
+    }
+    if upper <= Layer::Engine && product(to).is_some() && product(from) != product(to) {
+        return Some("an engine or a protocol uses only its own product's crates");
+    }
+    if product(from).is_none() && product(to).is_some() && !CROSS_PRODUCT.contains(&from) {
+        return Some("shared crates are independent of the products");
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::violation;
+
+    #[test]
+    fn dependencies_point_to_lower_layers() {
+        for (from, to) in [
+            ("drbd-engine", "drbd-format"),
+            ("drbd-node", "front"),
+            ("fuse", "block"),
+            ("lockstep", "drbd-node"),
+            ("drbd-tools", "drbd-api"),
+            ("sim", "drbd-node"),
+        ] {
+            assert_eq!(violation(from, to), None, "{from} -> {to}");
+        }
+        for (from, to) in [
+            ("drbd-format", "drbd-engine"),
+            ("block", "fuse"),
+            ("drbd-tools", "drbd-node"),
+            ("front", "drbd-engine"),
+            ("lab", "drbd-tools"),
+            ("interop", "lockstep"),
+            ("drbd-engine", "gfs2-format"),
+        ] {
+            assert!(violation(from, to).is_some(), "{from} -> {to}");
+        }
+    }
+}
